@@ -91,12 +91,93 @@ fn a_crash_right_after_the_answer_loses_no_class_subject_cap_or_spending() {
     until("the cancellation", || {
         (planner.tasks()[0] == "CANCELED").then_some(())
     });
+}
 
-    let index = planner.messages().len();
-    say(&about, "planner", "task");
+#[test]
+fn an_erasure_takes_the_subject_from_an_open_task_and_leaves_its_class_and_cap() {
+    let mut mesh = start("");
+    let [planner, _home, _abroad] = ["planner", "home", "abroad"].map(|it| Relay::join(&mesh, it));
+    let ada = in_eu(mesh.client_of("ada")).with("x-kgents-subject", SUBJECT);
+    say(&ada.with("x-kgents-cap", "calls=3"), "planner", "task");
     mesh.json(&["compliance", "erase", "--subject", SUBJECT]);
+    assert_eq!(reach(&planner, 0), ["sent", "DENIED"]);
     mesh.restart();
-    assert_eq!(reach(&planner, index), ["DENIED"; 2]);
+    assert_eq!(reach(&planner, 0), ["sent", "DENIED"]);
+    assert_eq!(reach(&planner, 0)[0], "BUDGET_EXHAUSTED");
+    let found = mesh
+        .client()
+        .get(&format!("/v1/audit/events?subject={SUBJECT}"));
+    assert_eq!(found.json()["events"], json!([]));
+}
+
+/// The first message has no restrictions, and `planner` goes on with its chain.
+fn check_later_restrictions(mesh: &mut Mesh, planner: &Relay) {
+    let ada = mesh.client_of("ada");
+    let task = say(&ada, "planner", "task");
+    let turn = |client: Client| outcome(&send_with(&client, "planner", "note", ("taskId", &task)));
+    assert_eq!(reach(planner, 0), ["sent"; 2]);
+    assert_eq!(turn(in_eu(ada.clone())), "note");
+    assert_eq!(reach(planner, 0), ["sent", "DENIED"]);
+    let relay = || {
+        say(
+            &planner.client(&planner.baggage(0)),
+            "home",
+            "call abroad sent",
+        )
+    };
+    assert_eq!(relay(), "DENIED");
+    assert_eq!(turn(ada.clone().with("x-kgents-cap", "calls=2")), "note");
+    mesh.kill();
+    mesh.up();
+    let acting = planner.client(&planner.baggage(0));
+    until("the nucleus", || {
+        (say(&acting, "abroad", "sent") == "DENIED").then_some(())
+    });
+    assert_eq!(reach(planner, 0), ["sent", "DENIED"]);
+    assert_eq!(reach(planner, 0), ["BUDGET_EXHAUSTED", "DENIED"]);
+}
+
+#[test]
+fn the_class_and_the_cap_of_a_later_message_apply_to_the_tasks_first_chain() {
+    let (mut mesh, names) = (start(""), ["planner", "home", "abroad"]);
+    let agents = names.map(|it| Relay::join(&mesh, it));
+    check_later_restrictions(&mut mesh, &agents[0]);
+    let mut mesh = start("");
+    let agents = pods(&mesh, names);
+    check_later_restrictions(&mut mesh, &agents[0].0);
+}
+
+#[test]
+fn a_cancellation_and_a_streamed_task_outlast_a_crash() {
+    for yaml in ["", "delegation: {charge: origin}"] {
+        let (mut mesh, parrot) = (start(yaml), kgents_tests::Agent::start());
+        let [planner, worker, _home] =
+            ["planner", "worker", "home"].map(|it| Relay::join(&mesh, it));
+        mesh.json(&["agents", "add", &parrot.card_url()]);
+        let ada = mesh.client_of("ada");
+        let task = say(&ada, "planner", "task");
+        say(&planner.client(&planner.baggage(0)), "worker", "task");
+        ada.rpc("/agents/planner", "CancelTask", &json!({ "id": task }));
+        until("the cancellation", || {
+            (worker.tasks() == ["CANCELED"]).then_some(())
+        });
+        let request = ada.rpc_request("/agents/parrot", "SendStreamingMessage", &message("linger"));
+        let mut stream = request.open();
+        let streamed = stream.event().unwrap()["result"]["task"]["id"].clone();
+        mesh.kill();
+        mesh.up();
+        let read = ada
+            .rpc("/agents/parrot", "GetTask", &json!({ "id": streamed }))
+            .json();
+        assert_eq!(
+            read["result"]["id"].as_str(),
+            Some(streamed.as_str().unwrap()),
+            "{read}"
+        );
+        let go_on = |agent: &Relay| say(&agent.client(&agent.baggage(0)), "home", "sent");
+        let own = if yaml.is_empty() { "sent" } else { "DENIED" };
+        assert_eq!([go_on(&worker), go_on(&planner)], ["DENIED", own]);
+    }
 }
 
 #[test]

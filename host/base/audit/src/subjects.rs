@@ -162,14 +162,6 @@ impl Subjects {
     }
 }
 
-impl SealedSubject {
-    /// Whether it is the id of this subject.
-    #[must_use]
-    pub fn is(&self, subject: &str) -> bool {
-        self.key == Subjects::file_name(subject)
-    }
-}
-
 impl std::fmt::Debug for Subjects {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Subjects").field(&self.keys).finish()

@@ -10,9 +10,8 @@ use std::sync::Arc;
 
 use kgents_audit::subjects::{SealedSubject, Subjects};
 use kgents_ports::delegation::{
-    AccountRecord, CallRecord, ChainEffects, OpenCalls, Restorer, is_cancellation,
+    AccountRecord, CallRecord, ChainEffects, ERASED_SUBJECT, OpenCalls, Restorer, is_cancellation,
 };
-use kgents_ports::principal::Principal;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +60,6 @@ impl Chains {
     /// Loads the stored rows. Returns the restorer for the records after them. Blocks.
     pub(crate) fn load(&self) -> Result<Restorer<'_>, Error> {
         let mut restorer = Restorer::new(&self.calls);
-        let mut erased = Vec::new();
         for (key, row) in self.store.chains()? {
             let loaded = match key.strip_prefix(STOPPED) {
                 Some(name) => self.load_stop(name, &row),
@@ -69,15 +67,9 @@ impl Chains {
             };
             if let Err(error) = loaded {
                 tracing::warn!(%error, "cannot load a stored chain; its agent's calls lose their caller");
-                erased.extend((error.kind() == io::ErrorKind::NotFound).then_some((key, None)));
             }
         }
         drop(self.calls.take_changes());
-        if !erased.is_empty()
-            && let Err(error) = self.store.change_chains(&erased)
-        {
-            tracing::warn!(%error, "cannot delete the stored chains of erased data subjects");
-        }
         Ok(restorer)
     }
 
@@ -98,9 +90,10 @@ impl Chains {
             Row::Plain(call) => (call, Vec::new(), None),
         };
         if let Some((sealed, origin)) = subject.zip(call.hop.callers.first_mut()) {
-            let erased = || io::Error::new(io::ErrorKind::NotFound, "its data subject was erased");
             let subject = self.subjects.open(&sealed).map_err(io::Error::other)?;
-            *origin = origin.clone().about(&subject.ok_or_else(erased)?);
+            *origin = origin
+                .clone()
+                .about(subject.as_deref().unwrap_or(ERASED_SUBJECT));
         }
         Ok(ChainEffects {
             call: Some(Box::new(call)),
@@ -109,36 +102,44 @@ impl Chains {
         })
     }
 
-    /// The row of a call; `None` once its data subject has been erased.
-    fn encode(&self, mut call: CallRecord) -> io::Result<Option<Vec<u8>>> {
+    fn encode(&self, mut call: CallRecord) -> io::Result<Vec<u8>> {
         if !call.hop.is_private() {
-            return Ok(Some(serde_json::to_vec(&Row::Plain(call))?));
+            return Ok(serde_json::to_vec(&Row::Plain(call))?);
         }
         let sealing = call
             .hop
             .subject()
             .map(|subject| self.subjects.seal(subject));
-        let subject = match sealing.transpose().map_err(io::Error::other)? {
-            Some(None) => return Ok(None),
-            sealed => sealed.flatten(),
-        };
-        call.hop.callers = call
-            .hop
-            .callers
-            .iter()
-            .map(Principal::without_subject)
-            .collect();
+        let subject = sealing.transpose().map_err(io::Error::other)?;
+        // Only an erased subject has no key.
+        let is_erased = matches!(subject, Some(None));
+        for caller in &mut call.hop.callers {
+            *caller = match is_erased {
+                true => caller.clone().about(ERASED_SUBJECT),
+                false => caller.without_subject(),
+            };
+        }
+        let subject = subject.flatten();
         let accounts = call
             .hop
             .account
             .iter()
             .flat_map(|it| it.records())
             .collect();
-        Ok(Some(serde_json::to_vec(&Row::Private {
+        Ok(serde_json::to_vec(&Row::Private {
             call,
             accounts,
             subject,
-        })?))
+        })?)
+    }
+
+    /// Removes a data subject's id from the chains and their rows. Blocks.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub fn erase(&self, subject: &str, now_ms: u64) -> Result<(), Error> {
+        self.calls.forget_subject(subject);
+        self.save(now_ms)
     }
 
     /// Writes what has changed, and forgets old stops. After a failure the next call retries. Blocks.
@@ -161,7 +162,7 @@ impl Chains {
             .chain(removed.iter().map(|it| stop_row(it, None)))
             .collect();
         for (token, record) in changes {
-            let row = record.map_or(Ok(None), |record| self.encode(record));
+            let row = record.map(|record| self.encode(record)).transpose();
             let row = row.inspect_err(|error| {
                 tracing::error!(%error, "cannot store a chain; its agent's calls will be refused after a restart");
             });
@@ -181,14 +182,6 @@ impl Chains {
 pub fn stop(store: &Store, calls: &OpenCalls, request: &str, now_ms: u64) -> Result<(), Error> {
     calls.change_stopped(|stopped| stopped.extend([(request.to_owned(), now_ms)]));
     store.change_chains(&[stop_row(request, Some(now_ms))])
-}
-
-/// Deletes the rows of a data subject's open tasks. After a restart their calls are refused. Blocks.
-pub fn erase(store: &Store, subject: &str) -> Result<(), Error> {
-    let rows = store.chains()?.into_iter().filter(|(_, row)| {
-        matches!(serde_json::from_slice(row), Ok(Row::Private { subject: Some(sealed), .. }) if sealed.is(subject))
-    });
-    store.change_chains(&rows.map(|(key, _)| (key, None)).collect::<Vec<_>>())
 }
 
 fn stop_row(name: &str, at_ms: Option<u64>) -> (String, Option<Vec<u8>>) {

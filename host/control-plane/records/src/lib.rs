@@ -7,8 +7,8 @@
 //! the redb file of [`store::FileTables`].
 //!
 //! Design:
-//! - redb is one file, pure Rust and crash-safe, with no compaction thread. It is never on the
-//!   request path.
+//! - redb is one file, pure Rust and crash-safe, with no compaction thread. A call waits for it
+//!   only to store a task that a stream announces, or restrictions that no audit record holds.
 
 pub mod chains;
 pub mod journal;

@@ -67,9 +67,12 @@ pub(crate) fn plan(
     } else {
         later.unwrap_or(0)
     };
-    // A cap that the mesh chooses leaves half of the request's cap to the call's siblings.
+    // A cap that the mesh chooses leaves half of the request's cap to the call's siblings. A call that
+    // has waited for a sibling takes such a cap too, since it would otherwise be refused.
     let share = request_cap
-        .filter(|_| is_uncapped || needed < wanted)
+        .filter(|cap| {
+            is_uncapped || needed < wanted || (has_waited && fits(cap.free) < Some(wanted))
+        })
         .map(|cap| {
             let half = |available| fits(available).unwrap_or(0) / 2;
             half(cap.free).max(half(cap.unspent).min(SHARE_MIN))
@@ -200,6 +203,19 @@ mod tests {
                 "{body} {free:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_call_whose_sibling_keeps_most_of_the_requests_cap_waits_and_then_takes_a_share() {
+        let request = request(InferenceApi::Chat, json!({"max_tokens": 32_000}));
+        let candidates = [only(&request, provider("p"))];
+        let [free, unspent] = [8000, 40_000].map(|it: u64| limit(it + candidates[0].input, None));
+        let cap = Balance { free, unspent };
+        let plans = [false, true].map(|waited| plan(&request, &candidates, cap, Some(cap), waited));
+        assert_eq!(
+            plans.map(|it| (it.limit, it.must_wait)),
+            [(None, true), (Some(4000), false)]
+        );
     }
 
     #[test]

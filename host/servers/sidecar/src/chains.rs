@@ -8,7 +8,7 @@ use kgents_exchange::{AuditContext, Exchange, Notice};
 use kgents_peer::chain::SentHop;
 use kgents_ports::Effects;
 use kgents_ports::clock::{Clock as _, SystemClock};
-use kgents_ports::delegation::{CallGuard, Callee, Flags, Hop, PROOF_TTL_MS, Token};
+use kgents_ports::delegation::{CallGuard, Callee, End, Flags, Hop, PROOF_TTL_MS, Token};
 use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::trace::TraceContext;
 use kgents_types::{Call, Target};
@@ -35,7 +35,10 @@ pub fn needs_nucleus(
     }
     if context.presented.parent.is_none() {
         let flags = context.presented.token.map(|token| token.flags());
-        return flags.is_some_and(|it| it.is_from_nucleus && (is_up || it.is_strict));
+        // A later message may have given a revoked chain a cap that its token does not show.
+        let is_revoked =
+            (context.presented.ended.as_ref()).is_some_and(|it| it.end == End::Revoked);
+        return flags.is_some_and(|it| it.is_from_nucleus && (is_up || it.is_strict || is_revoked));
     }
     let age_ms = hop.proven_ms.map(|ms| context.began_ms.saturating_sub(ms));
     let is_old = age_ms.is_some_and(|age_ms| age_ms > PROOF_TTL_MS - PROOF_MARGIN_MS);
@@ -88,6 +91,22 @@ impl Inbound {
                 .calls
                 .open(token, hop, Callee::of(&own), now_ms),
         )
+    }
+
+    /// Has the restrictions of a delivered message apply to its task. If only the nucleus has them, the
+    /// task's chains end here, so that their calls are relayed.
+    pub fn restrict_delivered(&self, task: &str, delivered: Option<&CallGuard>) {
+        let (calls, agent) = (&self.replica.calls, self.link.who.agent_name());
+        if let Some(guard) = delivered {
+            guard.call.set_continued_task(task);
+            calls.restrict_task(agent, task, &guard.call.hop);
+            return;
+        }
+        for call in calls.all_of_task(agent, task) {
+            if call.token.flags().is_from_nucleus {
+                calls.close_as(call.token, End::Revoked);
+            }
+        }
     }
 
     /// Notes a delivered call whose chain only the nucleus has, for the check of shared MCP sessions.

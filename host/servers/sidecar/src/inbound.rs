@@ -175,6 +175,11 @@ impl Inbound {
             self.check_name(&agent)?;
             let local = self.wait_for_local().await?;
             let open = self.open_delivered(context.hop, &trace);
+            if let Operation::SendMessage(message) | Operation::StreamMessage(message) = &operation
+                && let Some(task) = &message.task_id
+            {
+                self.restrict_delivered(task, open.as_ref());
+            }
             let open = open.or_else(|| self.open_relayed(who.as_ref()?, trace.token?));
             if let Operation::CancelTask(task) = &operation {
                 self.cancel_delivered(&exchange, &task.task_id);

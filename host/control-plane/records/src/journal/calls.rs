@@ -123,23 +123,19 @@ impl Audit for Journal {
             if !self.store.is_shared() {
                 return Ok(());
             }
-            self.chains_durable().await?;
-            self.write_owners(None).await.map_err(|error| {
-                tracing::error!(code = error.code(), %error, "failed to store task owners");
-                Failure::new(
-                    FailureKind::Unavailable,
-                    "cannot store the owner of the task",
-                )
-                .hint("check the mesh's database")
-            })
+            self.chains_durable().await
         })
     }
 
     fn chains_durable(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
-            self.write_chains().await.map_err(|error| {
-                tracing::error!(code = error.code(), %error, "failed to store the chains of open tasks");
-                Failure::new(FailureKind::Unavailable, "cannot store the chain of the task")
+            let writing = async {
+                self.write_chains().await?;
+                self.write_owners(None).await
+            };
+            writing.await.map_err(|error| {
+                tracing::error!(code = error.code(), %error, "failed to store task owners and chains");
+                Failure::new(FailureKind::Unavailable, "cannot store the owner of the task")
                     .hint("check the mesh's data folder or database")
             })
         })

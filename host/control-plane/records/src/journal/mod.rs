@@ -2,7 +2,7 @@
 //!
 //! The audit log is the source of truth. The ledger and task owners change in memory when a
 //! record is appended and are checkpointed to the store in batches; later records are replayed
-//! at startup. No interaction waits for a store commit.
+//! at startup. An interaction waits for a store commit only if its record cannot hold its task in time.
 //!
 //! INVARIANT: a ledger change and the append of its record happen under the lock of `state`.
 //! The log therefore has the changes in order, and a snapshot taken under the lock reflects
@@ -176,6 +176,11 @@ impl Journal {
             owner_writes: AtomicU64::new(0),
             owners_written: Default::default(),
         })
+    }
+
+    /// The stored chains.
+    pub fn chains(&self) -> &Chains {
+        &self.chains
     }
 
     /// The open calls of this nucleus.
@@ -360,6 +365,9 @@ impl Journal {
         }
         let number = self.owner_writes.fetch_add(1, Ordering::SeqCst) + 1;
         let (store, owners) = (Arc::clone(&self.store), self.tasks.fresh());
+        if checkpoint.is_none() && owners.is_empty() {
+            return Ok(());
+        }
         let writing = tokio::task::spawn_blocking(move || {
             let displaced = match checkpoint {
                 Some(checkpoint) => store.write_checkpoint(&checkpoint, &owners),

@@ -121,6 +121,11 @@ impl Hop {
         self.account.is_some() || self.subject().is_some()
     }
 
+    /// Whether it has a cap, a data subject or a data class.
+    pub fn is_restricted(&self) -> bool {
+        self.is_private() || self.callers.iter().any(|it| it.data_class().is_some())
+    }
+
     /// The first data subject that a caller has declared.
     pub fn subject(&self) -> Option<&str> {
         self.callers.iter().find_map(Principal::subject)

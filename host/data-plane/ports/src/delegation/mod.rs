@@ -23,6 +23,7 @@ mod open_call;
 mod open_calls;
 mod stops;
 mod token;
+mod updates;
 mod user_token;
 
 pub use account::{Account, AccountRecord, Left, Reserved};
@@ -35,6 +36,7 @@ pub use open_call::{CallGuard, CallRecord, Callee, OpenCall};
 pub use open_calls::OpenCalls;
 pub use stops::{cancellation_key, is_cancellation};
 pub use token::{Flags, Token};
+pub use updates::ERASED_SUBJECT;
 pub use user_token::UserToken;
 
 use std::sync::Arc;

@@ -52,7 +52,7 @@ impl Callee {
 pub struct OpenCall {
     /// The token that its agent got.
     pub token: Token,
-    /// The call and its chain.
+    /// The call and its chain, as it began; see [`Self::current_hop`].
     pub hop: Arc<Hop>,
     /// Its agent.
     pub callee: Callee,
@@ -79,6 +79,8 @@ struct State {
     is_unchecked: bool,
     /// The original caller's token, if there is a newer one than the hop's.
     user_token: Option<UserToken>,
+    /// The hop, if its restrictions have changed.
+    hop: Option<Arc<Hop>>,
 }
 
 /// An open call as it is stored, or sent to another replica. Its JSON has no cap and no user's token.
@@ -112,11 +114,20 @@ impl OpenCall {
     pub fn record(&self) -> CallRecord {
         CallRecord {
             token: self.token,
-            hop: Hop::clone(&self.hop),
+            hop: Hop::clone(&self.current_hop()),
             callee: self.callee.clone(),
             opened_ms: self.opened_ms,
             task: self.task(),
         }
+    }
+
+    /// Its hop, with the data classes, the subject and the cap that apply now.
+    pub fn current_hop(&self) -> Arc<Hop> {
+        Arc::clone(self.state.lock().hop.as_ref().unwrap_or(&self.hop))
+    }
+
+    pub(super) fn set_hop(&self, hop: Hop) {
+        self.state.lock().hop = Some(Arc::new(hop));
     }
 
     /// Its unfinished task.
@@ -157,7 +168,7 @@ impl OpenCall {
 
     /// The start of a call that its agent makes.
     pub fn next_hop(&self) -> Hop {
-        let mut hop = self.hop.next();
+        let mut hop = self.current_hop().next();
         (hop.ancestors).push(cancellation_key(&self.callee.name, &self.hop.event));
         hop.user_token = self.user_token();
         hop

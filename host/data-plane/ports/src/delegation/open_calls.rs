@@ -12,10 +12,8 @@ use tokio::sync::watch;
 
 use super::stops::Stops;
 use super::{
-    CallGuard, CallRecord, Callee, End, Ended, Flags, Hop, OpenCall, Token, UserToken,
-    cancellation_key,
+    CallGuard, CallRecord, Callee, End, Ended, Flags, Hop, OpenCall, Token, cancellation_key,
 };
-use crate::principal::Principal;
 
 /// The most calls that only their tasks keep open; about 1 KB each.
 const TASKS_MAX: usize = 32_768;
@@ -28,7 +26,7 @@ pub struct OpenCalls {
     issued: AtomicU64,
     hasher: RandomState,
     table: Mutex<Table>,
-    ended: Cache<Token, Ended>,
+    pub(super) ended: Cache<Token, Ended>,
     repeats: Cache<u64, Arc<AtomicU32>>,
     stopped: RwLock<Stops>,
     /// False while a new leader waits for the open calls of its standbys.
@@ -165,9 +163,20 @@ impl OpenCalls {
             table.remove_task(self.task_key(&call.callee.name, &task), token);
         }
         drop(table);
-        let (end, flags) = (self.end_of(&call.hop).unwrap_or(end), token.flags());
-        if call.hop.depth > 0 || end != End::Finished || flags.is_strict || flags.is_restricted {
-            self.ended.insert(token, Ended::of(&call.hop, end));
+        let (hop, flags) = (call.current_hop(), token.flags());
+        let end = self.end_of(&hop).unwrap_or(end);
+        if hop.depth > 0 || end != End::Finished || flags.is_strict || hop.is_restricted() {
+            self.ended.insert(token, Ended::of(&hop, end));
+        }
+    }
+
+    /// Changes the restrictions of a call, and has it stored again.
+    pub(super) fn set_hop(&self, call: &OpenCall, hop: Hop) {
+        let (is_capped, mut table) = (hop.account.is_some(), self.table.lock());
+        call.set_hop(hop);
+        if call.task().is_some() && table.calls.contains_key(&call.token) {
+            table.changed.insert(call.token);
+            table.capped.extend(is_capped.then_some((call.token, 0)));
         }
     }
 
@@ -184,19 +193,24 @@ impl OpenCalls {
             let tokens = table.tasks.entry(self.task_key(agent, &task)).or_default();
             tokens.push(call.token);
             table.changed.insert(call.token);
-            (table.capped).extend(call.hop.account.as_ref().map(|_| (call.token, 0)));
+            (table.capped).extend(call.current_hop().account.as_ref().map(|_| (call.token, 0)));
         }
     }
 
-    /// The latest call that this task keeps open.
-    pub fn of_task(&self, agent: &str, task: &str) -> Option<Arc<OpenCall>> {
+    /// The calls that this task keeps open.
+    pub fn all_of_task(&self, agent: &str, task: &str) -> Vec<Arc<OpenCall>> {
         let (key, table) = (self.task_key(agent, task), self.table.lock());
-        let calls = table
-            .tasks
-            .get(&key)?
-            .iter()
-            .filter_map(|it| table.calls.get(it));
-        calls.max_by_key(|call| call.opened_ms).cloned()
+        let tokens = table.tasks.get(&key).into_iter().flatten();
+        tokens
+            .filter_map(|it| table.calls.get(it))
+            .cloned()
+            .collect()
+    }
+
+    /// The latest of them.
+    pub fn of_task(&self, agent: &str, task: &str) -> Option<Arc<OpenCall>> {
+        let calls = self.all_of_task(agent, task).into_iter();
+        calls.max_by_key(|call| call.opened_ms)
     }
 
     /// Ends the calls that a finished task has kept open. Returns whether there were any.
@@ -223,24 +237,6 @@ impl OpenCalls {
             .iter()
             .map(|it| (cancellation_key(agent, it), now_ms));
         self.stopped.write().0.extend(keys);
-    }
-
-    /// Has the calls of `user`'s request use this token of theirs, if it is newer.
-    pub fn renew(&self, request: &str, user: &Principal, token: &UserToken) {
-        for call in self.all() {
-            let origin = call.hop.origin().map(Principal::svid);
-            if call.hop.request == request && origin == Some(user.svid()) {
-                call.renew(token);
-            }
-        }
-    }
-
-    /// Like [`Self::renew`], for the request of this task.
-    pub fn renew_task(&self, agent: &str, task: &str, user: &Principal, token: &UserToken) {
-        let call = self.of_task(agent, task);
-        if let Some(call) = call.filter(|call| token.replaces(call.user_token().as_ref())) {
-            self.renew(&call.hop.request, user, token);
-        }
     }
 
     fn task_key(&self, agent: &str, task: &str) -> u64 {
@@ -329,11 +325,11 @@ impl OpenCalls {
         let table = &mut *guard;
         let mut changed = std::mem::take(&mut table.changed);
         for (token, taken) in &mut table.capped {
-            let account = table
-                .calls
-                .get(token)
-                .and_then(|it| it.hop.account.as_ref());
-            let records = account.into_iter().flat_map(|account| account.records());
+            let hop = table.calls.get(token).map(|call| call.current_hop());
+            let records = hop
+                .iter()
+                .flat_map(|hop| &hop.account)
+                .flat_map(|it| it.records());
             let version = records.map(|record| record.version).sum();
             if std::mem::replace(taken, version) != version {
                 changed.insert(*token);
@@ -376,6 +372,7 @@ mod tests {
     use kgents_types::{ResultMetadata, TaskState};
 
     use super::*;
+    use crate::principal::Principal;
 
     fn open(calls: &Arc<OpenCalls>, user: &str, now_ms: u64) -> CallGuard {
         let user = Principal::parse(&format!("spiffe://a/users/{user}"), "a").unwrap();

@@ -23,12 +23,14 @@ pub struct Token([u8; 17]);
 /// more than dropping the header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// The call is the agent's own only if a policy permits it `act-alone`.
+    /// The call must be refused, unless its chain has finished and the agent may `act-alone`.
     pub is_strict: bool,
     /// The nucleus issued it, so a sidecar relays the call.
     pub is_from_nucleus: bool,
     /// Its request has a cap, a data class or a subject, so the call must be refused.
     pub is_restricted: bool,
+    /// The sidecar that issued it knows that its call has finished.
+    pub is_finished: bool,
 }
 
 impl Token {
@@ -36,7 +38,8 @@ impl Token {
     pub(super) fn new(random: &[u8], flags: Flags) -> Self {
         let last = u8::from(flags.is_strict)
             | u8::from(flags.is_from_nucleus) << 1
-            | u8::from(flags.is_restricted) << 2;
+            | u8::from(flags.is_restricted) << 2
+            | u8::from(flags.is_finished) << 3;
         let mut bytes = [last; 17];
         for (byte, random) in bytes.iter_mut().zip(random).take(16) {
             *byte = *random;
@@ -51,14 +54,16 @@ impl Token {
             is_strict: last & 1 != 0,
             is_from_nucleus: last & 2 != 0,
             is_restricted: last & 4 != 0,
+            is_finished: last & 8 != 0,
         }
     }
 
-    /// The same token without [`Flags::is_restricted`], for a call that declares the restrictions.
+    /// The token of an ended call as its sidecar relays it, in a call that declares the restrictions.
     #[must_use]
-    pub fn unrestricted(self) -> Self {
+    pub fn relayed(self, is_finished: bool) -> Self {
         let flags = Flags {
             is_restricted: false,
+            is_finished,
             ..self.flags()
         };
         Self::new(&self.0, flags)
@@ -209,7 +214,7 @@ mod tests {
         fn any_changed_character_is_detected(
             random: [u8; 16], is_strict: bool, at in 0_usize..42, other in "[0-9a-fA-Z]",
         ) {
-            let flags = Flags { is_strict, is_from_nucleus: !is_strict, is_restricted: at % 2 == 0 };
+            let flags = Flags { is_strict, is_from_nucleus: !is_strict, is_restricted: at % 2 == 0, is_finished: at % 3 == 0 };
             let token = Token::new(&random, flags);
             prop_assert_eq!(token.flags(), flags);
             let mut text = token.text();

@@ -214,8 +214,8 @@ pub trait Audit: Send + Sync {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Resolves when the chains of open tasks, as they are now, would outlast this process. It is for
-    /// changes that no record carries.
+    /// Resolves when the chains and the owners of open tasks, as they are now, would outlast this
+    /// process. It is for changes that no record carries yet.
     fn chains_durable(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(std::future::ready(Ok(())))
     }

@@ -40,11 +40,15 @@ pub struct Declarations {
 }
 
 impl Principal {
-    /// The same caller, in a call that goes on with the data of an earlier one. The earlier class and
-    /// subject come first, and a class of its own applies too.
+    /// The same caller, in a call that goes on with the data of an earlier one. The earlier class comes
+    /// first, and a class of its own applies too. A subject of its own replaces the earlier one.
     #[must_use]
     pub fn inheriting(mut self, earlier: &Declarations) -> Self {
-        if let Some(subject) = &earlier.subject {
+        if let Some(subject) = earlier
+            .subject
+            .as_ref()
+            .filter(|_| self.subject().is_none())
+        {
             self = self.about(subject);
         }
         let Some((first, others)) = earlier.data_classes.split_first() else {
@@ -200,7 +204,9 @@ mod tests {
             data_classes: vec!["eu".to_owned()],
             subject: Some("ada".to_owned()),
         };
-        let user = principal("home/users/ada").declaring("public").about("bob");
+        let user = principal("home/users/ada").declaring("public");
+        let about_other = user.clone().about("bob").inheriting(&earlier);
+        assert_eq!(about_other.subject(), Some("bob"));
         let user = user.inheriting(&earlier);
         let agent =
             principal("home/agents/a").acting_for(std::slice::from_ref(&user), OriginCheck::Always);

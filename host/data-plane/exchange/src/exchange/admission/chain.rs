@@ -118,8 +118,8 @@ impl Exchange {
                     || hop.is_enforced
                     || hop.account.is_some(),
                 is_from_nucleus: delegation.role == Role::Nucleus,
-                is_restricted: hop.is_private()
-                    || hop.callers.iter().any(|it| it.data_class().is_some()),
+                is_restricted: hop.is_restricted(),
+                is_finished: false,
             },
         );
         let guard =
@@ -151,7 +151,11 @@ fn needs_act_alone(presented: &Presented, is_enforced: bool) -> Result<bool, Ref
     if !is_enforced && !flags.is_some_and(|it| it.is_strict) {
         return Ok(false);
     }
-    match invalid == Invalid::Ended && flags.is_some() && end != Some(End::Revoked) {
+    // An unknown token may be that of a cancelled task.
+    let is_finished = end.map_or(flags.is_some_and(|it| it.is_finished), |end| {
+        end == End::Finished
+    });
+    match invalid == Invalid::Ended && is_finished {
         true => Ok(true),
         false => Err(invalid_chain(invalid)),
     }
@@ -161,25 +165,25 @@ fn invalid_chain(invalid: Invalid) -> Refusal {
     Refusal::by_rule("invalid-chain", invalid.failure())
 }
 
-fn ended(end: End) -> Refusal {
-    let rule = match end {
-        End::Cancelled => "task-cancelled",
-        _ => "request-stopped",
-    };
-    Refusal::by_rule(rule, stopped(end))
-}
-
-/// The failure of a call whose request was stopped, or that a cancelled task has caused.
-pub(crate) fn stopped(end: End) -> Failure {
-    let (message, verb, fact) = match end {
+/// The refusal of a call whose request was stopped, or that a cancelled task has caused.
+pub(crate) fn ended(end: End) -> Refusal {
+    let (rule, message, fact) = match end {
         End::Cancelled => (
+            "task-cancelled",
             "the task that caused this call has been cancelled",
-            "cancelled",
             "CANCELLED",
         ),
-        _ => ("this request has been stopped", "stopped", "STOPPED"),
+        _ => (
+            "request-stopped",
+            "this request has been stopped",
+            "STOPPED",
+        ),
     };
-    Failure::new(FailureKind::Denied, message)
-        .hint(format!("the audit trail says who {verb} it; do not retry"))
-        .fact("chain", fact)
+    let failure = Failure::new(FailureKind::Denied, message)
+        .hint(format!(
+            "the audit trail says who {} it; do not retry",
+            fact.to_lowercase()
+        ))
+        .fact("chain", fact);
+    Refusal::by_rule(rule, failure)
 }

@@ -131,14 +131,16 @@ impl Exchange {
         };
         match checked {
             Ok(()) => Ok(call),
-            Err(Invalid::Ended) => Err((Invalid::Ended, None)),
+            Err(Invalid::Ended) if self.delegation.calls.get(token).is_none() => {
+                Err((Invalid::Ended, None))
+            }
             Err(invalid) => {
                 let end = self
                     .delegation
                     .calls
                     .end_of(&call.hop)
                     .unwrap_or(End::Revoked);
-                Err((invalid, Some(Box::new(Ended::of(&call.hop, end)))))
+                Err((invalid, Some(Box::new(Ended::of(&call.current_hop(), end)))))
             }
         }
     }
@@ -157,6 +159,10 @@ impl Exchange {
     }
 
     async fn check_open(&self, call: &OpenCall) -> Result<(), Invalid> {
+        // It stays stored as long as the cancellation does, so that it is refused after a restart too.
+        if self.delegation.calls.end_of(&call.hop) == Some(End::Cancelled) {
+            return Err(Invalid::Ended);
+        }
         let age_ms = self.clock.now_ms().saturating_sub(call.opened_ms);
         let end = match age_ms > self.delegation.settings.age_ms_max {
             true => End::Revoked,
@@ -257,14 +263,15 @@ impl Exchange {
         if self.delegation.role == Role::Outbound {
             // The nucleus needs it if the call is relayed. It cannot know the restrictions of a sidecar's
             // ended call, so the call declares them in its headers.
-            let is_declared = presented.ended.is_some() && !presented.needs_nucleus;
-            context.trace.token =
-                presented.token.map(
-                    |token| match is_declared && !token.flags().is_from_nucleus {
-                        true => token.unrestricted(),
-                        false => token,
-                    },
-                );
+            let end = presented
+                .ended
+                .as_ref()
+                .map(|it| it.end)
+                .filter(|_| !presented.needs_nucleus);
+            context.trace.token = presented.token.map(|token| match end {
+                Some(end) if !token.flags().is_from_nucleus => token.relayed(end == End::Finished),
+                _ => token,
+            });
         }
         context.presented = presented;
     }

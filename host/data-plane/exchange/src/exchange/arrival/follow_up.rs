@@ -49,7 +49,8 @@ impl Exchange {
             }
             return;
         };
-        let declared = earlier.hop.declarations();
+        let current = earlier.current_hop();
+        let declared = current.declarations();
         inherited.data_classes.extend(declared.data_classes);
         inherited.subject = declared.subject.or(inherited.subject.take());
         let is_origin = hop.callers.is_empty() && earlier.hop.callers.len() == 1;
@@ -62,7 +63,7 @@ impl Exchange {
         presented.is_follow_up = true;
         hop.request.clone_from(&earlier.hop.request);
         hop.parent = Some(earlier.hop.request.clone());
-        hop.account = earlier.hop.account.clone().or(hop.account.take());
+        hop.account = current.account.clone().or(hop.account.take());
         if let Some(token) = &hop.user_token {
             calls.renew_task(&agent.name, task, principal, token);
             hop.user_token = earlier.user_token();

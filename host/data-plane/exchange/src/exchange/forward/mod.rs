@@ -60,6 +60,9 @@ impl Exchange {
         if callee.route.is_some() {
             callee.changed.clone_from(&admitted.changed);
         }
+        if let Some(task) = message_of(call).and_then(|message| message.task_id.as_deref()) {
+            interaction.restrict_task(task).await?;
+        }
         if let Some(grant) = grant {
             grant.consume(self).await?;
         }
@@ -108,10 +111,10 @@ impl Exchange {
                     check_task_not_finished(call, &first)?;
                     // Record the task's owner before the task can be queried or notified.
                     interaction.note(&ResultMetadata::of(&first));
+                    interaction.store_chain(true).await?;
                     if interaction.has_new_owner() {
                         self.audit.owners_durable().await?;
                     }
-                    interaction.store_chain(true).await?;
                     let events = stream::iter([Ok(first)]).chain(events);
                     Ok(Done::Events(events.boxed()))
                 }

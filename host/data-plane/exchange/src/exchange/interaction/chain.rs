@@ -29,16 +29,23 @@ impl Interaction {
         exchange.control.task_ended(agent, task, Some(now_ms));
     }
 
-    /// Waits until the chain of a new task is durable, if its outcome record cannot do that. A stream's
+    /// Waits until a new task and its chain are durable, if its outcome record cannot do that. A stream's
     /// record comes too late, and no record may hold a data subject.
     pub(crate) async fn store_chain(&self, is_stream: bool) -> Result<(), Failure> {
         let is_needed = self.open_call.as_ref().is_some_and(|guard| {
-            let call = &guard.call;
-            let is_unrecorded = is_stream || call.hop.subject().is_some();
-            call.token.flags().is_restricted && is_unrecorded && call.task().is_some()
+            (is_stream || guard.call.hop.subject().is_some()) && guard.call.task().is_some()
         });
         match is_needed {
             true => self.exchange.audit.chains_durable().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Has a message's restrictions apply to the task that it continues, before the agent gets it.
+    pub(crate) async fn restrict_task(&self, task: &str) -> Result<(), Failure> {
+        let (calls, open) = (&self.exchange.delegation.calls, self.open_call.as_ref());
+        match open.is_some_and(|it| calls.restrict_task(&it.call.callee.name, task, &it.call.hop)) {
+            true => (self.exchange.audit.chains_durable().await).map_err(Failure::undelivered),
             false => Ok(()),
         }
     }
@@ -97,8 +104,8 @@ impl Interaction {
 
     /// The call, if its task keeps it open and an audit record may hold it. A sidecar stores its own.
     fn task_record(&self, guard: &CallGuard) -> Option<Box<CallRecord>> {
-        let is_carried =
-            self.exchange.delegation.role == Role::Nucleus && guard.call.hop.subject().is_none();
+        let is_carried = self.exchange.delegation.role == Role::Nucleus
+            && guard.call.current_hop().subject().is_none();
         is_carried.then(|| guard.task_record())?.map(Box::new)
     }
 }

@@ -183,7 +183,7 @@ impl OpenStream {
         self.authenticate()?;
         let end_of = |hop: &Arc<Hop>| exchange.delegation.calls.end_of(hop);
         if let Some(end) = self.stoppable.as_ref().and_then(end_of) {
-            return Err(crate::exchange::admission::chain::stopped(end).into());
+            return Err(crate::exchange::admission::chain::ended(end));
         }
         let mut grant = self.grant.lock();
         if let Some(grant) = &mut *grant {

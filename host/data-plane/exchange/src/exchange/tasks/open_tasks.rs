@@ -63,6 +63,15 @@ impl Exchange {
             }
             known_stops = stops;
             let mut stopped = calls.to_end();
+            for (token, _) in &cancelled {
+                // Its cancellation has expired, so the ended call has to remember it.
+                if calls
+                    .get(*token)
+                    .is_some_and(|call| calls.end_of(&call.hop).is_none())
+                {
+                    calls.close_as(*token, End::Cancelled);
+                }
+            }
             cancelled.retain(|(token, _)| calls.get(*token).is_some());
             stopped.retain(|call| !cancelled.contains(&(call.token, call.user_token())));
             let cancelling = stream::iter(stopped).map(|call| self.cancel(call));
@@ -121,10 +130,6 @@ impl Exchange {
                 );
             }
             _ => {}
-        }
-        // A cancellation is forgotten soon, so the ended call has to remember it.
-        if self.delegation.calls.end_of(&call.hop) == Some(End::Cancelled) {
-            self.delegation.calls.close(call.token);
         }
         Some((call.token, user_token))
     }

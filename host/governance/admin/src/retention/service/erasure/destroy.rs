@@ -58,7 +58,9 @@ pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<ErasedCounts, 
         Some(&key.caller) == owner.as_ref()
             || found.tasks.contains(&(key.task.clone(), key.agent.clone()))
     })?;
-    kgents_records::chains::erase(&handles.store, subject).map_err(unavailable)?;
+    (handles.journal.chains())
+        .erase(subject, handles.context.now_ms())
+        .map_err(unavailable)?;
     remove_copies(handles)?;
 
     let mut keys = 0;
