@@ -24,6 +24,7 @@ const CASES: &str = r#"
 "agents-signal" | Agent:a emit Pheromone:WARNING | eve emit Pheromone:WARNING
 "no-loud-signals" | ada emit Pheromone:A intensity_percent=51 | Agent:a emit Pheromone:A intensity_percent=51
 "no-chaos" | ada emit Pheromone:WARNING | ada emit Pheromone:CHAOS
+"desk" | Agent:desk infer Mesh:m model=a | Agent:other infer Mesh:m model=a
 "dev" | dev infer Mesh:m model=a | dev remove a
 Reflex::"moderate" | Reflex:moderate screen a | Reflex:other screen a
 "payments-for-finance" | Agent:a invoke payments on_behalf_of=ada on_behalf_of.groups=finance | Agent:a invoke payments on_behalf_of=eve

@@ -69,7 +69,7 @@ struct Link {
 struct Statement {
     /// All callers so far, if the nucleus signs. Otherwise the signer is the caller.
     callers: Vec<Principal>,
-    /// The class that the signer declared, or else the first of its callers.
+    /// The class that the signer declared, or else one that no earlier statement has.
     data_class: Option<String>,
     /// The SPIFFE ID that is called.
     callee: String,
@@ -169,9 +169,8 @@ impl Prover {
                     } else {
                         Vec::new()
                     },
-                    // A follow-up may have inherited a class that no earlier statement has.
                     data_class: (hop.callers.last()?.data_class())
-                        .or_else(|| hop.callers.iter().find_map(Principal::data_class))
+                        .or_else(|| self.unproven_class(hop))
                         .map(str::to_owned),
                     callee: callee.to_owned(),
                     is_enforced: hop.is_enforced,
@@ -185,6 +184,22 @@ impl Prover {
         Some(SentHop {
             proof: earlier.iter().cloned().chain([link]).collect(),
             ..SentHop::unproven(hop)
+        })
+    }
+
+    /// A class of `hop` that no statement has, because another message to its task declared it.
+    fn unproven_class<'a>(&self, hop: &'a Hop) -> Option<&'a str> {
+        let links = hop.proof.iter().filter_map(|link| self.verified(link));
+        let proven: Vec<_> = links
+            .flat_map(|link| self.callers(&link))
+            .flatten()
+            .collect();
+        let mut classes = hop.callers.iter().flat_map(Principal::data_classes);
+        classes.find(|class| {
+            !proven
+                .iter()
+                .flat_map(Principal::data_classes)
+                .any(|it| it == *class)
         })
     }
 

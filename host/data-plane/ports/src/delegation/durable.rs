@@ -58,8 +58,12 @@ impl<'a> Restorer<'a> {
             self.calls.keep(*call);
         }
         if let Some((agent, task)) = &effects.ended_task {
-            self.calls.end_task(agent, task);
-            self.calls.cancel_below(agent, &effects.cancelled, at_ms);
+            if effects.cancelled.is_empty() {
+                self.calls.end_task(agent, task);
+            } else {
+                self.calls.cancel_below(agent, &effects.cancelled, at_ms);
+                self.calls.cancel_task(agent, task, at_ms);
+            }
         }
     }
 }
