@@ -99,7 +99,7 @@ pub struct MeshFile {
     pub providers: BTreeMap<Label, Provider>,
     /// Stable names for ordered lists of models, across providers.
     pub aliases: BTreeMap<String, Alias>,
-    /// What a call of a language model reserves in its budget.
+    /// The reservation mode for language model calls.
     pub reservations: Reservations,
     /// Durability, retention and archive of the audit trail.
     pub audit: Audit,

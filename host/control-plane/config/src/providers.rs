@@ -120,7 +120,7 @@ pub struct Price {
     pub service_tiers: BTreeMap<String, f64>,
 }
 
-/// What a call of a language model reserves.
+/// The reservation mode for language model calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reservations {

@@ -29,7 +29,7 @@ type Records = Arc<[TaskOwner]>;
 /// The ids in a request that one provider issued to the caller.
 pub(crate) type Owned = BTreeMap<String, Option<Box<StoredState>>>;
 
-/// Who received the ids in a request.
+/// The owners of the ids in a request.
 #[derive(Default)]
 pub(crate) struct Found {
     /// The caller's own, by provider.

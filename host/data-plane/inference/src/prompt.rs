@@ -23,7 +23,7 @@ const MARKS_MAX: usize = 16_384;
 const TOKEN: u64 = 100;
 /// Encrypted reasoning is the base64 form of text with about four bytes a token.
 const ENCRYPTED_BYTES_PER_TOKEN: u64 = 6;
-/// What vendors count for a screenshot.
+/// The typical token count of a screenshot.
 const IMAGE_TOKENS: u64 = 1500;
 /// A second of audio has 10 to 32 tokens, and 20 to 40 kB in base64.
 const AUDIO_BYTES_PER_TOKEN: u64 = 1000;

@@ -74,7 +74,7 @@ delegation:
   enforce: false
   charge: caller
 
-# What a call of a language model reserves in its budget. With `estimate`, calls in flight
+# The reservation mode for language model calls. With `estimate`, calls in flight
 # can overrun a limit. The default, `worst-case`, is a hard ceiling, but refuses long
 # contexts early, and request fields that the mesh cannot price.
 reservations: estimate

@@ -43,7 +43,7 @@ pub(super) struct RecordEffects {
     /// Conversations that began.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conversations: Vec<TaskOwner>,
-    /// What changed for the call's request.
+    /// The changes of the call's request.
     #[serde(default, skip_serializing_if = "ChainEffects::is_empty")]
     pub chain: ChainEffects,
     /// What changed for a sidecar.

@@ -12,7 +12,7 @@ use kgents_ports::trace::is_traceparent;
 use kgents_types::Call;
 use std::sync::OnceLock;
 
-/// What an HTTP request adds to each of its calls.
+/// The context that an HTTP request adds to each of its calls.
 pub(super) struct RequestContext {
     traceparent: Option<String>,
     propagated: Vec<(String, String)>,

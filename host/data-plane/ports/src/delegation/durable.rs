@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Account, AccountRecord, CallRecord, OpenCalls};
 
-/// What one audit record changes about its request. Applying it twice does no harm.
+/// The changes that one audit record makes to its request. They are idempotent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ChainEffects {

@@ -1,4 +1,4 @@
-//! What is remembered of a call whose token gives no rights any more.
+//! The cached facts of a call whose token is no longer valid.
 
 use super::Hop;
 use crate::principal::Declarations;

@@ -130,7 +130,7 @@ impl OpenCalls {
         self.table.lock().calls.values().cloned().collect()
     }
 
-    /// What is known about the token of a call that is not open here.
+    /// Looks up a token whose call is not open here, in the ended calls and the stops.
     pub fn ended(&self, token: Token) -> Option<Ended> {
         let known = self.ended.get(&token);
         let stopped = self.stopped.read();

@@ -30,7 +30,7 @@ pub struct Presented {
     pub invalid: Option<Invalid>,
     /// The open call that the token refers to.
     pub parent: Option<Arc<OpenCall>>,
-    /// What is known about the call of a token that was not accepted.
+    /// The call that a rejected token referred to, if it is known.
     pub ended: Option<Box<Ended>>,
     /// The data classes and the subject of that call, and of the task that this call continues.
     pub inherited: Declarations,
