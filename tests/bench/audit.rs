@@ -191,7 +191,7 @@ fn outcome(number: usize) -> (usize, Record) {
             target: "l-gent".into(),
             method: "SendMessage".into(),
             operation: None,
-            input_hash: format!("hmac-sha256:{number:064x}"),
+            input_hash: format!("hmac-sha256:{number:064x}").into(),
             ..Default::default()
         },
         decision: Decision {

@@ -69,21 +69,21 @@ impl TrailWriter {
         let mut spec = Spec {
             timestamp: timestamp(at_ms),
             agent: Agent {
-                name: caller.to_owned(),
-                svid: format!("spiffe://eu.example/agents/{caller}"),
-                cluster: self.cluster.clone(),
+                name: caller.into(),
+                svid: format!("spiffe://eu.example/agents/{caller}").into(),
+                cluster: self.cluster.as_str().into(),
             },
             action: Action {
-                kind: "INVOKE".to_owned(),
-                target: target.to_owned(),
-                method: "SendMessage".to_owned(),
+                kind: "INVOKE".into(),
+                target: target.into(),
+                method: "SendMessage".into(),
                 operation: None,
-                input_hash: format!("hmac-sha256:{:064x}", self.count),
+                input_hash: format!("hmac-sha256:{:064x}", self.count).into(),
                 ..Default::default()
             },
             decision: Decision {
                 outcome: DecisionOutcome::Allowed,
-                policy: "agents".to_owned(),
+                policy: "agents".into(),
                 policies_checked: Vec::new(),
                 latency_ms: 47,
                 reason: None,
@@ -92,8 +92,8 @@ impl TrailWriter {
             },
             routing: None,
             trace: Trace {
-                trace_id: format!("{:032x}", self.count),
-                span_id: format!("{:016x}", self.count),
+                trace_id: format!("{:032x}", self.count).into(),
+                span_id: format!("{:016x}", self.count).into(),
             },
             processing: Processing::default(),
         };
@@ -122,8 +122,8 @@ impl TrailWriter {
         let [_, _, _, random @ ..] = (self.count + 1).to_be_bytes();
         for kind in ["ERASURE_REQUEST", "ERASURE_DONE", "ERASURE_RECEIPT"] {
             self.call(at_ms, ("agent-0", "subject"), |spec| {
-                (spec.action.kind, spec.action.method) = (kind.to_owned(), "Compliance".to_owned());
-                spec.action.operation = Some(event_name(at_ms, random));
+                (spec.action.kind, spec.action.method) = (kind.into(), "Compliance".into());
+                spec.action.operation = Some(event_name(at_ms, random).into());
             });
         }
     }

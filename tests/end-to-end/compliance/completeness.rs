@@ -74,7 +74,7 @@ fn every_class_and_model_call_is_counted_and_a_returned_sidecar_is_no_gap() {
             });
         }
         trail.call(START_MS, ("a", "mesh"), |spec| {
-            spec.action.kind = "INFER".to_owned();
+            spec.action.kind = "INFER".into();
             spec.processing.data_class = Some("eu".to_owned());
             let provider = Some("p".to_owned());
             spec.processing.inference = Some(Inference {
@@ -88,7 +88,7 @@ fn every_class_and_model_call_is_counted_and_a_returned_sidecar_is_no_gap() {
             ("SIDECAR", "sidecar:a"),
         ] {
             trail.call(START_MS, ("pod", sidecar), |spec| {
-                (spec.action.kind, spec.action.method) = (kind.to_owned(), "Sidecar".to_owned());
+                (spec.action.kind, spec.action.method) = (kind.into(), "Sidecar".into());
                 spec.action.operation = Some("returned after it was lost".to_owned());
             });
         }

@@ -261,7 +261,7 @@ fn every_kind_of_anomaly_and_gap_is_found_and_names_are_escaped() {
             };
         });
         trail.call(START_MS, ("pod", "sidecar:pod"), |spec| {
-            (spec.action.kind, spec.action.method) = ("GAP".to_owned(), "Sidecar".to_owned())
+            (spec.action.kind, spec.action.method) = ("GAP".into(), "Sidecar".into())
         });
     });
     let found = mesh.json(&DECEMBER);

@@ -197,9 +197,9 @@ fn check_log(state: &State) {
             let intent = Record::Intent(Intent {
                 event,
                 timestamp_ms: NOW_MS,
-                svid: "spiffe://eu.example/users/alice".to_owned(),
-                action: "INVOKE".to_owned(),
-                target: "parrot".to_owned(),
+                svid: "spiffe://eu.example/users/alice".into(),
+                action: "INVOKE".into(),
+                target: "parrot".into(),
                 carried: None,
             });
             let position = log.append(&intent).unwrap();

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::event::AgentAuditEvent;
 
@@ -25,8 +26,8 @@ pub enum Pairing {
 pub struct Calls {
     /// Maps (caller, caller's event name) to the name and side of the event seen so far.
     #[serde(with = "crate::pairs")]
-    unpaired: HashMap<(String, String), (String, Side)>,
-    order: VecDeque<(String, String)>,
+    unpaired: HashMap<(SmolStr, SmolStr), (SmolStr, Side)>,
+    order: VecDeque<(SmolStr, SmolStr)>,
     unpaired_max: Option<usize>,
 }
 
@@ -53,17 +54,17 @@ impl Calls {
         let metadata = &event.metadata;
         let (call, side) = match (&metadata.caller_event, &metadata.recorded_by) {
             (None, None) => return Pairing::First,
-            (None, Some(_)) => (&metadata.name, Side::Caller),
-            (Some(call), None) => (call, Side::Nucleus),
-            (Some(call), Some(_)) => (call, Side::Callee),
+            (None, Some(_)) => (metadata.name.clone(), Side::Caller),
+            (Some(call), None) => (call.into(), Side::Nucleus),
+            (Some(call), Some(_)) => (call.into(), Side::Callee),
         };
-        let key = (event.spec.agent.svid.clone(), call.clone());
+        let key = (event.spec.agent.svid.clone(), call);
         // Only opposite ends pair, so that a caller cannot hide calls by repeating a name.
         if let Some((name, seen)) = self.unpaired.remove(&key)
             && (seen == Side::Caller) != (side == Side::Caller)
         {
             return if side < seen {
-                Pairing::Replaces(name)
+                Pairing::Replaces(name.into())
             } else {
                 Pairing::Repeats
             };

@@ -1,12 +1,15 @@
 //! The audit event for one interaction: caller, target, decision and reason. It never holds
 //! content; the input appears only as a keyed hash.
 //!
+//! The fields that every event has are `SmolStr`s, so that building one allocates little.
+//!
 //! Schema `audit.kgents.io/v1 AgentAuditEvent`.
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 /// The schema's version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -44,7 +47,7 @@ pub struct AgentAuditEvent {
 impl AgentAuditEvent {
     /// An event under `name` (see [`event_name`]).
     #[must_use]
-    pub fn new(name: impl Into<String>, spec: Spec) -> Self {
+    pub fn new(name: impl Into<SmolStr>, spec: Spec) -> Self {
         Self {
             api_version: ApiVersion::V1,
             kind: Kind::AgentAuditEvent,
@@ -76,7 +79,8 @@ impl AgentAuditEvent {
 #[schemars(rename = "AuditMetadata")]
 pub struct Metadata {
     /// Unique in the log, and shared with the event's intent. See [`event_name`].
-    pub name: String,
+    #[schemars(with = "String")]
+    pub name: SmolStr,
     /// The sidecar that recorded it; absent for the nucleus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorded_by: Option<String>,
@@ -251,11 +255,14 @@ impl Processing {
 #[schemars(rename = "AuditCaller")]
 pub struct Agent {
     /// The caller's short name.
-    pub name: String,
+    #[schemars(with = "String")]
+    pub name: SmolStr,
     /// The caller's SPIFFE id.
-    pub svid: String,
+    #[schemars(with = "String")]
+    pub svid: SmolStr,
     /// The caller's cluster.
-    pub cluster: String,
+    #[schemars(with = "String")]
+    pub cluster: SmolStr,
 }
 
 /// An operation and its target.
@@ -265,11 +272,14 @@ pub struct Action {
     /// The operation, in capitals: `INVOKE`, `ROUTE`, `LIST`… Producers use a closed enum. It is
     /// a string here so that old logs stay readable.
     #[serde(rename = "type")]
-    pub kind: String,
+    #[schemars(with = "String")]
+    pub kind: SmolStr,
     /// The agent or thing acted upon.
-    pub target: String,
+    #[schemars(with = "String")]
+    pub target: SmolStr,
     /// The protocol's method, such as `SendMessage`.
-    pub method: String,
+    #[schemars(with = "String")]
+    pub method: SmolStr,
     /// The operation and object that a message requested of a built-in agent, such as
     /// `allocate translation`. Policies were evaluated for it as well as for the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -294,7 +304,8 @@ pub struct Action {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diff: Option<String>,
     /// Keyed hash of the input: `hmac-sha256:` and 64 hex digits.
-    pub input_hash: String,
+    #[schemars(with = "String")]
+    pub input_hash: SmolStr,
 }
 
 impl Action {
@@ -331,9 +342,11 @@ pub struct Decision {
     /// How it ended.
     pub outcome: DecisionOutcome,
     /// The deciding policy's id.
-    pub policy: String,
+    #[schemars(with = "String")]
+    pub policy: SmolStr,
     /// The ids of all evaluated policies.
-    pub policies_checked: Vec<String>,
+    #[schemars(with = "Vec<String>")]
+    pub policies_checked: Vec<SmolStr>,
     /// From arrival to the end, in milliseconds.
     pub latency_ms: u64,
     /// The stable code of a denial or failure.
@@ -362,7 +375,8 @@ pub struct Shadow {
 #[schemars(rename = "AuditRouting")]
 pub struct Routing {
     /// The routing stage that decided, such as `exact` or `search`.
-    pub method: String,
+    #[schemars(with = "String")]
+    pub method: SmolStr,
     /// Calibrated probability that the target is right: 0.0 to 1.0.
     pub confidence: f64,
     /// Whether no agent matched, so that the fallback agent was used.
@@ -377,26 +391,32 @@ pub struct Routing {
 #[schemars(rename = "AuditTrace")]
 pub struct Trace {
     /// 32 hex digits.
-    pub trace_id: String,
+    #[schemars(with = "String")]
+    pub trace_id: SmolStr,
     /// 16 hex digits.
-    pub span_id: String,
+    #[schemars(with = "String")]
+    pub span_id: SmolStr,
 }
 
 /// Builds an event name such as `evt-2025-12-11-143052-b7d9f0a1c2` from the start time (since the
 /// Unix epoch) and 5 random bytes. Two names from the same second collide about once in 10^12.
 #[must_use]
-pub fn event_name(timestamp_ms: u64, random: [u8; 5]) -> String {
-    let at = civil(timestamp_ms);
-    let (hour, minute, second) = (at.hour(), at.minute(), at.second());
-    let (date, random) = (at.date(), hex::encode(random));
-    format!("evt-{date}-{hour:02}{minute:02}{second:02}-{random}")
+pub fn event_name(timestamp_ms: u64, random: [u8; 5]) -> SmolStr {
+    let mut name = *b"evt-0000-00-00-000000-##########";
+    let (time, suffix) = name.split_at_mut(22);
+    fill_zeros(time, decimal_time(timestamp_ms) / 1000);
+    // It cannot fail, since the lengths match.
+    let _ = hex::encode_to_slice(random, suffix);
+    str::from_utf8(&name).unwrap_or_default().into()
 }
 
 /// `timestamp_ms` (since the Unix epoch) as RFC 3339: `2025-12-11T14:30:52.123Z`.
 /// Saturates at the end of the year 9999, the last that RFC 3339 can express.
 #[must_use]
 pub fn timestamp(timestamp_ms: u64) -> String {
-    format!("{:.3}Z", civil(timestamp_ms))
+    let mut text = *b"0000-00-00T00:00:00.000Z";
+    fill_zeros(&mut text, decimal_time(timestamp_ms));
+    str::from_utf8(&text).unwrap_or_default().to_owned()
 }
 
 /// Parses the output of [`timestamp`] into milliseconds since the Unix epoch.
@@ -408,10 +428,23 @@ pub fn read_timestamp(text: &str) -> Option<u64> {
 
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
-/// The date and time in UTC.
-fn civil(timestamp_ms: u64) -> DateTime {
+/// The date and time in UTC as a number with the digits `YYYYMMDDhhmmssSSS`.
+fn decimal_time(timestamp_ms: u64) -> u64 {
     let timestamp_ms = i64::try_from(timestamp_ms).unwrap_or(i64::MAX);
-    EPOCH.saturating_add(SignedDuration::from_millis(timestamp_ms))
+    let at = EPOCH.saturating_add(SignedDuration::from_millis(timestamp_ms));
+    let parts = [at.month(), at.day(), at.hour(), at.minute(), at.second()];
+    let append = |number, part| number * 100 + i64::from(part);
+    let seconds = parts.into_iter().fold(i64::from(at.year()), append);
+    (seconds * 1000 + i64::from(at.millisecond())).unsigned_abs()
+}
+
+/// Replaces the zeros of `template` with the last digits of `number`. Every call has two such texts,
+/// and `format!` takes ten times as long.
+fn fill_zeros(template: &mut [u8], mut number: u64) {
+    for digit in template.iter_mut().rev().filter(|byte| **byte == b'0') {
+        *digit += (number % 10) as u8;
+        number /= 10;
+    }
 }
 
 #[cfg(test)]

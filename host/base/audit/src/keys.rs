@@ -11,14 +11,15 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use kgents_storage_api::Documents;
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use smol_str::SmolStr;
 
 use crate::error::Error;
-use crate::merkle::to_hex;
 
 /// File of the seed that signs heads, in the key folder.
 pub const SIGNER_FILE: &str = "audit-signer.key";
 /// File of the key that hashes inputs, in the key folder.
 pub const INPUT_FILE: &str = "audit-input.key";
+const INPUT_HASH_PREFIX: &[u8] = b"hmac-sha256:";
 
 /// The log's secrets. Store them outside the log's folder, since the signing seed is enough to
 /// rewrite history. `Debug` hides them.
@@ -54,9 +55,13 @@ impl Keys {
     /// Returns `hmac-sha256:` and the HMAC of `bytes` in hex. An unkeyed hash of a short text
     /// could be brute-forced.
     #[must_use]
-    pub fn input_hash(&self, bytes: &[u8]) -> String {
-        let tag = hmac::sign(&self.input, bytes);
-        format!("hmac-sha256:{}", to_hex(tag.as_ref()))
+    pub fn input_hash(&self, bytes: &[u8]) -> SmolStr {
+        let mut text = [0; INPUT_HASH_PREFIX.len() + 64];
+        let (prefix, digits) = text.split_at_mut(INPUT_HASH_PREFIX.len());
+        prefix.copy_from_slice(INPUT_HASH_PREFIX);
+        // It cannot fail, since the lengths match.
+        let _ = hex::encode_to_slice(hmac::sign(&self.input, bytes), digits);
+        str::from_utf8(&text).unwrap_or_default().into()
     }
 
     /// The signer of the log `origin`, if `dir` has its key.

@@ -268,7 +268,7 @@ impl Log {
 
     /// The keyed hash of an input, for `spec.action.input_hash`.
     #[must_use]
-    pub fn input_hash(&self, bytes: &[u8]) -> String {
+    pub fn input_hash(&self, bytes: &[u8]) -> smol_str::SmolStr {
         self.inner.keys.input_hash(bytes)
     }
 

@@ -3,13 +3,14 @@
 use std::collections::HashMap;
 
 use serde_json::value::RawValue;
+use smol_str::SmolStr;
 
 use crate::record::{Intent, Record, RecordSummary};
 use crate::segment::OpenIntent;
 
 #[derive(Clone, Default)]
 pub(crate) struct OpenIntents {
-    by_event: HashMap<Box<str>, (u64, Box<[u8]>)>,
+    by_event: HashMap<SmolStr, (u64, Box<[u8]>)>,
 }
 
 impl OpenIntents {

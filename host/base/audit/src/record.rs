@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use smol_str::SmolStr;
 
 use crate::error::Error;
 use crate::event::AgentAuditEvent;
@@ -28,15 +29,15 @@ pub enum Record {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Intent {
     /// The name that the event will have.
-    pub event: String,
+    pub event: SmolStr,
     /// When it began, in milliseconds since the Unix epoch.
     pub timestamp_ms: u64,
     /// The caller's SPIFFE id.
-    pub svid: String,
+    pub svid: SmolStr,
     /// The operation, as in `spec.action.type`.
-    pub action: String,
+    pub action: SmolStr,
     /// The agent or thing acted upon.
-    pub target: String,
+    pub target: SmolStr,
     /// Opaque state that must survive a crash from here on, such as the reserved budget.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub carried: Option<Box<RawValue>>,
@@ -115,15 +116,15 @@ impl Record {
 /// A record's kind and event name, the only parts that the log itself needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RecordSummary {
-    Intent(Box<str>),
-    Outcome(Box<str>),
+    Intent(SmolStr),
+    Outcome(SmolStr),
 }
 
 impl RecordSummary {
     pub(crate) fn of(record: &Record) -> Self {
         match record {
-            Record::Intent(intent) => Self::Intent(intent.event.as_str().into()),
-            Record::Outcome(outcome) => Self::Outcome(outcome.event.metadata.name.as_str().into()),
+            Record::Intent(intent) => Self::Intent(intent.event.clone()),
+            Record::Outcome(outcome) => Self::Outcome(outcome.event.metadata.name.clone()),
         }
     }
 
@@ -132,7 +133,7 @@ impl RecordSummary {
         #[derive(Deserialize)]
         #[serde(rename_all = "snake_case")]
         enum Shape {
-            Intent { event: Box<str> },
+            Intent { event: SmolStr },
             Outcome { event: Event },
         }
         #[derive(Deserialize)]
@@ -141,7 +142,7 @@ impl RecordSummary {
         }
         #[derive(Deserialize)]
         struct Name {
-            name: Box<str>,
+            name: SmolStr,
         }
         match serde_json::from_slice(bytes).map_err(|error| error.to_string())? {
             Shape::Intent { event } => Ok(Self::Intent(event)),
@@ -222,9 +223,9 @@ mod tests {
             Record::Intent(Intent {
                 event: event.into(),
                 timestamp_ms: 0,
-                svid: String::new(),
-                action: String::new(),
-                target,
+                svid: Default::default(),
+                action: Default::default(),
+                target: target.into(),
                 carried: None,
             })
         };
@@ -261,7 +262,7 @@ mod tests {
 
         #[test]
         fn any_intent_round_trips(event in "\\PC{1,20}", at in any::<u64>(), target in "\\PC*") {
-            let intent = Intent { event, timestamp_ms: at, svid: target.clone(), action: "X".into(), target, carried: None };
+            let intent = Intent { event: event.into(), timestamp_ms: at, svid: target.as_str().into(), action: "X".into(), target: target.into(), carried: None };
             let mut bytes = Vec::new();
             Record::Intent(intent.clone()).encode(&mut bytes).unwrap();
             let Record::Intent(decoded) = Record::decode(&bytes).unwrap() else { panic!("an intent was written") };

@@ -191,11 +191,11 @@ impl SubjectKey {
 
     /// Like [`Keys::input_hash`](crate::Keys::input_hash), but with this subject's key.
     #[must_use]
-    pub fn input_hash(&self, input: &[u8]) -> String {
+    pub fn input_hash(&self, input: &[u8]) -> smol_str::SmolStr {
         let mut context = hmac::Context::with_key(&self.0);
         context.update(b"input");
         context.update(input);
-        format!("hmac-sha256:{}", to_hex(context.sign().as_ref()))
+        format!("hmac-sha256:{}", to_hex(context.sign().as_ref())).into()
     }
 }
 

@@ -210,9 +210,9 @@ impl RevertedChanges {
         }
         let target = action.target.clone();
         match action.kind.as_str() {
-            "REGISTER" => self.agents_registered.insert(target),
-            "CREATE_KEY" => self.keys_created.insert(target),
-            "REMOVE" => self.agents_removed.insert(target),
+            "REGISTER" => self.agents_registered.insert(target.into()),
+            "CREATE_KEY" => self.keys_created.insert(target.into()),
+            "REMOVE" => self.agents_removed.insert(target.into()),
             "FEDERATION" => {
                 let cluster = target.trim_start_matches("cluster:");
                 let change = action.operation.as_deref().unwrap_or_default();

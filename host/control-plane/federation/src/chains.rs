@@ -69,7 +69,7 @@ impl Federation {
         let share = trace.token.zip(hop.account.as_ref());
         let cap = share.map(|(ticket, account)| self.reserve_share(member, ticket, account));
         Ok(Some(Chain {
-            request: hop.request.clone(),
+            request: hop.request.to_string(),
             parent: hop.parent.clone(),
             depth: hop.depth,
             is_enforced: hop.is_enforced || self.services.exchange.delegation.settings.is_enforced,
@@ -92,7 +92,7 @@ impl Federation {
             return Err(Failure::new(FailureKind::Malformed, message));
         }
         let mut hop = Hop {
-            request: chain.request,
+            request: chain.request.into(),
             ..Hop::default()
         };
         if let Some(ticket) = chain.returned {

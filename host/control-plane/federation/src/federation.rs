@@ -207,7 +207,7 @@ impl Federation {
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        "Federation".clone_into(&mut event.spec.action.method);
+        event.spec.action.method = "Federation".into();
         tracing::info!(cluster, operation, "federation");
         // The audit adapter logs a failure, and the change cannot be undone.
         let _ = exchange.audit.conclude(event, Effects::default());

@@ -315,7 +315,7 @@ impl Sidecars {
         }
         self.services.cards.admit(&card).await?;
         let mut event = self.event("REGISTER", principal.svid(), &name, "by its sidecar", None);
-        event.spec.action.target.clone_from(&name);
+        event.spec.action.target = name.as_str().into();
         let registrar = self.services.registrar.clone();
         blocking(move || {
             registrar.register(vec![Entry {

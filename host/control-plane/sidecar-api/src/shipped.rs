@@ -192,7 +192,7 @@ impl Sender<'_> {
             return Err(INVALID);
         }
         (metadata.recorded_by, metadata.caller_unverified) = (Some(self.id.to_owned()), false);
-        self.cluster.clone_into(&mut spec.agent.cluster);
+        spec.agent.cluster = self.cluster.into();
         let usage = &mut spec.processing;
         if usage.tokens > Some(self.claim_tokens_max) {
             usage.claimed_tokens = usage.tokens.replace(self.claim_tokens_max);
@@ -221,7 +221,7 @@ impl Sender<'_> {
             && !spec.processing.sent;
         // A request with an invalid header is refused before it has a caller.
         if is_refusal && spec.agent.svid.is_empty() {
-            (spec.agent.name, spec.agent.svid) = (who.name().to_owned(), who.svid().to_owned());
+            (spec.agent.name, spec.agent.svid) = (who.name().into(), who.shared_svid());
         }
         if spec.agent.svid != who.svid() {
             return Err(OF_OTHERS);
@@ -239,7 +239,8 @@ impl Sender<'_> {
             Some(_) if !is_refusal => return Err(FORBIDDEN),
             // The sidecar cannot tell a hidden agent from a missing one.
             Some(policy) if spec.decision.reason.as_deref() == Some(unknown_agent()) => {
-                (spec.decision.outcome, spec.decision.policy) = (DecisionOutcome::Denied, policy);
+                (spec.decision.outcome, spec.decision.policy) =
+                    (DecisionOutcome::Denied, policy.into());
             }
             _ => {}
         }

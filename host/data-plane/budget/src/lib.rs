@@ -197,7 +197,7 @@ impl Ledger {
             self.open_share(namespace, now_ms);
             // The account's budget was deleted during the call. The usage still counts against the
             // share.
-            if !self.accounts.contains_key(&reserved.account) {
+            if !self.accounts.contains_key(reserved.account.as_str()) {
                 self.entry(&reserved.account, now_ms).terms.owner = Some(namespace.clone());
             }
         }
@@ -621,7 +621,7 @@ mod tests {
             let reserved = Reservation {
                 cost_micros: 0,
                 namespace: None,
-                account: account.clone(),
+                account: account.as_str().into(),
                 consumer: "ada".into(),
                 tokens: n,
             };

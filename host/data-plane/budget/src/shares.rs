@@ -72,8 +72,8 @@ impl Ledger {
             self.open_share(namespace, now_ms);
         }
         Reservation {
-            account: self.payer(principal),
-            consumer: principal.entity().to_owned(),
+            account: self.payer(principal).into(),
+            consumer: principal.entity().into(),
             namespace,
             ..Reservation::default()
         }

@@ -58,7 +58,7 @@ pub(crate) fn convert(finished: Finished, batch: &mut Vec<SpanData>) {
         ("INVOKE", _) => "agent.invoke".into(),
         ("HOLD_CALL", _) => "approval.wait".into(),
         (_, Some(call)) => format!("{} {}", model_operation(&event), call.model).into(),
-        _ => spec.action.method.clone().into(),
+        _ => spec.action.method.to_string().into(),
     };
     batch.push(SpanData {
         parent_span_id: parent_id
@@ -113,7 +113,7 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
         spec.routing.as_ref(),
         spec.processing.inference.as_ref(),
     );
-    let text = |text: &String| Some(Value::from(text.clone()));
+    let text = |text: &str| Some(Value::from(text.to_owned()));
     let count = |count: Option<u64>| Some(Value::I64(count?.try_into().ok()?));
     let (is_invoke, is_mcp) = (action.kind == "INVOKE", action.method.contains('/'));
     let is_a2a =
@@ -178,7 +178,7 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
             "a2a.task.id",
             spec.processing
                 .task
-                .as_ref()
+                .as_deref()
                 .filter(|_| is_a2a)
                 .and_then(text),
         ),

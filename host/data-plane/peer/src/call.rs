@@ -302,7 +302,7 @@ pub async fn serve(
         // The exchange adds the caller itself.
         hop.callers.pop();
         if hop.callers.is_empty() {
-            (hop.request, hop.parent) = (String::new(), None);
+            (hop.request, hop.parent) = (Default::default(), None);
         }
         Ok(Arc::new(hop))
     });

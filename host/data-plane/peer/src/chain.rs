@@ -97,9 +97,9 @@ impl SentHop {
     /// A hop without proof: the receiver takes the call for the first of its request.
     pub fn unproven(hop: &Hop) -> Self {
         Self {
-            request: hop.request.clone(),
+            request: hop.request.to_string(),
             parent: hop.parent.clone(),
-            event: hop.event.clone(),
+            event: hop.event.to_string(),
             depth: hop.depth,
             tickets: hop.tickets.clone(),
             cluster_tickets: hop.cluster_tickets.clone(),
@@ -124,9 +124,9 @@ impl SentHop {
             return Err(Invalid::Unproven);
         }
         Ok(Hop {
-            request: self.request,
+            request: self.request.into(),
             parent: self.parent,
-            event: self.event,
+            event: self.event.into(),
             depth: self.depth,
             tickets: self.tickets,
             cluster_tickets: self.cluster_tickets,

@@ -3,6 +3,7 @@
 
 use crate::delegation::{Hop, Token};
 use kgents_a2a::head::{PROPAGATED, PROPAGATED_BYTES_MAX, TRACEPARENT_BYTES_MAX};
+use smol_str::SmolStr;
 use std::sync::{Arc, OnceLock};
 
 static PROPAGATORS: OnceLock<Propagators> = OnceLock::new();
@@ -42,11 +43,11 @@ impl Propagators {
 #[derive(Clone, Debug)]
 pub struct TraceContext {
     /// 32 lower-case hexadecimal digits, not all zero.
-    pub trace_id: String,
+    pub trace_id: SmolStr,
     /// Our span: 16 lower-case hexadecimal digits, not all zero.
-    pub span_id: String,
+    pub span_id: SmolStr,
     /// The caller's span, when there is one.
-    pub parent_id: Option<String>,
+    pub parent_id: Option<SmolStr>,
     /// The caller's sampling flag; true for a new trace.
     pub sampled: bool,
     /// The caller's `tracestate` and `baggage`, without a chain's token.
@@ -76,9 +77,9 @@ impl TraceContext {
         let span_id = hex_nonzero(span_random);
         match traceparent.and_then(parse) {
             Some((trace_id, parent, sampled)) => Self {
-                trace_id: trace_id.to_owned(),
+                trace_id: trace_id.into(),
                 span_id,
-                parent_id: Some(parent.to_owned()),
+                parent_id: Some(parent.into()),
                 sampled,
                 propagated: Vec::new(),
                 token: None,
@@ -124,8 +125,8 @@ impl TraceContext {
     /// The `traceparent` of an outgoing request.
     pub fn traceparent(&self) -> String {
         self.forwarded.clone().unwrap_or_else(|| {
-            let flags = u8::from(self.sampled);
-            format!("00-{}-{}-{flags:02x}", self.trace_id, self.span_id)
+            let flags = if self.sampled { "-01" } else { "-00" };
+            ["00-", &self.trace_id, "-", &self.span_id, flags].concat()
         })
     }
 
@@ -165,13 +166,16 @@ pub fn is_traceparent(header: &str) -> bool {
     parse(header).is_some()
 }
 
-fn hex_nonzero(bytes: &[u8]) -> String {
-    let text = hex::encode(bytes);
-    if text.bytes().all(|b| b == b'0') {
-        format!("{:0>width$}", 1, width = text.len())
-    } else {
-        text
+/// Up to 16 bytes in hexadecimal digits. An id of only zeros is invalid, so it becomes 1.
+fn hex_nonzero(bytes: &[u8]) -> SmolStr {
+    let mut digits = [0; 32];
+    let digits = digits.get_mut(..2 * bytes.len()).unwrap_or_default();
+    // It cannot fail, since the lengths match.
+    let _ = hex::encode_to_slice(bytes, digits);
+    if let Some(last) = digits.last_mut().filter(|_| bytes.iter().all(|b| *b == 0)) {
+        *last = b'1';
     }
+    str::from_utf8(digits).unwrap_or_default().into()
 }
 
 /// Returns the trace id, parent id and sampled flag. Higher versions are parsed like version 00, as

@@ -150,8 +150,8 @@ impl AdminContext {
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        admin_event.method.clone_into(&mut event.spec.action.method);
-        let name = event.metadata.name.clone();
+        event.spec.action.method = admin_event.method.into();
+        let name = event.metadata.name.to_string();
         exchange
             .audit
             .durable(exchange.audit.conclude(event, Effects::default())?)

@@ -53,7 +53,7 @@ impl Tally {
     fn add(&mut self, row: &Row<'_>, is_named: bool) {
         self.count += 1;
         if is_named && self.events.len() < NAMED_MAX {
-            self.events.push(row.event.metadata.name.clone());
+            self.events.push(row.event.metadata.name.to_string());
         }
     }
 }
@@ -98,7 +98,7 @@ impl Detector {
             ..Caller::default()
         });
         if spec.processing.claimed_tokens.is_some() && period.has(day) {
-            let key = (day, spec.action.target.clone());
+            let key = (day, spec.action.target.to_string());
             caller.excess_claims.entry(key).or_default().add(row, true);
         }
         if !row.is_interaction {

@@ -37,7 +37,7 @@ impl Tracker {
         match action.kind.as_str() {
             // A sidecar writes its own events, and could forge these.
             _ if metadata.recorded_by.is_some() => {}
-            REQUEST if is_in_period => self.requests.push(metadata.name.clone()),
+            REQUEST if is_in_period => self.requests.push(metadata.name.to_string()),
             RECEIPT => self.receipts.extend(action.operation.clone()),
             _ => {}
         }

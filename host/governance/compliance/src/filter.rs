@@ -52,7 +52,7 @@ impl Filter {
         let spec = &row.event.spec;
         self.caller
             .as_ref()
-            .is_none_or(|caller| [&spec.agent.name, &spec.agent.svid].contains(&caller))
+            .is_none_or(|caller| *caller == spec.agent.name || *caller == spec.agent.svid)
             && self
                 .target
                 .as_ref()

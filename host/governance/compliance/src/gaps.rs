@@ -34,11 +34,11 @@ pub struct Missing {
 
 impl Tracker {
     pub fn intent(&mut self, intent: Intent) {
-        self.open.insert(intent.event.clone(), intent);
+        self.open.insert(intent.event.to_string(), intent);
     }
 
     pub fn outcome(&mut self, event: &AgentAuditEvent, time: Timestamp) {
-        let (name, action) = (&event.metadata.name, &event.spec.action);
+        let (name, action) = (event.metadata.name.as_str(), &event.spec.action);
         self.open
             .remove(name)
             .or_else(|| self.interrupted.remove(name));

@@ -27,7 +27,7 @@ impl Loops {
             date: day.to_string(),
             kind: "loop".to_owned(),
             caller: row.origin().to_owned(),
-            target: Some(row.event.spec.action.target.clone()),
+            target: Some(row.event.spec.action.target.to_string()),
             count: 0,
             text: format!(
                 "a request of {} reached a loop limit; see `kgents audit tree {request}`",
@@ -38,7 +38,7 @@ impl Loops {
         });
         anomaly.count += 1;
         if anomaly.events.len() < NAMED_MAX {
-            anomaly.events.push(event.clone());
+            anomaly.events.push(event.to_string());
         }
         (anomaly.count == 1).then_some(&*anomaly)
     }

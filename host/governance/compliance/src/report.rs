@@ -196,8 +196,8 @@ impl Counts {
                 spec.processing
                     .to_cluster
                     .iter()
-                    .chain([&spec.agent.cluster])
-                    .cloned(),
+                    .cloned()
+                    .chain([spec.agent.cluster.to_string()]),
             );
         }
         self.add_residency(row, area);
@@ -256,9 +256,9 @@ impl Counts {
                     let (event, target) =
                         (row.event.metadata.name.clone(), spec.action.target.clone());
                     residency.violations.push(Violation {
-                        event,
+                        event: event.into(),
                         data_class: class.clone(),
-                        target,
+                        target: target.into(),
                         region: region.clone(),
                     });
                 }

@@ -146,7 +146,7 @@ mod tests {
         let used = json!({ "tokens": 7, "inference": { "cost_micros": 3 } });
         let nucleus = call("ada", json!({ "callerEvent": "evt" }), used);
         let mut sidecar = call("ada", json!({ "recordedBy": "s" }), json!({ "tokens": 7 }));
-        sidecar.spec.action.kind = "INFER".to_owned();
+        sidecar.spec.action.kind = "INFER".into();
         let expected = json!([{
             "caller": "ada", "requests": 0, "calls": 1, "agent_tokens": 0, "model_tokens": 7, "cost_micros": 3,
         }]);

@@ -66,7 +66,7 @@ impl ToolCounter {
             return;
         };
         self.total.add(row);
-        let key = (action.target.clone(), tool.clone());
+        let key = (action.target.to_string(), tool.clone());
         if self.by_tool.len() < TOOLS_MAX || self.by_tool.contains_key(&key) {
             self.by_tool.entry(key).or_default().add(row);
         } else {

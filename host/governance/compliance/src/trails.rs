@@ -146,8 +146,8 @@ impl<'a> Row<'a> {
     /// The event of its request's first call.
     pub(crate) fn request(&self) -> &str {
         let metadata = &self.event.metadata;
-        let own = metadata.caller_event.as_ref().unwrap_or(&metadata.name);
-        self.chain().map_or(own, |chain| &chain.request).as_str()
+        let own = metadata.caller_event.as_deref().unwrap_or(&metadata.name);
+        self.chain().map_or(own, |chain| &chain.request)
     }
 
     /// The code of its denial or failure.

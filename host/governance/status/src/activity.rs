@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use smol_str::SmolStr;
 
 use crate::model::{BUCKETS_PER_OCTAVE, Edge, Routing, Status, Traffic};
 
@@ -14,7 +15,7 @@ const SLOTS: u64 = 30;
 const PAIRS_MAX: usize = 1000;
 const LISTED_MAX: usize = 60;
 
-type Pair = (String, String);
+type Pair = (SmolStr, SmolStr);
 
 #[derive(Default)]
 struct Slot {
@@ -70,7 +71,7 @@ impl Activity {
         // Each call counts only in its caller's cluster, so that cluster totals can be summed.
         slot.requests += u64::from(spec.agent.cluster == cluster);
         let pair = (
-            event.attributed_caller().0.to_owned(),
+            event.attributed_caller().0.into(),
             spec.action.target.clone(),
         );
         if slot.calls.len() < PAIRS_MAX || slot.calls.contains_key(&pair) {
@@ -81,7 +82,7 @@ impl Activity {
         if let Some(to) = &spec.processing.to_cluster {
             *slot
                 .traffic
-                .entry((spec.agent.cluster.clone(), to.clone()))
+                .entry((spec.agent.cluster.clone(), to.into()))
                 .or_default() += 1;
         }
     }
@@ -117,8 +118,8 @@ impl Activity {
         status.traffic = traffic
             .into_iter()
             .map(|((from, to), count)| Traffic {
-                from: from.clone(),
-                to: to.clone(),
+                from: from.to_string(),
+                to: to.to_string(),
                 per_minute: count as f64 / minutes,
             })
             .collect();
@@ -128,8 +129,8 @@ impl Activity {
             .into_iter()
             .take(LISTED_MAX)
             .map(|((caller, target), (count, errors))| Edge {
-                caller: caller.clone(),
-                target: target.clone(),
+                caller: caller.to_string(),
+                target: target.to_string(),
                 count,
                 errors,
             })

@@ -28,10 +28,11 @@ impl Metering {
         if !(is_message && (has_tokens || has_answered)) {
             return;
         }
-        if let Some(has_reported) = self.has_reported.get_mut(&action.target) {
+        if let Some(has_reported) = self.has_reported.get_mut(action.target.as_str()) {
             *has_reported |= has_tokens;
         } else if self.has_reported.len() < AGENTS_MAX {
-            self.has_reported.insert(action.target.clone(), has_tokens);
+            self.has_reported
+                .insert(action.target.to_string(), has_tokens);
         }
     }
 

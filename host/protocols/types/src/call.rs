@@ -3,6 +3,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::admin::{AdminCall, AdminRoute, NucleusOperation};
 use crate::feedback::FeedbackDraft;
@@ -245,16 +246,16 @@ pub struct SenseFilter {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ReplyHead {
     /// Name of the audit event of this interaction.
-    pub event: String,
+    pub event: SmolStr,
     /// The agent that answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub agent: Option<String>,
+    pub agent: Option<SmolStr>,
     /// Its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<String>,
+    pub cluster: Option<SmolStr>,
     /// The routing method that chose the agent, for example `cache`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub method: Option<String>,
+    pub method: Option<SmolStr>,
     /// Calibrated probability, 0.0 to 1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confidence: Option<f32>,

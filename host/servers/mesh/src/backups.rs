@@ -39,7 +39,7 @@ pub(crate) async fn record_restore(
         outcome: DecisionOutcome::Failed,
         reason: Some("NUCLEUS_RESTORED"),
     });
-    "Recovery".clone_into(&mut event.spec.action.method);
+    event.spec.action.method = "Recovery".into();
     let position = exchange.audit.conclude(event, Effects::default())?;
     exchange.audit.durable(position).await?;
     // Otherwise any caller could take over those conversations.
@@ -55,7 +55,7 @@ pub(crate) async fn record_restore(
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        "Recovery".clone_into(&mut event.spec.action.method);
+        event.spec.action.method = "Recovery".into();
         let effects = Effects {
             conversations: owners.to_vec(),
             ..Effects::default()
@@ -91,7 +91,7 @@ pub(crate) fn record_losses(
                 outcome: DecisionOutcome::Failed,
                 reason: Some("DATABASE_LOST_WRITES"),
             });
-            "Recovery".clone_into(&mut event.spec.action.method);
+            event.spec.action.method = "Recovery".into();
             // A failure is logged, and the report then stays for the next round.
             if let Ok(position) = exchange.audit.conclude(event, Effects::default())
                 && exchange.audit.durable(position).await.is_ok()

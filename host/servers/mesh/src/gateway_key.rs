@@ -63,7 +63,7 @@ impl GatewayKey {
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        "GatewayKey".clone_into(&mut event.spec.action.method);
+        event.spec.action.method = "GatewayKey".into();
         let position = exchange.audit.conclude(event, Effects::default())?;
         exchange.audit.durable(position).await?;
         block_in_place(|| nucleus.api_keys.add(&created))?;

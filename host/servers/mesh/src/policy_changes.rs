@@ -81,7 +81,7 @@ impl Recorder {
                 outcome: DecisionOutcome::Allowed,
                 reason: None,
             });
-            "PolicyChange".clone_into(&mut event.spec.action.method);
+            event.spec.action.method = "PolicyChange".into();
             event.spec.action.diff = Some(diff(&self.audited, active));
             let audit = &self.exchange.audit;
             audit

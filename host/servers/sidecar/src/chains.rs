@@ -116,7 +116,7 @@ impl Inbound {
             &self.replica.calls,
             Callee::of(&*self.replica.agents.own()?),
         );
-        let mut hop = Hop::default().made_by(caller.origin().clone(), "relayed");
+        let mut hop = Hop::default().made_by(caller.origin().clone(), "relayed".into());
         hop.tickets.push(ticket);
         let token = calls.issue(Flags::default());
         Some(calls.open(token, Arc::new(hop), callee, SystemClock.now_ms()))

@@ -359,8 +359,8 @@ impl Budget for Inbound {
         Reservation {
             cost_micros: 0,
             namespace: None,
-            account: String::new(),
-            consumer: String::new(),
+            account: Default::default(),
+            consumer: Default::default(),
             tokens: 0,
         }
     }

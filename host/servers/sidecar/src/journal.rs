@@ -40,7 +40,7 @@ impl Audit for Journal {
             return self.append(&Record::Intent(intent));
         };
         self.leases
-            .reserve(intent.event.clone(), reservation.tokens, |balance| {
+            .reserve(intent.event.to_string(), reservation.tokens, |balance| {
                 intent.carried = to_raw_value(&balance).ok();
                 self.append(&Record::Intent(intent))
             })
@@ -59,9 +59,7 @@ impl Audit for Journal {
             });
         }
         // A refused request may have named another agent, but it came to this one.
-        self.shipper
-            .agent()
-            .clone_into(&mut event.spec.action.target);
+        event.spec.action.target = self.shipper.agent().into();
         let owners: StartedTasks = effects
             .task
             .into_iter()
@@ -93,7 +91,7 @@ impl Audit for Journal {
         !self.is_inbound && self.leases.unlogged_tokens(self.log.records()) > UNLOGGED_TOKENS_MAX
     }
 
-    fn input_hash(&self, input: &[u8]) -> String {
+    fn input_hash(&self, input: &[u8]) -> smol_str::SmolStr {
         self.log.input_hash(input)
     }
 }

@@ -85,8 +85,8 @@ impl Budget for Outbound {
         Reservation {
             cost_micros: 0,
             namespace: None,
-            account,
-            consumer: String::new(),
+            account: account.into(),
+            consumer: Default::default(),
             tokens: agent.reserve_tokens(),
         }
     }

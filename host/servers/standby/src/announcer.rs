@@ -72,7 +72,7 @@ impl Announcer {
         }
         self.sent = now;
         if has_returned {
-            changes.push(ChainChange::Returned(call.hop.event.clone()));
+            changes.push(ChainChange::Returned(call.hop.event.to_string()));
             self.sent = Sent::Returned;
         }
         changes

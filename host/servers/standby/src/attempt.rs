@@ -163,7 +163,13 @@ impl Drop for Attempt {
 
 impl Audit for Attempt {
     fn intend(&self, intent: Intent, reserve: Option<Reservation>) -> Result<LogPosition, Failure> {
-        if self.shared.view.for_leader.read().contains(&intent.target) {
+        if self
+            .shared
+            .view
+            .for_leader
+            .read()
+            .contains(intent.target.as_str())
+        {
             return Err(self.drop_as(Stage::ForLeader));
         }
         let reserve = reserve.map(|it| (self.tracker.basis.principal.clone(), it));
@@ -198,7 +204,7 @@ impl Audit for Attempt {
         self.tracker.progress.borrow().is_dropped()
     }
 
-    fn input_hash(&self, input: &[u8]) -> String {
+    fn input_hash(&self, input: &[u8]) -> smol_str::SmolStr {
         self.shared.keys.input_hash(input)
     }
 }

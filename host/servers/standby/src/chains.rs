@@ -65,7 +65,7 @@ impl Chains {
                     mut call,
                     user_token,
                 } => {
-                    if let Some(known) = standby.guards.get(&call.hop.event) {
+                    if let Some(known) = standby.guards.get(call.hop.event.as_str()) {
                         known.set_task(call.task);
                         continue;
                     }
@@ -73,7 +73,9 @@ impl Chains {
                     self.calls.close(call.token);
                     call.hop.user_token = user_token.map(|token| UserToken(token.into()));
                     let event = call.hop.event.clone();
-                    standby.guards.insert(event, self.calls.restore(*call));
+                    standby
+                        .guards
+                        .insert(event.into(), self.calls.restore(*call));
                 }
                 ChainChange::Returned(event) => drop(standby.guards.remove(&event)),
                 ChainChange::TaskEnded {
@@ -139,7 +141,7 @@ mod tests {
     /// Opens a call on a standby.
     fn begin(calls: &Arc<OpenCalls>, event: &str) -> (Token, CallGuard, Announcer) {
         let user = Principal::parse("spiffe://a/users/ada", "a").unwrap();
-        let mut hop = Hop::default().made_by(user, event);
+        let mut hop = Hop::default().made_by(user, event.into());
         hop.user_token = Some(UserToken("secret".into()));
         let callee = Callee {
             name: "planner".to_owned(),

@@ -118,7 +118,7 @@ impl Queue {
         for change in &chains {
             match change {
                 ChainChange::Open { call, .. } => {
-                    announced.insert(call.hop.event.clone(), change.clone());
+                    announced.insert(call.hop.event.to_string(), change.clone());
                 }
                 ChainChange::Returned(event) => drop(announced.remove(event)),
                 ChainChange::TaskEnded { .. }

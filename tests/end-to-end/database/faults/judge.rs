@@ -37,13 +37,13 @@ pub fn trail(calls: &[Call], arrivals: &Arrivals, trail: &Arc<dyn Disk>) -> Vec<
         match record.unwrap().1 {
             Record::Intent(intent) => {
                 let caller = intent.svid.rsplit('/').next().unwrap();
-                open.insert(intent.event.clone(), caller.to_owned());
+                open.insert(intent.event.to_string(), caller.to_owned());
             }
             Record::Outcome(outcome) => {
                 let (name, spec) = (&outcome.event.metadata.name, &outcome.event.spec);
-                open.remove(name);
-                let of_trace = events.entry(spec.trace.trace_id.clone()).or_default();
-                of_trace.push(name.clone());
+                open.remove(name.as_str());
+                let of_trace = events.entry(spec.trace.trace_id.to_string()).or_default();
+                of_trace.push(name.to_string());
                 if serde_json::to_value(&spec.action).unwrap()["type"] == "GAP" {
                     violations.push(format!("the trail has the gap {name}"));
                 }

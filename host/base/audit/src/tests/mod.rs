@@ -43,7 +43,7 @@ fn name(number: usize) -> String {
 
 fn intent(number: usize) -> Record {
     Record::Intent(Intent {
-        event: name(number),
+        event: name(number).into(),
         timestamp_ms: 1_765_463_452_123,
         svid: "spiffe://kgents.io/agents/b-gent".into(),
         action: "INVOKE".into(),

@@ -113,16 +113,16 @@ impl Latest {
             Record::Intent(intent) => {
                 let unknown = Unknown {
                     outcome: "unknown",
-                    event: intent.event.clone(),
+                    event: intent.event.to_string(),
                     timestamp: timestamp(intent.timestamp_ms),
-                    svid: intent.svid,
-                    action: intent.action,
-                    target: intent.target,
+                    svid: intent.svid.into(),
+                    action: intent.action.into(),
+                    target: intent.target.into(),
                 };
-                self.open.insert(intent.event, (index, unknown));
+                self.open.insert(intent.event.into(), (index, unknown));
             }
             Record::Outcome(outcome) => {
-                self.open.remove(&outcome.event.metadata.name);
+                self.open.remove(outcome.event.metadata.name.as_str());
                 match self.calls.pair(&outcome.event) {
                     Pairing::First => {}
                     Pairing::Repeats => return,
@@ -200,7 +200,7 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
     };
     let mut caller = spec.agent.name.clone();
     if spec.processing.to_cluster.is_some() {
-        caller = format!("{caller}@{}", spec.agent.cluster);
+        caller = format!("{caller}@{}", spec.agent.cluster).into();
     }
     let mut summary = format!("{} {caller} → {}", spec.action.kind, spec.action.target);
     for (field, value) in spec.action.details() {
@@ -216,7 +216,7 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
     }
     facts.push(format!("by {}", spec.decision.policy));
     facts.push(format!("{} ms", spec.decision.latency_ms));
-    facts.push(event.metadata.name.clone());
+    facts.push(event.metadata.name.to_string());
     format!(
         "{time}  {outcome}  {}  {}",
         safe(&summary),
@@ -265,7 +265,7 @@ mod tests {
         entries
             .iter()
             .map(|entry| match entry {
-                Entry::Ended(event) => event.metadata.name.clone(),
+                Entry::Ended(event) => event.metadata.name.to_string(),
                 Entry::Unknown(unknown) => format!("{}?", unknown.event),
             })
             .collect()

@@ -49,7 +49,7 @@ impl Journal {
         let appended = state.append_call(&self.log, &Record::Intent(intent), &effects);
         match reserve {
             Some((event, reservation)) if appended.is_ok() => {
-                state.open.insert(event, reservation);
+                state.open.insert(event.into(), reservation);
             }
             // The call will not happen, so release the reservation.
             Some((_, reserved)) => state
@@ -149,7 +149,7 @@ impl Audit for Journal {
         self.log.is_unavailable()
     }
 
-    fn input_hash(&self, input: &[u8]) -> String {
+    fn input_hash(&self, input: &[u8]) -> smol_str::SmolStr {
         self.log.input_hash(input)
     }
 }

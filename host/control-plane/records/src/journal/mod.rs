@@ -250,7 +250,7 @@ impl Journal {
             | Entry::Settle { reserved, .. }
             | Entry::Refund {
                 charged: reserved, ..
-            } => reserved.account.clone(),
+            } => reserved.account.to_string(),
         };
         let mut state = self.state.lock();
         let applied = state

@@ -118,13 +118,13 @@ impl JournalState {
 
     /// Settles a call's reservation, if it has one, with the tokens used and the cost.
     pub fn settle(&mut self, event: &AgentAuditEvent, used: u64, at_ms: u64) -> Vec<Entry> {
-        let Some(reserved) = self.open.remove(&event.metadata.name) else {
+        let Some(reserved) = self.open.remove(event.metadata.name.as_str()) else {
             return Vec::new();
         };
         let inference = event.spec.processing.inference.as_ref();
         let micros = inference.and_then(|call| call.cost_micros).unwrap_or(0);
         let spend = (micros > 0).then(|| Entry::Spend {
-            account: reserved.account.clone(),
+            account: reserved.account.to_string(),
             micros,
         });
         [Entry::Settle { reserved, used }]
@@ -166,7 +166,7 @@ impl JournalState {
             "charging the reservation of an interrupted call as spent"
         );
         let spend = Entry::Spend {
-            account: reserved.account.clone(),
+            account: reserved.account.to_string(),
             micros: reserved.cost_micros,
         };
         self.ledger.replay(&spend, now_ms);
@@ -194,7 +194,7 @@ impl JournalState {
         // Sidecars choose their event ids, so their records must not close local reservations.
         let closes_reservation = !is_intent && carried.sidecar.is_none();
         let reserved = closes_reservation
-            .then(|| self.open.remove(event))
+            .then(|| self.open.remove(event.as_str()))
             .flatten();
         self.note_standby(record, &carried, None);
         // A standby's late outcome settles nothing, since its reservation had been charged.
@@ -219,7 +219,7 @@ impl JournalState {
         for entry in carried.ledger {
             match entry {
                 Entry::Reserve(reservation) => {
-                    self.open.insert(event.clone(), reservation.clone());
+                    self.open.insert(event.to_string(), reservation.clone());
                     let entry = Entry::Reserve(reservation);
                     self.ledger.replay(&entry, carried.at_ms);
                 }

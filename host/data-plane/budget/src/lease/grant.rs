@@ -92,8 +92,8 @@ impl Grant {
         }
         renewal.entries.extend(self.reinstate(ledger, now_ms));
         let quote = ledger.quote(principal, now_ms);
-        let payer = quote.account;
-        (self.consumer, self.namespace) = (quote.consumer, quote.namespace);
+        let payer = String::from(quote.account);
+        (self.consumer, self.namespace) = (quote.consumer.into(), quote.namespace);
         if self.held() == 0 {
             self.account.clone_from(&payer);
         }
@@ -250,8 +250,8 @@ impl Grant {
     fn reservation(&self, tokens: u64) -> Reservation {
         Reservation {
             cost_micros: 0,
-            account: self.account.clone(),
-            consumer: self.consumer.clone(),
+            account: self.account.as_str().into(),
+            consumer: self.consumer.as_str().into(),
             namespace: self.namespace.clone(),
             tokens,
         }

@@ -45,21 +45,21 @@ impl Exchange {
             processing: kgents_audit::Processing::default(),
             timestamp: timestamp(now_ms),
             agent: Agent {
-                name: name.to_owned(),
-                svid: notice.svid.to_owned(),
-                cluster: self.cluster.clone(),
+                name: name.into(),
+                svid: notice.svid.into(),
+                cluster: self.cluster.as_str().into(),
             },
             action: Action {
-                kind: notice.kind.to_owned(),
-                target: notice.target.to_owned(),
-                method: "Sidecar".to_owned(),
+                kind: notice.kind.into(),
+                target: notice.target.into(),
+                method: "Sidecar".into(),
                 operation: Some(notice.operation.to_owned()),
                 input_hash: self.audit.input_hash(&[]),
                 ..Default::default()
             },
             decision: Decision {
                 outcome: notice.outcome,
-                policy: "mesh".to_owned(),
+                policy: "mesh".into(),
                 policies_checked: Vec::new(),
                 latency_ms: 0,
                 reason: notice.reason.map(str::to_owned),
@@ -86,7 +86,7 @@ impl Exchange {
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        "Recovery".clone_into(&mut event.spec.action.method);
+        event.spec.action.method = "Recovery".into();
         // The adapter logs a failure, and the next start tries again.
         let _ = self.audit.conclude(event, Effects::default());
     }

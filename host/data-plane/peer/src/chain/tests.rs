@@ -44,7 +44,7 @@ impl World {
 
     /// The hop of the next call of `a`, which the nucleus has called for Ada.
     fn at_a(&self) -> Hop {
-        let first = Hop::default().made_by(ada(), "first");
+        let first = Hop::default().made_by(ada(), "first".into());
         let received = self.receive(self.send(&first, NUCLEUS, A), NUCLEUS, A);
         by(A, &received.unwrap())
     }
@@ -68,7 +68,7 @@ fn agent(id: &str) -> Principal {
 }
 
 fn by(id: &str, served: &Hop) -> Hop {
-    served.next().made_by(agent(id), "next")
+    served.next().made_by(agent(id), "next".into())
 }
 
 #[test]

@@ -36,8 +36,8 @@ impl Ended {
     /// The facts of `hop` that outlast it.
     pub fn of(hop: &Hop, end: End) -> Self {
         Self {
-            request: hop.request.clone(),
-            event: hop.event.clone(),
+            request: hop.request.to_string(),
+            event: hop.event.to_string(),
             depth: hop.depth,
             declarations: hop.declarations(),
             end,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kgents_types::{Failure, FailureKind, Payload};
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use super::{Account, Token, UserToken};
 use crate::principal::{Declarations, Principal, PrincipalKind};
@@ -13,11 +14,11 @@ use crate::principal::{Declarations, Principal, PrincipalKind};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Hop {
     /// The event of the request's first call.
-    pub request: String,
+    pub request: SmolStr,
     /// The event of the call that the caller is serving.
     pub parent: Option<String>,
     /// This call's event, as its caller was told.
-    pub event: String,
+    pub event: SmolStr,
     /// The original caller first. Each has only what it declared itself.
     pub callers: Vec<Principal>,
     /// The number of calls that led to it. It also counts on after a call that has ended.
@@ -76,7 +77,7 @@ impl Hop {
     #[must_use]
     pub fn next(&self) -> Self {
         Self {
-            parent: Some(self.event.clone()),
+            parent: Some(self.event.to_string()),
             depth: self.depth.saturating_add(1),
             ..self.clone()
         }
@@ -84,11 +85,11 @@ impl Hop {
 
     /// Adds the caller and the event.
     #[must_use]
-    pub fn made_by(mut self, caller: Principal, event: &str) -> Self {
+    pub fn made_by(mut self, caller: Principal, event: SmolStr) -> Self {
         if self.request.is_empty() {
-            event.clone_into(&mut self.request);
+            self.request = event.clone();
         }
-        event.clone_into(&mut self.event);
+        self.event = event;
         self.callers.push(caller);
         self
     }
@@ -98,7 +99,7 @@ impl Hop {
         let mut hop = self.clone();
         let caller = hop.callers.pop()?;
         if hop.request == hop.event {
-            hop.request.clear();
+            hop.request = SmolStr::default();
         }
         Some((hop, caller))
     }

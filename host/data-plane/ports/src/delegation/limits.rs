@@ -81,5 +81,5 @@ fn looping(hop: &Hop, message: String, key: &str) -> Failure {
              mesh.yaml"
         ))
         .fact("limit", key)
-        .fact("request", request)
+        .fact("request", request.as_str())
 }

@@ -225,7 +225,10 @@ impl OpenCalls {
     pub fn cancel_task(&self, agent: &str, task: &str, now_ms: u64) -> Vec<String> {
         let mut calls = self.all();
         calls.retain(|call| call.callee.name == agent && call.works_on(task));
-        let events: Vec<_> = calls.iter().map(|call| call.hop.event.clone()).collect();
+        let events: Vec<_> = calls
+            .iter()
+            .map(|call| call.hop.event.to_string())
+            .collect();
         self.cancel_below(agent, &events, now_ms);
         (calls.iter()).for_each(|call| self.close_as(call.token, End::Revoked));
         events
@@ -376,7 +379,7 @@ mod tests {
 
     fn open(calls: &Arc<OpenCalls>, user: &str, now_ms: u64) -> CallGuard {
         let user = Principal::parse(&format!("spiffe://a/users/{user}"), "a").unwrap();
-        let hop = Arc::new(Hop::default().made_by(user, "event"));
+        let hop = Arc::new(Hop::default().made_by(user, "event".into()));
         let callee = Callee {
             name: "planner".to_owned(),
             namespace: None,

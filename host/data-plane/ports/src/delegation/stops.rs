@@ -37,7 +37,7 @@ pub(super) struct Stops(pub BTreeMap<String, u64>);
 impl Stops {
     /// Why this call must end, if it must.
     pub fn end_of(&self, hop: &Hop) -> Option<End> {
-        if self.0.contains_key(&hop.request) {
+        if self.0.contains_key(hop.request.as_str()) {
             return Some(End::Stopped);
         }
         let is_cancelled = hop.ancestors.iter().any(|key| self.0.contains_key(key));

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Invalid;
 
 const MEMBER: &str = "kgents.chain";
+const MEMBER_START: &str = "kgents.chain=";
 /// Receivers may drop a header with more members. Source: W3C Baggage §3.3.2.
 const MEMBERS_MAX: usize = 180;
 /// The bytes that the tokens of one request share. The other 80 bits are random.
@@ -82,9 +83,18 @@ impl Token {
 
     /// Its value in a header.
     pub fn text(self) -> String {
+        self.text_after("")
+    }
+
+    fn text_after(self, prefix: &str) -> String {
         let mut checksum = fnv::FnvHasher::default();
         checksum.write(&self.0);
-        format!("{}{:08x}", hex::encode(self.0), checksum.finish() as u32)
+        let mut digits = [0; 42];
+        let (of_token, of_checksum) = digits.split_at_mut(2 * self.0.len());
+        // Neither can fail, since the lengths match.
+        let _ = hex::encode_to_slice(self.0, of_token);
+        let _ = hex::encode_to_slice((checksum.finish() as u32).to_be_bytes(), of_checksum);
+        [prefix, str::from_utf8(&digits).unwrap_or_default()].concat()
     }
 
     fn parse(text: &str) -> Result<Self, Invalid> {
@@ -128,7 +138,7 @@ impl Token {
     /// A `baggage` header with this token first, and as many of the other members as fit. Receivers
     /// drop a header that is too long, and the token with it.
     pub fn baggage(self, others: Option<&str>) -> String {
-        let mut header = format!("{MEMBER}={}", self.text());
+        let mut header = self.text_after(MEMBER_START);
         let others = others.into_iter().flat_map(|others| others.split(','));
         for member in others.take(MEMBERS_MAX - 1) {
             if header.len() + 1 + member.len() <= PROPAGATED_BYTES_MAX {

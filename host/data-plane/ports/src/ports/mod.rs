@@ -31,6 +31,7 @@ use futures_util::future::BoxFuture;
 use kgents_directory::{Agent, Directory, QueryEmbedding};
 use kgents_types::{Failure, Payload};
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 use std::sync::Arc;
 
 /// Authenticates callers.
@@ -145,9 +146,9 @@ pub trait Budget: Send + Sync {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
     /// The account to charge.
-    pub account: String,
+    pub account: SmolStr,
     /// The caller that uses the tokens.
-    pub consumer: String,
+    pub consumer: SmolStr,
     /// The number of tokens.
     pub tokens: u64,
     /// Their maximum cost, in millionths of the currency.
@@ -239,7 +240,7 @@ pub trait Audit: Send + Sync {
     }
 
     /// Returns the keyed hash of a request's input: `hmac-sha256:` and hexadecimal digits.
-    fn input_hash(&self, input: &[u8]) -> String;
+    fn input_hash(&self, input: &[u8]) -> smol_str::SmolStr;
 }
 
 /// Random bytes that need not be secret: span and event ids.

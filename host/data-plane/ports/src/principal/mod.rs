@@ -5,6 +5,7 @@ mod chain;
 pub use chain::{Chain, Declarations, OriginCheck};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smol_str::SmolStr;
 use std::sync::Arc;
 
 /// What kind of thing a SPIFFE path names.
@@ -59,7 +60,7 @@ impl<'de> Deserialize<'de> for Principal {
 struct Facts {
     kind: PrincipalKind,
     name: String,
-    svid: String,
+    svid: SmolStr,
     entity: String,
     trust_domain: String,
     groups: Vec<String>,
@@ -156,7 +157,7 @@ impl Principal {
         Ok(Self(Arc::new(Facts {
             kind,
             name: name.to_owned(),
-            svid: svid.to_owned(),
+            svid: svid.into(),
             entity: entity.to_owned(),
             trust_domain: trust_domain.to_owned(),
             groups: Vec::new(),
@@ -177,7 +178,7 @@ impl Principal {
         Self(Arc::new(Facts {
             kind: PrincipalKind::User,
             name: ANONYMOUS.to_owned(),
-            svid: String::new(),
+            svid: Default::default(),
             entity: ANONYMOUS.to_owned(),
             trust_domain: home.to_owned(),
             groups: Vec::new(),
@@ -323,6 +324,11 @@ impl Principal {
     /// The whole SPIFFE ID; empty for the anonymous caller.
     pub fn svid(&self) -> &str {
         &self.0.svid
+    }
+
+    /// [`Self::svid`] without a copy of the text.
+    pub fn shared_svid(&self) -> SmolStr {
+        self.0.svid.clone()
     }
 
     /// Its entity id in policies.

@@ -20,11 +20,11 @@ pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
     Some(Anomaly {
         date: spec.timestamp.chars().take("YYYY-MM-DD".len()).collect(),
         kind: "tool_change".to_owned(),
-        caller: spec.agent.svid.clone(),
-        target: Some(action.target.clone()),
+        caller: spec.agent.svid.to_string(),
+        target: Some(action.target.to_string()),
         count: 1,
         text: escape_invisible(&text),
-        events: vec![event.metadata.name.clone()],
+        events: vec![event.metadata.name.to_string()],
         request: None,
     })
 }

@@ -310,7 +310,7 @@ fn expire(handles: &Handles, index: u64) -> Result<(), Failure> {
         match item.map_err(unavailable)? {
             (position, _) if position.index() >= index => break,
             (_, Record::Outcome(outcome)) if outcome.event.spec.processing.subject.is_some() => {
-                events.insert(outcome.event.metadata.name);
+                events.insert(outcome.event.metadata.name.to_string());
             }
             _ => {}
         }

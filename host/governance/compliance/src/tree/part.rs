@@ -132,14 +132,18 @@ impl Part {
             return None;
         }
         let caller_event = Self::caller_event_of(event).map(short);
-        let own = caller_event.as_ref().unwrap_or(&metadata.name);
+        let own = caller_event.as_deref().unwrap_or(&metadata.name);
         let via = chain.and_then(|chain| chain.via.split_last());
-        let earlier = origin.map(|origin| &origin.svid).into_iter();
-        let earlier = earlier.chain(via.into_iter().flat_map(|(_, before)| before));
+        let earlier = origin.map(|origin| origin.svid.as_str()).into_iter();
+        let earlier = earlier.chain(
+            via.into_iter()
+                .flat_map(|(_, before)| before)
+                .map(String::as_str),
+        );
         let clusters = [
-            origin.map(|origin| &origin.cluster),
-            Some(&spec.agent.cluster),
-            processing.to_cluster.as_ref(),
+            origin.map(|origin| origin.cluster.as_str()),
+            Some(spec.agent.cluster.as_str()),
+            processing.to_cluster.as_deref(),
         ];
         let outcome = match spec.decision.outcome {
             DecisionOutcome::Allowed if action.kind == "HOLD_CALL" => CallOutcome::Held,
@@ -153,10 +157,7 @@ impl Part {
             event: short(&metadata.name),
             request: short(chain.map_or(own, |chain| &chain.request)),
             parent: chain.and_then(|chain| chain.parent.as_deref()).map(short),
-            earlier: earlier
-                .take(super::DEPTH_MAX)
-                .map(|svid| short(svid))
-                .collect(),
+            earlier: earlier.take(super::DEPTH_MAX).map(short).collect(),
             caller: short(&spec.agent.name),
             svid: short(&spec.agent.svid),
             target: short(&action.target),
@@ -172,7 +173,7 @@ impl Part {
             duration_ms: Some(spec.decision.latency_ms),
             tokens: processing.tokens.filter(|_| counts_tokens).unwrap_or(0),
             cost_micros: inference.and_then(|call| call.cost_micros).unwrap_or(0),
-            clusters: clusters.into_iter().flatten().map(|it| short(it)).collect(),
+            clusters: clusters.into_iter().flatten().map(short).collect(),
             crosses_clusters: processing.to_cluster.is_some(),
             caller_event,
             tool,

@@ -34,7 +34,11 @@ impl Mesh {
         };
         let CallResponse { head, mut body } = self.exchange.run(call(target, operation)).await;
         if let Answered::Events(events) = body {
-            let target = head.agent.clone().map_or(Target::Mesh, Target::Agent);
+            let target = head
+                .agent
+                .clone()
+                .map(String::from)
+                .map_or(Target::Mesh, Target::Agent);
             let mut waiting = CancelOnDrop {
                 mesh: self,
                 target,

@@ -251,7 +251,7 @@ mod tests {
                 task
             };
             let head = ReplyHead {
-                agent: Some("slow".to_owned()),
+                agent: Some("slow".into()),
                 ..ReplyHead::default()
             };
             let body = Answered::Once(Ok(Payload::of(&answer)));

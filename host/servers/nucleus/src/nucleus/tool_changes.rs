@@ -132,7 +132,7 @@ impl Nucleus {
                 reason: None,
             });
             let action = &mut event.spec.action;
-            "ToolChange".clone_into(&mut action.method);
+            action.method = "ToolChange".into();
             (action.tool, action.diff) = (
                 change.tool.as_deref().map(|tool| clip(tool, 256)),
                 Some(diff).filter(|diff| !diff.is_empty()),

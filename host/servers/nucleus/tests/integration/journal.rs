@@ -114,7 +114,7 @@ pub fn event(name: &str) -> AgentAuditEvent {
             timestamp: timestamp(START_MS),
             agent: Agent {
                 name: "ada".into(),
-                svid: String::new(),
+                svid: Default::default(),
                 cluster: "local".into(),
             },
             action: Action {
@@ -147,7 +147,7 @@ pub fn intent(name: &str) -> Intent {
     Intent {
         event: name.into(),
         timestamp_ms: START_MS,
-        svid: String::new(),
+        svid: Default::default(),
         action: "INVOKE".into(),
         target: "x".into(),
         carried: None,

@@ -45,7 +45,7 @@ impl Exchange {
             }
         }
         // Concurrent first messages of one conversation must get the same agent.
-        let key = (message.context_id.as_ref()).unwrap_or(&interaction.context.event);
+        let key = (message.context_id.as_deref()).unwrap_or(&interaction.context.event);
         let can_serve =
             agent.status() != Status::Failed && (agent.card.streaming || !call.operation.streams());
         if !can_serve || sample(key) >= canary.share {

@@ -121,7 +121,7 @@ impl Exchange {
             changed = self.check_target_reflexes(interaction, principal, call).await?.or(changed);
         }
         let call = changed.as_deref().unwrap_or(original);
-        interaction.context.agent = agent.map(|agent| agent.name.clone());
+        interaction.context.agent = agent.map(|agent| agent.name.as_str().into());
         target::check_protocol(call, agent)?;
         if case.needs(Step::Chain) {
             self.check_chain(interaction, agent.map(Arc::as_ref), case)?;

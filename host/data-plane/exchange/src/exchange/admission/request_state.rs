@@ -70,7 +70,7 @@ impl Exchange {
             caller: caller(principal),
             server: server.name.clone(),
             replica,
-            hash: |bytes: &[u8]| self.audit.input_hash(bytes),
+            hash: |bytes: &[u8]| self.audit.input_hash(bytes).into(),
         }
     }
 }

@@ -257,8 +257,10 @@ impl Exchange {
         presented: Presented,
     ) {
         // The sender's event may have a receipt after its name.
-        let event = context.caller_event.as_deref().unwrap_or(&context.event);
-        let event = event.split('.').next().unwrap_or_default();
+        let event = match &context.caller_event {
+            Some(event) => event.split('.').next().unwrap_or_default().into(),
+            None => context.event.clone(),
+        };
         context.trace.hop = Some(Arc::new(hop.made_by(caller, event)));
         if self.delegation.role == Role::Outbound {
             // The nucleus needs it if the call is relayed. It cannot know the restrictions of a sidecar's

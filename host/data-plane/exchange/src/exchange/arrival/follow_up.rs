@@ -62,7 +62,7 @@ impl Exchange {
         }
         presented.is_follow_up = true;
         hop.request.clone_from(&earlier.hop.request);
-        hop.parent = Some(earlier.hop.request.clone());
+        hop.parent = Some(earlier.hop.request.to_string());
         hop.account = current.account.clone().or(hop.account.take());
         if let Some(token) = &hop.user_token {
             calls.renew_task(&agent.name, task, principal, token);

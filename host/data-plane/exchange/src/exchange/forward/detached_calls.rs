@@ -70,7 +70,7 @@ impl Exchange {
             Arc::clone(agent),
             call.clone(),
             interaction.context.trace.clone(),
-            interaction.context.event.clone(),
+            interaction.context.event.to_string(),
             affinity,
         );
         let sent = SentMessage {

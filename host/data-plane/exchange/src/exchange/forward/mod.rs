@@ -138,7 +138,7 @@ impl Exchange {
             agent.target = agent.name,
             routing.method = routing.map(|routing| routing.method.as_str()),
             routing.score = routing.map(|routing| routing.confidence),
-            span_id = interaction.context.trace.span_id,
+            span_id = interaction.context.trace.span_id.as_str(),
             result.success = tracing::field::Empty,
             result.tokens = tracing::field::Empty,
         );

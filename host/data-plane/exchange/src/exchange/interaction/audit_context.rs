@@ -14,6 +14,7 @@ use kgents_ports::trace::{Propagators, TraceContext};
 use kgents_ports::{PolicyDecision, Random};
 use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
 use parking_lot::Mutex;
+use smol_str::SmolStr;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::time::Instant;
@@ -27,7 +28,7 @@ const NO_NAME: &str = "(not a name)";
 /// Other crates only read it; they report their results to its [`Interaction`](super::Interaction).
 pub struct AuditContext {
     /// The name of its audit event.
-    pub event: String,
+    pub event: SmolStr,
     /// The event of the same call at the caller's sidecar.
     pub(crate) caller_event: Option<String>,
     /// The caller, if authenticated.
@@ -41,7 +42,7 @@ pub struct AuditContext {
     /// The action type in the audit event.
     pub(crate) kind: ActionType,
     /// The agent's name, or `mesh`.
-    pub target: String,
+    pub target: SmolStr,
     /// The protocol method.
     pub(crate) method: &'static str,
     /// The operation that a built-in agent parsed from the message.
@@ -51,7 +52,7 @@ pub struct AuditContext {
     /// The tools, prompts or resources that were authorized.
     pub(crate) items: Vec<Arc<kgents_ports::Item>>,
     /// The keyed hash of the request.
-    pub(crate) input_hash: String,
+    pub(crate) input_hash: SmolStr,
     /// Its trace context.
     pub trace: TraceContext,
     /// The agent's keep-alive comments; only for a stream, an MCP request or a model call.
@@ -63,7 +64,7 @@ pub struct AuditContext {
     /// The number of tokens reserved, if any.
     pub(crate) reserved: Option<u64>,
     /// The agent that answers, once known.
-    pub agent: Option<String>,
+    pub agent: Option<SmolStr>,
     /// The declared data class, purpose and subject, and where the data was sent.
     pub processing: Processing,
     /// The encoder that routing used.
@@ -104,7 +105,7 @@ impl AuditContext {
     pub(crate) fn open(
         call: &Call,
         principal: Option<Principal>,
-        input_hash: String,
+        input_hash: SmolStr,
         now_ms: u64,
         random: &dyn Random,
     ) -> Self {
@@ -152,7 +153,7 @@ impl AuditContext {
             began_ms: now_ms,
             started: Instant::now(),
             kind: kind(&call.operation),
-            target: target.to_owned(),
+            target: target.into(),
             method: call.operation.name(),
             operation: None,
             action: Action::default(),
@@ -194,8 +195,8 @@ impl AuditContext {
         Intent {
             event: self.event.clone(),
             timestamp_ms: self.began_ms,
-            svid: self.svid().to_owned(),
-            action: self.kind.name().to_owned(),
+            svid: self.svid(),
+            action: SmolStr::new_static(self.kind.name()),
             target: self.target.clone(),
             carried: None,
         }
@@ -222,14 +223,14 @@ impl AuditContext {
                 },
                 timestamp: timestamp(self.began_ms),
                 agent: Agent {
-                    name: name.to_owned(),
-                    svid: self.svid().to_owned(),
-                    cluster: home.map_or(cluster, |home| &home.name).to_owned(),
+                    name: name.into(),
+                    svid: self.svid(),
+                    cluster: home.map_or(cluster, |home| &home.name).into(),
                 },
                 action: Action {
-                    kind: self.kind.name().to_owned(),
+                    kind: SmolStr::new_static(self.kind.name()),
                     target: self.target.clone(),
-                    method: self.method.to_owned(),
+                    method: SmolStr::new_static(self.method),
                     operation: self.operation.clone(),
                     input_hash: self.input_hash.clone(),
                     ..self.action.clone()
@@ -237,9 +238,9 @@ impl AuditContext {
                 decision: Decision {
                     outcome,
                     policy: judgement
-                        .map_or_else(|| "default-deny".to_owned(), |j| j.policy.to_string()),
+                        .map_or_else(|| "default-deny".into(), |j| Arc::clone(&j.policy).into()),
                     policies_checked: judgement
-                        .map(|j| j.checked.iter().map(ToString::to_string).collect())
+                        .map(|j| j.checked.iter().cloned().map(SmolStr::from).collect())
                         .unwrap_or_default(),
                     latency_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(0),
                     reason: reason.map(|reason| with_count(reason, self.left_out)),
@@ -271,17 +272,17 @@ impl AuditContext {
         // A call that is refused with an ended chain shows in the tree of that chain's request.
         let ended = self.presented.ended.as_ref();
         let (request, parent) = match ended.filter(|_| outcome == DecisionOutcome::Denied) {
-            Some(ended) if ended.event.is_empty() => (&ended.request, Some(&ended.request)),
-            Some(ended) => (&ended.request, Some(&ended.event)),
-            None => (&hop.request, hop.parent.as_ref().filter(|_| has_parent)),
+            Some(ended) if ended.event.is_empty() => (&*ended.request, Some(&ended.request)),
+            Some(ended) => (&*ended.request, Some(&ended.event)),
+            None => (&*hop.request, hop.parent.as_ref().filter(|_| has_parent)),
         };
         Some(kgents_audit::Chain {
-            request: request.clone(),
+            request: request.to_owned(),
             parent: parent.cloned(),
             on_behalf_of: delegated.map(|(origin, _)| Agent {
-                name: origin.name().to_owned(),
-                svid: origin.svid().to_owned(),
-                cluster: (origin.home_cluster().map_or(cluster, |home| &home.name)).to_owned(),
+                name: origin.name().into(),
+                svid: origin.shared_svid(),
+                cluster: (origin.home_cluster().map_or(cluster, |home| &home.name)).into(),
             }),
             via: via.map(|agent| agent.svid().to_owned()).collect(),
             invalid: self.presented.invalid.map(|it| it.code().to_owned()),
@@ -299,7 +300,7 @@ impl AuditContext {
                     .to_cluster
                     .as_deref()
                     .unwrap_or(cluster)
-                    .to_owned()
+                    .into()
             }),
             method: routing.map(|routing| routing.method.clone()),
             confidence: routing.map(|routing| routing.confidence as f32),
@@ -316,7 +317,7 @@ impl AuditContext {
     /// Records how the target was chosen.
     pub(crate) fn routed(&mut self, method: &str, confidence: f32, fallback: bool) {
         self.routing = Some(Routing {
-            method: method.to_owned(),
+            method: method.into(),
             confidence: kgents_ports::rounded(confidence),
             fallback,
             latency_us: self.routing_us,
@@ -343,10 +344,10 @@ impl AuditContext {
     /// traced requests and at the debug level.
     pub(crate) fn log_span(&self) -> tracing::Span {
         let (event, method, trace_id, parent_id) = (
-            &self.event,
+            self.event.as_str(),
             self.method,
-            &self.trace.trace_id,
-            &self.trace.parent_id,
+            self.trace.trace_id.as_str(),
+            self.trace.parent_id.as_deref(),
         );
         match self.timings {
             Some(_) => tracing::info_span!("exchange.run", event, method, trace_id, parent_id),
@@ -354,8 +355,11 @@ impl AuditContext {
         }
     }
 
-    fn svid(&self) -> &str {
-        self.who.as_ref().map_or("", Principal::svid)
+    fn svid(&self) -> SmolStr {
+        self.who
+            .as_ref()
+            .map(Principal::shared_svid)
+            .unwrap_or_default()
     }
 }
 

@@ -13,7 +13,7 @@ impl Interaction {
             return;
         };
         if self.exchange.delegation.calls.end_task(agent, task) {
-            self.chain_effects.ended_task = Some((agent.clone(), task.to_owned()));
+            self.chain_effects.ended_task = Some((agent.to_string(), task.to_owned()));
         }
         self.exchange.control.task_ended(agent, task, None);
     }

@@ -305,7 +305,7 @@ impl Interaction {
             .context
             .timings
             .as_ref()
-            .map(|_| [("trace_id", self.context.trace.trace_id.clone())]);
+            .map(|_| [("trace_id", self.context.trace.trace_id.to_string())]);
         metrics
             .duration
             .observe(elapsed.as_secs_f64(), exemplar, None);
@@ -329,7 +329,7 @@ impl Drop for Interaction {
             if let Some((sink, timings)) = sink().zip(self.context.timings.take()) {
                 sink.record(Finished {
                     event,
-                    parent_id: self.context.trace.parent_id.take(),
+                    parent_id: self.context.trace.parent_id.take().map(String::from),
                     timings: timings.into_inner(),
                 });
             }

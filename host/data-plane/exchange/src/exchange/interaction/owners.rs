@@ -31,7 +31,7 @@ impl Interaction {
                     .as_ref()
                     .is_some_and(|it| it.call.hop.is_private()),
                 tool: self.context.action.tool.clone(),
-                ..TaskOwner::new(agent.clone(), task.to_owned(), caller)
+                ..TaskOwner::new(agent.to_string(), task.to_owned(), caller)
             };
             self.task = self.exchange.catalog.own(&owner).then_some(owner);
         }
@@ -103,7 +103,7 @@ impl Interaction {
             return;
         };
         let holder = Holder {
-            agent: agent.clone(),
+            agent: agent.to_string(),
             has_asked: had_asked || facts.asks,
         };
         self.holder = TaskOwner::of_holder(caller(principal), context, holder);

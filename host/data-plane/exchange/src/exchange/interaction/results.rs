@@ -41,12 +41,12 @@ impl Interaction {
 
     /// Names what the request acts on.
     pub fn set_target(&mut self, target: impl AsRef<str>) {
-        target.as_ref().clone_into(&mut self.context.target);
+        self.context.target = target.as_ref().into();
     }
 
     /// Names the agent that answers.
     pub fn set_agent(&mut self, agent: &str) {
-        self.context.agent = Some(agent.to_owned());
+        self.context.agent = Some(agent.into());
     }
 
     /// Describes what the mesh itself did for the request.

@@ -58,8 +58,8 @@ pub(super) async fn find(handles: &Arc<Handles>, names: Names) -> Result<Found, 
         // Open calls come first, so that a call that ends meanwhile is not missed.
         let mut found = Found::default();
         for call in handles.context.exchange.delegation.calls.all() {
-            let is_named = names.contains(&call.hop.event);
-            if (is_named || names.contains(&call.hop.request)) && !call.has_returned() {
+            let is_named = names.contains(call.hop.event.as_str());
+            if (is_named || names.contains(call.hop.request.as_str())) && !call.has_returned() {
                 found.add(running(&handles, &call), is_named);
             }
         }
@@ -90,13 +90,13 @@ fn read_trail(
     let count = records.end.saturating_sub(records.start) as usize;
     for item in log.replay(Position::at(records.start)).take(count) {
         match item?.1 {
-            Record::Intent(intent) if names.contains(&intent.event) => {
+            Record::Intent(intent) if names.contains(intent.event.as_str()) => {
                 found.add(Part::of_intent(&intent), true);
             }
             Record::Intent(_) => {}
             Record::Outcome(outcome) => {
                 let event = &outcome.event;
-                let is_named = names.contains(&event.metadata.name)
+                let is_named = names.contains(event.metadata.name.as_str())
                     || Part::caller_event_of(event).is_some_and(|name| names.contains(name));
                 if is_named || follows(event, names) {
                     let part = Part::of_event(event, handles.context.cluster());
@@ -145,8 +145,8 @@ fn running(handles: &Handles, call: &OpenCall) -> Option<Part> {
         None => handles.context.cluster().to_owned(),
     });
     Some(Part {
-        event: hop.event.clone(),
-        request: hop.request.clone(),
+        event: hop.event.to_string(),
+        request: hop.request.to_string(),
         parent: hop.parent.clone(),
         earlier: earlier.iter().map(|one| one.svid().to_owned()).collect(),
         caller: caller.name().to_owned(),

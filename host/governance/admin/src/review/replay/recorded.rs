@@ -102,7 +102,7 @@ impl Tally {
             return;
         }
         let request = request(event, cluster);
-        let call = metadata.caller_event.as_ref().unwrap_or(&metadata.name);
+        let call = metadata.caller_event.as_deref().unwrap_or(&metadata.name);
         let is_first = self.calls.pair(event) == Pairing::First;
         let other_end = (!is_first).then(|| self.unpaired.remove(call)).flatten();
         if let Some((other, count, _)) = other_end.and_then(|place| self.requests.get_mut(place)) {
@@ -124,7 +124,7 @@ impl Tally {
             if self.unpaired.len() >= UNPAIRED_MAX {
                 self.unpaired.clear();
             }
-            self.unpaired.insert(call.clone(), place);
+            self.unpaired.insert(call.to_owned(), place);
         }
     }
 
@@ -148,7 +148,7 @@ fn request(event: &AgentAuditEvent, cluster: &str) -> Option<Request> {
     let reason = spec.decision.reason.as_deref().unwrap_or_default();
     let home = (spec.agent.cluster != cluster).then(|| {
         (
-            spec.agent.cluster.clone(),
+            spec.agent.cluster.to_string(),
             spec.processing.from_region.clone(),
         )
     });
@@ -158,16 +158,16 @@ fn request(event: &AgentAuditEvent, cluster: &str) -> Option<Request> {
     let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
     // The last agent is the caller.
     let between = chain.and_then(|chain| Some(chain.via.split_last()?.1));
-    let earlier = origin.map(|origin| &origin.svid).into_iter();
-    let earlier = earlier.chain(between.unwrap_or_default());
+    let earlier = origin.map(|origin| origin.svid.to_string()).into_iter();
+    let earlier = earlier.chain(between.unwrap_or_default().to_vec());
     let is_decided_by_policy =
         !reason.starts_with("UNAUTHENTICATED") && !RULES.contains(&spec.decision.policy.as_str());
     is_decided_by_policy.then(|| Request {
-        earlier: earlier.cloned().collect(),
+        earlier: earlier.collect(),
         origin_cluster: origin
-            .map(|it| it.cluster.clone())
+            .map(|it| it.cluster.to_string())
             .filter(|it| it != cluster),
-        caller: spec.agent.svid.clone(),
+        caller: spec.agent.svid.to_string(),
         needs: Needs::of(spec, home.is_some()),
         home,
         data_class: spec.processing.data_class.clone(),
@@ -209,7 +209,7 @@ mod tests {
         ] {
             let mut event = event(json!({ "name": "1" }), "exact");
             let spec = &mut event.spec;
-            (spec.action.kind, spec.action.tool) = (kind.to_owned(), Some("refund".to_owned()));
+            (spec.action.kind, spec.action.tool) = (kind.into(), Some("refund".to_owned()));
             spec.action.approval = approval.map(str::to_owned);
             (spec.decision.outcome, spec.decision.reason) = (outcome, Some(reason.to_owned()));
             let found = request(&event, "c").unwrap();
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(found.earlier, ["u", "b"]);
         assert_eq!(found.origin_cluster.as_deref(), Some("other"));
         for rule in RULES {
-            event.spec.decision.policy = rule.to_owned();
+            event.spec.decision.policy = rule.into();
             assert!(request(&event, "c").is_none(), "{rule}");
         }
     }

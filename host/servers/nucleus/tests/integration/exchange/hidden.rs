@@ -27,7 +27,7 @@ async fn hidden_and_missing_agents_differ_only_in_the_audit_log() {
         let hidden = world.ask_as("eve", "helper", operation.clone()).await;
         let missing = world.ask_as("eve", "nobody", operation.clone()).await;
         let bare = |head: &ReplyHead| ReplyHead {
-            event: String::new(),
+            event: Default::default(),
             ..head.clone()
         };
         assert_eq!(bare(&hidden.head), bare(&missing.head), "{operation:?}");

@@ -36,7 +36,7 @@ pub(crate) fn chain(context: &AuditContext, principal: &Principal) -> Option<Cha
     Some(Chain {
         on_behalf_of: on_behalf_of(principal)?,
         via: principal.chain()?.via.iter().map(caller).collect(),
-        request: context.trace.hop.as_ref()?.request.clone(),
+        request: context.trace.hop.as_ref()?.request.to_string(),
     })
 }
 

@@ -109,7 +109,7 @@ fn find(handles: &Handles, subject: &str, pseudonym: Option<&String>) -> Result<
         if spec.action.kind == "EMIT" && (is_about || spec.agent.svid == subject) {
             found
                 .emissions
-                .extend(during(&spec).map(|during| (spec.agent.name.clone(), during)));
+                .extend(during(&spec).map(|during| (spec.agent.name.to_string(), during)));
         }
         if !is_about {
             continue;
@@ -120,12 +120,14 @@ fn find(handles: &Handles, subject: &str, pseudonym: Option<&String>) -> Result<
             .agent(&spec.action.target)
             .is_none_or(|agent| agent.card.labels.contains_key(SUBJECT_LABEL));
         if may_be_labelled && spec.action.kind == "INVOKE" && spec.action.target != "mesh" {
-            found.callers.insert(spec.agent.svid);
+            found.callers.insert(spec.agent.svid.into());
         }
-        found
-            .tasks
-            .extend(spec.processing.task.map(|task| (task, spec.action.target)));
-        found.events.insert(outcome.event.metadata.name);
+        found.tasks.extend(
+            spec.processing
+                .task
+                .map(|task| (task, spec.action.target.into())),
+        );
+        found.events.insert(outcome.event.metadata.name.into());
     }
     Ok(found)
 }

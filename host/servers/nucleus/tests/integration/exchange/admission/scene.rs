@@ -200,7 +200,7 @@ fn hop(steps: &[Step]) -> Option<Hop> {
     if steps.contains(&Step::OriginKey) {
         origin = origin.with_api_key("revoked");
     }
-    (!steps.contains(&Step::LoneCaller)).then(|| Hop::default().made_by(origin, "request"))
+    (!steps.contains(&Step::LoneCaller)).then(|| Hop::default().made_by(origin, "request".into()))
 }
 
 /// The target and the operation of a call.

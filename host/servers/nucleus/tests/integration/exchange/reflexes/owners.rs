@@ -55,7 +55,7 @@ impl World {
     /// The policy or reflex that refuses a message, if one does.
     async fn refused_by(&self, target: &str, text: &str) -> Option<String> {
         once(self.ask(target, send(text)).await).err()?;
-        Some(self.outcomes().pop().unwrap().spec.decision.policy)
+        Some(self.outcomes().pop().unwrap().spec.decision.policy.into())
     }
 }
 
