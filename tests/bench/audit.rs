@@ -92,7 +92,7 @@ fn append_cost(folder: &Path, rounds: u32) -> Result<f64> {
         let before = cpu(ClockId::ThreadCPUTime);
         let mut last = Position::START;
         for record in &records {
-            last = log.append(record)?;
+            last = log.append(record.clone())?;
         }
         spent += cpu(ClockId::ThreadCPUTime).saturating_sub(before);
         runtime.block_on(log.durable(last))?;
@@ -114,7 +114,7 @@ fn durable_records(folder: &Path, writers: usize, time: Duration) -> Result<(f64
             runtime.spawn(async move {
                 let (_, record) = outcome(writer);
                 while began.elapsed() < time {
-                    log.durable(log.append(&record)?).await?;
+                    log.durable(log.append(record.clone())?).await?;
                 }
                 Ok::<_, Error>(())
             })

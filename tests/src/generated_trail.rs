@@ -102,7 +102,7 @@ impl TrailWriter {
         let event = AgentAuditEvent::new(event_name(at_ms, random), spec);
         let position = self
             .log
-            .append(&Record::Outcome(Outcome {
+            .append(Record::Outcome(Outcome {
                 event,
                 carried: None,
             }))

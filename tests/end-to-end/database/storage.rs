@@ -202,7 +202,7 @@ fn check_log(state: &State) {
                 target: "parrot".into(),
                 carried: None,
             });
-            let position = log.append(&intent).unwrap();
+            let position = log.append(intent).unwrap();
             runtime.block_on(log.durable(position)).unwrap();
             if (round, number) == (1, 2) {
                 log.seal();

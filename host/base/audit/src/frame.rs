@@ -127,13 +127,13 @@ pub fn encode_header(json: &[u8], bytes: &mut Vec<u8>) {
 
 /// A group's marker as bytes.
 #[must_use]
-pub fn marker_bytes(marker: Marker) -> Vec<u8> {
-    let mut body = Vec::with_capacity(MARKER_BODY);
-    body.extend_from_slice(&marker.segment.to_le_bytes());
-    body.extend_from_slice(&marker.offset.to_le_bytes());
-    body.extend_from_slice(&marker.first.to_le_bytes());
-    let mut bytes = Vec::with_capacity(MARKER_BYTES);
-    encode(MARKER_WORD, &body, &mut bytes);
+pub fn marker_bytes(marker: Marker) -> [u8; MARKER_BYTES] {
+    let mut bytes = [0; MARKER_BYTES];
+    let (prefix, body) = bytes.split_at_mut(PREFIX_BYTES);
+    let numbers = [marker.segment, marker.offset, marker.first].map(u64::to_le_bytes);
+    body.copy_from_slice(numbers.as_flattened());
+    let word = MARKER_WORD.to_le_bytes();
+    prefix.copy_from_slice([word, checksum(word, body).to_le_bytes()].as_flattened());
     bytes
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::Future;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -14,9 +15,10 @@ use crate::keys::Keys;
 use crate::note::{Head, NoteSigner, VerifierKey};
 use crate::position::Position;
 use crate::queue::Shared;
-use crate::record::{Record, RecordSummary};
+use crate::recent::{Following, Recent};
+use crate::record::Record;
 use crate::recovery::{Recovery, recover};
-use crate::replay::Replay;
+use crate::replay::{Bookmark, Replay};
 use crate::retention::{self, Segment};
 use crate::segment::{Part, file_name};
 use crate::store::Spans;
@@ -44,6 +46,7 @@ struct Inner {
     spans: Spans,
     signer: NoteSigner,
     seal: Arc<AtomicBool>,
+    recent: Arc<Recent>,
     first_kept: AtomicU64,
     writer: Writer,
 }
@@ -65,7 +68,7 @@ impl Log {
         let (mut store, recovery) = recover(&disk, config, &keys)?;
         let signer = NoteSigner::new(&origin, keys.signer()).ok_or(Error::Closed)?;
         let first_kept = retention::first_kept(&*disk, Some(signer.verifier()))?.into();
-        let seal = Arc::clone(&store.seal);
+        let (seal, recent) = (Arc::clone(&store.seal), Arc::clone(&store.recent));
         // Sign the records that a crash left unsigned before adding any. Unsigned records from
         // two runs would look as if heads had been removed.
         if store.count() > 0
@@ -84,6 +87,7 @@ impl Log {
             spans,
             signer,
             seal,
+            recent,
             first_kept,
             writer,
         };
@@ -100,13 +104,10 @@ impl Log {
     /// [`Error::Record`] for an invalid record, and [`Error::Closed`]. [`Error::Full`] if the write
     /// buffer is full: waiting could block an async thread, so the caller must shed the request
     /// or retry.
-    pub fn append(&self, record: &Record) -> Result<Position, Error> {
+    pub fn append(&self, record: Record) -> Result<Position, Error> {
         let mut framed = FRAME.take();
-        frame::encode_in_place(record, &mut framed)?;
-        let (index, group) = self
-            .inner
-            .shared
-            .append(&framed, RecordSummary::of(record))?;
+        frame::encode_in_place(&record, &mut framed)?;
+        let (index, group) = self.inner.shared.append(&framed, record)?;
         if framed.capacity() <= FRAME_BYTES_KEPT {
             FRAME.set(framed);
         }
@@ -157,6 +158,26 @@ impl Log {
                 .max(self.inner.first_kept.load(Ordering::Relaxed)),
         );
         Replay::new(Arc::clone(&self.inner.disk), spans, from)
+    }
+
+    /// Keeps new records in up to `bytes_max` of memory, until [`Self::follow`] takes them.
+    pub fn keep_recent(&self, bytes_max: usize) {
+        self.inner.recent.set_limit(bytes_max);
+    }
+
+    /// Iterates over the durable records with these indices, for the one reader that follows the log.
+    /// A record comes from memory at most once, and otherwise from the disk, which blocks. `bookmark`
+    /// is as for [`Replay::resuming`].
+    #[must_use]
+    pub fn follow(&self, indices: Range<u64>, bookmark: Option<Bookmark>) -> Following<'_> {
+        if indices.is_empty() {
+            self.inner.recent.shrink();
+        }
+        Following::new(self, indices, bookmark)
+    }
+
+    pub(crate) fn recent(&self) -> &Recent {
+        &self.inner.recent
     }
 
     /// Deletes the segments that end before `index`, and returns the first remaining index. The

@@ -11,9 +11,10 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use crate::error::Error;
+use crate::group::Group;
 use crate::note::Head;
-use crate::record::RecordSummary;
-use crate::store::{Group, Store};
+use crate::record::Record;
+use crate::store::Store;
 
 /// Maximum runs of consecutive failed groups to remember. Any group older than the remembered runs
 /// is reported as failed.
@@ -113,18 +114,15 @@ impl Shared {
     }
 
     /// Adds a framed record to the pending group, and returns its index and group number.
-    pub(crate) fn append(
-        &self,
-        framed: &[u8],
-        summary: RecordSummary,
-    ) -> Result<(u64, u64), Error> {
+    pub(crate) fn append(&self, framed: &[u8], record: Record) -> Result<(u64, u64), Error> {
         let mut queue = self.lock();
         if queue.closing {
             return Err(Error::Closed);
         }
         let waiting = queue
             .pending
-            .byte_count()
+            .bytes()
+            .len()
             .saturating_add(queue.writing_bytes);
         // A record of any size fits into an empty buffer.
         if waiting > 0 && waiting.saturating_add(framed.len()) > self.buffer_bytes {
@@ -134,8 +132,8 @@ impl Shared {
             });
         }
         // A caller that appends an outcome is about to wait for it.
-        queue.is_awaited |= matches!(summary, RecordSummary::Outcome(_));
-        queue.pending.push(framed, summary);
+        queue.is_awaited |= matches!(record, Record::Outcome(_));
+        queue.pending.push(framed, record);
         let at = (queue.next, queue.group);
         queue.next = queue.next.saturating_add(1);
         let wake = queue.claim_wakeup();

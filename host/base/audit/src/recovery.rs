@@ -324,6 +324,7 @@ fn repair(disk: &dyn Disk, last: &Link, scanned: &LastSegment) -> Result<Current
     let heads = derived_file(Part::Heads, scanned.history.bytes)?;
     disk.sync_dir().map_err(fail("sync the directory of"))?;
     Ok(Current {
+        name: file_name(last.number, Part::Log),
         number: last.number,
         first: last.header.first,
         file,

@@ -57,9 +57,9 @@ pub fn replay(disk: Arc<dyn Disk>, from: Position) -> Result<Replay, Error> {
 /// A saved [`Replay`] position, for resuming without rescanning the segment.
 #[derive(Clone, Copy, Debug)]
 pub struct Bookmark {
-    segment: u64,
-    index: u64,
-    offset: u64,
+    pub(crate) segment: u64,
+    pub(crate) index: u64,
+    pub(crate) offset: u64,
 }
 
 /// Records in order, each with its position. Ends after the first error.

@@ -61,6 +61,8 @@ impl Scan {
         start: u64,
         end: Option<u64>,
     ) -> Self {
+        let range_bytes = end.and_then(|end| usize::try_from(end.saturating_sub(start)).ok());
+        let chunk_bytes = range_bytes.unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
         Self {
             file,
             segment,
@@ -69,7 +71,7 @@ impl Scan {
             buffer: Vec::new(),
             at: 0,
             offset: start,
-            chunk: vec![0; CHUNK_BYTES],
+            chunk: vec![0; chunk_bytes],
         }
     }
 

@@ -10,11 +10,12 @@ use crate::derived_file::DerivedFile;
 use crate::disk::{Disk, DiskFile, FileId};
 use crate::error::Failure;
 use crate::event::timestamp;
-use crate::frame::{self, MARKER_BYTES, Marker, PREFIX_BYTES};
+use crate::frame::Marker;
+use crate::group::Group;
 use crate::merkle::{Tree, leaf};
 use crate::note::{Head, NoteSigner};
 use crate::open_intents::OpenIntents;
-use crate::record::RecordSummary;
+use crate::recent::Recent;
 use crate::replay::Span;
 use crate::segment::{Header, Part, PreviousSegment, file_name};
 
@@ -23,64 +24,11 @@ use crate::segment::{Header, Part, PreviousSegment, file_name};
 const LATE_HEADS: u64 = 10;
 const LATE_MS: u64 = 10_000;
 
-/// A batch of records that share one write and one sync.
-#[derive(Default)]
-pub(crate) struct Group {
-    /// Room for the marker, then the frames.
-    bytes: Vec<u8>,
-    /// The end offset of each frame in `bytes`, with its record's summary.
-    entries: Vec<(usize, RecordSummary)>,
-}
-
-impl Group {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
-    pub(crate) fn count(&self) -> u64 {
-        self.entries.len() as u64
-    }
-
-    pub(crate) fn byte_count(&self) -> usize {
-        self.bytes.len()
-    }
-
-    pub(crate) fn clear(&mut self) {
-        self.bytes.clear();
-        self.entries.clear();
-    }
-
-    /// Adds an already framed record.
-    pub(crate) fn push(&mut self, framed: &[u8], summary: RecordSummary) {
-        if self.bytes.is_empty() {
-            self.bytes.resize(MARKER_BYTES, 0);
-        }
-        self.bytes.extend_from_slice(framed);
-        self.entries.push((self.bytes.len(), summary));
-    }
-
-    fn mark(&mut self, marker: Marker) {
-        let marker = frame::marker_bytes(marker);
-        for (to, from) in self.bytes.iter_mut().zip(marker) {
-            *to = from;
-        }
-    }
-
-    /// Drains the records as summaries and payloads.
-    fn drain(&mut self) -> impl Iterator<Item = (RecordSummary, &[u8])> {
-        let mut start = MARKER_BYTES;
-        let bytes = &self.bytes;
-        self.entries.drain(..).map(move |(end, summary)| {
-            let from = start.saturating_add(PREFIX_BYTES);
-            start = end;
-            (summary, bytes.get(from..end).unwrap_or_default())
-        })
-    }
-}
-
 /// The active segment.
 pub(crate) struct Current {
     pub(crate) number: u64,
+    /// The name of `file`.
+    pub(crate) name: String,
     pub(crate) first: u64,
     pub(crate) file: Box<dyn DiskFile>,
     /// The identity of `file`, for detecting its replacement.
@@ -119,6 +67,7 @@ pub(crate) struct Store {
     head_signed_ms: u64,
     /// Asks for a new segment with the next group.
     pub(crate) seal: Arc<AtomicBool>,
+    pub(crate) recent: Arc<Recent>,
 }
 
 impl Store {
@@ -133,6 +82,7 @@ impl Store {
         Self {
             head_signed_ms: (config.now_ms)(),
             seal: Arc::default(),
+            recent: Arc::default(),
             disk,
             config,
             signer,
@@ -177,22 +127,24 @@ impl Store {
     pub(crate) fn commit(&mut self, group: &mut Group) -> Result<(), Failure> {
         self.prepare()?;
         let current = &mut self.current;
-        group.mark(Marker {
+        let marker = Marker {
             segment: current.number,
             offset: current.durable,
             first: self.carried.tree.size(),
-        });
+        };
+        group.mark(marker);
         let written = current
             .file
-            .append(&group.bytes)
+            .append(group.bytes())
             .map_err(|error| ("write", error));
         let synced = written.and_then(|()| current.file.sync().map_err(|error| ("sync", error)));
         if let Err((operation, error)) = synced {
-            let name = file_name(current.number, Part::Log);
+            let failure = Failure::new(operation, &current.name, error);
             self.abandon();
-            return Err(Failure::new(operation, &name, error));
+            return Err(failure);
         }
-        current.durable = current.durable.saturating_add(group.bytes.len() as u64);
+        current.durable = current.durable.saturating_add(group.bytes().len() as u64);
+        self.recent.extend(group.take_records(marker));
         let spans = self.spans.lock();
         if let Some(last) = spans.unwrap_or_else(PoisonError::into_inner).last_mut() {
             last.end = current.durable;
@@ -274,11 +226,11 @@ impl Store {
     /// otherwise be lost silently.
     fn check_in_place(&self) -> Result<(), Failure> {
         let current = &self.current;
-        let name = file_name(current.number, Part::Log);
-        let displaced = |why| Failure::displaced(&name, why);
-        let stat = self.disk.find(&name).map_err(|error| match error.kind() {
+        let name = &current.name;
+        let displaced = |why| Failure::displaced(name, why);
+        let stat = self.disk.find(name).map_err(|error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::NotADirectory => displaced(error),
-            _ => Failure::new("stat", &name, error),
+            _ => Failure::new("stat", name, error),
         })?;
         if stat.file != current.id {
             return Err(displaced(Error::other("the file was replaced")));
@@ -361,6 +313,7 @@ fn create_files(disk: &dyn Disk, header: &Header) -> Result<(Current, Span), Fai
     let durable = bytes.len() as u64;
     let current = Current {
         number,
+        name,
         first: header.first,
         file,
         id,

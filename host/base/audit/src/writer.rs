@@ -6,8 +6,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::error::{Error, Failure};
+use crate::group::Group;
 use crate::queue::{Shared, State};
-use crate::store::{Group, Store};
+use crate::store::Store;
 
 /// Minimum interval between idle checks of the log, which limits retries on a failing disk.
 const IDLE_MS: u64 = 100;
@@ -110,7 +111,7 @@ fn next_work(shared: &Shared, spare: &mut Group, head_ms: u64) -> Work {
         if has_pending && (queue.is_due() || lingered || queue.closing) {
             let waiters = queue.take_waiters();
             std::mem::swap(&mut queue.pending, spare);
-            queue.writing_bytes = spare.byte_count();
+            queue.writing_bytes = spare.bytes().len();
             let number = queue.group;
             queue.group = number.saturating_add(1);
             return Work::Write { number, waiters };
@@ -201,7 +202,6 @@ fn handle_sign_result(shared: &Shared, signed: Result<(), Failure>, store: &Stor
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::RecordSummary;
     use crate::segment::{Part, file_name};
     use crate::simulation::SimDisk;
     use crate::{Config, Disk as _, Keys};
@@ -217,8 +217,7 @@ mod tests {
 
     /// Appends an outcome and counts its waiter.
     fn call(shared: &Shared) {
-        let summary = RecordSummary::Outcome("evt-1".into());
-        let (_, group) = shared.append(b"frame", summary).unwrap();
+        let (_, group) = shared.append(b"frame", crate::tests::outcome(1)).unwrap();
         shared.mark_awaited(group);
     }
 

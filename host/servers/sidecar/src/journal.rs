@@ -23,7 +23,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    fn append(&self, record: &Record) -> Result<LogPosition, Failure> {
+    fn append(&self, record: Record) -> Result<LogPosition, Failure> {
         self.log.append(record).map_err(unavailable)
     }
 }
@@ -37,12 +37,12 @@ impl Audit for Journal {
     ) -> Result<LogPosition, Failure> {
         let Some(reservation) = reserve.filter(|reservation| !reservation.account.is_empty())
         else {
-            return self.append(&Record::Intent(intent));
+            return self.append(Record::Intent(intent));
         };
         self.leases
             .reserve(intent.event.to_string(), reservation.tokens, |balance| {
                 intent.carried = to_raw_value(&balance).ok();
-                self.append(&Record::Intent(intent))
+                self.append(Record::Intent(intent))
             })
     }
 
@@ -55,7 +55,7 @@ impl Audit for Journal {
             let name = event.metadata.name.clone();
             return self.leases.settle(&name, effects.used, |balance| {
                 let carried = balance.and_then(|balance| to_raw_value(&balance).ok());
-                self.append(&Record::Outcome(Outcome { event, carried }))
+                self.append(Record::Outcome(Outcome { event, carried }))
             });
         }
         // A refused request may have named another agent, but it came to this one.
@@ -70,7 +70,7 @@ impl Audit for Journal {
             true => to_raw_value(&owners).ok().filter(|_| !owners.is_empty()),
             false => to_raw_value(&cancelled).ok(),
         };
-        self.append(&Record::Outcome(Outcome { event, carried }))
+        self.append(Record::Outcome(Outcome { event, carried }))
     }
 
     fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {

@@ -4,6 +4,7 @@ use kgents_audit::{Log, Position, Record};
 use kgents_budget::lease::Balance;
 use kgents_svid::files;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -79,7 +80,9 @@ impl LeaseFile {
         for start in [records.saturating_sub(TAIL_RECORDS).max(first), first] {
             let mut last = None;
             for item in self.log.replay(Position::at(start)) {
-                let balance = take_balance(&mut item?.1);
+                let balance = remove_balance(&mut item?.1);
+                let balance =
+                    balance.and_then(|raw| serde_json::from_str::<Balance>(raw.get()).ok());
                 last = balance.filter(|balance| balance.lease == lease).or(last);
             }
             if last.is_some() {
@@ -95,11 +98,10 @@ impl LeaseFile {
 }
 
 /// Removes and returns the balance that a record carries. Owners and cancelled calls, which are lists, stay.
-pub fn take_balance(record: &mut Record) -> Option<Balance> {
+pub fn remove_balance(record: &mut Record) -> Option<Box<RawValue>> {
     let carried = match record {
         Record::Intent(intent) => &mut intent.carried,
         Record::Outcome(outcome) => &mut outcome.carried,
     };
-    let raw = carried.take_if(|raw| raw.get().starts_with('{'))?;
-    serde_json::from_str(raw.get()).ok()
+    carried.take_if(|raw| raw.get().starts_with('{'))
 }

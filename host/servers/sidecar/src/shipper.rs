@@ -4,7 +4,7 @@
 //! the nucleus was restored, and the records are shipped again. If this log has another record there,
 //! the sidecar was restored, and it asks the nucleus to go back.
 
-use crate::lease_file::take_balance;
+use crate::lease_file::remove_balance;
 use crate::link::{FailureLog, Link, nucleus_unreachable};
 use crate::rounds::Rounds;
 use anyhow::Context as _;
@@ -29,6 +29,8 @@ const DORMANT_AFTER: Duration = Duration::from_secs(24 * 60 * 60 - 600);
 const BATCH_RECORDS_MAX: usize = 2048;
 /// A batch ends after this many bytes, well below the limit of the nucleus.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
+/// Holds the records of one round. Further ones are read from the disk.
+const UNSHIPPED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 pub struct Shipper {
     link: Arc<Link>,
@@ -53,6 +55,7 @@ impl Shipper {
             .into();
         let saved = file.metadata().and_then(|file| file.modified());
         let age = saved.ok().and_then(|saved| saved.elapsed().ok());
+        log.keep_recent(UNSHIPPED_BYTES_MAX);
         Ok(Self {
             was_dormant: age.is_some_and(|age| age > DORMANT_AFTER).into(),
             diverged_at: Mutex::default(),
@@ -216,27 +219,20 @@ impl Shipper {
                 "the nucleus has lost records that are no longer here"
             );
         }
-        let count = usize::try_from(self.log.records().saturating_sub(start))
-            .unwrap_or(usize::MAX)
-            .min(BATCH_RECORDS_MAX);
-        let mut replay = self
-            .log
-            .replay(Position::at(start))
-            .resuming(*self.bookmark.lock());
-        let mut records = Vec::with_capacity(count);
-        while records.len() < count
-            && replay.returned_bytes() < BATCH_BYTES
-            && let Some((place, mut record)) = replay.next().transpose()?
+        let end = (self.log.records()).min(start.saturating_add(BATCH_RECORDS_MAX as u64));
+        let mut following = self.log.follow(start..end, *self.bookmark.lock());
+        let mut records = Vec::with_capacity(end.saturating_sub(start) as usize);
+        let mut ended = HashSet::new();
+        while following.returned_bytes() < BATCH_BYTES
+            && let Some(item) = following.next()
         {
-            take_balance(&mut record);
+            let (place, mut record) = item?;
+            remove_balance(&mut record);
+            if let Record::Outcome(outcome) = &record {
+                ended.insert(outcome.event.metadata.name.clone());
+            }
             records.push((place.index(), record));
         }
-        let outcomes = records
-            .iter()
-            .filter(|(_, record)| matches!(record, Record::Outcome(_)));
-        let ended: HashSet<String> = outcomes
-            .map(|(_, record)| record.event().to_owned())
-            .collect();
         records.retain(|(_, record)| {
             matches!(record, Record::Outcome(_)) || !ended.contains(record.event())
         });
@@ -251,7 +247,7 @@ impl Shipper {
                     was_dormant: self.was_dormant.load(Ordering::Relaxed),
                 }),
             },
-            replay.bookmark(),
+            following.bookmark(),
         ))
     }
 }

@@ -40,7 +40,7 @@ fn concurrent_appends_are_all_stored_in_per_caller_order() {
                 let mut last = None;
                 for turn in 0..10 {
                     let record = intent(caller * 100 + turn);
-                    let position = log.append(&record).unwrap();
+                    let position = log.append(record).unwrap();
                     log.durable(position).await.unwrap();
                     assert!(last < Some(position));
                     assert!(log.records() > position.index());
@@ -55,7 +55,7 @@ fn concurrent_appends_are_all_stored_in_per_caller_order() {
         log.close().await.unwrap();
         log.close().await.unwrap();
     });
-    assert_eq!(log.append(&intent(0)).unwrap_err().code(), "audit-closed");
+    assert_eq!(log.append(intent(0)).unwrap_err().code(), "audit-closed");
     assert_eq!(log.head().unwrap().size, 640);
     let found: Vec<_> = log.replay(Position::at(600)).map(Result::unwrap).collect();
     assert_eq!((found.len(), found[0].0), (40, Position::at(600)));
@@ -84,14 +84,14 @@ fn a_failed_group_fails_its_records_and_those_queued_after_it() {
     let disk = SimDisk::new(5);
     let (log, _) = open_log(&disk);
     runtime().block_on(async {
-        log.durable(log.append(&record(0)).unwrap()).await.unwrap();
+        log.durable(log.append(record(0)).unwrap()).await.unwrap();
         // Wait until the writer has signed and is idle, so that `hold` pauses the next write.
         wait_until(|| log.head().is_some_and(|head| head.size > 0));
         disk.hold();
-        let first = log.append(&record(1)).unwrap();
+        let first = log.append(record(1)).unwrap();
         disk.wait_held();
         let failed: Vec<_> = (2..6)
-            .map(|index| log.append(&record(index)).unwrap())
+            .map(|index| log.append(record(index)).unwrap())
             .collect();
         disk.fail_syncs(1);
         disk.release();
@@ -101,7 +101,7 @@ fn a_failed_group_fails_its_records_and_those_queued_after_it() {
         }
         assert_eq!(log.records(), 1);
         let next = usize::try_from(log.records()).unwrap();
-        let again = log.append(&record(next)).unwrap();
+        let again = log.append(record(next)).unwrap();
         assert_eq!(again.index(), next as u64);
         log.durable(again).await.unwrap();
         // A position from a failed group stays failed, even after its index is reused.
@@ -126,12 +126,12 @@ fn moving_an_idle_log_is_detected() {
     let disk = SimDisk::new(11);
     let (log, _) = open_log(&disk);
     runtime().block_on(async {
-        log.durable(log.append(&record(0)).unwrap()).await.unwrap();
+        log.durable(log.append(record(0)).unwrap()).await.unwrap();
         let live = crate::segment::file_name(0, crate::segment::Part::Log);
         disk.rename(&live, "elsewhere").unwrap();
         wait_until(|| log.is_failing());
         disk.rename("elsewhere", &live).unwrap();
-        log.durable(log.append(&record(1)).unwrap()).await.unwrap();
+        log.durable(log.append(record(1)).unwrap()).await.unwrap();
         assert!(!log.is_failing());
         log.close().await.unwrap();
     });
@@ -143,9 +143,9 @@ fn a_failed_log_becomes_available_again_without_an_append() {
     let disk = SimDisk::new(12);
     let (log, _) = open_log(&disk);
     runtime().block_on(async {
-        log.durable(log.append(&record(0)).unwrap()).await.unwrap();
+        log.durable(log.append(record(0)).unwrap()).await.unwrap();
         disk.fail_syncs(u32::MAX);
-        assert!(log.durable(log.append(&record(1)).unwrap()).await.is_err());
+        assert!(log.durable(log.append(record(1)).unwrap()).await.is_err());
         assert!(log.is_unavailable());
         disk.fail_syncs(0);
         wait_until(|| !log.is_unavailable());
@@ -153,7 +153,7 @@ fn a_failed_log_becomes_available_again_without_an_append() {
             log.is_failing(),
             "calls wait for their intent until one is durable"
         );
-        log.durable(log.append(&record(1)).unwrap()).await.unwrap();
+        log.durable(log.append(record(1)).unwrap()).await.unwrap();
         log.close().await.unwrap();
     });
     assert_eq!(verified(&disk).head.unwrap().size, 2);
@@ -166,10 +166,10 @@ fn removing_the_folder_fails_the_next_append_and_close() {
     let disk = Arc::new(FsDisk::open(&folder).unwrap());
     let (log, _) = Log::open(disk, config(), keys()).unwrap();
     runtime().block_on(async {
-        let acknowledged = log.append(&record(0)).unwrap();
+        let acknowledged = log.append(record(0)).unwrap();
         log.durable(acknowledged).await.unwrap();
         std::fs::remove_dir_all(&folder).unwrap();
-        let lost = log.append(&record(1)).unwrap();
+        let lost = log.append(record(1)).unwrap();
         let error = log.durable(lost).await.unwrap_err();
         assert_eq!(error.code(), "audit-displaced");
         assert!(log.is_failing());
@@ -183,11 +183,11 @@ fn a_full_disk_fails_every_append_and_keeps_durable_records() {
     let disk = SimDisk::new(6);
     let (log, _) = open_log(&disk);
     runtime().block_on(async {
-        let acknowledged = log.append(&record(0)).unwrap();
+        let acknowledged = log.append(record(0)).unwrap();
         log.durable(acknowledged).await.unwrap();
         disk.set_space(Some(0));
         for _ in 0..50 {
-            let position = log.append(&record(1)).unwrap();
+            let position = log.append(record(1)).unwrap();
             assert_eq!(position.index(), 1);
             let error = log.durable(position).await.unwrap_err();
             assert_eq!(error.code(), "audit-disk-full");
@@ -210,10 +210,10 @@ fn a_full_buffer_rejects_appends_until_it_drains() {
     let (log, _) = Log::open(arc(&disk), config, keys()).unwrap();
     runtime().block_on(async {
         disk.hold();
-        let mut last = log.append(&record(0)).unwrap();
+        let mut last = log.append(record(0)).unwrap();
         disk.wait_held();
         let error = loop {
-            match log.append(&record(usize::try_from(last.index()).unwrap() + 1)) {
+            match log.append(record(usize::try_from(last.index()).unwrap() + 1)) {
                 Ok(position) => last = position,
                 Err(error) => break error,
             }
@@ -223,7 +223,7 @@ fn a_full_buffer_rejects_appends_until_it_drains() {
         disk.release();
         log.durable(last).await.unwrap();
         let next = usize::try_from(last.index()).unwrap() + 1;
-        log.durable(log.append(&record(next)).unwrap())
+        log.durable(log.append(record(next)).unwrap())
             .await
             .unwrap();
         assert_eq!(log.records(), next as u64 + 1);
@@ -237,7 +237,7 @@ fn dropping_the_last_handle_writes_and_signs_what_was_appended() {
     let disk = SimDisk::new(8);
     let (log, _) = open_log(&disk);
     for index in 0..5 {
-        log.append(&record(index)).unwrap();
+        log.append(record(index)).unwrap();
     }
     drop(log);
     let report = verified(&disk.after_crash(0));
@@ -261,7 +261,7 @@ fn a_crash_under_concurrent_appends_loses_no_acknowledged_record() {
                     let mut acknowledged = Vec::new();
                     for turn in 0..20 {
                         let number = caller * 100 + turn;
-                        let Ok(position) = log.append(&intent(number)) else {
+                        let Ok(position) = log.append(intent(number)) else {
                             break;
                         };
                         if log.durable(position).await.is_err() {
@@ -299,7 +299,7 @@ fn an_idle_log_gets_a_head_over_its_last_records() {
         ..config()
     };
     let (log, _) = Log::open(arc(&disk), config, keys()).unwrap();
-    log.append(&record(0)).unwrap();
+    log.append(record(0)).unwrap();
     wait_until(|| log.head().is_some_and(|head| head.size > 0));
     assert_eq!(verified(&disk.after_crash(1)).head.unwrap().size, 1);
 }
@@ -313,7 +313,7 @@ fn a_failed_final_head_is_reported_and_loses_no_record() {
     };
     let (log, _) = Log::open(arc(&disk), config, keys()).unwrap();
     runtime().block_on(async {
-        log.durable(log.append(&record(0)).unwrap()).await.unwrap();
+        log.durable(log.append(record(0)).unwrap()).await.unwrap();
         disk.fail_syncs(1);
         for _ in 0..2 {
             assert_eq!(log.close().await.unwrap_err().code(), "audit-disk-failed");

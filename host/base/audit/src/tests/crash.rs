@@ -166,7 +166,7 @@ fn recovery_syncs_unsynced_records_before_a_head_covers_them() {
             offset: link.start,
             first: 0,
         };
-        let mut bytes = frame::marker_bytes(marker);
+        let mut bytes = frame::marker_bytes(marker).to_vec();
         for index in 0..6 {
             frame::encode_record(json(&record(index)).as_bytes(), &mut bytes);
         }
@@ -189,7 +189,7 @@ fn intents_stay_unknown_over_any_number_of_segments() {
     let record = intent(999);
     let mut framed = Vec::new();
     frame::encode_record(json(&record).as_bytes(), &mut framed);
-    first.push(&framed, RecordSummary::of(&record));
+    first.push(&framed, record);
     store.commit(&mut first).unwrap();
     store.absorb(&mut first);
     for from in (0..40).step_by(4) {

@@ -27,7 +27,7 @@ fn write_until_killed(folder: &str) {
             tokio::spawn(async move {
                 for turn in 0.. {
                     let number = start + turn * WRITERS + writer;
-                    let position = log.append(&intent(number)).unwrap();
+                    let position = log.append(intent(number)).unwrap();
                     log.durable(position).await.unwrap();
                     let line = format!("kept {} {number}\n", position.index());
                     std::io::stdout().write_all(line.as_bytes()).unwrap();

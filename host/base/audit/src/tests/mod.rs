@@ -3,6 +3,7 @@
 mod callers;
 mod crash;
 mod faults;
+mod following;
 mod kill;
 mod parallel;
 mod readers;
@@ -14,11 +15,11 @@ use std::sync::Arc;
 use crate::chain;
 use crate::event::Spec;
 use crate::frame;
-use crate::record::RecordSummary;
+use crate::group::Group;
 use crate::recovery::recover;
 use crate::replay::replay;
 use crate::simulation::SimDisk;
-use crate::store::{Group, Store};
+use crate::store::Store;
 use crate::{
     Action, Agent, AgentAuditEvent, Config, Decision, DecisionOutcome, Disk, Error, Intent, Keys,
     Log, Outcome, Position, Record, Recovery, Report, Routing, Trace, verify_disk,
@@ -52,7 +53,7 @@ fn intent(number: usize) -> Record {
     })
 }
 
-fn outcome(number: usize) -> Record {
+pub(crate) fn outcome(number: usize) -> Record {
     let spec = Spec {
         processing: crate::Processing::default(),
         timestamp: "2025-12-11T14:30:52.123Z".into(),
@@ -115,7 +116,7 @@ fn group(from: usize, to: usize) -> Group {
         let record = record(index);
         let mut framed = Vec::new();
         frame::encode_record(json(&record).as_bytes(), &mut framed);
-        group.push(&framed, RecordSummary::of(&record));
+        group.push(&framed, record);
     }
     group
 }

@@ -20,7 +20,7 @@ async fn a_log_is_read_in_steps_and_reopens_after_old_records_are_discarded() {
     };
     let (log, mut bookmark) = (open(), None);
     for index in 0..60 {
-        log.durable(log.append(&record(index)).unwrap())
+        log.durable(log.append(record(index)).unwrap())
             .await
             .unwrap();
         let mut replay = log.replay(Position::at(index as u64)).resuming(bookmark);

@@ -362,7 +362,7 @@ fn written_over_time(records: u64, unsigned_from: u64) -> SimDisk {
         let mut framed = Vec::new();
         frame::encode_record(json(&record).as_bytes(), &mut framed);
         let mut group = Group::default();
-        group.push(&framed, RecordSummary::of(&record));
+        group.push(&framed, record);
         store.commit(&mut group).unwrap();
         store.absorb(&mut group);
         if index < unsigned_from {

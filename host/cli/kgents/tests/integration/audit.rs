@@ -37,9 +37,9 @@ fn trail() -> tempfile::TempDir {
         ("evt-lost", None),
         ("evt-3", Some("FAILED")),
     ] {
-        log.append(&record(name, None)).unwrap();
+        log.append(record(name, None)).unwrap();
         if outcome.is_some() {
-            log.append(&record(name, outcome)).unwrap();
+            log.append(record(name, outcome)).unwrap();
         }
     }
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -46,7 +46,7 @@ impl Journal {
             effects.ledger.push(applied);
         }
         intent.carried = effects.raw();
-        let appended = state.append_call(&self.log, &Record::Intent(intent), &effects);
+        let appended = state.append_call(&self.log, Record::Intent(intent), &effects);
         match reserve {
             Some((event, reservation)) if appended.is_ok() => {
                 state.open.insert(event.into(), reservation);
@@ -96,7 +96,7 @@ impl Journal {
         };
         let carried = effects.raw();
         let record = Record::Outcome(Outcome { event, carried });
-        state.append_call(&self.log, &record, &effects)
+        state.append_call(&self.log, record, &effects)
     }
 }
 

@@ -266,7 +266,7 @@ impl Journal {
             event,
             carried: carried.raw(),
         });
-        match state.append(&self.log, &record) {
+        match state.append(&self.log, record) {
             Ok(log_position) => Ok(Changed {
                 account: state.ledger.account(&name, at_ms),
                 applied,

@@ -172,7 +172,7 @@ impl Journal {
         let carried = effects.raw();
         let (position, before) = {
             let state = &mut *self.state.lock();
-            let position = state.append(&self.log, &Record::Outcome(Outcome { event, carried }))?;
+            let position = state.append(&self.log, Record::Outcome(Outcome { event, carried }))?;
             let account = state.sidecars.entry(id.to_owned()).or_default();
             let before = (account.shipped, account.fingerprint.take());
             account.shipped = shipped;
@@ -225,7 +225,7 @@ impl Journal {
             Record::Intent(intent) => intent.carried = effects.raw(),
             Record::Outcome(outcome) => outcome.carried = effects.raw(),
         }
-        state.append(&self.log, &record)
+        state.append(&self.log, record)
     }
 
     fn append_lease(
@@ -248,7 +248,7 @@ impl Journal {
             ..RecordEffects::default()
         };
         let carried = effects.raw();
-        state.append(&self.log, &Record::Outcome(Outcome { event, carried }))
+        state.append(&self.log, Record::Outcome(Outcome { event, carried }))
     }
 
     async fn wait_durable(

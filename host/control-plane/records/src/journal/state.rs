@@ -71,7 +71,7 @@ pub(super) struct SidecarChange {
 }
 
 impl JournalState {
-    pub fn append(&mut self, log: &Log, record: &Record) -> Result<LogPosition, Failure> {
+    pub fn append(&mut self, log: &Log, record: Record) -> Result<LogPosition, Failure> {
         let place = log.append(record).map_err(|error| unavailable(&error))?;
         self.last = Some(place);
         Ok(place)
@@ -81,28 +81,15 @@ impl JournalState {
     pub fn append_call(
         &mut self,
         log: &Log,
-        record: &Record,
+        record: Record,
         effects: &RecordEffects,
     ) -> Result<LogPosition, Failure> {
-        let position = self.append(log, record)?;
-        self.note_standby(record, effects, Some(position));
+        let Some(origin) = &effects.standby else {
+            return self.append(log, record);
+        };
+        let position = self.append(log, record.clone())?;
+        (self.standbys).note(origin, noted(&record, effects), Some(position));
         Ok(position)
-    }
-
-    fn note_standby(
-        &mut self,
-        record: &Record,
-        effects: &RecordEffects,
-        position: Option<LogPosition>,
-    ) {
-        if let Some(origin) = &effects.standby {
-            let noted = Noted {
-                event: record.event(),
-                is_intent: matches!(record, Record::Intent(_)),
-                at_ms: effects.at_ms,
-            };
-            self.standbys.note(origin, noted, position);
-        }
     }
 
     /// Returns a checkpoint. Its position is `stored` if no record was appended or replayed.
@@ -196,7 +183,9 @@ impl JournalState {
         let reserved = closes_reservation
             .then(|| self.open.remove(event.as_str()))
             .flatten();
-        self.note_standby(record, &carried, None);
+        if let Some(origin) = &carried.standby {
+            self.standbys.note(origin, noted(record, &carried), None);
+        }
         // A standby's late outcome settles nothing, since its reservation had been charged.
         if let Some(reserved) = &reserved
             && carried.standby.is_some()
@@ -251,6 +240,14 @@ impl JournalState {
         }
         chains.apply(carried.chain, carried.at_ms);
         Ok(())
+    }
+}
+
+fn noted<'a>(record: &'a Record, effects: &RecordEffects) -> Noted<'a> {
+    Noted {
+        event: record.event(),
+        is_intent: matches!(record, Record::Intent(_)),
+        at_ms: effects.at_ms,
     }
 }
 

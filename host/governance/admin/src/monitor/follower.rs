@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kgents_audit::calls::Calls;
 use kgents_audit::event::read_timestamp;
-use kgents_audit::{AgentAuditEvent, Bookmark, Position, Record};
+use kgents_audit::{AgentAuditEvent, Bookmark, Outcome, Record};
 use kgents_compliance::{Anomaly, LiveDetector, Row};
 use kgents_ports::lineage::Lineage;
 use kgents_status::{Activity, Metering};
@@ -24,6 +24,8 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Records per batch; a batch takes tens of milliseconds.
 const BATCH: usize = 4096;
+/// Holds the records of 35,000 calls a second between two polls. Further ones are read from the disk.
+const UNREAD_BYTES_MAX: usize = 24 * 1024 * 1024;
 const RECENT_MAX: usize = 1000;
 /// Maximum calls waiting for their second event; about 10 MB.
 const UNPAIRED_MAX: usize = 1 << 15;
@@ -90,6 +92,7 @@ impl Follower {
             last_loop: None,
             join_refused_ms: None,
         };
+        handles.log.keep_recent(UNREAD_BYTES_MAX);
         Self {
             old_records: handles.log.records(),
             handles,
@@ -130,36 +133,27 @@ impl Follower {
             handles.log.records()
         };
         let mut changes = Vec::new();
-        if next < end {
-            let mut records = handles.log.replay(Position::at(next)).resuming(*bookmark);
-            for _ in 0..BATCH {
-                let Some((position, record)) = records
-                    .next()
-                    .transpose()?
-                    .filter(|(position, _)| position.index() < end)
-                else {
-                    self.state.lock().next = end;
-                    break;
-                };
-                let mut state = self.state.lock();
-                (state.next, *bookmark) = (position.index() + 1, records.bookmark());
-                if let Record::Outcome(outcome) = record {
-                    if is_refused_join(&outcome.event) {
-                        state.join_refused_ms = read_timestamp(&outcome.event.spec.timestamp);
-                    }
-                    if let Some(change) = tool_changes::anomaly_of(&outcome.event) {
-                        let at_ms = read_timestamp(&outcome.event.spec.timestamp);
-                        state.tool_change = at_ms.map(|at_ms| (at_ms, change.text.clone()));
-                        changes.push(change);
-                    }
-                    state.add(
-                        outcome.event,
-                        handles.context.cluster(),
-                        position.index(),
-                        now_ms,
-                    );
-                }
+        let mut records = handles.log.follow(next..end, *bookmark);
+        for _ in 0..BATCH {
+            let Some(item) = records.next() else {
+                self.state.lock().next = end;
+                break;
+            };
+            let (position, record) = item?;
+            let mut state = self.state.lock();
+            (state.next, *bookmark) = (position.index() + 1, records.bookmark());
+            let Record::Outcome(Outcome { event, .. }) = record else {
+                continue;
+            };
+            if is_refused_join(&event) {
+                state.join_refused_ms = read_timestamp(&event.spec.timestamp);
             }
+            if let Some(change) = tool_changes::anomaly_of(&event) {
+                let at_ms = read_timestamp(&event.spec.timestamp);
+                state.tool_change = at_ms.map(|at_ms| (at_ms, change.text.clone()));
+                changes.push(change);
+            }
+            state.add(event, handles.context.cluster(), position.index(), now_ms);
         }
         let mut state = self.state.lock();
         let has_more = state.next < end;

@@ -363,7 +363,9 @@ fn the_first_checkpoint_after_a_crash_follows_a_clock_that_was_set_back() {
 async fn log_of(records: &[Record]) -> Log {
     let log = open_log(&SimDisk::new(5));
     for record in records {
-        log.durable(log.append(record).unwrap()).await.unwrap();
+        log.durable(log.append(record.clone()).unwrap())
+            .await
+            .unwrap();
     }
     log
 }
