@@ -245,7 +245,7 @@ pub struct Inference {
 }
 
 impl Processing {
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }

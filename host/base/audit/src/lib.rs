@@ -7,7 +7,7 @@
 //! writer thread commits all pending records (a **group**) with one write and one `fdatasync`.
 //!
 //! In reading order:
-//! - [`event`] and [`record`]: the entries;
+//! - [`event`], [`record`] and `encode`: the entries;
 //! - [`frame`] and [`segment`]: the file format;
 //! - [`merkle`], [`note`] and [`keys`]: hashing and signing;
 //! - [`disk`], `store`, `queue` and [`log`]: the write path;
@@ -44,6 +44,7 @@ pub mod consistency;
 mod derived_file;
 mod discard;
 pub mod disk;
+mod encode;
 mod error;
 pub mod event;
 pub mod frame;

@@ -72,7 +72,7 @@ impl Record {
     pub fn encode(&self, bytes: &mut Vec<u8>) -> Result<(), Error> {
         self.check()?;
         let start = bytes.len();
-        let written = serde_json::to_writer(&mut *bytes, self);
+        let written = crate::encode::record(self, bytes);
         let length = bytes.len().saturating_sub(start);
         let why = match written {
             Err(error) => error.to_string(),

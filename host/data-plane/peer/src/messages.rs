@@ -6,6 +6,10 @@ use kgents_ports::ownership::TaskOwner;
 use kgents_replication::Cursor;
 use kgents_replication::signing::Scope;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::io::Write as _;
+
+const RECORD_BYTES_USUAL: usize = 1024;
 
 /// A nonce, answered by a signed [`Trust`]. The only request in plaintext.
 pub const TRUST: &str = kgents_listener::http_handler::peers::TRUST_PATH;
@@ -164,6 +168,34 @@ pub struct Batch {
     pub continuity: Option<Continuity>,
 }
 
+impl Batch {
+    /// Its JSON, written with the log's own encoder, which takes a third of the time of `Serialize`.
+    ///
+    /// # Errors
+    /// As [`Record::encode`].
+    pub fn encode(&self) -> Result<Vec<u8>, kgents_audit::Error> {
+        let Self {
+            id,
+            from,
+            records,
+            continuity,
+        } = self;
+        let (id, continuity) = (json!(id), json!(continuity));
+        let start = format!(r#"{{"id":{id},"from":{from},"continuity":{continuity},"records":["#);
+        let mut bytes = Vec::with_capacity(start.len() + records.len() * RECORD_BYTES_USUAL);
+        bytes.extend_from_slice(start.as_bytes());
+        for (place, (index, record)) in records.iter().enumerate() {
+            let separator = if place == 0 { "" } else { "," };
+            // Writing to memory cannot fail.
+            let _ = write!(bytes, "{separator}[{index},");
+            record.encode(&mut bytes)?;
+            bytes.push(b']');
+        }
+        bytes.extend_from_slice(b"]}");
+        Ok(bytes)
+    }
+}
+
 /// Lets the nucleus detect that it, or the sidecar, was restored from a backup.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Continuity {
@@ -254,4 +286,26 @@ pub struct OwnersRequest {
     pub caller: String,
     /// One task; `None` for all of the caller's.
     pub task: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encoded_batch_is_the_json_of_its_fields() {
+        let intent = json!({ "intent": { "event": "e", "timestamp_ms": 1, "svid": "", "action": "", "target": "" } });
+        let continuity = json!({ "first_kept": 2, "diverged_at": null, "was_dormant": true });
+        for (records, continuity) in [
+            (json!([]), json!(null)),
+            (json!([[4, intent], [6, intent]]), continuity),
+        ] {
+            let fields =
+                json!({ "id": "a\"b", "from": 4, "records": records, "continuity": continuity });
+            let batch: Batch = serde_json::from_str(&fields.to_string()).unwrap();
+            let encoded: serde_json::Value =
+                serde_json::from_slice(&batch.encode().unwrap()).unwrap();
+            assert_eq!(encoded, fields);
+        }
+    }
 }

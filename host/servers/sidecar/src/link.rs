@@ -33,16 +33,17 @@ impl Link {
     }
 
     pub async fn post(&self, path: &str, message: &impl Serialize) -> Result<Bytes, Failure> {
+        self.post_json(path, json(message)).await
+    }
+
+    pub async fn post_json(&self, path: &str, body: Bytes) -> Result<Bytes, Failure> {
         let timed_out = |_| {
             Failure::new(
                 FailureKind::Unreachable,
                 "timed out waiting for the nucleus",
             )
         };
-        let asking = tokio::time::timeout(
-            HEAD_TIMEOUT,
-            self.peers.post(&self.nucleus, path, json(message)),
-        );
+        let asking = tokio::time::timeout(HEAD_TIMEOUT, self.peers.post(&self.nucleus, path, body));
         let response = asking.await.map_err(timed_out).flatten();
         self.reachability.note(response.is_ok());
         tokio::time::timeout(BODY_TIMEOUT, read_body(response?))

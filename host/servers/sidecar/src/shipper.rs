@@ -5,7 +5,7 @@
 //! the sidecar was restored, and it asks the nucleus to go back.
 
 use crate::lease_file::remove_balance;
-use crate::link::{FailureLog, Link, nucleus_unreachable};
+use crate::link::{FailureLog, Link, nucleus_unreachable, parse};
 use crate::rounds::Rounds;
 use anyhow::Context as _;
 use kgents_audit::{Bookmark, Log, Position, Record};
@@ -152,7 +152,8 @@ impl Shipper {
             .records
             .last()
             .map(|(_, it)| messages::fingerprint(it));
-        let (shipped, is_own) = match self.link.ask(messages::AUDIT, &batch).await? {
+        let body = batch.encode()?.into();
+        let (shipped, is_own) = match parse(&self.link.post_json(messages::AUDIT, body).await?)? {
             Acknowledgement::Count(shipped) => {
                 anyhow::ensure!(
                     shipped <= self.log.records(),
