@@ -2,9 +2,10 @@
 
 use crate::counters::{Counters, Counts};
 use crate::files::Limits;
-use crate::queue::{Note, Queue};
-use crate::record::Record;
+use crate::queue::{Note, Queue, Take};
+use crate::record::{Id, Record};
 use crate::writer::Writer;
+use smallvec::SmallVec;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -61,11 +62,46 @@ impl History {
     /// Queues `take` to run on the writer thread. Never blocks: if the queue is full, the note is
     /// dropped and counted.
     pub fn note(&self, take: impl FnOnce(&mut Writer) + Send + 'static) {
+        self.push(Box::new(|writer, _| take(writer)), None);
+    }
+
+    /// Like [`Self::note`], for a record that often repeats. While a note with the same `key` is queued,
+    /// this only counts a repeat with the audit event `event`, and does not call `make_note`. The note
+    /// returns the id of its record.
+    pub fn note_or_count<R: Record, N>(
+        &self,
+        key: &[&str],
+        event: &str,
+        make_note: impl FnOnce() -> N,
+    ) where
+        N: FnOnce(&mut Writer) -> Id + Send + 'static,
+    {
+        let mut joined = SmallVec::<[u8; 256]>::new();
+        for part in key {
+            joined.extend_from_slice(part.as_bytes());
+            // No text has this byte.
+            joined.push(0xff);
+        }
+        if self.0.queue.count_repeat(&joined, event, (self.0.now_ms)()) {
+            return;
+        }
+        let take = make_note();
+        let take: Take = Box::new(|writer, repeats| {
+            let id = take(writer);
+            if let Some(repeats) = repeats {
+                writer.add_repeats::<R>(id, &repeats);
+            }
+        });
+        self.push(take, Some(&joined));
+    }
+
+    fn push(&self, take: Take, key: Option<&[u8]>) {
         let note = Note {
             at_ms: (self.0.now_ms)(),
-            take: Box::new(take),
+            take,
+            repeats: None,
         };
-        if !self.0.queue.push(note) {
+        if !self.0.queue.push(note, key) {
             self.0.counters.lost.add(1);
         }
     }
@@ -130,8 +166,13 @@ fn write(queue: &Queue, mut writer: Writer, now_ms: &dyn Fn() -> u64) {
             writer.start_shutdown_deadline();
         }
         writer.lose(batch.lost);
-        for Note { at_ms, take } in batch.notes {
-            let run = AssertUnwindSafe(|| writer.take(at_ms, take));
+        for Note {
+            at_ms,
+            take,
+            repeats,
+        } in batch.notes
+        {
+            let run = AssertUnwindSafe(|| writer.take(at_ms, |writer| take(writer, repeats)));
             if std::panic::catch_unwind(run).is_err() {
                 tracing::error!("a history write panicked and was dropped");
                 writer.fail();

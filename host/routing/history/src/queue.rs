@@ -1,7 +1,7 @@
 //! The bounded, non-blocking queue from callers to the writer thread.
 
-use crate::writer::Writer;
-use std::collections::VecDeque;
+use crate::writer::{Repeats, Writer};
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,12 +11,18 @@ const WAITING_MAX: usize = 8_192;
 /// A closure for the writer thread, and when it was queued.
 pub(crate) struct Note {
     pub(crate) at_ms: u64,
-    pub(crate) take: Box<dyn FnOnce(&mut Writer) + Send>,
+    pub(crate) take: Take,
+    /// The later notes that had its key while it waited.
+    pub(crate) repeats: Option<Repeats>,
 }
+
+pub(crate) type Take = Box<dyn FnOnce(&mut Writer, Option<Repeats>) + Send>;
 
 #[derive(Default)]
 struct Waiting {
     notes: VecDeque<Note>,
+    /// The index in `notes` of each note that has a key.
+    by_key: HashMap<Box<[u8]>, usize>,
     lost: u64,
     /// Whether the writer is waiting. Waking it costs a caller microseconds, so that is done once
     /// per burst.
@@ -40,18 +46,34 @@ pub(crate) struct Queue {
 
 impl Queue {
     /// Queues a note. Returns false if the queue is full or closed.
-    pub(crate) fn push(&self, note: Note) -> bool {
+    pub(crate) fn push(&self, note: Note, key: Option<&[u8]>) -> bool {
         let mut waiting = self.lock();
         if waiting.is_closed || waiting.notes.len() >= WAITING_MAX {
             waiting.lost += 1;
             drop(waiting);
             return false;
         }
+        let index = waiting.notes.len();
+        waiting.by_key.extend(key.map(|key| (key.into(), index)));
         waiting.notes.push_back(note);
         let wakes = std::mem::take(&mut waiting.is_asleep);
         drop(waiting);
         if wakes {
             self.wake.notify_one();
+        }
+        true
+    }
+
+    /// Counts a repeat of the queued note with this key. Returns false if there is none.
+    pub(crate) fn count_repeat(&self, key: &[u8], event: &str, at_ms: u64) -> bool {
+        let waiting = &mut *self.lock();
+        let index = waiting.by_key.get(key).filter(|_| !waiting.is_closed);
+        let Some(note) = index.and_then(|index| waiting.notes.get_mut(*index)) else {
+            return false;
+        };
+        match &mut note.repeats {
+            Some(repeats) => (repeats.count, repeats.last_ms) = (repeats.count + 1, at_ms),
+            None => note.repeats = Some(Repeats::one(event, at_ms)),
         }
         true
     }
@@ -64,6 +86,7 @@ impl Queue {
             waiting = self.wait(waiting, timeout);
             waiting.is_asleep = false;
         }
+        waiting.by_key.clear();
         Batch {
             notes: std::mem::take(&mut waiting.notes),
             lost: std::mem::take(&mut waiting.lost),

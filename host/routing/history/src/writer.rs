@@ -45,6 +45,25 @@ pub struct Writer {
     counters: Arc<Counters>,
 }
 
+/// Repeats of one record.
+pub(crate) struct Repeats {
+    pub(crate) count: u64,
+    pub(crate) last_ms: u64,
+    first_ms: u64,
+    first_event: String,
+}
+
+impl Repeats {
+    pub(crate) fn one(event: &str, at_ms: u64) -> Self {
+        Self {
+            count: 1,
+            last_ms: at_ms,
+            first_ms: at_ms,
+            first_event: event.to_owned(),
+        }
+    }
+}
+
 /// The time and total byte offset at which a record was written.
 struct WrittenAt {
     at_ms: u64,
@@ -130,12 +149,15 @@ impl Writer {
 
     /// Counts a repeat of the record `id`. `event` is the repeat's audit event.
     pub fn again<R: Record>(&mut self, id: Id, event: &str) {
-        let now_ms = self.now_ms;
-        self.again_since_ms.get_or_insert(now_ms);
-        let first = || Again::first::<R>(now_ms, event);
-        let (last_ms, again) = self.again.entry(id).or_insert_with(|| (now_ms, first()));
-        *last_ms = now_ms;
-        again.count += 1;
+        self.add_repeats::<R>(id, &Repeats::one(event, self.now_ms));
+    }
+
+    pub(crate) fn add_repeats<R: Record>(&mut self, id: Id, repeats: &Repeats) {
+        self.again_since_ms.get_or_insert(repeats.first_ms);
+        let first = || (0, Again::first::<R>(repeats.first_ms, &repeats.first_event));
+        let (last_ms, again) = self.again.entry(id).or_insert_with(first);
+        *last_ms = repeats.last_ms;
+        again.count += repeats.count;
     }
 
     /// Encrypts a text with its subject's key. Logs a failure and returns `None`.

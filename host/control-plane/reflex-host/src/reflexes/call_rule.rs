@@ -2,9 +2,10 @@
 //! request.
 
 use super::deployed::{Activation, Now};
+use super::history_record::RequestMetadata;
 use kgents_content::{self as content, Text};
 use kgents_engine::reflexes::call::{self, Change, Kind};
-use kgents_engine::reflexes::{CallGroup, CallKind, CallTrigger, Cause, Input, Request, Stimulus};
+use kgents_engine::reflexes::{CallGroup, CallKind, CallTrigger, Cause, Input, Stimulus};
 use kgents_ports::lineage::Lineage;
 use kgents_ports::{Canary, InterceptedCall};
 use kgents_types::{Call, Operation};
@@ -63,7 +64,7 @@ impl CallInput {
     pub fn new(
         trigger: &CallTrigger,
         intercepted: &InterceptedCall<'_>,
-        request: &Request,
+        request: &RequestMetadata<'_>,
         is_server: bool,
         now: Now,
     ) -> Result<Self, content::Error> {
@@ -76,11 +77,11 @@ impl CallInput {
             _ => Kind::Message,
         };
         let mut call = call::Call {
-            method: request.method.clone(),
-            caller: request.caller.clone(),
+            method: request.method.to_owned(),
+            caller: request.caller.to_owned(),
             groups: who.groups().to_vec(),
             origin: who.origin().entity().to_owned(),
-            target: request.target.clone(),
+            target: request.target.map(str::to_owned),
             skill: request.skill.clone(),
             tool: intercepted.task_tool.unwrap_or_default().to_owned(),
             model: intercepted.model.unwrap_or_default().to_owned(),
@@ -106,7 +107,7 @@ impl CallInput {
             stimulus: Stimulus {
                 now,
                 group: call.group.clone(),
-                cause: Cause::Request(request.clone()),
+                cause: Cause::Request(request.to_request()),
             },
             call,
         })

@@ -5,7 +5,7 @@
 //! enables that, and is then encrypted with the caller's key.
 
 use kgents_engine::reflexes::{Change, Request};
-use kgents_history::{Record, Sealed, Writer};
+use kgents_history::{Id, Record, Sealed, Writer};
 use kgents_routing::routing::HistoryConfig;
 use serde::{Deserialize, Serialize};
 
@@ -45,28 +45,61 @@ impl Record for HealthRecord {
     const KIND: &'static str = "health/1";
 }
 
+/// The fields of a [`Request`] but its text and headers.
+#[derive(Clone)]
+pub(super) struct RequestMetadata<'a> {
+    pub method: &'static str,
+    pub caller: &'a str,
+    pub target: Option<&'a str>,
+    pub skill: Option<String>,
+}
+
+impl RequestMetadata<'_> {
+    pub fn to_request(&self) -> Request {
+        Request {
+            method: self.method.to_owned(),
+            caller: self.caller.to_owned(),
+            target: self.target.map(str::to_owned),
+            skill: self.skill.clone(),
+            text: String::new(),
+            headers: Vec::new(),
+        }
+    }
+}
+
 /// Records a request in history. Calls `words` only if text is recorded.
 pub(super) fn record_request(
     config: &HistoryConfig,
     event: &str,
     who: &kgents_ports::principal::Principal,
-    request: &Request,
+    request: &RequestMetadata<'_>,
     words: impl FnOnce() -> Words,
 ) {
-    let record = RequestRecord {
+    let record = || RequestRecord {
         event: event.to_owned(),
         who: who.svid().to_owned(),
-        request: request.clone(),
+        request: request.to_request(),
         words: None,
     };
-    let words = (config.has_text && who.subject().is_none()).then(words);
-    config
-        .history
-        .note(move |writer| write(writer, record, words));
+    if config.has_text && who.subject().is_none() {
+        let (record, words) = (record(), words());
+        return (config.history).note(move |writer| _ = write(writer, record, Some(words)));
+    }
+    let key = [
+        RequestRecord::KIND,
+        who.svid(),
+        request.method,
+        request.target.unwrap_or_default(),
+        request.skill.as_deref().unwrap_or_default(),
+    ];
+    (config.history).note_or_count::<RequestRecord, _>(&key, event, || {
+        let record = record();
+        move |writer| write(writer, record, None)
+    });
 }
 
 /// Writes a request, or only counts it if an identical one was written recently.
-fn write(writer: &mut Writer, mut record: RequestRecord, words: Option<Words>) {
+fn write(writer: &mut Writer, mut record: RequestRecord, words: Option<Words>) -> Id {
     let words = words.map(|words| serde_json::to_string(&words).unwrap_or_default());
     let request = &record.request;
     let id = writer.id(&[
@@ -78,8 +111,10 @@ fn write(writer: &mut Writer, mut record: RequestRecord, words: Option<Words>) {
         words.as_deref().unwrap_or_default().as_bytes(),
     ]);
     if writer.has_recent_record(&id) || !writer.has_time() {
-        return writer.again::<RequestRecord>(id, &record.event);
+        writer.again::<RequestRecord>(id, &record.event);
+        return id;
     }
     record.words = words.and_then(|words| writer.seal(&record.who, &words));
     writer.write(Some(id), &record);
+    id
 }

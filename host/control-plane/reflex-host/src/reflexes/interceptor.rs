@@ -16,13 +16,13 @@ use super::call_rule::{self, CallInput, sees, sized};
 use super::deferral::{awaits_skill, can_await_skill, is_deferred, named_skill};
 use super::deployed::{Activation, Deployed, Now};
 use super::executor::RequestDecision;
-use super::history_record::{self, Words};
+use super::history_record::{self, RequestMetadata, Words};
 use super::request_filters::RequestFilters;
 use super::response_rules::{Context, Pipeline, Stage};
 use super::rule::moment;
 use kgents_a2a::card::declarations::SUBJECT_LABEL;
 use kgents_engine::reflexes::{
-    CallTrigger, Cause, Input, Manifest, ReflexAction, Request, Stimulus, Trigger,
+    CallTrigger, Cause, Input, Manifest, ReflexAction, Stimulus, Trigger,
 };
 use kgents_ports::principal::Principal;
 use kgents_ports::{
@@ -37,9 +37,8 @@ use std::sync::Arc;
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
 /// The facts about a request that all of its rules share.
-struct Facts {
-    /// Without text and headers.
-    request: Request,
+struct Facts<'a> {
+    request: RequestMetadata<'a>,
     /// Whether the target is known to be an MCP server.
     is_server: bool,
     subject: Option<String>,
@@ -220,12 +219,12 @@ impl Reflexes {
         names
     }
 
-    fn facts(
+    fn facts<'a>(
         &self,
-        intercepted: &InterceptedCall<'_>,
-        target: Option<&str>,
+        intercepted: &InterceptedCall<'a>,
+        target: Option<&'a str>,
         skill: Option<String>,
-    ) -> Facts {
+    ) -> Facts<'a> {
         let directory = (self.executor.directory)();
         let agent = target.and_then(|name| directory.agent(name));
         let labelled = agent.and_then(|agent| agent.card.labels.get(SUBJECT_LABEL));
@@ -312,7 +311,7 @@ impl Reflexes {
         reflex: &Arc<Deployed>,
         manifest: &Manifest,
         seen: &InterceptedCall<'_>,
-        facts: &Facts,
+        facts: &Facts<'_>,
     ) -> Result<Option<(RequestDecision, call_rule::Changed)>, kgents_content::Error> {
         let lineage = |_: &str| seen.lineage.clone();
         let run = |bytes, activation: Activation<'_>| {
@@ -323,7 +322,7 @@ impl Reflexes {
         };
         let (now, subject) = (facts.now, facts.subject.as_deref());
         let Some(calls) = &manifest.calls else {
-            let mut request = facts.request.clone();
+            let mut request = facts.request.to_request();
             if manifest.reads_words {
                 let may_deny = manifest.may.contains(&ReflexAction::Deny);
                 let words = words(
@@ -376,15 +375,16 @@ impl Reflexes {
     }
 }
 
-/// Builds the request that rules see, without text and headers.
-fn request_metadata(call: &Call, caller: &str, target: Option<&str>) -> Request {
-    Request {
-        method: call.operation.name().to_owned(),
-        caller: caller.to_owned(),
-        target: target.map(str::to_owned),
+fn request_metadata<'a>(
+    call: &Call,
+    caller: &'a str,
+    target: Option<&'a str>,
+) -> RequestMetadata<'a> {
+    RequestMetadata {
+        method: call.operation.name(),
+        caller,
+        target,
         skill: named_skill(call),
-        text: String::new(),
-        headers: Vec::new(),
     }
 }
 

@@ -16,6 +16,7 @@ use kgents_ports::resilience::RateLimiter;
 use kgents_ports::{LimitedCall, Throttled};
 use parking_lot::{Mutex, RwLock};
 use permits::Permits;
+use smol_str::{SmolStr, ToSmolStr as _};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -222,7 +223,7 @@ impl Limits {
         let (targets, mut matching) = (targets(call), Vec::new());
         for caller in [Some(caller), None] {
             for target in targets.iter().flatten().map(Some).chain([None]) {
-                let limits = active.get(&key(target.map(String::as_str), caller));
+                let limits = active.get(&key(target.map(SmolStr::as_str), caller));
                 matching.extend(limits.into_iter().flatten().filter(|limit| {
                     limit.until > now
                         && (target.is_some() || self.covers(&limit.origin.reflex, kind))
@@ -254,7 +255,7 @@ impl Limits {
 }
 
 /// Returns the text of each [`LimitTarget`] that matches a call. The first is its agent or model.
-fn targets(call: LimitedCall<'_>) -> [Option<String>; 3] {
+fn targets(call: LimitedCall<'_>) -> [Option<SmolStr>; 3] {
     let targets = match call {
         LimitedCall::Message(agent) => [Some(LimitTarget::Agent(agent)), None, None],
         LimitedCall::Model(model) => [Some(LimitTarget::Model(model)), None, None],
@@ -267,7 +268,7 @@ fn targets(call: LimitedCall<'_>) -> [Option<String>; 3] {
             ]
         }
     };
-    targets.map(|target| target.map(|target| target.to_string()))
+    targets.map(|target| target.map(|target| target.to_smolstr()))
 }
 
 impl Limit {

@@ -3,8 +3,12 @@
 use super::deployed::Deployed;
 use kgents_engine::reflexes::{Phase, Trigger};
 use kgents_types::{Call, Target};
+use smallvec::SmallVec;
 use std::collections::HashMap;
 use std::sync::Arc;
+
+/// The reflexes that see one call.
+pub(super) type Matching<'a> = SmallVec<[&'a Arc<Deployed>; 8]>;
 
 /// Request-triggered reflexes, indexed by their filter.
 #[derive(Default)]
@@ -68,13 +72,13 @@ impl Index {
     }
 
     /// Returns the reflexes whose filter matches: the operator's and then tenants', each by name.
-    pub fn matching(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
+    pub fn matching(&self, to: Option<&str>, from: &str) -> Matching<'_> {
         self.matching_any(to, from)
     }
 
     /// Like [`Self::matching`], for a call that `agent` serves. If the caller named another agent, as
     /// with a canary, that agent's rules are included.
-    pub fn matching_served(&self, call: &Call, agent: &str, from: &str) -> Vec<&Arc<Deployed>> {
+    pub fn matching_served(&self, call: &Call, agent: &str, from: &str) -> Matching<'_> {
         let named = match &call.target {
             Target::Agent(named) if named != agent => Some(named.as_str()),
             _ => None,
@@ -87,9 +91,11 @@ impl Index {
         &self,
         agents: impl IntoIterator<Item = &'a str>,
         from: &str,
-    ) -> Vec<&Arc<Deployed>> {
-        let guards = agents.into_iter();
-        let mut matching = Vec::from_iter(guards.flat_map(|to| self.matching_agent(to, from)));
+    ) -> Matching<'_> {
+        let mut matching = Matching::new();
+        for to in agents {
+            matching.extend(self.matching_agent(to, from));
+        }
         matching.extend(self.from.get(from).into_iter().flatten());
         matching.extend(&self.all);
         matching.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
@@ -111,12 +117,16 @@ impl Index {
     }
 
     /// Returns the matching reflexes that filter on `agent`, sorted by name.
-    fn matching_agent(&self, agent: &str, from: &str) -> Vec<&Arc<Deployed>> {
-        let is_from = |reflex: &&Arc<Deployed>| match &reflex.version().manifest().trigger {
+    fn matching_agent<'a>(
+        &'a self,
+        agent: &str,
+        from: &str,
+    ) -> impl Iterator<Item = &'a Arc<Deployed>> {
+        let is_from = move |reflex: &&Arc<Deployed>| match &reflex.version().manifest().trigger {
             Trigger::Request { from: filter, .. } => filter.as_deref().is_none_or(|w| w == from),
             _ => false,
         };
         let matching_agent = self.to.get(agent).into_iter().flatten();
-        matching_agent.filter(is_from).collect()
+        matching_agent.filter(is_from)
     }
 }
