@@ -5,6 +5,7 @@
 
 pub mod activity;
 pub mod affinity;
+pub mod boxed;
 pub mod clock;
 pub mod delegation;
 mod failures;

@@ -223,11 +223,9 @@ impl Inbound {
                 )
                 .await?;
                 let activity = Activity::default();
-                respond_in_lines(
-                    self.deliver(handler.exchange.clone(), delivery, activity.clone()),
-                    Some(activity),
-                )
-                .await
+                let (exchange, of_agent) = (handler.exchange.clone(), activity.clone());
+                let deliver = || self.deliver(exchange, delivery, of_agent);
+                respond_in_lines(deliver, Some(activity)).await
             }
             call::PROBE => respond(Ok(json(
                 &self.client.probe(&*self.wait_for_local().await?).await,

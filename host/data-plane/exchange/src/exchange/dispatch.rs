@@ -1,5 +1,6 @@
 //! Passes a request to the code for its operation, and enforces its deadline.
 
+use super::response::Events;
 use super::response::stream::{Relay, StreamOptions};
 use super::{
     ActionType, AuditContext, Done, EventStream, Exchange, Interaction, Reply, ReplyBody,
@@ -8,27 +9,39 @@ use super::{
 use futures_util::FutureExt;
 use kgents_a2a::Address;
 use kgents_ports::activity::until_idle;
+use kgents_ports::boxed::pin_in_place;
 use kgents_ports::{Action, bug, stopping};
 use kgents_types::{Call, Failure, FailureKind, Operation};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How far [`Exchange::with_deadline`] has taken a request.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost every call an allocation"
+)]
+pub(super) enum Performed {
+    /// To its end.
+    Reply(Reply),
+    /// To the first event of a stream, for [`Exchange::relay`].
+    Events(Events),
+}
+
 impl Exchange {
     pub(super) async fn with_deadline(
         &self,
-        mut interaction: Interaction,
+        interaction: &mut Interaction,
         call: &Call,
         base_url: &Address,
-    ) -> Reply {
-        let deadline = self.deadline(&interaction);
-        let idle = self.limits.idle.max(timeout_min(&interaction.context));
+    ) -> Performed {
+        let (deadline, idle) = (self.deadline(interaction), self.idle_timeout(interaction));
         let (activity, reauthorization) = (
             interaction.context.activity.clone(),
             interaction.reauthorization.clone(),
         );
         // Boxed, since each wrapper below would hold and copy several kilobytes.
-        let dispatching = Box::pin(self.dispatch(&mut interaction, call, base_url));
+        let dispatching = pin_in_place(|| self.dispatch(interaction, call, base_url));
         let performing = AssertUnwindSafe(dispatching).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
@@ -42,17 +55,8 @@ impl Exchange {
                 refusal = reauthorization.revoked() => Ok(Err(interaction.revoke(refusal))),
             }
         };
-        match performed.unwrap_or_else(|_| Err(bug())) {
-            Ok(Done::Events(events)) => {
-                let head = interaction.head();
-                let events = EventStream::relayed(Relay::new(
-                    interaction,
-                    events,
-                    StreamOptions::of(call, idle),
-                ));
-                let body = ReplyBody::Events(events);
-                Reply { head, body }
-            }
+        Performed::Reply(match performed.unwrap_or_else(|_| Err(bug())) {
+            Ok(Done::Events(events)) => return Performed::Events(events),
             Ok(Done::Once(payload)) => interaction.finish(Ok(payload)).await,
             Ok(Done::Recorded(payload)) => Reply {
                 head: interaction.head(),
@@ -64,7 +68,20 @@ impl Exchange {
                 body: ReplyBody::Once(Err(failure)),
             },
             Err(failure) => interaction.finish(Err(failure)).await,
-        }
+        })
+    }
+
+    /// Hands the interaction over to the stream of its events.
+    pub(super) fn relay(&self, interaction: Interaction, events: Events, call: &Call) -> Reply {
+        let head = interaction.head();
+        let options = StreamOptions::of(call, self.idle_timeout(&interaction));
+        let events = EventStream::relayed(Relay::new(interaction, events, options));
+        let body = ReplyBody::Events(events);
+        Reply { head, body }
+    }
+
+    fn idle_timeout(&self, interaction: &Interaction) -> Duration {
+        self.limits.idle.max(timeout_min(&interaction.context))
     }
 
     async fn dispatch(

@@ -17,6 +17,7 @@ use kgents_a2a::ingress::{HEARTBEAT_AFTER, bearer, bearer_in, too_large};
 use kgents_a2a::{Encoded, passthrough};
 use kgents_exchange::{EventStream, InboundCall, Reply, ReplyBody};
 use kgents_ports::activity::Activity;
+use kgents_ports::boxed::pin_in_place;
 use kgents_ports::principal::PrincipalKind;
 use kgents_types::{Failure, FailureKind, Operation, Payload, ReplyHead};
 use std::time::Duration;
@@ -60,7 +61,7 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
         base_url: decoded.base_url.into(),
     };
     let exchange = handler.exchange.clone();
-    respond_in_lines(async move { exchange.run(inbound).await }, None).await
+    respond_in_lines(|| async move { exchange.run(inbound).await }, None).await
 }
 
 /// Restores the caller's original request if a gateway passed it through. A direct request is
@@ -126,12 +127,12 @@ fn digest(headers: &http::HeaderMap) -> Option<String> {
 
 /// Sends a reply in the line format of `exchange_wire`. With `activity`, a heartbeat is sent only
 /// for the agent's keep-alives, so that the reader's idle timeout detects a silent agent.
-pub fn respond_in_lines(
-    running: impl Future<Output = Reply> + Send + 'static,
+pub fn respond_in_lines<F: Future<Output = Reply> + Send + 'static>(
+    run: impl FnOnce() -> F,
     activity: Option<Activity>,
 ) -> impl Future<Output = Response<Body>> {
     // Boxed here, since an `async fn` would keep room for its argument.
-    respond(Box::pin(running), HEARTBEAT_AFTER, activity)
+    respond(pin_in_place(run), HEARTBEAT_AFTER, activity)
 }
 
 fn whole_lines(head: ReplyHead, result: Result<Payload, Failure>) -> Response<Body> {

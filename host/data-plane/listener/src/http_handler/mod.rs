@@ -36,6 +36,7 @@ use kgents_a2a::{
 };
 use kgents_authorization::PolicyStore;
 use kgents_exchange::{EventStream, Exchange, InboundCall, Peer, Reply, ReplyBody};
+use kgents_ports::boxed::pin_in_place;
 use kgents_types::{Call, Failure, FailureKind, ReplyHead, Target};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -120,7 +121,7 @@ impl HttpHandler {
                     && request.uri().path() != peers::STANDBY_PATH;
                 let version = request.version();
                 // Boxed, since a connection would keep room for it while it is idle or streams.
-                Box::pin(async move {
+                pin_in_place(|| async move {
                     let mut response = handler.answer(request).await;
                     if is_last {
                         close_after(&mut response, version);
@@ -154,7 +155,7 @@ impl HttpHandler {
                 "this replica is stopping\n",
             ),
             ingress::READY_PATH => self.ready(),
-            exchange_wire::PATH => Box::pin(gateways::answer(self, request)).await,
+            exchange_wire::PATH => pin_in_place(|| gateways::answer(self, request)).await,
             // Agents post push notifications directly, not through a gateway.
             path if self.gateway_only
                 && !passthrough::is_passed(path)
@@ -170,11 +171,11 @@ impl HttpHandler {
     /// Answers a call in any protocol. It does not check the connection, or `gateway_only`.
     pub async fn answer_call(&self, request: Request<RequestBody>) -> Response<Body> {
         if passthrough::is_passed(request.uri().path()) {
-            return Box::pin(mcp::answer(self, request)).await;
+            return pin_in_place(|| mcp::answer(self, request)).await;
         }
         // Browsers cannot send gRPC, so it needs no origin check.
         if grpc::is_call(&request) {
-            return Box::pin(grpc::answer(self, request)).await;
+            return pin_in_place(|| grpc::answer(self, request)).await;
         }
         let token = ingress::token(request.headers(), request.uri().path());
         let base_url = self.base_url(&request);

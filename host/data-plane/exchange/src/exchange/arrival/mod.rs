@@ -7,6 +7,7 @@ pub(crate) mod shared_session;
 mod unauthenticated;
 pub(crate) mod unauthenticated_limit;
 
+use crate::exchange::dispatch::Performed;
 use crate::exchange::response::reauthorize::Credential;
 use crate::exchange::{
     AuditContext, Exchange, InboundCall, Interaction, Peer, Reauthorization, Reply, input,
@@ -70,7 +71,10 @@ impl Exchange {
                 )
                 .await
             }
-            (Ok(call), Err(failure)) => self.refuse_unauthenticated(&call, failure, now_ms).await,
+            (Ok(call), Err(failure)) => {
+                // Boxed, so that it does not enlarge every call's future.
+                Box::pin(self.refuse_unauthenticated(&call, failure, now_ms)).await
+            }
             // An unauthenticated caller gets the authentication failure, not the decoding one.
             (Err(_), Err(failure)) | (Err(failure), Ok(_)) => self.refuse(failure),
         }
@@ -141,42 +145,20 @@ impl Exchange {
         base_url: &Address,
     ) -> Reply {
         let (mut hop, mut presented) = self.find_chain(&principal, &credential, call).await;
-        let (principal, declaring) = self.inherit(principal, call, &mut presented);
+        let (caller, declaring) = self.inherit(principal, call, &mut presented);
         let call = declaring.as_deref().unwrap_or(call);
-        let constrained = self.constrain(&mut hop, &principal, call);
-        let (caller, principal) = (principal.clone(), self.acting(principal, &hop));
-        let input_hash = self.audit.input_hash(input(&call.operation));
-        let now_ms = self.clock.now_ms();
-        let mut audit_context = AuditContext::open(
-            call,
-            Some(principal.clone()),
-            input_hash,
-            now_ms,
-            self.random.as_ref(),
-        );
-        (audit_context.lineage, audit_context.caller_event) = (lineage, caller_event);
-        self.join(&mut audit_context, (hop, caller), presented);
-        if let Some(activity) = &mut audit_context.activity
-            && let Some(forwarded) = credential
-                .peer
-                .as_ref()
-                .and_then(|peer| peer.activity.as_ref())
-        {
-            activity.clone_from(forwarded);
-        }
-        let span = audit_context.log_span();
-        let mut interaction = Interaction::begin(self, audit_context);
-        interaction.is_resumed = credential.is_resumed;
-        let constrained = match credential.is_stale {
-            true => Err(interaction.refuse(shared_session::refusal(call))),
-            false => constrained,
-        };
-        interaction.reauthorization =
-            Reauthorization::of(self, &interaction.context, call, credential);
-        let mut ready = constrained;
-        if let Err(refusal) = self.check_arriving_chain(&interaction.context) {
-            ready = Err(interaction.refuse(refusal));
-        }
+        let constrained = self.constrain(&mut hop, &caller, call);
+        let principal = self.acting(caller.clone(), &hop);
+        let mut interaction = self.begin(&principal, call);
+        (
+            interaction.context.lineage,
+            interaction.context.caller_event,
+        ) = (lineage, caller_event);
+        self.join(&mut interaction.context, (hop, caller), presented);
+        let mut ready = self
+            .check_arrival(&mut interaction, credential, call)
+            .and(constrained);
+        let span = interaction.context.log_span();
         if let Some(subject) = principal.subject() {
             ready = ready.and(
                 self.note_subject(&mut interaction.context, subject, call)
@@ -195,9 +177,43 @@ impl Exchange {
                 .instrument(span)
                 .await;
         }
-        self.with_deadline(interaction, call, base_url)
-            .instrument(span)
-            .await
+        let performing = self.with_deadline(&mut interaction, call, base_url);
+        match performing.instrument(span).await {
+            Performed::Reply(reply) => reply,
+            Performed::Events(events) => self.relay(interaction, events, call),
+        }
+    }
+
+    fn begin(&self, principal: &Principal, call: &Call) -> Interaction {
+        let input_hash = self.audit.input_hash(input(&call.operation));
+        let (who, now_ms) = (Some(principal.clone()), self.clock.now_ms());
+        let context = AuditContext::open(call, who, input_hash, now_ms, self.random.as_ref());
+        Interaction::begin(self, context)
+    }
+
+    /// Gives a new interaction its credential. Fails if its session is stale, or its chain is refused.
+    fn check_arrival(
+        &self,
+        interaction: &mut Interaction,
+        credential: Credential,
+        call: &Call,
+    ) -> Result<(), Failure> {
+        if let Some(activity) = &mut interaction.context.activity
+            && let Some(forwarded) = (credential.peer.as_ref()).and_then(|it| it.activity.as_ref())
+        {
+            activity.clone_from(forwarded);
+        }
+        interaction.is_resumed = credential.is_resumed;
+        let ready = match credential.is_stale {
+            true => Err(interaction.refuse(shared_session::refusal(call))),
+            false => Ok(()),
+        };
+        interaction.reauthorization =
+            Reauthorization::of(self, &interaction.context, call, credential);
+        match self.check_arriving_chain(&interaction.context) {
+            Ok(()) => ready,
+            Err(refusal) => Err(interaction.refuse(refusal)),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use crate::exchange::{AuditContext, Exchange, Interaction, PushRequest, input};
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 use kgents_ports::affinity::{Affinity, ReplicaId};
+use kgents_ports::boxed::pin_in_place;
 use kgents_ports::bug;
 use kgents_ports::delegation::CallGuard;
 use kgents_ports::ownership::caller;
@@ -16,6 +17,7 @@ use kgents_ports::{Answer, CallContext, CallOrigin, PolicyDecision, Upstream};
 use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, PushNotification, ResultMetadata, Target,
 };
+use smol_str::SmolStr;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -63,59 +65,65 @@ impl Exchange {
         span: Span,
     ) -> Result<Response, Failure> {
         let deadline = self.deadline(interaction);
-        let upstream = Arc::clone(&self.upstream);
-        let request = call_upstream(
-            upstream,
-            principal.clone(),
-            Arc::clone(agent),
-            call.clone(),
-            interaction.context.trace.clone(),
-            interaction.context.event.to_string(),
+        let message = OwnedMessage {
+            upstream: Arc::clone(&self.upstream),
+            principal: principal.clone(),
+            agent: Arc::clone(agent),
+            operation: call.operation.clone(),
+            extensions: call.extensions.clone(),
+            headers: call.headers.clone(),
+            trace: interaction.context.trace.clone(),
+            event: interaction.context.event.clone(),
             affinity,
-        );
+        };
         let sent = SentMessage {
             exchange: self,
             interaction,
             principal,
             agent,
             bytes: input(&call.operation).len(),
-            pending: Some(Box::pin(request.instrument(span))),
+            pending: Some(pin_in_place(|| call_upstream(message).instrument(span))),
         };
         let response = timeout_at(deadline, sent.answer()).await;
         response.map_err(|_| timed_out(&agent.name))?
     }
 }
 
-async fn call_upstream(
+/// All that a call of an agent needs to outlive its interaction.
+struct OwnedMessage {
     upstream: Arc<dyn Upstream>,
     principal: Principal,
     agent: Arc<Agent>,
-    call: Call,
+    operation: Operation,
+    extensions: Option<String>,
+    headers: Vec<(String, String)>,
     trace: TraceContext,
-    event: String,
+    event: SmolStr,
     affinity: Affinity<'static>,
-) -> Result<Response, Failure> {
+}
+
+async fn call_upstream(message: OwnedMessage) -> Result<Response, Failure> {
     let (activated, served_by) = (OnceLock::new(), OnceLock::new());
     let call_context = CallContext {
-        trace: &trace,
-        extensions: call.extensions.as_deref(),
+        trace: &message.trace,
+        extensions: message.extensions.as_deref(),
         activated: Some(&activated),
-        who: Some(&principal),
+        who: Some(&message.principal),
         deadline: Instant::now() + WAIT_MAX,
         activity: None,
         is_routed: false,
         origin: Some(CallOrigin {
             reply_headers: None,
-            event: &event,
-            headers: &call.headers,
+            event: &message.event,
+            headers: &message.headers,
         }),
         affinity: Affinity {
             served_by: Some(&served_by),
-            ..affinity
+            ..message.affinity
         },
     };
-    let answer = upstream
-        .dial(&agent, &call.operation, &call_context)
+    let answer = (message.upstream)
+        .dial(&message.agent, &message.operation, &call_context)
         .await?;
     Ok(Response {
         answer,
