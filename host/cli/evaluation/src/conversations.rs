@@ -120,5 +120,6 @@ impl<'a> Player<'a> {
 /// Whether the mesh would take this reply of an agent for a question.
 fn asks(reply: &str) -> bool {
     let message = json!({ "message": { "parts": [{ "text": reply }] } });
-    ResultMetadata::of(&Payload::of(&message)).asks
+    let message = Payload::of(&message);
+    ResultMetadata::of(&message).asks(&message)
 }

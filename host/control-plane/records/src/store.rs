@@ -23,6 +23,7 @@ use kgents_ports::ownership::TaskOwner;
 use kgents_storage_api::{Change, Table, Tables};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ pub struct LedgerCheckpoint {
     /// The accounts.
     pub ledger: Ledger,
     /// Reservations of calls in flight at that position, by event id.
-    pub open: std::collections::BTreeMap<String, kgents_ports::Reservation>,
+    pub open: std::collections::BTreeMap<SmolStr, kgents_ports::Reservation>,
     /// The lease and audit position of each sidecar, by its id.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub sidecars: std::collections::BTreeMap<String, SidecarAccount>,

@@ -66,7 +66,7 @@ impl Sidecars {
                     ledger.retry_after_seconds(&account, report.needed, now_ms);
                 json(&LeaseAnswer {
                     answer,
-                    account,
+                    account: account.into(),
                     retry_after_seconds,
                     allowance_tokens: Some(self.settings().allowance_tokens),
                 })

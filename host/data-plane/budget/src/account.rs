@@ -222,8 +222,12 @@ impl Account {
 
     pub(super) fn charge(&mut self, consumer: &str, tokens: u64, consumers_max: usize) {
         self.spent = self.spent.saturating_add(tokens);
-        let known = self.consumers.contains_key(consumer) || self.consumers.len() < consumers_max;
-        let name = if known { consumer } else { OTHERS };
+        if let Some(used) = self.consumers.get_mut(consumer) {
+            *used = used.saturating_add(tokens);
+            return;
+        }
+        let has_room = self.consumers.len() < consumers_max;
+        let name = if has_room { consumer } else { OTHERS };
         let used = self.consumers.entry(name.to_owned()).or_default();
         *used = used.saturating_add(tokens);
     }

@@ -7,6 +7,8 @@ use super::shares::share_account;
 use super::{Account, Error, Ledger, MESH_ACCOUNT};
 use kgents_ports::Available;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use smol_str::SmolStr;
 
 /// The maximum length of the chain from an account to its root. It also bounds a cycle.
 pub const DEPTH_MAX: usize = 8;
@@ -37,6 +39,9 @@ pub(super) enum Role {
     /// An ancestor that counts only the money, because it has already transferred the tokens.
     Source,
 }
+
+/// An account, and those that count its usage.
+type Lineage = SmallVec<[(SmolStr, Role); 4]>;
 
 impl Role {
     pub(super) fn counts_tokens(self) -> bool {
@@ -101,14 +106,14 @@ impl Ledger {
         mut others: impl Iterator<Item = &'a str>,
     ) -> bool {
         let own = self.lineage(name);
-        let is_own = |(name, _): &(String, Role)| own.iter().any(|(own, _)| own == name);
+        let is_own = |(name, _): &(SmolStr, Role)| own.iter().any(|(own, _)| own == name);
         others.any(|other| self.lineage(other).iter().any(is_own))
     }
 
     /// Returns the ancestors that also count this account's tokens, nearest first.
     pub fn ancestors(&self, name: &str) -> impl Iterator<Item = String> + use<> {
         let lineage = self.lineage(name).into_iter();
-        lineage.filter_map(|(name, role)| (role == Role::Ancestor).then_some(name))
+        lineage.filter_map(|(name, role)| (role == Role::Ancestor).then(|| name.into()))
     }
 
     /// Whether any token limit that applies to the account is exceeded.
@@ -120,11 +125,11 @@ impl Ledger {
     }
 
     /// Returns the account and every account that counts its usage, without duplicates.
-    fn lineage(&self, name: &str) -> Vec<(String, Role)> {
-        let mut lineage = Vec::new();
+    fn lineage(&self, name: &str) -> Lineage {
+        let mut lineage = Lineage::new();
         self.push_ancestors(name, Role::Own, &mut lineage);
-        let has_allocation = |(name, _): &(String, Role)| {
-            let account = self.accounts.get(name);
+        let has_allocation = |(name, _): &(SmolStr, Role)| {
+            let account = self.accounts.get(name.as_str());
             account.is_some_and(|account| account.moved_in > 0)
         };
         if let Some(namespace) = self.owner(name) {
@@ -136,7 +141,7 @@ impl Ledger {
     }
 
     /// Appends `first` and its ancestors, stopping at a duplicate or at a change of owner.
-    fn push_ancestors(&self, first: &str, mut role: Role, lineage: &mut Vec<(String, Role)>) {
+    fn push_ancestors(&self, first: &str, mut role: Role, lineage: &mut Lineage) {
         let parents = std::iter::successors(Some(first), |name| {
             self.accounts.get(*name)?.terms.parent.as_deref()
         });
@@ -146,7 +151,7 @@ impl Ledger {
             if is_foreign || lineage.iter().any(|(known, _)| known == name) {
                 return;
             }
-            lineage.push((name.to_owned(), role));
+            lineage.push((name.into(), role));
             role = Role::Ancestor;
         }
     }
@@ -154,7 +159,7 @@ impl Ledger {
     fn enforced(&self, name: &str) -> Vec<(&Account, Role)> {
         let lineage = self.lineage(name).into_iter();
         lineage
-            .filter_map(|(name, role)| Some((self.accounts.get(&name)?, role)))
+            .filter_map(|(name, role)| Some((self.accounts.get(name.as_str())?, role)))
             .filter(|(account, _)| !account.terms.warn_only)
             .collect()
     }
@@ -176,7 +181,9 @@ impl Ledger {
                 account.check(&name, tokens, now_ms)?;
             }
             if account.cost_free_at(now_ms).is_some_and(|free| free < cost) {
-                return Err(Error::CostLimit { account: name });
+                return Err(Error::CostLimit {
+                    account: name.into(),
+                });
             }
         }
         Ok(())
@@ -189,9 +196,11 @@ impl Ledger {
         at_ms: u64,
         change: impl Fn(&mut Account, Role),
     ) {
-        self.entry(name, at_ms);
+        if !self.accounts.contains_key(name) {
+            self.entry(name, at_ms);
+        }
         for (name, role) in self.lineage(name) {
-            if let Some(account) = self.accounts.get_mut(&name) {
+            if let Some(account) = self.accounts.get_mut(name.as_str()) {
                 account.roll(at_ms);
                 change(account, role);
             }
@@ -214,7 +223,7 @@ impl Ledger {
             let owner = self.owner(&name);
             let pool = owner.map_or_else(|| MESH_ACCOUNT.to_owned(), share_account);
             for (name, role) in self.lineage(&name).into_iter().skip(1) {
-                let Some(account) = self.accounts.get_mut(&name) else {
+                let Some(account) = self.accounts.get_mut(name.as_str()) else {
                     continue;
                 };
                 account.hold(u64::saturating_add, tokens, cost, role);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use kgents_ports::Reservation;
 use kgents_ports::principal::Principal;
+use smol_str::SmolStr;
 
 use crate::{Budget, Ledger, MESH_ACCOUNT, Terms, Window};
 
@@ -54,15 +55,17 @@ impl Ledger {
 
     /// Returns the paying account: the one named after the caller, if the caller's tenant owns it,
     /// else the namespace's share, else the mesh's.
-    pub fn payer(&self, principal: &Principal) -> String {
+    pub fn payer(&self, principal: &Principal) -> SmolStr {
         let tenant = self.tenant(principal);
         let named = self.accounts.get(principal.entity());
         if named
             .is_some_and(|account| account.is_funded() && account.terms.owner.as_deref() == tenant)
         {
-            return principal.entity().to_owned();
+            return principal.entity().into();
         }
-        tenant.map_or_else(|| MESH_ACCOUNT.to_owned(), share_account)
+        tenant.map_or(SmolStr::new_static(MESH_ACCOUNT), |tenant| {
+            share_account(tenant).into()
+        })
     }
 
     /// An empty reservation on the account that pays for a caller. Opens the caller's share.
@@ -72,7 +75,7 @@ impl Ledger {
             self.open_share(namespace, now_ms);
         }
         Reservation {
-            account: self.payer(principal).into(),
+            account: self.payer(principal),
             consumer: principal.entity().into(),
             namespace,
             ..Reservation::default()

@@ -30,6 +30,8 @@ const LINKS_MAX: usize = 65;
 const LINK_BYTES_MAX: usize = 128 * 1024;
 /// Larger links are not cached.
 const CACHED_BYTES_MAX: usize = 8 * 1024;
+/// A longer key of a signed statement is hashed.
+const KEY_BYTES_MAX: usize = 256;
 const CACHE_CAPACITY: usize = 2048;
 
 /// What a call says about its place in a request. Only the callers in `proof` are verified.
@@ -88,7 +90,7 @@ struct Verified {
 /// Signs and verifies chains with one SVID and bundle.
 pub struct Prover {
     credentials: Arc<Credentials>,
-    /// By the digest of what a statement says.
+    /// By what a statement says, or by its digest if that is long.
     signed: Cache<Vec<u8>, (Payload, u64)>,
     verified: Cache<Bytes, Arc<Verified>>,
 }
@@ -151,14 +153,17 @@ impl Prover {
         let is_nucleus = self.is_nucleus(&self.credentials.certificate.id);
         let earlier = if is_nucleus { &[][..] } else { &hop.proof };
         let previous = earlier.last().map(|link| digest_of(link.as_bytes()));
-        let mut said = ring::digest::Context::new(&SHA256);
+        let mut key = Vec::with_capacity(KEY_BYTES_MAX);
         let keys = hop.callers.iter();
         let keys = keys.flat_map(|it| [it.policy_key(), it.api_key().unwrap_or_default()]);
         for part in keys.chain([callee, previous.as_deref().unwrap_or_default()]) {
-            said.update(part.as_bytes());
-            said.update(&[0xfe + u8::from(hop.is_enforced)]);
+            key.extend_from_slice(part.as_bytes());
+            key.push(0xfe + u8::from(hop.is_enforced));
         }
-        let key = said.finish().as_ref().to_vec();
+        if key.len() > KEY_BYTES_MAX {
+            // The last byte tells it from a key that is not hashed.
+            key = [digest(&SHA256, &key).as_ref(), &[0]].concat();
+        }
         let is_recent = |(_, at_ms): &(Payload, u64)| now_ms.abs_diff(*at_ms) < REUSE_MS;
         let link = match self.signed.get(&key).filter(is_recent) {
             Some((link, _)) => link,

@@ -27,9 +27,9 @@ impl ReceiptKey {
 
     /// Appends a receipt to the event's name.
     pub fn attach(&self, event: &str, callee: &str) -> String {
-        let tag = hmac::sign(&self.0, format!("{callee}/{event}").as_bytes());
+        let tag = hmac::sign(&self.0, [callee, "/", event].concat().as_bytes());
         let tag = tag.as_ref().get(..TAG_BYTES).unwrap_or_default();
-        format!("{event}.{}", URL_SAFE_NO_PAD.encode(tag))
+        [event, ".", &URL_SAFE_NO_PAD.encode(tag)].concat()
     }
 
     /// Whether [`Self::attach`] made this text, with this key and for this callee.

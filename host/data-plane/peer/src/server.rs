@@ -28,12 +28,15 @@ pub async fn read<T: DeserializeOwned>(
         ));
     }
     let body = handler.read(request.into_body(), bytes_max).await?;
-    serde_json::from_slice(&body).map_err(|error| {
+    let invalid = |error: &dyn std::error::Error| {
         Failure::new(
             FailureKind::Malformed,
             format!("invalid request body: {error}"),
         )
-    })
+    };
+    // Checked once, so that serde_json does not check each string.
+    let text = str::from_utf8(&body).map_err(|error| invalid(&error))?;
+    serde_json::from_str(text).map_err(|error| invalid(&error))
 }
 
 /// A value as a JSON body.

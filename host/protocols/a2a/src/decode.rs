@@ -31,7 +31,15 @@ pub struct Decoded {
 /// # Errors
 /// Any kind from `Malformed` to `VersionNotSupported`, or `UnknownAgent` for an invalid agent name.
 pub fn decode(head: &RequestHead<'_>, body: Bytes) -> Result<Decoded, Refusal> {
-    let route = accepts(head.method, head.path)?;
+    decode_routed(head, accepts(head.method, head.path)?, body)
+}
+
+/// Like [`decode`], for a request whose path is matched already.
+pub(crate) fn decode_routed(
+    head: &RequestHead<'_>,
+    route: Route<'_>,
+    body: Bytes,
+) -> Result<Decoded, Refusal> {
     if matches!(route.endpoint, Endpoint::JsonRpc) {
         let (operation, reply) = jsonrpc::decode(head, &body)?;
         return with_headers(head, route.target, operation, reply);

@@ -250,7 +250,9 @@ fn members(line: &Bytes) -> Result<Members<'_>, WireError> {
     if !is_object(line) {
         return Err(WireError::NotALine);
     }
-    serde_json::from_slice(line).map_err(|_| WireError::NotALine)
+    // Checked once, so that serde_json does not check each string.
+    let text = str::from_utf8(line).map_err(|_| WireError::NotALine)?;
+    serde_json::from_str(text).map_err(|_| WireError::NotALine)
 }
 
 /// Whether the JSON starts as an object. serde would also read an array as a struct.
@@ -287,7 +289,7 @@ impl Lines {
     /// `TooLarge` or `NotALine`; reading cannot continue after either.
     pub fn feed(&mut self, mut chunk: &[u8], mut each: impl FnMut(Line)) -> Result<(), WireError> {
         loop {
-            let end = chunk.iter().position(|byte| *byte == b'\n');
+            let end = memchr::memchr(b'\n', chunk);
             let (line, rest) = chunk.split_at(end.unwrap_or(chunk.len()));
             if self.partial.len() + line.len() > self.bytes_max {
                 let bytes_max = self.bytes_max;

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Method};
+use http::{HeaderMap, HeaderName, Method};
 use kgents_types::json::clip;
 use kgents_types::{A2A_VERSION, A2A_VERSION_OLD, Failure, FailureKind};
 
@@ -19,6 +19,17 @@ pub const EXTENSIONS_HEADER_OLD: &str = "x-a2a-extensions";
 
 /// Headers that are passed on to the agent beside `traceparent`.
 pub const PROPAGATED: [&str; 2] = ["tracestate", "baggage"];
+
+// A lookup by text would parse the name each time.
+static VERSION: HeaderName = HeaderName::from_static(VERSION_HEADER);
+static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+static PROPAGATED_NAMES: [HeaderName; 2] = [
+    HeaderName::from_static(PROPAGATED[0]),
+    HeaderName::from_static(PROPAGATED[1]),
+];
+static EXTENSIONS: HeaderName = HeaderName::from_static(EXTENSIONS_HEADER);
+static EXTENSIONS_OLD: HeaderName = HeaderName::from_static(EXTENSIONS_HEADER_OLD);
+
 /// The size limit of each propagated header. A longer `tracestate` is dropped, and `baggage` loses
 /// members.
 pub const PROPAGATED_BYTES_MAX: usize = baggage::BYTES_MAX;
@@ -112,7 +123,7 @@ impl RequestHead<'_> {
     /// `VersionNotSupported` for an unknown version, or for two different ones.
     pub(crate) fn version(&self) -> Result<Version, Failure> {
         let mut requested = None;
-        for value in self.headers.get_all(VERSION_HEADER) {
+        for value in self.headers.get_all(&VERSION) {
             // A proxy may have joined two headers. Source: RFC 9110 §5.2.
             for text in String::from_utf8_lossy(value.as_bytes()).split(',') {
                 merge_version(&mut requested, text)?;
@@ -174,13 +185,14 @@ impl RequestHead<'_> {
     /// The `traceparent` header, unverified.
     #[must_use]
     pub fn traceparent(&self) -> Option<String> {
-        self.short_header("traceparent", TRACEPARENT_BYTES_MAX)
+        let text = self.headers.get(&TRACEPARENT)?.to_str().ok()?;
+        (text.len() <= TRACEPARENT_BYTES_MAX).then(|| text.to_owned())
     }
 
     /// The [`PROPAGATED`] headers; repeated ones are joined by commas.
     #[must_use]
     pub fn propagated(&self) -> Vec<(String, String)> {
-        let header = |name: &str| {
+        let header = |name: &HeaderName| {
             let values = self.headers.get_all(name).iter();
             let values = values.map(|value| String::from_utf8_lossy(value.as_bytes()));
             let mut values: Vec<Cow<'_, str>> = values.collect();
@@ -192,9 +204,12 @@ impl RequestHead<'_> {
             };
             (1..=PROPAGATED_BYTES_MAX)
                 .contains(&value.len())
-                .then(|| (name.to_owned(), value))
+                .then(|| (name.as_str().to_owned(), value))
         };
-        PROPAGATED.into_iter().filter_map(header).collect()
+        let present = PROPAGATED_NAMES
+            .iter()
+            .filter(|name| self.headers.contains_key(*name));
+        present.filter_map(header).collect()
     }
 
     pub(crate) fn extensions(&self) -> Option<String> {
@@ -238,20 +253,15 @@ impl RequestHead<'_> {
         }
         Ok(joined)
     }
-
-    fn short_header(&self, name: &str, bytes_max: usize) -> Option<String> {
-        let text = self.headers.get(name)?.to_str().ok()?;
-        (text.len() <= bytes_max).then(|| text.to_owned())
-    }
 }
 
 /// Returns the extensions that a request asks for or a response activated, as comma-separated
 /// URIs. Repeated headers are joined (RFC 9110 §5.2).
 #[must_use]
 pub fn extensions(headers: &HeaderMap) -> Option<String> {
-    let name = match headers.contains_key(EXTENSIONS_HEADER) {
-        true => EXTENSIONS_HEADER,
-        false => EXTENSIONS_HEADER_OLD,
+    let name = match headers.contains_key(&EXTENSIONS) {
+        true => &EXTENSIONS,
+        false => &EXTENSIONS_OLD,
     };
     let mut values = headers.get_all(name).iter().filter_map(|value| {
         value

@@ -1,5 +1,8 @@
 //! Writes the `kgents-*` response headers, and strips hop-by-hop and reserved headers.
 
+use std::borrow::Cow;
+
+use bytes::Bytes;
 use http::header::{
     CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
@@ -11,45 +14,59 @@ use crate::head::{EXTENSIONS_HEADER, EXTENSIONS_HEADER_OLD};
 /// The prefix of the headers that only the mesh may set.
 pub const PREFIX: &str = "kgents-";
 
-/// Builds the `kgents-*` and extension headers of a response. Invalid header values are skipped.
-#[must_use]
-pub fn of_reply(head: &ReplyHead) -> Vec<(HeaderName, HeaderValue)> {
+/// In the order of the values in [`add_of_reply`].
+static OF_REPLY: [HeaderName; 12] = [
+    HeaderName::from_static("kgents-event"),
+    HeaderName::from_static("kgents-agent"),
+    HeaderName::from_static("kgents-cluster"),
+    HeaderName::from_static("kgents-method"),
+    HeaderName::from_static("kgents-confidence"),
+    HeaderName::from_static("kgents-fallback"),
+    HeaderName::from_static("kgents-encoder"),
+    HeaderName::from_static("kgents-degraded"),
+    HeaderName::from_static("kgents-deprecated"),
+    HeaderName::from_static("kgents-missing"),
+    // Callers of each A2A version look for that version's header.
+    HeaderName::from_static(EXTENSIONS_HEADER),
+    HeaderName::from_static(EXTENSIONS_HEADER_OLD),
+];
+
+/// Adds the `kgents-*` and extension headers of a response. Invalid header values are skipped.
+pub fn add_of_reply(head: &ReplyHead, headers: &mut HeaderMap) {
     let confidence = head.confidence.filter(|value| value.is_finite());
-    let confidence = confidence.map(|value| format!("{value:.4}"));
+    let confidence = confidence.map(|value| match value {
+        // As for every call by name. Formatting a float is slow.
+        1.0 => Cow::Borrowed("1.0000"),
+        _ => format!("{value:.4}").into(),
+    });
     let missing = Some(head.missing.join(", ")).filter(|names| !names.is_empty());
     let texts = [
-        (
-            "kgents-event",
-            Some(head.event.as_str()).filter(|event| !event.is_empty()),
-        ),
-        ("kgents-agent", head.agent.as_deref()),
-        ("kgents-cluster", head.cluster.as_deref()),
-        ("kgents-method", head.method.as_deref()),
-        ("kgents-confidence", confidence.as_deref()),
-        (
-            "kgents-fallback",
-            Some(if head.fallback { "true" } else { "false" }),
-        ),
-        ("kgents-encoder", head.encoder.as_deref()),
-        ("kgents-degraded", head.degraded.as_deref()),
-        ("kgents-deprecated", head.deprecated.as_deref()),
-        ("kgents-missing", missing.as_deref()),
-        (EXTENSIONS_HEADER, head.extensions.as_deref()),
-        // Callers of each A2A version look for that version's header.
-        (EXTENSIONS_HEADER_OLD, head.extensions.as_deref()),
+        Some(head.event.as_str()).filter(|event| !event.is_empty()),
+        head.agent.as_deref(),
+        head.cluster.as_deref(),
+        head.method.as_deref(),
+        confidence.as_deref(),
+        Some(if head.fallback { "true" } else { "false" }),
+        head.encoder.as_deref(),
+        head.degraded.as_deref(),
+        head.deprecated.as_deref(),
+        missing.as_deref(),
+        head.extensions.as_deref(),
+        head.extensions.as_deref(),
     ];
-    let further = head
-        .headers
-        .iter()
-        .filter_map(|(name, value)| Some((name.parse().ok()?, HeaderValue::from_str(value).ok()?)));
-    texts
-        .into_iter()
-        .filter_map(|(name, text)| {
-            let value = HeaderValue::from_str(text?).ok()?;
-            Some((HeaderName::from_static(name), value))
-        })
-        .chain(further)
-        .collect()
+    // The values share one buffer.
+    let mut values = Bytes::from(texts.map(Option::unwrap_or_default).concat());
+    for (name, text) in OF_REPLY.iter().zip(texts) {
+        let value = text.map(|text| HeaderValue::from_maybe_shared(values.split_to(text.len())));
+        if let Some(Ok(value)) = value {
+            headers.append(name, value);
+        }
+    }
+    for (name, value) in &head.headers {
+        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_str(value)) {
+            headers.append(name, value);
+        }
+    }
 }
 
 /// Removes hop-by-hop headers. Source: RFC 9110 §7.6.1.
@@ -93,6 +110,12 @@ pub fn strip_reserved(headers: &mut HeaderMap) {
 mod tests {
     use super::*;
 
+    fn of_reply(head: &ReplyHead) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        add_of_reply(head, &mut headers);
+        headers
+    }
+
     #[test]
     fn a_reply_head_becomes_headers() {
         let head = ReplyHead {
@@ -110,7 +133,7 @@ mod tests {
             headers: Vec::new(),
         };
         let lines: Vec<_> = of_reply(&head)
-            .into_iter()
+            .iter()
             .map(|(n, v)| format!("{n}: {}", v.to_str().unwrap()))
             .collect();
         assert_eq!(

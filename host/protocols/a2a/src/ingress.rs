@@ -10,7 +10,7 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use kgents_types::{Call, Failure, FailureKind, InferenceApi, Payload, ReplyHead};
 
-use crate::decode::decode;
+use crate::decode::{decode, decode_routed};
 use crate::exchange_wire::WireError;
 use crate::head::RequestHead;
 use crate::path::{Refusal, Route, accepts, is_model_path};
@@ -83,7 +83,9 @@ pub fn base_url(public_url: Option<&str>, host: Option<&str>, fallback: &str) ->
         return url.trim_end_matches('/').to_owned();
     }
     match host.map(str::parse::<Authority>) {
-        Some(Ok(authority)) if !authority.as_str().contains('@') => format!("http://{authority}"),
+        Some(Ok(authority)) if !authority.as_str().contains('@') => {
+            ["http://", authority.as_str()].concat()
+        }
         _ => fallback.to_owned(),
     }
 }
@@ -157,12 +159,15 @@ where
         Some(max) => (read(max).await, max),
         None => (Ok(Bytes::new()), 0),
     };
-    let body = match route {
-        _ if is_model => model_body(&head, route, body, max),
-        Ok(route) => body.map_err(|failure| Refusal::new(failure, route.reply())),
-        Err(refusal) => Err(refusal),
+    let decoded = match (route, body) {
+        (route, body) if is_model => {
+            model_body(&head, route, body, max).and_then(|body| decode(&head, body))
+        }
+        (Ok(route), Ok(body)) => decode_routed(&head, route, body),
+        (Ok(route), Err(failure)) => Err(Refusal::new(failure, route.reply())),
+        (Err(refusal), _) => Err(refusal),
     };
-    let (call, reply) = match body.and_then(|body| decode(&head, body)) {
+    let (call, reply) = match decoded {
         Ok(decoded) => (Ok(decoded.call), decoded.reply),
         Err(refusal) => (Err(*refusal.failure), refusal.reply),
     };
@@ -247,7 +252,7 @@ fn headers(head: &ReplyHead, content_type: &'static str) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(8);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     if !head.event.is_empty() {
-        headers.extend(crate::headers::of_reply(head));
+        crate::headers::add_of_reply(head, &mut headers);
     }
     headers
 }

@@ -5,11 +5,13 @@ use kgents_types::Payload;
 
 use crate::timestamp::Timestamp;
 
+const NAME: &str = "\"timestamp\"";
+
 /// Marks each `status.timestamp` without a time zone as UTC.
 pub(crate) fn with_zones(answer: Payload, text: &str) -> Payload {
     // Fast path: nearly every response is unchanged and need not be parsed again.
-    let mut values = text.split("\"timestamp\"").skip(1);
-    if !values.any(|rest| rest.split('"').nth(1).and_then(zoned).is_some()) {
+    let lacks_zone = |rest: &str| rest.split('"').nth(1).and_then(zoned).is_some();
+    if !text.contains(NAME) || !text.split(NAME).skip(1).any(lacks_zone) {
         return answer;
     }
     let mut answer = with_status_zone(answer);

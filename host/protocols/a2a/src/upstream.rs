@@ -156,8 +156,17 @@ fn not_in_old(operation: &Operation) -> Failure {
 }
 
 fn rpc_body(method: &str, params: &[u8], rpc_id: u64) -> Bytes {
-    let head = format!(r#"{{"jsonrpc":"2.0","id":{rpc_id},"method":"{method}","params":"#);
-    Bytes::from([head.as_bytes(), params, b"}"].concat())
+    let mut id = itoa::Buffer::new();
+    let parts = [
+        br#"{"jsonrpc":"2.0","id":"#,
+        id.format(rpc_id).as_bytes(),
+        br#","method":""#,
+        method.as_bytes(),
+        br#"","params":"#,
+        params,
+        b"}",
+    ];
+    Bytes::from(parts.concat())
 }
 
 fn http_json(

@@ -40,7 +40,7 @@ impl Audit for Journal {
             return self.append(Record::Intent(intent));
         };
         self.leases
-            .reserve(intent.event.to_string(), reservation.tokens, |balance| {
+            .reserve(intent.event.clone(), reservation.tokens, |balance| {
                 intent.carried = to_raw_value(&balance).ok();
                 self.append(Record::Intent(intent))
             })

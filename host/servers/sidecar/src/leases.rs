@@ -15,6 +15,7 @@ use kgents_ports::{LogPosition, Throttled};
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
+use smol_str::SmolStr;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,7 +41,7 @@ pub struct Leases {
 struct State {
     wallet: Wallet,
     /// The reservations of calls in flight, by event.
-    open: HashMap<String, u64>,
+    open: HashMap<SmolStr, u64>,
     /// The log index and tokens of recent reservations, oldest first.
     logged: VecDeque<(u64, u64)>,
     /// The last balance of the previous process, until the nucleus has it.
@@ -92,7 +93,7 @@ impl Leases {
     /// Reserves tokens for an event, and has `append` log the new balance.
     pub fn reserve(
         &self,
-        event: String,
+        event: SmolStr,
         tokens: u64,
         append: impl FnOnce(Balance) -> Result<LogPosition, Failure>,
     ) -> Result<LogPosition, Failure> {

@@ -8,6 +8,7 @@ use kgents_ports::delegation::Restorer;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Audit, Balance, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
+use smol_str::SmolStr;
 
 use super::Journal;
 use super::failures::{exhausted, unavailable};
@@ -49,7 +50,7 @@ impl Journal {
         let appended = state.append_call(&self.log, Record::Intent(intent), &effects);
         match reserve {
             Some((event, reservation)) if appended.is_ok() => {
-                state.open.insert(event.into(), reservation);
+                state.open.insert(event, reservation);
             }
             // The call will not happen, so release the reservation.
             Some((_, reserved)) => state
@@ -149,7 +150,7 @@ impl Audit for Journal {
         self.log.is_unavailable()
     }
 
-    fn input_hash(&self, input: &[u8]) -> smol_str::SmolStr {
+    fn input_hash(&self, input: &[u8]) -> SmolStr {
         self.log.input_hash(input)
     }
 }

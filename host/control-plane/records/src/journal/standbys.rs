@@ -193,7 +193,7 @@ impl Journal {
         let (now_ms, state) = (self.clock.now_ms(), &mut *self.state.lock());
         let events = state.standbys.expire(checks_max);
         for event in &events {
-            if let Some(reservation) = state.open.remove(event) {
+            if let Some(reservation) = state.open.remove(event.as_str()) {
                 state.charge_interrupted(event, reservation, now_ms);
             }
         }

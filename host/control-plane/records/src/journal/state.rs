@@ -15,6 +15,7 @@ use kgents_ports::ownership::TaskOwner;
 use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use smol_str::SmolStr;
 use std::collections::BTreeMap;
 
 /// The applied state, which may be ahead of the last checkpoint.
@@ -22,7 +23,7 @@ use std::collections::BTreeMap;
 pub(super) struct JournalState {
     pub ledger: Ledger,
     /// Reservations of calls in flight, by event id.
-    pub open: BTreeMap<String, Reservation>,
+    pub open: BTreeMap<SmolStr, Reservation>,
     pub sidecars: BTreeMap<String, SidecarAccount>,
     pub standbys: Standbys,
     /// The newest record; none while nothing was appended.
@@ -136,7 +137,7 @@ impl JournalState {
     /// Charges the open reservations as spent, because a restart interrupted their calls. Those of
     /// standbys go on. Returns whether it charged any.
     pub fn interrupt(&mut self, now_ms: u64) -> bool {
-        let is_own = |event: &String, _: &mut _| !self.standbys.serves(event);
+        let is_own = |event: &SmolStr, _: &mut _| !self.standbys.serves(event);
         let interrupted: Vec<_> = self.open.extract_if(.., is_own).collect();
         let has_any = !interrupted.is_empty();
         for (event, reservation) in interrupted {
@@ -208,7 +209,7 @@ impl JournalState {
         for entry in carried.ledger {
             match entry {
                 Entry::Reserve(reservation) => {
-                    self.open.insert(event.to_string(), reservation.clone());
+                    self.open.insert(event.clone(), reservation.clone());
                     let entry = Entry::Reserve(reservation);
                     self.ledger.replay(&entry, carried.at_ms);
                 }

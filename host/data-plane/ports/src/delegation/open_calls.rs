@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use quick_cache::sync::Cache;
-use ring::hmac;
+use rand_chacha::ChaCha20Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use tokio::sync::watch;
 
 use super::stops::Stops;
@@ -22,8 +23,7 @@ const CACHE_CAPACITY: usize = 16_384;
 
 /// The open calls of one process.
 pub struct OpenCalls {
-    key: hmac::Key,
-    issued: AtomicU64,
+    random: Mutex<ChaCha20Rng>,
     hasher: RandomState,
     table: Mutex<Table>,
     pub(super) ended: Cache<Token, Ended>,
@@ -50,10 +50,10 @@ impl OpenCalls {
     /// # Errors
     /// If the system has no randomness.
     pub fn new() -> std::io::Result<Self> {
-        let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
+        let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
+        let seed = seed.map_err(|_| std::io::Error::other("the system has no randomness"))?;
         Ok(Self {
-            key: key.map_err(|_| std::io::Error::other("the system has no randomness"))?,
-            issued: AtomicU64::new(0),
+            random: Mutex::new(ChaCha20Rng::from_seed(seed.expose())),
             hasher: RandomState::new(),
             table: Mutex::default(),
             ended: Cache::new(CACHE_CAPACITY),
@@ -65,8 +65,9 @@ impl OpenCalls {
 
     /// A new token.
     pub fn issue(&self, flags: Flags) -> Token {
-        let number = self.issued.fetch_add(1, Ordering::Relaxed);
-        Token::new(hmac::sign(&self.key, &number.to_le_bytes()).as_ref(), flags)
+        let mut random = [0; 16];
+        self.random.lock().fill_bytes(&mut random);
+        Token::new(&random, flags)
     }
 
     /// A new token by which any process can tell that `request` was stopped.

@@ -51,6 +51,7 @@ use kgents_ports::principal::Principal;
 use kgents_search::words::{clean_query, normalise};
 use kgents_types::{Failure, FailureKind};
 use pipeline::{GatherResult, named, no_context, no_evidence};
+use smol_str::SmolStr;
 use std::sync::Arc;
 
 /// Maximum number of router calls per decision: one per stage, and one for the result.
@@ -114,7 +115,7 @@ pub struct Routing {
     parts: Parts,
     /// Caches decisions by registry revision and agent name. The router is deterministic, and most
     /// calls name their agent.
-    named: quick_cache::sync::Cache<(u64, String), Decision>,
+    named: quick_cache::sync::Cache<(u64, SmolStr), Arc<Decision>>,
     embeddings: EmbeddingCache,
     authz_caches: AuthzCaches,
     history: Option<HistoryConfig>,
@@ -257,12 +258,12 @@ impl Routing {
     ///
     /// # Errors
     /// `UnknownAgent`; `Unavailable` when the decider fails.
-    pub fn named(&self, name: &str) -> Result<(Arc<Agent>, Decision), Failure> {
+    pub fn named(&self, name: &str) -> Result<(Arc<Agent>, Arc<Decision>), Failure> {
         let directory = self.parts.catalog.directory();
         let Some(agent) = directory.agent(name) else {
             return Err(kgents_directory::unknown(name));
         };
-        let key = (directory.revision, name.to_owned());
+        let key = (directory.revision, SmolStr::new(name));
         if let Some(decision) = self.named.get(&key) {
             return Ok((Arc::clone(agent), decision));
         }
@@ -277,7 +278,8 @@ impl Routing {
         };
         match self.step(&question, &evidence, &no_context())? {
             Step::Decided(decision) if decision.agent.as_deref() == Some(name) => {
-                self.named.insert(key, decision.clone());
+                let decision = Arc::new(decision);
+                self.named.insert(key, Arc::clone(&decision));
                 Ok((Arc::clone(agent), decision))
             }
             Step::Decided(_) | Step::Need(_) => Err(kgents_directory::unknown(name)),

@@ -7,7 +7,9 @@ use kgents_a2a::{Interface, upstream};
 use kgents_directory::Agent;
 use kgents_ports::affinity::ReplicaId;
 use kgents_types::Operation;
+use smallvec::SmallVec;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 
 /// Where one replica is called.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +20,9 @@ pub(super) struct Backend<'a> {
     pub replica: Replica,
 }
 
+/// Most agents have one.
+pub(super) type Backends<'a> = SmallVec<[Backend<'a>; 1]>;
+
 impl UpstreamClient {
     /// The replicas that can take `operation`, ready ones first. Without an operation, those of
     /// the card's preferred interface.
@@ -25,7 +30,7 @@ impl UpstreamClient {
         &self,
         agent: &'a Agent,
         operation: Option<&Operation>,
-    ) -> Vec<Backend<'a>> {
+    ) -> Backends<'a> {
         let preferred = match operation {
             Some(operation) => agent.card.interface_for(upstream::dialect(operation)),
             None => agent.card.interface(),
@@ -51,8 +56,8 @@ fn expand<'a>(
     interfaces: impl Iterator<Item = &'a Interface>,
     services: &[ServicePods],
     allow: &Allow,
-) -> Vec<Backend<'a>> {
-    let mut backends: Vec<Backend<'a>> = Vec::new();
+) -> Backends<'a> {
+    let mut backends = Backends::new();
     for interface in interfaces {
         let authority = authority_of(&interface.url);
         let service = services
@@ -96,8 +101,16 @@ fn expand<'a>(
 
 /// The part of a URL between its scheme and its path.
 pub(super) fn authority_of(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.split(['/', '?', '#']).next().unwrap_or_default()
+    url.get(authority_range(url)).unwrap_or_default()
+}
+
+/// Where [`authority_of`] is in `url`.
+pub(super) fn authority_range(url: &str) -> Range<usize> {
+    let separator = url.as_bytes().windows(3).position(|three| three == b"://");
+    let start = separator.map_or(0, |at| at + 3);
+    let mut rest = url.bytes().skip(start);
+    let length = rest.position(|byte| matches!(byte, b'/' | b'?' | b'#'));
+    start..length.map_or(url.len(), |length| start + length)
 }
 
 #[cfg(test)]

@@ -58,6 +58,7 @@ use kgents_approvals::Pins;
 use kgents_directory::{Agent, Freshness, RefetchResult};
 use kgents_ports::SvidIssuer;
 use kgents_ports::affinity::{Affinity, ReplicaId};
+use kgents_ports::boxed::pin_in_place;
 use kgents_ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use pool::{Outgoing, Pool, PoolLimits};
@@ -344,7 +345,7 @@ impl Upstream for UpstreamClient {
         if let Some(detour) = self.detour(agent) {
             return detour.dial(agent, operation, call_context);
         }
-        Box::pin(async move {
+        pin_in_place(|| async move {
             match self.call(agent, operation, call_context).await {
                 Ok(Answer::Events(events)) => {
                     let name = agent.name.clone();

@@ -6,6 +6,7 @@
 //! calling task drives the connection itself (see `http1_conn`), and hyper-util's pool cannot
 //! hold such connections.
 
+use super::backends::authority_range;
 use super::connect::Connector;
 use super::egress_allowlist::{Allow, EgressError};
 use super::http1_conn::{FullRequest, Http1Connection, SendError};
@@ -167,7 +168,7 @@ impl Pool {
         url: &str,
         pod: Option<SocketAddr>,
     ) -> Result<(Arc<Origin>, usize), EgressError> {
-        let path = path_of(url);
+        let path = authority_range(url).end;
         let key = url.get(..path).unwrap_or(url);
         let key_with_pod = pod.map(|pod| format!("{key}/{pod}"));
         let key = key_with_pod.as_deref().unwrap_or(key);
@@ -288,14 +289,6 @@ impl Origin {
     fn is_expired(&self, idle: &Idle, now: Instant) -> bool {
         now.saturating_duration_since(idle.since) >= self.limits.idle
     }
-}
-
-/// Returns the byte offset of a URL's path, or of its end.
-fn path_of(url: &str) -> usize {
-    let authority = url.find("://").map_or(0, |at| at + 3);
-    let rest = url.get(authority..).unwrap_or_default();
-    rest.find(['/', '?', '#'])
-        .map_or(url.len(), |at| authority + at)
 }
 
 /// Returns the request target: the URL's path and query.
@@ -776,7 +769,7 @@ mod tests {
         ] {
             let origin = Origin::of(url, None, PoolLimits::default()).unwrap();
             assert_eq!(origin.host, host, "{url}");
-            let target = target(url.to_owned(), path_of(url)).unwrap();
+            let target = target(url.to_owned(), authority_range(url).end).unwrap();
             assert_eq!(target.to_string(), path, "{url}");
         }
         assert!(target("http://h/ ".to_owned(), 8).is_none());

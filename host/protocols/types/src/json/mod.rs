@@ -17,6 +17,7 @@ pub use value::parse_value;
 use std::borrow::Cow;
 use std::fmt;
 
+use memchr::{memchr2, memchr2_iter};
 use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -73,19 +74,16 @@ pub fn json_text(body: &[u8]) -> Result<&str, String> {
 
 /// Checks the depth by counting brackets outside strings. Exact for every valid document.
 fn depth_fits(text: &str) -> bool {
+    let mut rest = text.as_bytes();
+    // Most documents have too few brackets to be too deep.
+    if memchr2_iter(b'{', b'[', rest).nth(DEPTH_MAX).is_none() {
+        return true;
+    }
     let mut depth = 0_usize;
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
+    while let Some((byte, after)) = rest.split_first() {
+        rest = after;
         match byte {
-            b'"' => loop {
-                match bytes.next() {
-                    Some(b'\\') => {
-                        bytes.next();
-                    }
-                    Some(b'"') | None => break,
-                    Some(_) => {}
-                }
-            },
+            b'"' => rest = after_string(rest),
             b'{' | b'[' => {
                 depth += 1;
                 if depth > DEPTH_MAX {
@@ -97,6 +95,17 @@ fn depth_fits(text: &str) -> bool {
         }
     }
     true
+}
+
+/// Skips the rest of a string, and its closing quote.
+fn after_string(mut rest: &[u8]) -> &[u8] {
+    loop {
+        match memchr2(b'"', b'\\', rest).and_then(|at| rest.get(at..)) {
+            Some([b'"', after @ ..]) => return after,
+            Some([_, _, after @ ..]) => rest = after,
+            _ => return &[],
+        }
+    }
 }
 
 /// Decodes a raw JSON string, borrowing if it has no escapes. Returns `None` for another type,

@@ -29,9 +29,6 @@ pub struct ResultMetadata {
     pub state: Option<TaskState>,
     /// Whether this is the final event: a terminal state, or a plain message.
     pub terminal: bool,
-    /// Whether the agent asks the caller for something: by the task's state, or with a question mark
-    /// near the end of its text.
-    pub asks: bool,
     /// The total tokens that the agent reports: under [`USAGE_EXTENSION`], or
     /// else `usage` with `totalTokens` or `total_tokens`.
     pub tokens: Option<u64>,
@@ -48,9 +45,15 @@ impl ResultMetadata {
             return Self::default();
         };
         let summary = read(text).map(|response| response.summary(usage::adk_model_call(text)));
-        let mut facts = summary.unwrap_or_default();
-        facts.asks = facts.asks || question::is_asked(text);
-        facts
+        summary.unwrap_or_default()
+    }
+
+    /// Whether the agent asks the caller for something: by the task's state, or with a question mark
+    /// near the end of the text in `payload`, which this is the metadata of.
+    #[must_use]
+    pub fn asks(&self, payload: &Payload) -> bool {
+        self.state == Some(TaskState::InputRequired)
+            || std::str::from_utf8(payload.as_bytes()).is_ok_and(question::is_asked)
     }
 }
 
@@ -147,7 +150,6 @@ impl<'de> Response<'de> {
             task_id: owned(id),
             context_id: owned(context),
             state,
-            asks: state == Some(TaskState::InputRequired),
             terminal: self.has_message || state.is_some_and(TaskState::is_terminal),
             tokens: metadata
                 .and_then(usage::total)
@@ -185,7 +187,6 @@ mod tests {
             context_id: some(context),
             state,
             terminal: state.is_some_and(TaskState::is_terminal),
-            asks: state == Some(TaskState::InputRequired),
             tokens,
             model_call: None,
         }

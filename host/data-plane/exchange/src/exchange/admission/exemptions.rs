@@ -222,7 +222,7 @@ impl Case {
     /// Whether `step` applies to the call.
     pub fn needs(self, step: Step) -> bool {
         let covers = |row: &&Exemption| {
-            row.kinds.contains(&self.kind) && self.is_in(row.scope) && row.steps.contains(&step)
+            row.steps.contains(&step) && row.kinds.contains(&self.kind) && self.is_in(row.scope)
         };
         let Some(Exemption { name, reason, .. }) = EXEMPTIONS.iter().find(covers) else {
             return true;

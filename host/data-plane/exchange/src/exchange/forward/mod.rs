@@ -73,7 +73,7 @@ impl Exchange {
                 .builtin(self, interaction, principal, &agent.name, message, call)
                 .await?;
             if let Done::Once(payload) = &done {
-                interaction.record_conversation(&ResultMetadata::of(payload));
+                interaction.record_conversation(&ResultMetadata::of(payload), payload);
             }
             return Ok(done);
         }
@@ -100,7 +100,7 @@ impl Exchange {
         match self.call_agent(interaction, principal, call, agent).await? {
             Answer::Once(payload) => {
                 check_task_not_finished(call, &payload)?;
-                interaction.note(&ResultMetadata::of(&payload));
+                interaction.note(&ResultMetadata::of(&payload), &payload);
                 interaction.store_chain(false).await?;
                 Ok(Done::Once(payload))
             }
@@ -110,7 +110,7 @@ impl Exchange {
                 Some(Ok(first)) => {
                     check_task_not_finished(call, &first)?;
                     // Record the task's owner before the task can be queried or notified.
-                    interaction.note(&ResultMetadata::of(&first));
+                    interaction.note(&ResultMetadata::of(&first), &first);
                     interaction.store_chain(true).await?;
                     if interaction.has_new_owner() {
                         self.audit.owners_durable().await?;

@@ -136,7 +136,7 @@ impl Interaction {
     }
 
     /// Records the token usage, task and conversation in a response or stream event.
-    pub fn note(&mut self, facts: &ResultMetadata) {
+    pub fn note(&mut self, facts: &ResultMetadata, payload: &Payload) {
         if let Some(task) = &facts.task_id
             && facts.terminal
             && facts.state.is_some()
@@ -158,7 +158,7 @@ impl Interaction {
         {
             self.own_conversation(context);
         }
-        self.record_conversation(facts);
+        self.record_conversation(facts, payload);
         if let Some(task) = &facts.task_id {
             self.own(task);
         }

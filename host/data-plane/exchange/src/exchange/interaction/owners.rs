@@ -3,7 +3,7 @@
 use crate::exchange::{ActionType, Interaction};
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::ownership::{Holder, TaskOwner, caller, on_behalf_of};
-use kgents_types::ResultMetadata;
+use kgents_types::{Payload, ResultMetadata};
 
 impl Interaction {
     /// Records the owner of an id of provider-side state. It becomes durable with the outcome.
@@ -76,7 +76,7 @@ impl Interaction {
     /// Remembers which agent answered in a conversation, so that follow-ups are routed to it.
     /// Uses the request's `contextId` until a response names one. A fallback agent is not
     /// remembered, so the next message is routed afresh.
-    pub fn record_conversation(&mut self, facts: &ResultMetadata) {
+    pub fn record_conversation(&mut self, facts: &ResultMetadata, payload: &Payload) {
         let is_fallback = self
             .context
             .routing
@@ -86,8 +86,7 @@ impl Interaction {
         let had_asked = known
             .and_then(|record| record.holder.as_ref())
             .is_some_and(|holder| holder.has_asked);
-        // A later event of a stream matters only if it is the first to ask for something.
-        if is_fallback || self.has_context && (had_asked || !facts.asks) {
+        if is_fallback || self.has_context && had_asked {
             return;
         }
         let context = match known.filter(|_| self.has_context) {
@@ -102,9 +101,14 @@ impl Interaction {
         else {
             return;
         };
+        let has_asked = had_asked || facts.asks(payload);
+        // A later event of a stream matters only if it is the first to ask for something.
+        if self.has_context && !has_asked {
+            return;
+        }
         let holder = Holder {
             agent: agent.to_string(),
-            has_asked: had_asked || facts.asks,
+            has_asked,
         };
         self.holder = TaskOwner::of_holder(caller(principal), context, holder);
         self.has_context |= facts.context_id.is_some();

@@ -188,7 +188,7 @@ impl Relay {
             }
         };
         let facts = ResultMetadata::of(&payload);
-        self.interaction.note(&facts);
+        self.interaction.note(&facts, &payload);
         if let Some(task) = (self.options.started_task)(&payload) {
             self.interaction.own(&task);
         }

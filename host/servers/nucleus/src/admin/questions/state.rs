@@ -57,7 +57,7 @@ impl Admin {
         let spent = account.consumers.get(principal.entity()).copied();
         let is_readable = self.may_read_balance(principal, &payer)?;
         Ok(Some(Spending {
-            account: payer,
+            account: payer.into(),
             spent: spent.unwrap_or(0),
             window: account.window.name().to_owned(),
             free: is_readable.then(|| account.free()),
