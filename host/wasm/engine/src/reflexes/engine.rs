@@ -24,6 +24,9 @@ const KEEP_RESIDENT_BYTES: usize = 64 * 1024;
 /// Function table limit. Our compiler emits only a few entries.
 const TABLE_ELEMENTS_MAX: usize = 512;
 
+/// A pool that does not fit the address space is not made smaller than this. It reserves 8 GiB.
+const INSTANCES_MIN: u32 = 256;
+
 /// A reflex with its machine code.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Precompiled {
@@ -64,7 +67,8 @@ impl ReflexEngine {
     /// machine or `config` is rejected when it is loaded.
     pub fn without_compiler(config: ReflexConfig, compatibility: &str) -> Result<Self, Error> {
         let setup = |detail: String| Error::Setup { detail };
-        let wasmtime = new_wasmtime(&config).map_err(|error| setup(format!("{error:#}")))?;
+        let (wasmtime, config) =
+            within_address_space(config).map_err(|error| setup(format!("{error:#}")))?;
         let weak = wasmtime.weak();
         spawn("kgents-reflex-tick", move || tick(&weak))
             .map_err(|error| setup(error.to_string()))?;
@@ -188,6 +192,27 @@ fn compile_error(manifest: &Manifest, error: &wasmtime::Error) -> Error {
     }
 }
 
+/// Builds the engine, with fewer instances if the process may not reserve their address space, as
+/// under `ulimit -v` or valgrind. Each attempt asks for an eighth, which leaves room for the deciders.
+fn within_address_space(
+    wanted: ReflexConfig,
+) -> wasmtime::Result<(wasmtime::Engine, ReflexConfig)> {
+    let mut config = wanted;
+    let engine = loop {
+        match new_wasmtime(&config) {
+            Err(_) if config.instances_max / 8 >= INSTANCES_MIN => config.instances_max /= 8,
+            built => break built?,
+        }
+    };
+    if config != wanted {
+        tracing::warn!(
+            instances_max = config.instances_max,
+            "the address space is limited, so fewer reflexes can be in memory at once; raise `ulimit -v`"
+        );
+    }
+    Ok((engine, config))
+}
+
 /// Builds an engine for many small instances. Memory mappings are scarce (see [`Usage`]), so it
 /// uses bounds checks instead of guard pages, and no copy-on-write memory images.
 fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
@@ -233,4 +258,21 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
         settings.native_unwind_info(false);
     }
     wasmtime::Engine::new(&settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pool_beyond_the_address_space_gets_fewer_instances() {
+        // 256 TiB, and a process has at most 128 on x86-64.
+        let instances_max = 1 << 23;
+        let config = ReflexConfig {
+            instances_max,
+            ..ReflexConfig::default()
+        };
+        let engine = ReflexEngine::without_compiler(config, "").unwrap();
+        assert!((INSTANCES_MIN..instances_max).contains(&engine.config().instances_max));
+    }
 }
