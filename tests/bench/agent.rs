@@ -1,5 +1,5 @@
 //! A minimal upstream agent. It parses the JSON-RPC request and echoes the text as a
-//! message or a completed task. It runs single-threaded in its own process, so its CPU time
+//! message or a completed task. It is also an MCP server and a model provider. It runs single-threaded in its own process, so its CPU time
 //! is not counted as the mesh's.
 
 use std::convert::Infallible;
@@ -31,6 +31,14 @@ pub const TASKS: &str = "/tasks";
 pub const MCP: &str = "/mcp";
 /// The text that the tool returns.
 pub const TOOL_RESULT: &str = "shipped on Monday";
+/// The path of a provider's chat completions, which are always streamed.
+pub const COMPLETIONS: &str = "/v1/chat/completions";
+/// The provider's model that answers with one token.
+pub const SHORT_MODEL: &str = "short";
+/// The provider's model that answers with [`LONG_TOKENS`], each in an event of its own.
+pub const LONG_MODEL: &str = "long";
+/// The length of that model's answer.
+pub const LONG_TOKENS: u64 = 1000;
 
 /// The agent's process, killed on drop.
 pub struct Agent {
@@ -138,6 +146,7 @@ async fn answer(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let tasks = request.uri().path() == TASKS;
     let is_mcp = request.uri().path() == MCP;
+    let is_completion = request.uri().path() == COMPLETIONS;
     if is_mcp && request.method() != Method::POST {
         return Ok(reply(StatusCode::METHOD_NOT_ALLOWED, String::new()));
     }
@@ -148,6 +157,9 @@ async fn answer(
         Ok(body) => body.to_bytes(),
         Err(_) => return Ok(reply(StatusCode::BAD_REQUEST, String::new())),
     };
+    if is_completion {
+        return Ok(completion(&body));
+    }
     if is_mcp {
         return Ok(mcp(
             &serde_json::from_slice::<Value>(&body).unwrap_or_default()
@@ -157,6 +169,42 @@ async fn answer(
         Ok(rpc) if rpc.method == "SendMessage" => reply(StatusCode::OK, result(&rpc, tasks)),
         _ => reply(StatusCode::BAD_REQUEST, String::new()),
     })
+}
+
+#[derive(Deserialize)]
+struct Completion<'a> {
+    model: &'a str,
+}
+
+/// Responds with events as OpenAI writes them, all at once.
+fn completion(body: &[u8]) -> Response<Full<Bytes>> {
+    let tokens = match serde_json::from_slice(body) {
+        Ok(Completion { model: LONG_MODEL }) => LONG_TOKENS,
+        _ => 1,
+    };
+    let event = |choices: Value, usage: Value| {
+        let chunk = json!({
+            "id": "chatcmpl-7Xq2Lm9Rt4Vb8Nc1Zd5Hf3Jk6Pw0", "object": "chat.completion.chunk",
+            "created": 1_765_463_452, "model": "measured", "choices": choices, "usage": usage,
+        });
+        format!("data: {chunk}\n\n")
+    };
+    let choice = |delta: Value, reason: Value| {
+        let choice =
+            json!({ "index": 0, "delta": delta, "logprobs": null, "finish_reason": reason });
+        event(json!([choice]), Value::Null)
+    };
+    let usage = json!({ "prompt_tokens": body.len() / 4, "completion_tokens": tokens });
+    let events = [
+        choice(json!({ "content": " token" }), Value::Null).repeat(tokens as usize),
+        choice(json!({}), json!("stop")),
+        event(json!([]), usage),
+        "data: [DONE]\n\n".to_owned(),
+    ];
+    let mut response = reply(StatusCode::OK, events.concat());
+    let kind = header::HeaderValue::from_static("text/event-stream");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
 }
 
 /// Responds as a stateless server of MCP 2025-06-18.

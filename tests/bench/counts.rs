@@ -24,11 +24,50 @@ use crate::{Settings, process};
 use callgrind::Callgrind;
 
 /// The rows, in the order that they are measured.
-const CASES: [&str; 4] = ["two sidecars", "named A2A", "routed A2A", "MCP tool"];
+const CASES: [Case; 6] = [
+    Case::call("two sidecars"),
+    Case::call("named A2A"),
+    Case::call("routed A2A"),
+    Case::call("MCP tool"),
+    Case {
+        name: "400 KB model request",
+        weight: 80,
+        units: 1,
+    },
+    Case {
+        name: "streamed token",
+        weight: 80,
+        units: agent::LONG_TOKENS,
+    },
+];
 /// An example on the card of the agent that the routed call reaches.
 const QUESTION: &str = "Is this GDPR compliant?";
 /// The longest wait for a first response, or for background work to end.
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// One row of the table.
+#[derive(Clone, Copy)]
+struct Case {
+    name: &'static str,
+    /// It sends this many times fewer requests than a case of small ones.
+    weight: u64,
+    /// The counts of a request are divided by this.
+    units: u64,
+}
+
+impl Case {
+    const fn call(name: &'static str) -> Self {
+        Self {
+            name,
+            weight: 1,
+            units: 1,
+        }
+    }
+
+    const fn requests<C: Counter>(self) -> u64 {
+        C::REQUESTS / self.weight
+    }
+}
 
 /// A tool that counts events in running processes.
 trait Counter {
@@ -76,24 +115,28 @@ pub fn run(settings: &Settings) -> Result<Table> {
         let callgrind = Callgrind::new(&work, settings.profiles.clone())?;
         profiles = measure(&callgrind, &work)?;
     }
-    let each = |count: Option<u64>, requests: u64, decimals| {
-        count.map_or(Cell::Missing, |count| {
-            Cell::Number(count as f64 / requests as f64, decimals)
-        })
-    };
     for (row, case) in CASES.into_iter().enumerate() {
+        let each = |count: Option<u64>, requests: u64, decimals| {
+            count.map_or(Cell::Missing, |count| {
+                Cell::Number(count as f64 / (requests * case.units) as f64, decimals)
+            })
+        };
         let profile = profiles.get(row);
         let instructions = profile.map(|profile| profile.instructions);
         let allocations = profile.map(|profile| profile.allocations);
         table.row([
-            Cell::text(case),
-            each(instructions, Callgrind::REQUESTS, 0),
+            Cell::text(case.name),
+            each(instructions, case.requests::<Callgrind>(), 0),
             each(
                 allocations.filter(|count| *count > 0),
-                Callgrind::REQUESTS,
+                case.requests::<Callgrind>(),
                 1,
             ),
-            each(system_calls.get(row).copied(), perf::Perf::REQUESTS, 2),
+            each(
+                system_calls.get(row).copied(),
+                case.requests::<perf::Perf>(),
+                2,
+            ),
         ]);
     }
     if profiles.iter().any(|profile| profile.allocations == 0) {
@@ -102,7 +145,8 @@ pub fn run(settings: &Settings) -> Result<Table> {
     table.note(
         "All threads, with the background work that the calls cause; for sidecars, without the \
          nucleus. Instructions exclude the kernel, and valgrind has no SHA extensions. The routed \
-         question repeats, so the route cache answers it.",
+         question repeats, so the route cache answers it. A token is a thousandth of a call whose \
+         events the provider sends at once.",
     );
     Ok(table)
 }
@@ -112,12 +156,14 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let count = |case: &str, target: Target, pids: &[u32]| {
-        count_case(counter, &runtime, case, &target, pids).with_context(|| case.to_owned())
+    let count = |case: Case, target: Target, pids: &[u32]| {
+        count_case(counter, &runtime, case, &target, pids).with_context(|| case.name)
     };
-    let [two_sidecars, named, routed, tool] = CASES;
+    let [two_sidecars, named, routed, tool, large, token_stream] = CASES;
     let (agent, launcher) = (Agent::start()?, counter.launcher());
-    let mut mesh = MeshFolders::new(work)?.up()?;
+    let folders = MeshFolders::new(work)?;
+    add_provider(&folders, &agent)?;
+    let mut mesh = folders.up()?;
     add_agents(&mesh, &agent)?;
 
     let upstream = format!("http://{}", agent.authority);
@@ -143,10 +189,30 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
         ),
         (routed, Target::question(authority, &token, QUESTION)),
         (tool, Target::tool_call(authority, &token, "tools__lookup")),
+        (
+            large,
+            Target::completion(authority, &token, agent::SHORT_MODEL, 400),
+        ),
+        (
+            token_stream,
+            Target::completion(authority, &token, agent::LONG_MODEL, 1),
+        ),
     ] {
         counts.push(count(case, target, &[mesh.pid()])?);
     }
     Ok(counts)
+}
+
+fn add_provider(folders: &MeshFolders, agent: &Agent) -> Result<()> {
+    let file = folders.folder().join("mesh.yaml");
+    let models = [agent::SHORT_MODEL, agent::LONG_MODEL];
+    let provider = json!({ "url": format!("http://{}/v1", agent.authority), "models": models });
+    let settings = std::fs::read_to_string(&file)?;
+    let providers = json!({ "measured": provider });
+    Ok(std::fs::write(
+        file,
+        format!("{settings}\nproviders: {providers}\n"),
+    )?)
 }
 
 fn add_agents(mesh: &Mesh, agent: &Agent) -> Result<()> {
@@ -171,11 +237,11 @@ fn add_agents(mesh: &Mesh, agent: &Agent) -> Result<()> {
 fn count_case<C: Counter>(
     counter: &C,
     runtime: &Runtime,
-    case: &str,
+    case: Case,
     target: &Target,
     pids: &[u32],
 ) -> Result<C::Counts> {
-    eprintln!("counting: {case}");
+    eprintln!("counting: {}", case.name);
     runtime.block_on(until_answered(target))?;
     // Training, which follows a start, is not part of a request.
     until_idle(pids)?;
@@ -185,8 +251,8 @@ fn count_case<C: Counter>(
         runtime.block_on(load.run(StopCondition::Requests(requests)))?;
         until_idle(pids)
     };
-    send(C::REQUESTS / 2)?;
-    counter.count(case, pids, || send(C::REQUESTS))
+    send(case.requests::<C>() / 2)?;
+    counter.count(case.name, pids, || send(case.requests::<C>()))
 }
 
 /// Repeats a request until it succeeds: sidecars sync, and tools are listed, after the start.

@@ -80,6 +80,17 @@ impl Target {
         }
     }
 
+    /// Asks a model of [`agent`] for a streamed answer to `turns` messages of about 1 KB.
+    pub fn completion(authority: &str, token: &str, model: &str, turns: usize) -> Self {
+        let text = "Read the file, and run its tests. ".repeat(29);
+        let messages = vec![json!({ "role": "user", "content": text }); turns];
+        let body = json!({ "model": model, "stream": true, "messages": messages }).to_string();
+        Self {
+            answer: r#""finish_reason":"stop""#,
+            ..Self::post(authority, agent::COMPLETIONS, &bearer(Some(token)), &body)
+        }
+    }
+
     /// Each line of `headers` ends with CRLF.
     fn post(authority: &str, path: &str, headers: &str, body: &str) -> Self {
         let length = body.len();

@@ -52,6 +52,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     build::components(workspace, build::Scope::Tests)?;
     let mut programs = workspace.cargo_native("build");
     programs.args(["-p", "kgents-tests", "--no-default-features"]);
+    programs.args(["--features", "kgents-tests/valgrind"]);
     programs.args([
         "--bin",
         "kgents",

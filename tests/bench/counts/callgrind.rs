@@ -67,7 +67,8 @@ impl Callgrind {
 
 impl Counter for Callgrind {
     type Counts = Profile;
-    const REQUESTS: u64 = 640;
+    /// Enough that a TLS handshake, or the timers of the idle second at the end, add about 1 %.
+    const REQUESTS: u64 = 2_560;
 
     /// valgrind has 128 GiB of address space. A decider has an instance per CPU, and each
     /// reserves 4 GiB, so the process gets one CPU.
