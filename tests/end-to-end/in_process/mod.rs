@@ -1,5 +1,6 @@
 //! Runs meshes inside the test process, on a clock that the test advances.
 
+mod allocations;
 mod library;
 
 use std::fs::File;
