@@ -79,13 +79,18 @@ pub struct KeyRequest {
     pub request: Vec<u8>,
 }
 
+/// rcgen's default is P-384, with which a handshake takes over ten times as long.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 impl KeyRequest {
     /// Generates a P-256 key.
     ///
     /// # Errors
     /// When the system has no randomness.
     pub fn generate() -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let request = CertificateParams::default().serialize_request(&key)?;
         Ok(Self {
             key: key.serialize_der(),
@@ -231,7 +236,7 @@ impl Authorities {
 
 impl Authority {
     fn generate(trust_domain: &str, signs_from_ms: u64, now_ms: u64) -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let expires_ms = signs_from_ms.saturating_add(LIFETIME_MS);
         let mut params = params(&format!("spiffe://{trust_domain}"), &[], now_ms, expires_ms)?;
         // Verifiers find an issuer by its name, so each CA has its own.
