@@ -17,8 +17,8 @@ use crate::replay::report::Open;
 use crate::replay::{Span, Undetermined};
 use kgents_audit::timestamp;
 use kgents_engine::Pheromones;
-use kgents_engine::reflexes::{Fault, Stimulus};
-use kgents_reflex_host::reflexes::{DryRun, Rule};
+use kgents_engine::reflexes::{Cause, Fault, Stimulus};
+use kgents_reflex_host::reflexes::{DryRun, Rule, only_routes};
 use report::Cases;
 use std::path::Path;
 use std::sync::Arc;
@@ -64,13 +64,13 @@ pub fn replay_reflex(
     let mut cases = Cases::default();
     let (mut differences, mut fired) = (Cases::default(), 0);
     let reads_words = |run: &DryRun, woken: &TriggerEvent<'_>| {
-        woken.missing.filter(|_| run.manifest().reads_words)
+        (woken.missing).filter(|_| run.manifest().reads_words && runs(run, woken.stimulus))
     };
     let mut on_event = |woken: &TriggerEvent<'_>| {
         if let Some(why) = reads_words(&candidate, woken) {
             return report.add_undetermined(why, 1, woken.event);
         }
-        report.woken += 1;
+        report.woken += u64::from(runs(&candidate, woken.stimulus));
         let outcome = react(&mut candidate, woken.stimulus);
         match &outcome {
             RuleOutcome::Nothing => {}
@@ -106,8 +106,17 @@ pub fn replay_reflex(
     Ok(report)
 }
 
+/// Whether the mesh would run a rule on a stimulus that its trigger matches.
+fn runs(run: &DryRun, stimulus: &Stimulus) -> bool {
+    let names_agent = matches!(&stimulus.cause, Cause::Request(it) if it.target.is_some());
+    !(names_agent && only_routes(run.manifest()))
+}
+
 /// Runs a rule on one stimulus. A rule that fails to run is reported as a fault.
 fn react(run: &mut DryRun, stimulus: &Stimulus) -> RuleOutcome {
+    if !runs(run, stimulus) {
+        return RuleOutcome::Nothing;
+    }
     match run.react(stimulus) {
         Ok(Ok(reaction)) if reaction.fired => RuleOutcome::Did(reaction.actions),
         Ok(Ok(_)) => RuleOutcome::Nothing,

@@ -363,3 +363,32 @@ fn a_schedule_is_aligned_to_the_clock() {
         assert_eq!(run(&dir, span, rule(hourly(), any), None).fired, fired);
     }
 }
+
+#[test]
+fn a_rule_that_only_routes_is_not_run_for_a_named_agent() {
+    let mut unnamed = request("a");
+    unnamed.request.target = None;
+    let (a, b) = (Id::of(&[b"a"]), Id::of(&[b"b"]));
+    let dir = write_history(vec![
+        note(1_000, move |writer| writer.write(Some(a), &request("a"))),
+        note(2_000, move |writer| writer.write(Some(b), &unnamed)),
+    ]);
+    let woken = |may| {
+        let any = rule(
+            Trigger::Request {
+                to: None,
+                from: None,
+            },
+            |_, _| None,
+        );
+        let manifest = Manifest {
+            may,
+            memory: Vec::new(),
+            ..any.manifest().clone()
+        };
+        let denies = |_: &Stimulus, _| None;
+        run(&dir, (0, 60_000), Arc::new(Fake { manifest, denies }), None).woken
+    };
+    use kgents_engine::reflexes::ReflexAction::{Deny, Route};
+    assert_eq!((woken(vec![Route]), woken(vec![Route, Deny])), (1, 2));
+}

@@ -1,7 +1,7 @@
-//! Decides which request reflexes wait until a call has been routed.
+//! Decides which request reflexes wait until a call has been routed, and which need not run.
 
 use super::deployed::Deployed;
-use kgents_engine::reflexes::{CallGroup, CallKind, CallTrigger, Input, ReflexAction};
+use kgents_engine::reflexes::{CallGroup, CallKind, CallTrigger, Input, Manifest, ReflexAction};
 use kgents_mcp::Object;
 use kgents_types::{Call, Operation, Payload, Target};
 
@@ -30,6 +30,14 @@ fn chooses_canary(reflex: &Deployed, call: &Call) -> bool {
         && manifest.may == [ReflexAction::Route]
         && manifest.memory.is_empty()
         && (manifest.calls.as_ref()).is_some_and(|calls| !calls.reads(Input::Text))
+}
+
+/// Whether a reflex can do nothing but choose an agent. It does not run for a call that names one.
+pub fn only_routes(manifest: &Manifest) -> bool {
+    manifest.may == [ReflexAction::Route]
+        && manifest.memory.is_empty()
+        && manifest.calls.is_none()
+        && manifest.mode.is_enforce()
 }
 
 /// Whether a reflex must wait to see if a message goes to an MCP server, and which tool it selects.

@@ -13,7 +13,7 @@
 
 use super::Reflexes;
 use super::call_rule::{self, CallInput, sees, sized};
-use super::deferral::{awaits_skill, can_await_skill, is_deferred, named_skill};
+use super::deferral::{awaits_skill, can_await_skill, is_deferred, named_skill, only_routes};
 use super::deployed::{Activation, Deployed, Now};
 use super::executor::RequestDecision;
 use super::history_record::{self, RequestMetadata, Words};
@@ -56,7 +56,9 @@ impl Interceptor for Reflexes {
         };
         let mut matching = request_filters.requests.matching(target, caller);
         matching.retain(|reflex| {
-            sees(reflex.current().manifest().calls.as_ref(), call, false)
+            let version = reflex.current();
+            sees(version.manifest().calls.as_ref(), call, false)
+                && !(target.is_some() && only_routes(version.manifest()))
                 && !is_deferred(reflex, call)
         });
         let verdict = self.run_request_rules(&matching, intercepted, target, None);

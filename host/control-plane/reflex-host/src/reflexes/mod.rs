@@ -33,6 +33,7 @@ mod supervisor;
 mod version;
 mod views;
 
+pub use deferral::only_routes;
 pub use deploy::{DEPLOYED_MAX, Deployment, Error};
 pub use deployed::Now;
 pub use dry_run::{DryRun, PheromoneReplay};

@@ -96,8 +96,10 @@ impl Index {
         for to in agents {
             matching.extend(self.matching_agent(to, from));
         }
-        matching.extend(self.from.get(from).into_iter().flatten());
-        matching.extend(&self.all);
+        let of_caller = self.from.get(from).map_or(&[][..], Vec::as_slice);
+        for reflex in of_caller.iter().chain(&self.all) {
+            matching.push(reflex);
+        }
         matching.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
         matching
     }
