@@ -13,3 +13,4 @@ mod heartbeat;
 pub mod http_handler;
 pub mod serve;
 pub mod tls;
+mod when_woken;

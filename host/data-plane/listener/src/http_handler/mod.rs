@@ -19,6 +19,7 @@ pub use readiness::ReflexStatus;
 use crate::heartbeat::{with_heartbeats, with_keep_alives};
 use crate::serve::{close_after, serve_with};
 use crate::tls::{Connection, Tls};
+use crate::when_woken::WhenWoken;
 use body::BodyError::{Broken, TooLong};
 use body::{drain, read_limited};
 use bytes::Bytes;
@@ -121,13 +122,13 @@ impl HttpHandler {
                     && request.uri().path() != peers::STANDBY_PATH;
                 let version = request.version();
                 // Boxed, since a connection would keep room for it while it is idle or streams.
-                pin_in_place(|| async move {
+                WhenWoken::new(pin_in_place(|| async move {
                     let mut response = handler.answer(request).await;
                     if is_last {
                         close_after(&mut response, version);
                     }
                     response
-                })
+                }))
             },
         ))
     }
