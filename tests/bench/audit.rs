@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use kgents_audit::event::Spec;
 use kgents_audit::{
     Action, Agent, AgentAuditEvent, Config, Decision, DecisionOutcome, Error, FsDisk, Keys, Log,
-    Outcome, Position, Record, Recovery, Routing, Trace, event_name, timestamp, verify,
+    Position, Record, Recovery, Routing, Trace, event_name, timestamp, verify,
 };
 use rustix::time::{ClockId, clock_gettime};
 
@@ -216,10 +216,7 @@ fn outcome(number: usize) -> (usize, Record) {
     };
     let [_, _, _, a, b, c, d, e] = (number as u64).to_be_bytes();
     let event = AgentAuditEvent::new(event_name(at, [a, b, c, d, e]), spec);
-    let record = Record::Outcome(Outcome {
-        event,
-        carried: None,
-    });
+    let record = Record::outcome(event, None);
     let bytes = serde_json::to_vec(&record).map_or(0, |json| json.len());
     (bytes, record)
 }

@@ -100,13 +100,7 @@ impl TrailWriter {
         change(&mut spec);
         let [_, _, _, random @ ..] = self.count.to_be_bytes();
         let event = AgentAuditEvent::new(event_name(at_ms, random), spec);
-        let position = self
-            .log
-            .append(Record::Outcome(Outcome {
-                event,
-                carried: None,
-            }))
-            .unwrap();
+        let position = self.log.append(Record::outcome(event, None)).unwrap();
         if self.count.is_multiple_of(8192) {
             self.runtime.block_on(self.log.durable(position)).unwrap();
         }

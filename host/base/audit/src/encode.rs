@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Result;
 
 use crate::event::{
-    Action, Agent, AgentAuditEvent, ApiVersion, Decision, Kind, Metadata, Spec, Trace,
+    Action, Agent, AgentAuditEvent, ApiVersion, Decision, Kind, Metadata, Routing, Spec, Trace,
 };
 use crate::record::{Intent, Outcome, Record};
 
@@ -37,7 +37,7 @@ pub(crate) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
                 kind: Kind::AgentAuditEvent,
                 metadata,
                 spec,
-            } = event;
+            } = &**event;
             json.raw(r#"{"outcome":{"event":{"apiVersion":"audit.kgents.io/v1","kind":"AgentAuditEvent""#);
             json.metadata(metadata)?;
             json.spec(spec)?;
@@ -95,7 +95,19 @@ impl Json<'_> {
         self.raw("}");
         self.action(action)?;
         self.decision(decision)?;
-        self.optional(r#","routing":"#, routing.as_ref())?;
+        if let Some(Routing {
+            method,
+            confidence,
+            fallback,
+            latency_us,
+        }) = routing
+        {
+            self.text(r#","routing":{"method":"#, method)?;
+            self.value(r#","confidence":"#, confidence)?;
+            self.value(r#","fallback":"#, fallback)?;
+            self.optional(r#","latency_us":"#, *latency_us)?;
+            self.raw("}");
+        }
         self.text(r#","trace":{"trace_id":"#, trace_id)?;
         self.text(r#","span_id":"#, span_id)?;
         self.raw("}");
@@ -170,6 +182,8 @@ impl Json<'_> {
         value.map_or(Ok(()), |value| self.value(before, value))
     }
 
+    // Inlined, so that each `before` is copied without a call.
+    #[inline(always)]
     fn text(&mut self, before: &str, text: &str) -> Result<()> {
         // Without an early exit, the compiler checks many bytes at once. Source: RFC 8259 §7.
         let is_special = |byte| (byte < 0x20) | (byte == b'"') | (byte == b'\\');

@@ -5,8 +5,9 @@
 //!
 //! Schema `audit.kgents.io/v1 AgentAuditEvent`.
 
-use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -406,7 +407,7 @@ pub fn event_name(timestamp_ms: u64, random: [u8; 5]) -> SmolStr {
     let (time, suffix) = name.split_at_mut(22);
     fill_zeros(time, decimal_time(timestamp_ms) / 1000);
     // It cannot fail, since the lengths match.
-    let _ = hex::encode_to_slice(random, suffix);
+    let _ = const_hex::encode_to_slice(random, suffix);
     str::from_utf8(&name).unwrap_or_default().into()
 }
 
@@ -431,7 +432,11 @@ const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 /// The date and time in UTC as a number with the digits `YYYYMMDDhhmmssSSS`.
 fn decimal_time(timestamp_ms: u64) -> u64 {
     let timestamp_ms = i64::try_from(timestamp_ms).unwrap_or(i64::MAX);
-    let at = EPOCH.saturating_add(SignedDuration::from_millis(timestamp_ms));
+    let at = match Timestamp::from_millisecond(timestamp_ms) {
+        Ok(at) => Offset::UTC.to_datetime(at),
+        // This is slower, but reaches the last day of 9999.
+        Err(_) => EPOCH.saturating_add(SignedDuration::from_millis(timestamp_ms)),
+    };
     let parts = [at.month(), at.day(), at.hour(), at.minute(), at.second()];
     let append = |number, part| number * 100 + i64::from(part);
     let seconds = parts.into_iter().fold(i64::from(at.year()), append);

@@ -60,7 +60,7 @@ impl Keys {
         let (prefix, digits) = text.split_at_mut(INPUT_HASH_PREFIX.len());
         prefix.copy_from_slice(INPUT_HASH_PREFIX);
         // It cannot fail, since the lengths match.
-        let _ = hex::encode_to_slice(hmac::sign(&self.input, bytes), digits);
+        let _ = const_hex::encode_to_slice(hmac::sign(&self.input, bytes), digits);
         str::from_utf8(&text).unwrap_or_default().into()
     }
 

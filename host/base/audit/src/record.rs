@@ -14,10 +14,6 @@ pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// One entry of the log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a record is made, written and dropped; a box would cost an allocation each"
-)]
 pub enum Record {
     /// An interaction is about to start.
     Intent(Intent),
@@ -46,8 +42,8 @@ pub struct Intent {
 /// An interaction ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The event.
-    pub event: AgentAuditEvent,
+    /// The event. Boxed, since a record is moved several times on its way to the reader.
+    pub event: Box<AgentAuditEvent>,
     /// Opaque state that is committed atomically with the event, such as a budget settlement or a
     /// task's owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,6 +51,13 @@ pub struct Outcome {
 }
 
 impl Record {
+    /// An [`Outcome`].
+    #[must_use]
+    pub fn outcome(event: AgentAuditEvent, carried: Option<Box<RawValue>>) -> Self {
+        let event = Box::new(event);
+        Self::Outcome(Outcome { event, carried })
+    }
+
     /// The event's name.
     #[must_use]
     pub fn event(&self) -> &str {

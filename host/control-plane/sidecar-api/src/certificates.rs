@@ -87,9 +87,10 @@ impl Certificates {
         let own = self
             .authorities
             .load()
-            .bundle(self.settings.svid_ttl, self.exchange.clock.now_ms());
-        let own = own.into_iter().map(|one| one.certificate);
-        own.chain(self.foreign.load().iter().cloned()).collect()
+            .certificates(self.settings.svid_ttl, self.exchange.clock.now_ms());
+        own.into_iter()
+            .chain(self.foreign.load().iter().cloned())
+            .collect()
     }
 
     /// Signs an SVID for the holder of a token that was issued at `granted_ms`.

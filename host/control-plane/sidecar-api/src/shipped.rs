@@ -87,7 +87,7 @@ impl Sender<'_> {
                     *count += 1;
                     let what = format!("rejected {count} of its records; record {first} {why}");
                     let (event, carried) = (evidence.rejection(&what), None);
-                    record = Record::Outcome(Outcome { event, carried });
+                    record = Record::outcome(event, carried);
                 }
             }
             admitted.push(Shipped {

@@ -127,6 +127,14 @@ impl Ledger {
     /// Returns the account and every account that counts its usage, without duplicates.
     fn lineage(&self, name: &str) -> Lineage {
         let mut lineage = Lineage::new();
+        let is_alone = |it: &Account| {
+            it.terms.parent.is_none() && it.terms.owner.is_none() && it.moved_in == 0
+        };
+        // As the mesh's account usually is.
+        if self.accounts.get(name).is_some_and(is_alone) {
+            lineage.push((name.into(), Role::Own));
+            return lineage;
+        }
         self.push_ancestors(name, Role::Own, &mut lineage);
         let has_allocation = |(name, _): &(SmolStr, Role)| {
             let account = self.accounts.get(name.as_str());

@@ -131,7 +131,7 @@ impl TraceContext {
     }
 
     /// The headers of a request that leaves the mesh. The token goes whatever the propagators are.
-    pub fn headers(&self) -> impl Iterator<Item = (&str, String)> {
+    pub fn headers(&self) -> impl Iterator<Item = (&'static str, String)> {
         let traceparent = Propagators::carry("traceparent").then(|| self.traceparent());
         let traceparent = traceparent.map(|value| ("traceparent", value));
         traceparent
@@ -145,7 +145,7 @@ impl TraceContext {
         headers.map(|(name, value)| (name.into(), value)).collect()
     }
 
-    fn with_token(&self, carry: fn(&str) -> bool) -> impl Iterator<Item = (&str, String)> {
+    fn with_token(&self, carry: fn(&str) -> bool) -> impl Iterator<Item = (&'static str, String)> {
         let carried = move |name: &'static str| {
             let header = self.propagated.iter().find(|(known, _)| known == name);
             header.filter(|_| carry(name)).map(|(_, it)| it.as_str())
@@ -171,7 +171,7 @@ fn hex_nonzero(bytes: &[u8]) -> SmolStr {
     let mut digits = [0; 32];
     let digits = digits.get_mut(..2 * bytes.len()).unwrap_or_default();
     // It cannot fail, since the lengths match.
-    let _ = hex::encode_to_slice(bytes, digits);
+    let _ = const_hex::encode_to_slice(bytes, digits);
     if let Some(last) = digits.last_mut().filter(|_| bytes.iter().all(|b| *b == 0)) {
         *last = b'1';
     }

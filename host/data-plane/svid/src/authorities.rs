@@ -163,23 +163,39 @@ impl Authorities {
     /// The CAs to trust at `now_ms`, if SVIDs live for `svid_ttl`.
     pub fn bundle(&self, svid_ttl: Duration, now_ms: u64) -> Vec<AuthorityInfo> {
         let signing = self.signing(now_ms);
-        let info = |(index, one): (usize, &Authority)| {
+        let info = |(index, one, trusted_until_ms): (usize, &Authority, u64)| AuthorityInfo {
+            certificate: one.certificate.clone(),
+            fingerprint: hex::encode(Sha256::digest(&one.certificate)),
+            state: match index.cmp(&signing) {
+                std::cmp::Ordering::Less => "retiring",
+                std::cmp::Ordering::Equal => "signing",
+                std::cmp::Ordering::Greater => "next",
+            },
+            signs_from_ms: one.signs_from_ms,
+            trusted_until_ms,
+        };
+        self.trusted(svid_ttl, now_ms).map(info).collect()
+    }
+
+    /// The certificates of [`Self::bundle`], in DER.
+    pub fn certificates(&self, svid_ttl: Duration, now_ms: u64) -> Vec<Vec<u8>> {
+        let trusted = self.trusted(svid_ttl, now_ms);
+        trusted.map(|(_, one, _)| one.certificate.clone()).collect()
+    }
+
+    /// Each trusted CA with its index, and the time until which it is trusted.
+    fn trusted(
+        &self,
+        svid_ttl: Duration,
+        now_ms: u64,
+    ) -> impl Iterator<Item = (usize, &Authority, u64)> {
+        let all = self.authorities.iter().enumerate();
+        all.filter_map(move |(index, one)| {
             let successor = self.authorities.get(index + 1);
             let retired = successor.map(|next| next.signs_from_ms.saturating_add(millis(svid_ttl)));
-            AuthorityInfo {
-                certificate: one.certificate.clone(),
-                fingerprint: hex::encode(Sha256::digest(&one.certificate)),
-                state: match index.cmp(&signing) {
-                    std::cmp::Ordering::Less => "retiring",
-                    std::cmp::Ordering::Equal => "signing",
-                    std::cmp::Ordering::Greater => "next",
-                },
-                signs_from_ms: one.signs_from_ms,
-                trusted_until_ms: retired.unwrap_or(u64::MAX).min(one.expires_ms),
-            }
-        };
-        let all = self.authorities.iter().enumerate().map(info);
-        all.filter(|one| one.trusted_until_ms > now_ms).collect()
+            let until_ms = retired.unwrap_or(u64::MAX).min(one.expires_ms);
+            (until_ms > now_ms).then_some((index, one, until_ms))
+        })
     }
 
     /// Signs an SVID for the key of a signing request, and returns it in DER.

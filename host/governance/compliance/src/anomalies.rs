@@ -1,6 +1,7 @@
 //! Finds unusual access patterns. Pure; event order affects only which events are listed.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher;
 
 use jiff::ToSpan as _;
 use jiff::civil::Date;
@@ -62,7 +63,7 @@ impl Tally {
 struct Caller {
     name: String,
     /// By target: the day of the first allowed call, and the daily counts that the period needs.
-    allowed: HashMap<String, (Date, BTreeMap<Date, Tally>)>,
+    allowed: foldhash::HashMap<String, (Date, BTreeMap<Date, Tally>)>,
     denied: BTreeMap<Date, Tally>,
     #[serde(with = "kgents_audit::pairs")]
     denied_by_minute: BTreeMap<(Date, i64), Tally>,
@@ -73,7 +74,7 @@ struct Caller {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Detector {
-    callers: HashMap<String, Caller>,
+    callers: foldhash::HashMap<String, Caller>,
 }
 
 impl Detector {
@@ -263,7 +264,7 @@ pub(crate) fn has_baseline(day: Date, first_day: Date) -> bool {
 /// Like `HashMap::entry`, but allocates the key only if it is missing.
 #[expect(clippy::expect_used, reason = "the key is inserted on the line before")]
 pub(crate) fn entry<'a, V>(
-    map: &'a mut HashMap<String, V>,
+    map: &'a mut HashMap<String, V, impl BuildHasher>,
     key: &str,
     new: impl FnOnce() -> V,
 ) -> &'a mut V {

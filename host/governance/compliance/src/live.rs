@@ -16,7 +16,7 @@ pub struct LiveDetector {
     period: Period,
     first_day: Date,
     /// The callers with events since the last call of `take_new`.
-    active: HashSet<String>,
+    active: foldhash::HashSet<String>,
     reported: HashSet<(String, String, Option<String>)>,
     loops: Loops,
     /// The loops found since the last call of `take_new`.
@@ -30,7 +30,7 @@ impl LiveDetector {
             detector: Detector::default(),
             period: Period::from_day_of(now),
             first_day: Date::MAX,
-            active: HashSet::new(),
+            active: HashSet::default(),
             reported: HashSet::new(),
             loops: Loops::default(),
             new_loops: Vec::new(),

@@ -156,10 +156,11 @@ impl RequestHead<'_> {
     /// Checks that the content type is JSON. This also prevents CSRF against a local mesh: browsers
     /// send JSON cross-origin only after a CORS preflight, which the mesh does not grant.
     pub(crate) fn check_content_type(&self) -> Result<(), Failure> {
-        let content_type = self
-            .headers
-            .get(CONTENT_TYPE)
-            .map(|value| value.to_str().unwrap_or("?"));
+        let content_type = self.headers.get(CONTENT_TYPE);
+        if content_type.is_some_and(|value| value == "application/json") {
+            return Ok(());
+        }
+        let content_type = content_type.map(|value| value.to_str().unwrap_or("?"));
         let essence = content_type
             .unwrap_or_default()
             .split(';')

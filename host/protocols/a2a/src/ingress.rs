@@ -110,6 +110,13 @@ pub fn body_bytes(body_max: usize, is_authenticated: bool) -> usize {
     }
 }
 
+/// Whether a body of this stated length is within the limit for anonymous callers. That of a model
+/// call may be compressed.
+#[must_use]
+pub fn is_small(path: &str, length: Option<u64>) -> bool {
+    length.is_some_and(|length| length <= UNAUTHENTICATED_BYTES_MAX as u64) && !is_model_path(path)
+}
+
 /// The failure for a request without a token.
 #[must_use]
 pub fn no_identity() -> Failure {

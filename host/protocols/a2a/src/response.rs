@@ -97,14 +97,14 @@ fn not_json(content_type: Option<&str>, detail: &str) -> Failure {
 /// Validates a result and converts it to A2A 1.0. `text` must borrow from `body`.
 fn validated(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
     if expect.dialect == Dialect::Json {
-        if let Err(why) = result_metadata::check(text, expect.shape) {
-            let repaired = crate::card::repair::camel_case_answer(text);
-            result_metadata::check(&repaired, expect.shape).map_err(|_| invalid(why))?;
-            let answer = Payload::trusted(Bytes::from(repaired.clone()));
-            return Ok(crate::missing_zones::with_zones(answer, &repaired));
-        }
-        let answer = Payload::trusted(body.slice_ref(text.as_bytes()));
-        return Ok(crate::missing_zones::with_zones(answer, text));
+        let why = match result_metadata::checked(body, text, expect.shape) {
+            Ok(answer) => return Ok(crate::missing_zones::with_zones(answer, text)),
+            Err(why) => why,
+        };
+        let repaired = crate::card::repair::camel_case_answer(text);
+        result_metadata::check(&repaired, expect.shape).map_err(|_| invalid(why))?;
+        let answer = Payload::trusted(Bytes::from(repaired.clone()));
+        return Ok(crate::missing_zones::with_zones(answer, &repaired));
     }
     let payload = translate::read(expect.dialect, expect.object, body, text).map_err(ambiguous)?;
     // The translation is always UTF-8.

@@ -1,6 +1,7 @@
 //! A raw JSON value that is forwarded byte for byte. If it was translated from another A2A
 //! dialect, it keeps the original bytes too.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -17,6 +18,9 @@ pub struct Payload {
     json: Bytes,
     /// The bytes as received, if they were translated.
     original: Option<Arc<Original>>,
+    /// What validation has read from an agent's response, so that it is not read again. Its type is
+    /// hidden here, since it depends on this one.
+    pub(crate) metadata: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 /// An encoding of A2A objects.
@@ -44,6 +48,7 @@ impl Payload {
     pub const EMPTY: Self = Self {
         json: Bytes::from_static(b"{}"),
         original: None,
+        metadata: None,
     };
 
     /// Wraps `bytes` after checking that they are one JSON value.
@@ -134,6 +139,7 @@ impl Payload {
         Self {
             json,
             original: None,
+            metadata: None,
         }
     }
 

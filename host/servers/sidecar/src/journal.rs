@@ -3,7 +3,7 @@
 use crate::leases::Leases;
 use crate::shipper::Shipper;
 use futures_util::future::BoxFuture;
-use kgents_audit::{AgentAuditEvent, Intent, Log, Outcome, Record};
+use kgents_audit::{AgentAuditEvent, Intent, Log, Record};
 use kgents_budget::lease::UNLOGGED_TOKENS_MAX;
 use kgents_peer::messages::{CancelledCalls, StartedTasks};
 use kgents_ports::{Audit, Effects, LogPosition, Reservation};
@@ -55,7 +55,7 @@ impl Audit for Journal {
             let name = event.metadata.name.clone();
             return self.leases.settle(&name, effects.used, |balance| {
                 let carried = balance.and_then(|balance| to_raw_value(&balance).ok());
-                self.append(Record::Outcome(Outcome { event, carried }))
+                self.append(Record::outcome(event, carried))
             });
         }
         // A refused request may have named another agent, but it came to this one.
@@ -70,7 +70,7 @@ impl Audit for Journal {
             true => to_raw_value(&owners).ok().filter(|_| !owners.is_empty()),
             false => to_raw_value(&cancelled).ok(),
         };
-        self.append(Record::Outcome(Outcome { event, carried }))
+        self.append(Record::outcome(event, carried))
     }
 
     fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {

@@ -91,7 +91,7 @@ pub(crate) fn outcome(number: usize) -> Record {
         },
     };
     Record::Outcome(Outcome {
-        event: AgentAuditEvent::new(name(number), spec),
+        event: Box::new(AgentAuditEvent::new(name(number), spec)),
         carried: None,
     })
 }

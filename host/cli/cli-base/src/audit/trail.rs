@@ -129,13 +129,12 @@ impl Latest {
                     Pairing::Replaces(name) => {
                         let mut shown = self.ended.iter_mut().rev();
                         if let Some((_, entry)) = shown.find(|(_, one)| one.event() == name) {
-                            *entry = Entry::Ended(Box::new(outcome.event));
+                            *entry = Entry::Ended(outcome.event);
                         }
                         return;
                     }
                 }
-                self.ended
-                    .push_back((index, Entry::Ended(Box::new(outcome.event))));
+                self.ended.push_back((index, Entry::Ended(outcome.event)));
                 if !self.follows && self.ended.len() > self.count {
                     self.ended.pop_front();
                 }

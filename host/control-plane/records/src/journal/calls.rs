@@ -1,7 +1,7 @@
 //! The audit and budget ports: records calls, and makes and settles their reservations.
 
 use futures_util::future::BoxFuture;
-use kgents_audit::{AgentAuditEvent, Intent, Outcome, Record};
+use kgents_audit::{AgentAuditEvent, Intent, Record};
 use kgents_budget::Entry;
 use kgents_directory::Agent;
 use kgents_ports::delegation::Restorer;
@@ -96,7 +96,7 @@ impl Journal {
             standby,
         };
         let carried = effects.raw();
-        let record = Record::Outcome(Outcome { event, carried });
+        let record = Record::outcome(event, carried);
         state.append_call(&self.log, record, &effects)
     }
 }

@@ -22,7 +22,7 @@ use crate::chains::Chains;
 use crate::store::{self, LedgerCheckpoint, Store};
 use crate::tasks::Tasks;
 use failures::unavailable;
-use kgents_audit::{AgentAuditEvent, Log, Outcome, Record};
+use kgents_audit::{AgentAuditEvent, Log, Record};
 use kgents_budget as ledger;
 use kgents_budget::{Account, Budget, Entry, Ledger, Shares};
 use kgents_ports::Reservation;
@@ -262,10 +262,7 @@ impl Journal {
             ledger: vec![applied.clone()],
             ..RecordEffects::default()
         };
-        let record = Record::Outcome(Outcome {
-            event,
-            carried: carried.raw(),
-        });
+        let record = Record::outcome(event, carried.raw());
         match state.append(&self.log, record) {
             Ok(log_position) => Ok(Changed {
                 account: state.ledger.account(&name, at_ms),

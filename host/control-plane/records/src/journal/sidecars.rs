@@ -3,7 +3,7 @@
 use super::Journal;
 use super::state::{JournalState, RecordEffects, SidecarChange};
 use crate::store::SidecarAccount;
-use kgents_audit::{AgentAuditEvent, Outcome, Record};
+use kgents_audit::{AgentAuditEvent, Record};
 use kgents_budget::Entry;
 use kgents_budget::lease::{Answer, LeaseLimits, Renewal, Report};
 use kgents_ports::delegation::{ChainEffects, Restorer};
@@ -172,7 +172,7 @@ impl Journal {
         let carried = effects.raw();
         let (position, before) = {
             let state = &mut *self.state.lock();
-            let position = state.append(&self.log, Record::Outcome(Outcome { event, carried }))?;
+            let position = state.append(&self.log, Record::outcome(event, carried))?;
             let account = state.sidecars.entry(id.to_owned()).or_default();
             let before = (account.shipped, account.fingerprint.take());
             account.shipped = shipped;
@@ -248,7 +248,7 @@ impl Journal {
             ..RecordEffects::default()
         };
         let carried = effects.raw();
-        state.append(&self.log, Record::Outcome(Outcome { event, carried }))
+        state.append(&self.log, Record::outcome(event, carried))
     }
 
     async fn wait_durable(

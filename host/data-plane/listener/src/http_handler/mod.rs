@@ -29,7 +29,7 @@ use futures_util::stream::{self, BoxStream};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{Either, Full, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::{Body as _, Frame, Incoming};
 use kgents_a2a::ingress::{self, UnaryReply};
 use kgents_a2a::reply::EVENT_STREAM;
 use kgents_a2a::{
@@ -188,7 +188,12 @@ impl HttpHandler {
             headers: &parts.headers,
         };
         let peer = peers::peer(&parts.extensions);
-        let max = || self.body_bytes(peer.as_ref(), token.as_deref(), head.path);
+        let is_small = ingress::is_small(head.path, body.size_hint().exact());
+        // The limit for anonymous callers then suffices, so the caller is authenticated only once.
+        let max = || match is_small {
+            true => ingress::body_bytes(self.body_max, false),
+            false => self.body_bytes(peer.as_ref(), token.as_deref(), head.path),
+        };
         let (call, shape) = ingress::read_request(head, max, |max| self.read(body, max)).await;
         let call = self
             .check_origin(token.as_deref(), &parts.headers, parts.uri.authority())

@@ -35,7 +35,7 @@ pub struct OpenCalls {
 
 #[derive(Default)]
 struct Table {
-    calls: HashMap<Token, Arc<OpenCall>>,
+    calls: foldhash::HashMap<Token, Arc<OpenCall>>,
     /// The calls that have an unfinished task, by the hash of agent and task.
     tasks: HashMap<u64, Vec<Token>>,
     /// Those that have begun or ended since the last [`OpenCalls::take_changes`].

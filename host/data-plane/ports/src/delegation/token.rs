@@ -92,8 +92,8 @@ impl Token {
         let mut digits = [0; 42];
         let (of_token, of_checksum) = digits.split_at_mut(2 * self.0.len());
         // Neither can fail, since the lengths match.
-        let _ = hex::encode_to_slice(self.0, of_token);
-        let _ = hex::encode_to_slice((checksum.finish() as u32).to_be_bytes(), of_checksum);
+        let _ = const_hex::encode_to_slice(self.0, of_token);
+        let _ = const_hex::encode_to_slice((checksum.finish() as u32).to_be_bytes(), of_checksum);
         [prefix, str::from_utf8(&digits).unwrap_or_default()].concat()
     }
 

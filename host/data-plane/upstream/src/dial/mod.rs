@@ -216,8 +216,8 @@ impl UpstreamClient {
         let mut headers = HeaderMap::with_capacity(HEADERS_CAPACITY);
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
         for (name, value) in call_context.trace.headers() {
-            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.try_into()) {
-                headers.insert(name, value);
+            if let Ok(value) = value.try_into() {
+                headers.insert(HeaderName::from_static(name), value);
             }
         }
         if let Some(caller) = self.caller(call_context) {

@@ -14,9 +14,17 @@ impl Pool {
     ///
     /// # Errors
     /// As [`Pool::send`].
-    pub(super) async fn follow(&self, mut url: String, outgoing: Outgoing) -> Result<Reply, Error> {
+    pub(super) async fn follow(
+        &self,
+        mut url: String,
+        mut outgoing: Outgoing,
+    ) -> Result<Reply, Error> {
         for _ in 0..REDIRECTS_MAX {
-            let reply = self.send(url.clone(), outgoing.clone()).await?;
+            // The original is sent, since it has room for the further headers and a clone has none.
+            let copy = outgoing.clone();
+            let reply = self
+                .send(url.clone(), std::mem::replace(&mut outgoing, copy))
+                .await?;
             let keeps_request = match reply.status {
                 StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
                 status => status.is_redirection() && outgoing.method == Method::GET,

@@ -143,7 +143,7 @@ pub(crate) async fn find(
                 .take_while(|(index, _)| *index >= after);
             found.events.extend(
                 recent
-                    .map(|(_, event)| event)
+                    .map(|(_, event)| &**event)
                     .filter(|event| is_match(event))
                     .take(limit)
                     .cloned(),
@@ -178,7 +178,7 @@ pub(crate) async fn find(
                             && row(&outcome.event)
                                 .is_some_and(|row| filter.period.starts_after(row.time)),
                     );
-                    latest.extend(Some(outcome.event).filter(is_match));
+                    latest.extend(Some(*outcome.event).filter(is_match));
                     latest.drain(..latest.len().saturating_sub(limit - found.events.len()));
                 }
             }

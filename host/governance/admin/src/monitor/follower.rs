@@ -24,8 +24,8 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Records per batch; a batch takes tens of milliseconds.
 const BATCH: usize = 4096;
-/// Holds the records of 35,000 calls a second between two polls. Further ones are read from the disk.
-const UNREAD_BYTES_MAX: usize = 24 * 1024 * 1024;
+/// Holds the records of 50,000 calls a second between two polls. Further ones are read from the disk.
+const UNREAD_BYTES_MAX: usize = 20 * 1024 * 1024;
 const RECENT_MAX: usize = 1000;
 /// Maximum calls waiting for their second event; about 10 MB.
 const UNPAIRED_MAX: usize = 1 << 15;
@@ -50,7 +50,7 @@ pub(crate) struct State {
     pub activity: Activity,
     pub metering: Metering,
     /// The latest events with their indices, oldest first.
-    pub recent: VecDeque<(u64, AgentAuditEvent)>,
+    pub recent: VecDeque<(u64, Box<AgentAuditEvent>)>,
     /// When the end of the trail was last reached.
     pub current_ms: Option<u64>,
     pub last_anomaly_ms: Option<u64>,
@@ -214,7 +214,7 @@ impl Follower {
 }
 
 impl State {
-    fn add(&mut self, event: AgentAuditEvent, cluster: &str, index: u64, now_ms: u64) {
+    fn add(&mut self, event: Box<AgentAuditEvent>, cluster: &str, index: u64, now_ms: u64) {
         self.metering.add(&event);
         if let Some(row) = Row::new(&event, (cluster, index), &mut self.calls, |_| false) {
             self.detector.add(&row);

@@ -157,6 +157,12 @@ pub fn looks_like(key: &str, name: &str) -> bool {
     if key.len() < name.len() {
         return false;
     }
+    if let (Some(first), Some(expected)) = (key.bytes().next(), name.bytes().next())
+        && first.is_ascii_alphabetic()
+        && !first.eq_ignore_ascii_case(&expected)
+    {
+        return false;
+    }
     let folded = key
         .chars()
         .take_while(|char| *char != '\0')

@@ -5,6 +5,9 @@ mod members;
 mod question;
 mod usage;
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use crate::json::{self, ReadError};
@@ -41,6 +44,9 @@ impl ResultMetadata {
     /// has already rejected such responses from agents.
     #[must_use]
     pub fn of(payload: &Payload) -> Self {
+        if let Some(known) = (payload.metadata.as_ref()).and_then(|it| it.downcast_ref::<Self>()) {
+            return known.clone();
+        }
         let Ok(text) = std::str::from_utf8(payload.as_bytes()) else {
             return Self::default();
         };
@@ -72,9 +78,23 @@ pub enum Shape {
 
 /// Checks that a response has the expected shape. The error is a message for the caller.
 pub fn check(text: &str, shape: Shape) -> Result<(), String> {
-    if shape == Shape::Any {
-        return Ok(());
+    match shape {
+        Shape::Any => Ok(()),
+        _ => read_checked(text, shape).map(drop),
     }
+}
+
+/// Like [`check`], and returns the response with its metadata. `text` must borrow from `body`.
+pub fn checked(body: &Bytes, text: &str, shape: Shape) -> Result<Payload, String> {
+    let mut payload = Payload::trusted(body.slice_ref(text.as_bytes()));
+    if shape != Shape::Any {
+        let metadata = read_checked(text, shape)?.summary(usage::adk_model_call(text));
+        payload.metadata = Some(Arc::new(metadata));
+    }
+    Ok(payload)
+}
+
+fn read_checked(text: &str, shape: Shape) -> Result<Response<'_>, String> {
     let response = read(text).map_err(|error| match error {
         ReadError::Syntax(detail) => format!("the response is not valid JSON: {detail}"),
         ReadError::Fault(fault) => format!("in the response, {}", fault.sentence()),
@@ -104,13 +124,14 @@ pub fn check(text: &str, shape: Shape) -> Result<(), String> {
         _ => None,
     };
     let Some((field, raw)) = id else {
-        return Ok(());
+        return Ok(response);
     };
     let id = raw.and_then(json::string).unwrap_or_default();
     if id.is_empty() {
         return wrong(&format!("identify its task in `{field}`"));
     }
-    check_id(field, &id).map_err(|failure| failure.message)
+    check_id(field, &id).map_err(|failure| failure.message)?;
+    Ok(response)
 }
 
 fn read(text: &str) -> Result<Response<'_>, ReadError> {

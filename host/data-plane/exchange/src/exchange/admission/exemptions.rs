@@ -72,7 +72,8 @@ pub(super) struct Case {
 pub struct Exemption {
     /// Its name in logs.
     pub name: &'static str,
-    steps: &'static [Step],
+    /// The result of [`steps`].
+    steps: u16,
     kinds: &'static [Kind],
     scope: Scope,
     reason: &'static str,
@@ -94,115 +95,129 @@ const MODELS: &[Kind] = &[Kind::Model, Kind::StoredResponse];
 pub const EXEMPTIONS: &[Exemption] = &[
     Exemption {
         name: "named-model",
-        steps: &[Step::TargetReflexes],
+        steps: steps(&[Step::TargetReflexes]),
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "the request names its model, so all its reflexes ran in the first step",
     },
     Exemption {
         name: "model-approval",
-        steps: &[Step::Approval],
+        steps: steps(&[Step::Approval]),
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "a policy with `@approval` loads only if it is about calls of agents",
     },
     Exemption {
         name: "model-ids",
-        steps: &[Step::TaskOwner, Step::Conversation],
+        steps: steps(&[Step::TaskOwner, Step::Conversation]),
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "an id belongs to a provider, so its owner is checked as providers are selected",
     },
     Exemption {
         name: "model-provider",
-        steps: &[Step::Items, Step::RequestState, Step::ChainToken],
+        steps: steps(&[Step::Items, Step::RequestState, Step::ChainToken]),
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "a provider offers no MCP items, and makes no calls through the mesh",
     },
     Exemption {
         name: "stored-response",
-        steps: &[Step::Chain, Step::RateLimit],
+        steps: steps(&[Step::Chain, Step::RateLimit]),
         kinds: &[Kind::StoredResponse],
         scope: Scope::Everywhere,
         reason: "it starts no work, so an agent can clean up without a user",
     },
     Exemption {
         name: "message-state",
-        steps: &[Step::RequestState],
+        steps: steps(&[Step::RequestState]),
         kinds: MESSAGES,
         scope: Scope::Everywhere,
         reason: "only an MCP request has a `requestState`",
     },
     Exemption {
         name: "builtin-agent",
-        steps: &[
+        steps: steps(&[
             Step::Conversation,
             Step::ChainToken,
             Step::Budget,
             Step::Intent,
-        ],
+        ]),
         kinds: &[Kind::BuiltinMessage],
         scope: Scope::Everywhere,
         reason: "the mesh answers by itself, uses no tokens and shares no conversation",
     },
     Exemption {
         name: "mcp-named-server",
-        steps: &[Step::TargetReflexes],
+        steps: steps(&[Step::TargetReflexes]),
         kinds: MCP,
         scope: Scope::Everywhere,
         reason: "the request names its server, so that server's reflexes ran in the first step",
     },
     Exemption {
         name: "mcp-session",
-        steps: &[Step::Conversation],
+        steps: steps(&[Step::Conversation]),
         kinds: MCP,
         scope: Scope::Everywhere,
         reason: "the key of an MCP session includes its caller",
     },
     Exemption {
         name: "mcp-read",
-        steps: &[Step::Chain, Step::RateLimit, Step::ChainToken, Step::Budget],
+        steps: steps(&[Step::Chain, Step::RateLimit, Step::ChainToken, Step::Budget]),
         kinds: &[Kind::McpRead],
         scope: Scope::Everywhere,
         reason: "it calls no tool, so an agent can start up without a user or a budget",
     },
     Exemption {
         name: "sidecar-api-keys",
-        steps: &[Step::OriginKey],
+        steps: steps(&[Step::OriginKey]),
         kinds: ALL,
         scope: Scope::Sidecar,
         reason: "only the nucleus has the API keys",
     },
     Exemption {
         name: "outbound-token",
-        steps: &[Step::ChainToken],
+        steps: steps(&[Step::ChainToken]),
         kinds: ALL,
         scope: Scope::Outbound,
         reason: "the process that hands the call to the agent issues the token",
     },
     Exemption {
         name: "outbound-origin",
-        steps: &[Step::ActAlone],
+        steps: steps(&[Step::ActAlone]),
         kinds: ALL,
         scope: Scope::OutboundDelegated,
         reason: "a sidecar has only its own agent's policies for outbound calls",
     },
     Exemption {
         name: "other-cluster-pays",
-        steps: &[Step::Budget],
+        steps: steps(&[Step::Budget]),
         kinds: &[Kind::Message, Kind::Tool],
         scope: Scope::FromOtherCluster,
         reason: "the caller's own cluster pays, and counts the call under its cap",
     },
     Exemption {
         name: "failover",
-        steps: &[Step::RequestReflexes],
+        steps: steps(&[Step::RequestReflexes]),
         kinds: MESSAGES,
         scope: Scope::Failover,
         reason: "they ran for the first attempt, and must see a request once",
     },
 ];
+
+impl Step {
+    const fn bit(self) -> u16 {
+        1 << self as u16
+    }
+}
+
+/// A set of steps, which every call searches a dozen times.
+const fn steps(list: &[Step]) -> u16 {
+    match list {
+        [] => 0,
+        [first, rest @ ..] => first.bit() | steps(rest),
+    }
+}
 
 impl Kind {
     /// The kind of an operation. `agent` is its target, once that is known.
@@ -220,9 +235,10 @@ impl Kind {
 
 impl Case {
     /// Whether `step` applies to the call.
+    #[inline]
     pub fn needs(self, step: Step) -> bool {
         let covers = |row: &&Exemption| {
-            row.steps.contains(&step) && row.kinds.contains(&self.kind) && self.is_in(row.scope)
+            row.steps & step.bit() != 0 && row.kinds.contains(&self.kind) && self.is_in(row.scope)
         };
         let Some(Exemption { name, reason, .. }) = EXEMPTIONS.iter().find(covers) else {
             return true;

@@ -298,7 +298,7 @@ impl World {
     /// The outcomes in the audit log.
     pub fn outcomes(&self) -> Vec<AgentAuditEvent> {
         let outcome = |record| match record {
-            Record::Outcome(outcome) => Some(outcome.event),
+            Record::Outcome(outcome) => Some(*outcome.event),
             Record::Intent(_) => None,
         };
         self.records().into_iter().filter_map(outcome).collect()
