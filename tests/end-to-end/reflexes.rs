@@ -58,6 +58,18 @@ fn shipped_reflexes_act_under_the_shipped_policies() {
         routed.text()
     );
     assert_eq!(routed.header("kgents-agent"), Some("echo"));
+    // A rule that can only route does not run for a call that names its agent.
+    let runs = || {
+        client.get("/v1/reflexes/route-by-rule").json()["runs"]
+            .as_u64()
+            .unwrap()
+    };
+    let before = runs();
+    assert_eq!(
+        client.say("/agents/echo", "@b-gent hello").words(),
+        "@b-gent hello"
+    );
+    assert_eq!((before > 0, runs()), (true, before));
     let reflex = until("the reaction to be counted", || {
         Some(client.get("/v1/reflexes/sense-and-warn").json()).filter(|reflex| reflex["fired"] != 0)
     });

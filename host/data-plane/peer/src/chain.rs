@@ -19,6 +19,7 @@ use kgents_types::Payload;
 use quick_cache::sync::Cache;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use crate::identity::principal;
 
@@ -54,8 +55,8 @@ pub struct SentHop {
     /// As in [`Hop`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
-    /// The [`Link`]s, oldest first.
-    proof: Vec<Payload>,
+    /// The [`Link`]s, oldest first. A [`Payload`] would be parsed again each time that it is sent.
+    proof: Vec<Box<RawValue>>,
 }
 
 /// A signed [`Statement`]. Binary fields are in base64.
@@ -85,13 +86,15 @@ struct Verified {
     statement: Statement,
     signer: Certificate,
     digest: String,
+    /// The callers that the link adds.
+    callers: Result<Vec<Principal>, Invalid>,
 }
 
 /// Signs and verifies chains with one SVID and bundle.
 pub struct Prover {
     credentials: Arc<Credentials>,
     /// By what a statement says, or by its digest if that is long.
-    signed: Cache<Vec<u8>, (Payload, u64)>,
+    signed: Cache<Vec<u8>, (Box<RawValue>, u64)>,
     verified: Cache<Bytes, Arc<Verified>>,
 }
 
@@ -133,7 +136,7 @@ impl SentHop {
             tickets: self.tickets,
             cluster_tickets: self.cluster_tickets,
             ancestors: self.ancestors,
-            proof: self.proof,
+            proof: self.proof.into_iter().map(payload_of).collect(),
             ..Hop::default()
         })
     }
@@ -164,7 +167,7 @@ impl Prover {
             // The last byte tells it from a key that is not hashed.
             key = [digest(&SHA256, &key).as_ref(), &[0]].concat();
         }
-        let is_recent = |(_, at_ms): &(Payload, u64)| now_ms.abs_diff(*at_ms) < REUSE_MS;
+        let is_recent = |(_, at_ms): &(_, u64)| now_ms.abs_diff(*at_ms) < REUSE_MS;
         let link = match self.signed.get(&key).filter(is_recent) {
             Some((link, _)) => link,
             None => {
@@ -186,8 +189,9 @@ impl Prover {
                 link
             }
         };
+        let earlier = earlier.iter().map(|link| to_raw_value(link).ok());
         Some(SentHop {
-            proof: earlier.iter().cloned().chain([link]).collect(),
+            proof: earlier.chain([Some(link)]).collect::<Option<_>>()?,
             ..SentHop::unproven(hop)
         })
     }
@@ -196,7 +200,7 @@ impl Prover {
     fn unproven_class<'a>(&self, hop: &'a Hop) -> Option<&'a str> {
         let links = hop.proof.iter().filter_map(|link| self.verified(link));
         let proven: Vec<_> = links
-            .flat_map(|link| self.callers(&link))
+            .flat_map(|link| link.callers.clone())
             .flatten()
             .collect();
         let mut classes = hop.callers.iter().flat_map(Principal::data_classes);
@@ -208,17 +212,18 @@ impl Prover {
         })
     }
 
-    fn sign(&self, statement: &Statement) -> Option<Payload> {
+    fn sign(&self, statement: &Statement) -> Option<Box<RawValue>> {
         let statement = Payload::of(statement);
         let signature = self.credentials.sign(&message(&statement));
         let signature =
             signature.inspect_err(|error| tracing::error!(%error, "cannot sign a chain"));
         let certificates = self.credentials.chain.iter();
-        Some(Payload::of(&Link {
+        to_raw_value(&Link {
             statement,
             signature: STANDARD.encode(signature.ok()?),
             certificates: certificates.map(|der| STANDARD.encode(der)).collect(),
-        }))
+        })
+        .ok()
     }
 
     /// Returns the hop with all its callers, if `sender` has sent its last statement to this process.
@@ -244,7 +249,8 @@ impl Prover {
             if !follows || !is_dated || signer.is_revoked(revoked) {
                 return Err(Invalid::Unproven);
             }
-            hop.callers.extend(self.callers(&link)?);
+            hop.callers
+                .extend_from_slice(link.callers.as_ref().map_err(|invalid| *invalid)?);
             hop.is_enforced |= statement.is_enforced;
             hop.proven_ms = hop.proven_ms.into_iter().chain([statement.signed_ms]).min();
             last = Some(link);
@@ -258,9 +264,8 @@ impl Prover {
         Ok(hop)
     }
 
-    /// The callers that a link adds.
-    fn callers(&self, link: &Verified) -> Result<Vec<Principal>, Invalid> {
-        let (statement, id) = (&link.statement, &link.signer.id);
+    /// The callers that a statement of the signer `id` adds.
+    fn callers(&self, statement: &Statement, id: &str) -> Result<Vec<Principal>, Invalid> {
         if self.is_nucleus(id) && statement.previous.is_none() {
             return Ok(statement.callers.clone());
         }
@@ -290,9 +295,11 @@ impl Prover {
         );
         let signer = (self.credentials).verify(&chain, (&message, &signature), statement.signed_ms);
         let signer = signer.inspect_err(|error| tracing::debug!(%error, "cannot verify a chain"));
+        let signer = signer.ok()?;
         let verified = Arc::new(Verified {
+            callers: self.callers(&statement, &signer.id),
             statement,
-            signer: signer.ok()?,
+            signer,
             digest: digest_of(bytes),
         });
         if bytes.len() <= CACHED_BYTES_MAX {
@@ -305,6 +312,10 @@ impl Prover {
     fn is_nucleus(&self, id: &str) -> bool {
         id == nucleus_id(trust_domain_of(&self.credentials.certificate.id))
     }
+}
+
+fn payload_of(link: Box<RawValue>) -> Payload {
+    Payload::trusted(String::from(Box::<str>::from(link)).into())
 }
 
 fn message(statement: &Payload) -> Vec<u8> {

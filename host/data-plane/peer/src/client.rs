@@ -201,7 +201,9 @@ impl Peers {
         let address = to.address(index);
         let address =
             address.ok_or_else(|| unreachable(to, "has no running sidecar").undelivered())?;
-        let response = client.post(format!("https://{address}{path}"), body).await;
+        let response = client
+            .post(["https://", address, path].concat(), body)
+            .await;
         response.map_err(|error| Failure {
             is_undelivered: !error.was_sent(),
             ..failed(to, address, &error)

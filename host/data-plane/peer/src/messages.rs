@@ -7,7 +7,6 @@ use kgents_replication::Cursor;
 use kgents_replication::signing::Scope;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::io::Write as _;
 
 const RECORD_BYTES_USUAL: usize = 1024;
 
@@ -185,9 +184,9 @@ impl Batch {
         let mut bytes = Vec::with_capacity(start.len() + records.len() * RECORD_BYTES_USUAL);
         bytes.extend_from_slice(start.as_bytes());
         for (place, (index, record)) in records.iter().enumerate() {
-            let separator = if place == 0 { "" } else { "," };
-            // Writing to memory cannot fail.
-            let _ = write!(bytes, "{separator}[{index},");
+            bytes.extend_from_slice(if place == 0 { b"[" } else { b",[" });
+            bytes.extend_from_slice(itoa::Buffer::new().format(*index).as_bytes());
+            bytes.push(b',');
             record.encode(&mut bytes)?;
             bytes.push(b']');
         }

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 
 use bytes::{Bytes, BytesMut};
 use kgents_types::{Call, Failure, FailureKind, Payload, ReplyHead};
+use memchr::memchr;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
@@ -110,6 +111,8 @@ pub fn model_bytes_max(body_max: usize) -> usize {
 /// A line that readers ignore. It keeps the connection open, but does not prove the agent is alive.
 pub const PING: &[u8] = b"{\"ping\":true}\n";
 
+const END: &[u8] = br#"{"end":true}"#;
+
 /// One line of a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Line {
@@ -176,7 +179,7 @@ struct Members<'a> {
     #[serde(borrow, default, deserialize_with = "present")]
     event: Option<&'a RawValue>,
     #[serde(default)]
-    failure: Option<Failure>,
+    failure: Option<Box<Failure>>,
     #[serde(default)]
     heartbeat: bool,
     #[serde(default)]
@@ -194,27 +197,50 @@ impl Line {
     /// The line, with its line feed.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut line = match self {
+        Self::encode_all(std::slice::from_ref(self))
+    }
+
+    /// The lines, each with its line feed.
+    #[must_use]
+    pub fn encode_all(lines: &[Self]) -> Bytes {
+        let size = |line: &Self| match line {
+            Self::Answer(payload) | Self::Event(payload) => payload.as_bytes().len() + 16,
+            Self::Head { .. } | Self::Failure(_) => 256,
+            Self::Heartbeat | Self::End => 24,
+        };
+        let mut bytes = Vec::with_capacity(lines.iter().map(size).sum());
+        for line in lines {
+            let start = bytes.len();
+            line.write(&mut bytes);
+            if memchr(b'\n', bytes.get(start..).unwrap_or_default()).is_some() {
+                let text = Payload::of(&String::from_utf8_lossy(&bytes.split_off(start)));
+                write_member("line", &text, &mut bytes);
+            }
+            bytes.push(b'\n');
+        }
+        bytes.into()
+    }
+
+    fn write(&self, bytes: &mut Vec<u8>) {
+        // Neither type can fail to serialize.
+        match self {
             Self::Head { head, stream } => {
                 let stream = *stream;
-                Payload::of(&HeadLine { head, stream }).as_bytes().to_vec()
+                let _ = serde_json::to_writer(bytes, &HeadLine { head, stream });
             }
-            Self::Answer(payload) => member("answer", payload),
-            Self::Event(payload) => member("event", payload),
-            Self::Failure(failure) => Payload::of(&FailureLine { failure }).as_bytes().to_vec(),
-            Self::Heartbeat => return Bytes::from_static(b"{\"heartbeat\":true}\n"),
-            Self::End => return Bytes::from_static(b"{\"end\":true}\n"),
-        };
-        if line.contains(&b'\n') {
-            let text = String::from_utf8_lossy(&line);
-            line = member("line", &Payload::of(&text));
+            Self::Failure(failure) => _ = serde_json::to_writer(bytes, &FailureLine { failure }),
+            Self::Answer(payload) => write_member("answer", payload, bytes),
+            Self::Event(payload) => write_member("event", payload, bytes),
+            Self::Heartbeat => bytes.extend_from_slice(br#"{"heartbeat":true}"#),
+            Self::End => bytes.extend_from_slice(END),
         }
-        line.push(b'\n');
-        Bytes::from(line)
     }
 
     /// Parses a line. Returns `None` for a kind of line that this version does not know.
     pub fn decode(line: &Bytes) -> Result<Option<Self>, WireError> {
+        if line == END {
+            return Ok(Some(Self::End));
+        }
         let members = members(line)?;
         let Some(inner) = members.line else {
             return Ok(Self::of(line, members));
@@ -237,7 +263,7 @@ impl Line {
             return Some(Self::Event(payload(event)));
         }
         if let Some(failure) = members.failure {
-            return Some(Self::Failure(failure));
+            return Some(Self::Failure(*failure));
         }
         if members.end {
             return Some(Self::End);
@@ -260,8 +286,10 @@ fn is_object(json: &[u8]) -> bool {
     json.trim_ascii_start().starts_with(b"{")
 }
 
-fn member(name: &str, value: &Payload) -> Vec<u8> {
-    [b"{\"", name.as_bytes(), b"\":", value.as_bytes(), b"}"].concat()
+fn write_member(name: &str, value: &Payload, bytes: &mut Vec<u8>) {
+    for part in [b"{\"", name.as_bytes(), b"\":", value.as_bytes(), b"}"] {
+        bytes.extend_from_slice(part);
+    }
 }
 
 /// Splits a body into lines, regardless of chunk boundaries.
@@ -288,8 +316,9 @@ impl Lines {
     /// # Errors
     /// `TooLarge` or `NotALine`; reading cannot continue after either.
     pub fn feed(&mut self, mut chunk: &[u8], mut each: impl FnMut(Line)) -> Result<(), WireError> {
+        self.partial.reserve(chunk.len().min(self.bytes_max));
         loop {
-            let end = memchr::memchr(b'\n', chunk);
+            let end = memchr(b'\n', chunk);
             let (line, rest) = chunk.split_at(end.unwrap_or(chunk.len()));
             if self.partial.len() + line.len() > self.bytes_max {
                 let bytes_max = self.bytes_max;

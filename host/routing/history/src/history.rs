@@ -252,6 +252,36 @@ mod tests {
     }
 
     #[test]
+    fn repeats_of_a_queued_note_are_counted_and_take_no_room() {
+        let dir = tempfile::tempdir().unwrap();
+        let history = open(&dir, Limits::default());
+        let (begun, is_begun) = mpsc::channel();
+        let (go_on, may_go_on) = mpsc::channel();
+        history.note(move |_| {
+            begun.send(()).unwrap();
+            may_go_on.recv().unwrap();
+        });
+        is_begun.recv_timeout(TIMEOUT).unwrap();
+        let note = |key: [&'static str; 2], event: &str| {
+            history.note_or_count::<Seen, _>(&key, event, || {
+                move |writer| {
+                    let id = Id::of(&key.map(str::as_bytes));
+                    writer.write(Some(id), &seen(&key.join("+")));
+                    id
+                }
+            });
+        };
+        note(["a", "bc"], "first");
+        note(["ab", "c"], "other");
+        (0..20_000).for_each(|number| note(["a", "bc"], &format!("e{number}")));
+        go_on.send(()).unwrap();
+        history.close();
+        note(["a", "bc"], "too late");
+        assert_eq!(read_summary(&dir), ["a+bc", "ab+c", "20000 more, as e0"]);
+        assert_eq!(history.counts().lost, 1);
+    }
+
+    #[test]
     fn a_full_queue_drops_and_counts_notes() {
         let dir = tempfile::tempdir().unwrap();
         let history = open(&dir, Limits::default());

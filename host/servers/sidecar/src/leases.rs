@@ -16,7 +16,7 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use smol_str::SmolStr;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ pub struct Leases {
 struct State {
     wallet: Wallet,
     /// The reservations of calls in flight, by event.
-    open: HashMap<SmolStr, u64>,
+    open: foldhash::HashMap<SmolStr, u64>,
     /// The log index and tokens of recent reservations, oldest first.
     logged: VecDeque<(u64, u64)>,
     /// The last balance of the previous process, until the nucleus has it.
@@ -69,7 +69,7 @@ impl Leases {
             });
         let state = State {
             wallet: Wallet::new(lease),
-            open: HashMap::new(),
+            open: Default::default(),
             logged: VecDeque::new(),
             previous,
             stored: None,

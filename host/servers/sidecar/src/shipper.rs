@@ -8,12 +8,12 @@ use crate::lease_file::remove_balance;
 use crate::link::{FailureLog, Link, nucleus_unreachable, parse};
 use crate::rounds::Rounds;
 use anyhow::Context as _;
+use foldhash::{HashSet, HashSetExt as _};
 use kgents_audit::{Bookmark, Log, Position, Record};
 use kgents_peer::messages::{self, Acknowledgement, Batch, Continuity};
 use kgents_svid::files;
 use kgents_types::Failure;
 use parking_lot::Mutex;
-use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -223,7 +223,7 @@ impl Shipper {
         let end = (self.log.records()).min(start.saturating_add(BATCH_RECORDS_MAX as u64));
         let mut following = self.log.follow(start..end, *self.bookmark.lock());
         let mut records = Vec::with_capacity(end.saturating_sub(start) as usize);
-        let mut ended = HashSet::new();
+        let mut ended = HashSet::with_capacity(records.capacity());
         while following.returned_bytes() < BATCH_BYTES
             && let Some(item) = following.next()
         {

@@ -6,7 +6,7 @@
 use super::seen_gateways::SeenGateway;
 use super::{Body, HttpHandler, gateway_required, refused, streamed, text, whole};
 use crate::heartbeat::{with_heartbeats, with_keep_alives};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -209,12 +209,7 @@ fn once(head: ReplyHead, result: Result<Payload, Failure>) -> Bytes {
         Ok(payload) => Line::Answer(payload),
         Err(failure) => Line::Failure(failure),
     };
-    let lines = [Line::Head { head, stream }, outcome, Line::End];
-    let mut bytes = BytesMut::new();
-    for line in lines {
-        bytes.extend_from_slice(&line.encode());
-    }
-    bytes.freeze()
+    Line::encode_all(&[Line::Head { head, stream }, outcome, Line::End])
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub struct Agents {
     /// The directory. Its revision numbers are local to this replica.
     pub directory: ArcSwap<Directory>,
     pub decisions: Arc<RouteCache>,
-    pub endpoints: RwLock<HashMap<String, Arc<EndpointItem>>>,
+    pub endpoints: RwLock<foldhash::HashMap<String, Arc<EndpointItem>>>,
     pub offers: RwLock<HashMap<String, Payload>>,
     pub health_changes: AtomicU64,
     /// The sidecar's own agent, at its local URLs.
