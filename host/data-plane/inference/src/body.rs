@@ -107,7 +107,11 @@ impl Additions {
             changes.push(("model", Some(Payload::of(&candidate.target.model))));
         }
         if self.asks_usage {
-            let options = body.member("stream_options").unwrap_or(Payload::EMPTY);
+            // Looking for a member reads the whole body.
+            let options = request
+                .has_stream_options
+                .then(|| body.member("stream_options"));
+            let options = options.flatten().unwrap_or(Payload::EMPTY);
             let options = options.amended(&[("include_usage", Some(Payload::of(&true)))]);
             changes.push(("stream_options", Some(options)));
         }

@@ -32,6 +32,7 @@ mod features;
 mod gateway;
 mod input;
 mod listing;
+mod lookup;
 mod meter;
 mod metrics;
 mod named;

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::features::each;
 use crate::input::BYTES_PER_TOKEN;
+use crate::lookup::at;
 use crate::prefixes::Estimate;
 use crate::prompt::UNKNOWN_TOKENS;
 use crate::usage::Usage;
@@ -103,10 +104,10 @@ impl Meter {
             .and_then(Value::as_str)
             .unwrap_or_default();
         let choices = || value.get("choices").into_iter().flat_map(each);
-        let has = |value: &Value, pointer| value.pointer(pointer).is_some_and(|it| !it.is_null());
+        let has = |value: &Value, pointer| at(value, pointer).is_some_and(|it| !it.is_null());
         let of_choices = choices().flat_map(|choice| [choice.get("delta"), choice.get("message")]);
         let whole = ["/output", "/content", "/response/output"]
-            .map(|pointer| value.pointer(pointer).filter(|_| self.text_bytes == 0));
+            .map(|pointer| (self.text_bytes == 0).then(|| at(value, pointer))?);
         let delta = value.get("delta").filter(|_| kind != "message_delta");
         let bytes: u64 = of_choices
             .chain(whole)

@@ -41,6 +41,7 @@ pub(crate) struct Request {
     pub model: String,
     /// Whether the caller asked for the usage chunk of a chat stream.
     pub wants_usage: bool,
+    pub has_stream_options: bool,
     pub service_tier: Option<String>,
     pub features: Features,
     pub references: BTreeSet<Reference>,
@@ -106,6 +107,7 @@ impl Request {
             mode,
             model: text("model").unwrap_or_default(),
             wants_usage: below("stream_options", "include_usage") == Some(&Value::Bool(true)),
+            has_stream_options: fields.contains_key("stream_options"),
             service_tier: text("service_tier"),
             input: Input::of(&fields, call.body.as_bytes().len() as u64, &features),
             features,

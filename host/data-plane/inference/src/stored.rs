@@ -256,8 +256,9 @@ pub(crate) enum Issued {
 pub(crate) fn issued(api: InferenceApi, value: &Value) -> Vec<(&str, Issued)> {
     use Issued::{Item, Response, Unsized};
     fn at<'a>(value: &'a Value, places: &[(&str, Issued)]) -> Vec<(&'a str, Issued)> {
-        let id =
-            |(pointer, kind): &(&str, Issued)| Some((value.pointer(pointer)?.as_str()?, *kind));
+        let id = |(pointer, kind): &(&str, Issued)| {
+            Some((crate::lookup::at(value, pointer)?.as_str()?, *kind))
+        };
         places.iter().filter_map(id).collect()
     }
     if api == InferenceApi::Messages {

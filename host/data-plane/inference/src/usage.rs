@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use crate::lookup::at;
+
 /// Where the APIs and compatible servers put the usage in a response or an event.
 #[rustfmt::skip]
 const PLACES: [&str; 5] =
@@ -24,12 +26,13 @@ pub(crate) struct Usage {
 impl Usage {
     /// The usage in a response or an event, of any of the APIs.
     pub fn of(value: &Value) -> Option<Self> {
+        let totals = Self::read(place(value)?);
         // Anthropic leaves the rounds of compactions and advisors out of the totals.
         let rounds = Self::rounds(value).into_iter();
         let sum = rounds.fold(Self::default(), |sum, (_, round)| {
             sum.combine(round, u64::saturating_add)
         });
-        Some(Self::read(place(value)?).merged(sum))
+        Some(totals.merged(sum))
     }
 
     /// The rounds in that usage, each with its model if it names one.
@@ -45,7 +48,7 @@ impl Usage {
 
     fn read(usage: &Value) -> Self {
         let number = |pointer: &&str| {
-            let number = usage.pointer(pointer)?;
+            let number = at(usage, pointer)?;
             let rounded = number.as_f64().filter(|count| *count >= 0.0);
             number.as_u64().or(rounded.map(|count| count.ceil() as u64))
         };
@@ -118,7 +121,7 @@ impl Usage {
 }
 
 fn place(value: &Value) -> Option<&Value> {
-    let mut places = PLACES.iter().filter_map(|place| value.pointer(place));
+    let mut places = PLACES.iter().filter_map(|place| at(value, place));
     places.find(|usage| usage.is_object())
 }
 

@@ -6,6 +6,7 @@ use http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Operation, Payload};
+use memchr::memchr2;
 use serde_json::json;
 
 use crate::head::RequestHead;
@@ -160,9 +161,15 @@ pub(crate) fn event(api: InferenceApi, result: Result<&Payload, &Failure>) -> By
         .filter(|name| !name.contains(['\n', '\r']))
         .map(|name| format!("event: {name}\n").into_bytes())
         .unwrap_or_default();
+    let mut data: &[u8] = chunk.as_bytes();
+    frame.reserve_exact(data.len() + 8);
     frame.extend_from_slice(b"data: ");
-    let data = chunk.as_bytes().iter();
-    frame.extend(data.filter(|byte| !matches!(byte, b'\n' | b'\r')));
+    while let Some((line, [_, rest @ ..])) = memchr2(b'\n', b'\r', data).map(|at| data.split_at(at))
+    {
+        frame.extend_from_slice(line);
+        data = rest;
+    }
+    frame.extend_from_slice(data);
     frame.extend_from_slice(b"\n\n");
     frame.into()
 }

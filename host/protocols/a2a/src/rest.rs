@@ -5,12 +5,12 @@ use bytes::Bytes;
 use kgents_types::json::{self, clip};
 use kgents_types::validate::invalid;
 use kgents_types::{
-    Failure, FailureKind, FeedbackDraft, NucleusOperation, Operation, PheromoneDraft, Registration,
-    RouteCall, SenseFilter, is_label,
+    Failure, FailureKind, FeedbackDraft, NucleusOperation, Operation, Payload, PheromoneDraft,
+    Registration, RouteCall, SenseFilter, is_label,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
 use crate::head::RequestHead;
 use crate::path::{Endpoint, Route};
@@ -32,7 +32,7 @@ pub(crate) fn operation(
             crate::admin::decode(head, *operation, id, || parse(head, body))
         }
         Endpoint::Infer(api, name) => {
-            crate::openai::decode(head, *api, name.as_deref(), || parse(head, body))
+            crate::openai::decode(head, *api, name.as_deref(), || model_body(head, body))
         }
         _ => Err(Failure::new(
             FailureKind::Internal,
@@ -98,10 +98,16 @@ pub struct Question {
     explain: bool,
 }
 
+/// Like [`parse`], without copying the body, which may be large.
+fn model_body(head: &RequestHead<'_>, body: &Bytes) -> Result<Payload, Failure> {
+    let raw: &RawValue = parse(head, body)?;
+    Ok(Payload::trusted(body.slice_ref(raw.get().as_bytes())))
+}
+
 /// Parses a request body, which must be a JSON object.
-pub(crate) fn parse<T: DeserializeOwned>(
+pub(crate) fn parse<'a, T: Deserialize<'a>>(
     head: &RequestHead<'_>,
-    body: &Bytes,
+    body: &'a Bytes,
 ) -> Result<T, Failure> {
     head.check_content_type()?;
     let text = json::text(body).map_err(message::failure)?;

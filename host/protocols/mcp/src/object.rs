@@ -6,13 +6,14 @@ use std::fmt;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
+use smol_str::SmolStr;
 
 /// A JSON value as text.
 pub type Raw = Box<RawValue>;
 
 /// A JSON object. Duplicate keys are rejected, because two parsers could pick different values.
 #[derive(Clone, Debug, Default)]
-pub struct Object(BTreeMap<String, Raw>);
+pub struct Object(BTreeMap<SmolStr, Raw>);
 
 impl Object {
     /// Serializes `value` to an object. Returns an empty object if it serializes to anything else.
@@ -60,7 +61,7 @@ impl Object {
     /// Inserts or replaces a member.
     pub fn set<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) {
         if let Ok(raw) = serde_json::value::to_raw_value(value) {
-            self.0.insert(name.to_owned(), raw);
+            self.0.insert(name.into(), raw);
         }
     }
 
@@ -113,7 +114,7 @@ impl<'de> Deserialize<'de> for Object {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object, A::Error> {
                 let mut members = BTreeMap::new();
-                while let Some((name, value)) = map.next_entry::<String, Raw>()? {
+                while let Some((name, value)) = map.next_entry::<SmolStr, Raw>()? {
                     if members.insert(name.clone(), value).is_some() {
                         let name = name.chars().take(64).collect::<String>();
                         return Err(A::Error::custom(format!("duplicate key `{name}`")));

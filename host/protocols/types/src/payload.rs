@@ -99,18 +99,33 @@ impl Payload {
     #[must_use]
     pub fn amended(&self, changes: &[(&str, Option<Self>)]) -> Self {
         let entries = serde_json::from_slice(&self.json).map_or(Vec::new(), |Entries(all)| all);
-        let updated = changes.iter().filter_map(|(name, value)| {
-            Some((*name, std::str::from_utf8(&value.as_ref()?.json).ok()?))
-        });
+        let updated =
+            (changes.iter()).filter_map(|(name, value)| Some((*name, &*value.as_ref()?.json)));
         let unchanged = entries
             .iter()
             .filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name))
-            .map(|(name, value)| (name.as_ref(), value.get()));
-        let members: Vec<String> = updated
-            .chain(unchanged)
-            .map(|(name, value)| format!("{}:{value}", serde_json::Value::from(name)))
-            .collect();
-        Self::trusted(Bytes::from(format!("{{{}}}", members.join(","))))
+            .map(|(name, value)| (name.as_ref(), value.get().as_bytes()));
+        Self::of_members(updated.chain(unchanged))
+    }
+
+    /// Builds an object from names and the JSON of their values.
+    fn of_members<'a>(members: impl Iterator<Item = (&'a str, &'a [u8])> + Clone) -> Self {
+        let sizes = members
+            .clone()
+            .map(|(name, value)| name.len() + value.len() + 4);
+        let mut json = Vec::with_capacity(sizes.sum::<usize>() + 1);
+        json.push(b'{');
+        for (name, value) in members {
+            if json.len() > 1 {
+                json.push(b',');
+            }
+            // Writing a string to memory cannot fail.
+            let _ = serde_json::to_writer(&mut json, name);
+            json.push(b':');
+            json.extend_from_slice(value);
+        }
+        json.push(b'}');
+        Self::trusted(json.into())
     }
 
     /// Returns a copy of this object with the snake_case forms of `names` renamed to camelCase.
@@ -124,14 +139,10 @@ impl Payload {
         if entries.iter().all(|(key, _)| json_name(key).is_none()) {
             return self.clone();
         }
-        let members: Vec<String> = entries
-            .iter()
-            .map(|(key, value)| {
-                let name = json_name(key).copied().unwrap_or(&**key);
-                format!("{}:{}", serde_json::Value::from(name), value.get())
-            })
-            .collect();
-        Self::trusted(Bytes::from(format!("{{{}}}", members.join(","))))
+        Self::of_members(entries.iter().map(|(key, value)| {
+            let name = json_name(key).copied().unwrap_or(&**key);
+            (name, value.get().as_bytes())
+        }))
     }
 
     /// Wraps bytes without checking them. The caller guarantees that they are one JSON value.
