@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kgents_audit::event::Spec;
 use kgents_audit::{
-    Action, Agent, AgentAuditEvent, Config, Decision, DecisionOutcome, FsDisk, Keys, Log, Outcome,
+    Action, Agent, AgentAuditEvent, Config, Decision, DecisionOutcome, FsDisk, Keys, Log,
     Processing, Record, Trace, event_name, timestamp,
 };
 

@@ -50,6 +50,14 @@ pub(crate) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
+/// Whether `text` has a character that a JSON string must escape. Source: RFC 8259 §7.
+#[must_use]
+pub fn needs_escaping(text: &str) -> bool {
+    let is_special = |byte| (byte < 0x20) | (byte == b'"') | (byte == b'\\');
+    // Without an early exit, the compiler checks many bytes at once.
+    (text.bytes()).fold(false, |found, byte| found | is_special(byte))
+}
+
 /// Each method first writes `before`, which is the JSON up to the value.
 struct Json<'a>(&'a mut Vec<u8>);
 
@@ -185,12 +193,7 @@ impl Json<'_> {
     // Inlined, so that each `before` is copied without a call.
     #[inline(always)]
     fn text(&mut self, before: &str, text: &str) -> Result<()> {
-        // Without an early exit, the compiler checks many bytes at once. Source: RFC 8259 §7.
-        let is_special = |byte| (byte < 0x20) | (byte == b'"') | (byte == b'\\');
-        if text
-            .bytes()
-            .fold(false, |found, byte| found | is_special(byte))
-        {
+        if needs_escaping(text) {
             return self.value(before, text);
         }
         self.raw(before);

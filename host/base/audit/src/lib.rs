@@ -82,6 +82,7 @@ mod writer;
 
 pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
+pub use encode::needs_escaping;
 pub use error::{Damage, Error, Failure};
 pub use event::{
     Action, Agent, AgentAuditEvent, Chain, Decision, DecisionOutcome, Inference, Processing,

@@ -1,7 +1,6 @@
 //! Tracks the durable intents that have no outcome yet.
 
-use std::collections::HashMap;
-
+use foldhash::HashMap;
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
 

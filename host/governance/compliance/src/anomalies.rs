@@ -110,7 +110,7 @@ impl Detector {
                 (day, BTreeMap::new())
             });
             *first = day.min(*first);
-            if day >= baseline_start(period.start) {
+            if day >= period.start || day >= baseline_start(period.start) {
                 days.entry(day).or_default().add(row, period.has(day));
             }
         } else if row.is_denial() && period.has(day) {

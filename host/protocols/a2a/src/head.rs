@@ -124,6 +124,10 @@ impl RequestHead<'_> {
     pub(crate) fn version(&self) -> Result<Version, Failure> {
         let mut requested = None;
         for value in self.headers.get_all(&VERSION) {
+            if requested.is_none() && value == A2A_VERSION {
+                requested = Some(Version::Current);
+                continue;
+            }
             // A proxy may have joined two headers. Source: RFC 9110 §5.2.
             for text in String::from_utf8_lossy(value.as_bytes()).split(',') {
                 merge_version(&mut requested, text)?;

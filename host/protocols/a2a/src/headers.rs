@@ -55,10 +55,12 @@ pub fn add_of_reply(head: &ReplyHead, headers: &mut HeaderMap) {
         head.extensions.as_deref(),
     ];
     // The values share one buffer.
-    let mut values = Bytes::from(texts.map(Option::unwrap_or_default).concat());
-    for (name, text) in OF_REPLY.iter().zip(texts) {
-        let value = text.map(|text| HeaderValue::from_maybe_shared(values.split_to(text.len())));
-        if let Some(Ok(value)) = value {
+    let mut values = String::with_capacity(texts.iter().flatten().map(|text| text.len()).sum());
+    values.extend(texts.iter().flatten().copied());
+    let mut values = Bytes::from(values);
+    for (name, text) in OF_REPLY.iter().zip(&texts) {
+        let Some(text) = text else { continue };
+        if let Ok(value) = HeaderValue::from_maybe_shared(values.split_to(text.len())) {
             headers.append(name, value);
         }
     }

@@ -11,9 +11,9 @@ use kgents_types::{Failure, FailureKind};
 use smol_str::SmolStr;
 
 use super::Journal;
+use super::effects::RecordEffects;
 use super::failures::{exhausted, unavailable};
 use super::standbys::Origin;
-use super::state::RecordEffects;
 
 impl Journal {
     pub(super) fn append_intent(

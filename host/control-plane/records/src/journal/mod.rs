@@ -9,18 +9,20 @@
 //! exactly the records up to the newest one.
 
 mod calls;
+mod effects;
 mod failures;
 mod sidecars;
 mod standbys;
 mod state;
 
+pub use effects::{charged_tokens, owners, reserved_tokens};
 pub use sidecars::Shipped;
 pub use standbys::{Known, Origin};
-pub use state::{charged_tokens, owners, reserved_tokens};
 
 use crate::chains::Chains;
 use crate::store::{self, LedgerCheckpoint, Store};
 use crate::tasks::Tasks;
+use effects::RecordEffects;
 use failures::unavailable;
 use kgents_audit::{AgentAuditEvent, Log, Record};
 use kgents_budget as ledger;
@@ -32,7 +34,7 @@ use kgents_ports::principal::Principal;
 use kgents_ports::{Audit as _, LogPosition};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
-use state::{JournalState, RecordEffects};
+use state::JournalState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -141,7 +143,7 @@ impl Journal {
         }
         let mut state = JournalState {
             ledger: checkpoint.ledger.with_shares(shares),
-            open: checkpoint.open,
+            open: checkpoint.open.into_iter().collect(),
             sidecars: checkpoint.sidecars,
             standbys: standbys::Standbys::restore(checkpoint.standbys, now_ms),
             last: None,

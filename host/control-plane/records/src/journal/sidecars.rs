@@ -1,7 +1,8 @@
 //! Records the budget leases and shipped audit records of sidecars in the journal.
 
 use super::Journal;
-use super::state::{JournalState, RecordEffects, SidecarChange};
+use super::effects::{RecordEffects, SidecarChange};
+use super::state::JournalState;
 use crate::store::SidecarAccount;
 use kgents_audit::{AgentAuditEvent, Record};
 use kgents_budget::Entry;

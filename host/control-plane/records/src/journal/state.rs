@@ -1,20 +1,17 @@
 //! The journal's in-memory state: the ledger, open reservations and the newest record. Both
 //! appends and replay update it.
 
-use super::standbys::{Noted, Origin, Standbys};
+use super::effects::RecordEffects;
+use super::standbys::{Noted, Standbys};
 use super::{Error, unavailable};
 use crate::store::{LedgerCheckpoint, SidecarAccount};
 use crate::tasks::Tasks;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Log, Record};
-use kgents_budget::lease::Grant;
 use kgents_budget::{Entry, Ledger, ModelUsage};
 use kgents_ports::LogPosition;
 use kgents_ports::Reservation;
-use kgents_ports::delegation::{ChainEffects, Restorer};
-use kgents_ports::ownership::TaskOwner;
+use kgents_ports::delegation::Restorer;
 use kgents_types::Failure;
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
 
@@ -23,52 +20,11 @@ use std::collections::BTreeMap;
 pub(super) struct JournalState {
     pub ledger: Ledger,
     /// Reservations of calls in flight, by event id.
-    pub open: BTreeMap<SmolStr, Reservation>,
+    pub open: foldhash::HashMap<SmolStr, Reservation>,
     pub sidecars: BTreeMap<String, SidecarAccount>,
     pub standbys: Standbys,
     /// The newest record; none while nothing was appended.
     pub last: Option<LogPosition>,
-}
-
-/// The effects stored in an audit record, with everything needed to replay them.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct RecordEffects {
-    /// Milliseconds since the epoch; selects the budget window.
-    pub at_ms: u64,
-    /// The applied ledger entries, in order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ledger: Vec<Entry>,
-    /// A task that began.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub task: Option<TaskOwner>,
-    /// Conversations that began.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub conversations: Vec<TaskOwner>,
-    /// The changes of the call's request.
-    #[serde(default, skip_serializing_if = "ChainEffects::is_empty")]
-    pub chain: ChainEffects,
-    /// What changed for a sidecar.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sidecar: Option<SidecarChange>,
-    /// Set if a standby serves the call.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub standby: Option<Origin>,
-}
-
-/// The new state of a sidecar's account.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct SidecarChange {
-    pub id: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shipped: Option<u64>,
-    /// Applies together with `shipped`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fingerprint: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grant: Option<Grant>,
-    /// Ledger entries of the lease, whose reservation outlasts this record.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ledger: Vec<Entry>,
 }
 
 impl JournalState {
@@ -98,7 +54,7 @@ impl JournalState {
         LedgerCheckpoint {
             position: self.last.map_or(stored, |last| last.next().index()),
             ledger: self.ledger.clone(),
-            open: self.open.clone(),
+            open: self.open.clone().into_iter().collect(),
             sidecars: self.sidecars.clone(),
             standbys: self.standbys.accounts.clone(),
         }
@@ -138,7 +94,7 @@ impl JournalState {
     /// standbys go on. Returns whether it charged any.
     pub fn interrupt(&mut self, now_ms: u64) -> bool {
         let is_own = |event: &SmolStr, _: &mut _| !self.standbys.serves(event);
-        let interrupted: Vec<_> = self.open.extract_if(.., is_own).collect();
+        let interrupted: Vec<_> = self.open.extract_if(is_own).collect();
         let has_any = !interrupted.is_empty();
         for (event, reservation) in interrupted {
             self.charge_interrupted(&event, reservation, now_ms);
@@ -277,61 +233,4 @@ fn model_usage(event: &AgentAuditEvent, caller: &str) -> Option<ModelUsage> {
         streams: u64::from(call.first_token_ms.is_some()),
         first_token_ms_sum: call.first_token_ms.unwrap_or(0),
     })
-}
-
-fn effects_of(record: &Record) -> RecordEffects {
-    let carried = match record {
-        Record::Intent(intent) => &intent.carried,
-        Record::Outcome(outcome) => &outcome.carried,
-    };
-    let effects = carried
-        .as_ref()
-        .and_then(|raw| serde_json::from_str(raw.get()).ok());
-    effects.unwrap_or_default()
-}
-
-/// The owners of the tasks and conversations that began with a record.
-pub fn owners(record: &Record) -> Vec<TaskOwner> {
-    let effects = effects_of(record);
-    effects
-        .task
-        .into_iter()
-        .chain(effects.conversations)
-        .collect()
-}
-
-/// Returns the tokens that a record of the nucleus's trail charged to the ledger.
-pub fn charged_tokens(record: &Record) -> u64 {
-    let effects = effects_of(record);
-    let of_lease = effects.sidecar.iter().flat_map(|change| &change.ledger);
-    let tokens = effects
-        .ledger
-        .iter()
-        .chain(of_lease)
-        .map(|entry| match entry {
-            Entry::Settle { used: tokens, .. } | Entry::Charge { tokens, .. } => *tokens,
-            _ => 0,
-        });
-    tokens.fold(0, u64::saturating_add)
-}
-
-/// Returns the tokens that a record of the nucleus's trail reserved for a call.
-pub fn reserved_tokens(record: &Record) -> u64 {
-    let effects = effects_of(record);
-    let tokens = effects.ledger.iter().map(|entry| match entry {
-        Entry::Reserve(reservation) => reservation.tokens,
-        _ => 0,
-    });
-    tokens.fold(0, u64::saturating_add)
-}
-
-impl RecordEffects {
-    pub fn raw(&self) -> Option<Box<RawValue>> {
-        let has_owners = self.task.is_some() || !self.conversations.is_empty();
-        let has_sender = self.sidecar.is_some() || self.standby.is_some();
-        if self.ledger.is_empty() && !has_owners && !has_sender && self.chain.is_empty() {
-            return None;
-        }
-        serde_json::value::to_raw_value(self).ok()
-    }
 }

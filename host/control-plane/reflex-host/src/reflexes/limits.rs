@@ -331,7 +331,7 @@ fn bucket(allowance: Allowance, recent: f64) -> RateLimiter {
 
 /// Builds a map key. Names contain no NUL, and an empty name is a wildcard.
 fn key(agent: Option<&str>, caller: Option<&str>) -> String {
-    [agent.unwrap_or_default(), caller.unwrap_or_default()].join("\0")
+    [agent.unwrap_or_default(), "\0", caller.unwrap_or_default()].concat()
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Finds the request and response reflexes whose `to` and `from` match a call.
 
 use super::deployed::Deployed;
+use foldhash::HashMap;
 use kgents_engine::reflexes::{Phase, Trigger};
 use kgents_types::{Call, Target};
 use smallvec::SmallVec;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 /// The reflexes that see one call.

@@ -46,7 +46,10 @@ pub async fn answer(handler: &HttpHandler, request: Request<RequestBody>) -> Res
     let reply = run(
         handler,
         InboundCall {
-            call: call.map(|call| handler.addressed(call)),
+            call: call.map(|mut call| {
+                handler.address(&mut call);
+                call
+            }),
             token,
             peer,
             base_url,

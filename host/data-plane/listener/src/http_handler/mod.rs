@@ -194,11 +194,11 @@ impl HttpHandler {
             true => ingress::body_bytes(self.body_max, false),
             false => self.body_bytes(peer.as_ref(), token.as_deref(), head.path),
         };
-        let (call, shape) = ingress::read_request(head, max, |max| self.read(body, max)).await;
-        let call = self
-            .check_origin(token.as_deref(), &parts.headers, parts.uri.authority())
-            .and(call)
-            .map(|call| self.addressed(call));
+        let (mut call, shape) = ingress::read_request(head, max, |max| self.read(body, max)).await;
+        match self.check_origin(token.as_deref(), &parts.headers, parts.uri.authority()) {
+            Ok(()) => call.iter_mut().for_each(|call| self.address(call)),
+            Err(failure) => call = Err(failure),
+        }
         let reply = self
             .exchange
             .run(InboundCall {
@@ -211,13 +211,10 @@ impl HttpHandler {
         respond(reply, shape)
     }
 
-    fn addressed(&self, call: Call) -> Call {
-        match (&self.agent, &call.target) {
-            (Some(agent), Target::Mesh) => Call {
-                target: Target::Agent(agent.clone()),
-                ..call
-            },
-            _ => call,
+    /// In a sidecar, sends a call that names no agent to its own.
+    fn address(&self, call: &mut Call) {
+        if let (Some(agent), Target::Mesh) = (&self.agent, &call.target) {
+            call.target = Target::Agent(agent.clone());
         }
     }
 
@@ -229,11 +226,13 @@ impl HttpHandler {
         headers: &HeaderMap,
         authority: Option<&Authority>,
     ) -> Result<(), Failure> {
-        let now = self.exchange.clock.now_ms();
+        let now = || self.exchange.clock.now_ms();
         let authority = authority.map(Authority::as_str);
         // Browsers always send a host.
         let may_be_browser = authority.is_some() || headers.contains_key(header::HOST);
-        if !may_be_browser || token.is_some() || self.exchange.identity.identify(None, now).is_err()
+        if !may_be_browser
+            || token.is_some()
+            || self.exchange.identity.identify(None, now()).is_err()
         {
             return Ok(());
         }

@@ -108,7 +108,7 @@ pub(super) fn authority_of(url: &str) -> &str {
 pub(super) fn authority_range(url: &str) -> Range<usize> {
     let separator = url.as_bytes().windows(3).position(|three| three == b"://");
     let start = separator.map_or(0, |at| at + 3);
-    let mut rest = url.bytes().skip(start);
+    let mut rest = url.as_bytes().get(start..).unwrap_or_default().iter();
     let length = rest.position(|byte| matches!(byte, b'/' | b'?' | b'#'));
     start..length.map_or(url.len(), |length| start + length)
 }

@@ -17,7 +17,7 @@ pub use value::parse_value;
 use std::borrow::Cow;
 use std::fmt;
 
-use memchr::{memchr2, memchr2_iter};
+use memchr::memchr2;
 use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -76,7 +76,18 @@ pub fn json_text(body: &[u8]) -> Result<&str, String> {
 fn depth_fits(text: &str) -> bool {
     let mut rest = text.as_bytes();
     // Most documents have too few brackets to be too deep.
-    if memchr2_iter(b'{', b'[', rest).nth(DEPTH_MAX).is_none() {
+    let openings = |part: &[u8]| {
+        part.iter()
+            .map(|byte| u8::from(matches!(byte, b'{' | b'[')))
+            .fold(0, u8::wrapping_add)
+    };
+    // Counted in one byte, which the compiler does for many at once.
+    if rest
+        .chunks(128)
+        .map(|part| usize::from(openings(part)))
+        .sum::<usize>()
+        <= DEPTH_MAX
+    {
         return true;
     }
     let mut depth = 0_usize;
@@ -205,5 +216,28 @@ impl<'de> Visitor<'de> for EntriesVisitor {
             entries.push((name, map.next_value()?));
         }
         Ok(Entries(entries))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_brackets_outside_strings_count_for_the_depth() {
+        let nested = |depth| format!("{}0{}", "[".repeat(depth), "]".repeat(depth));
+        let brackets = "[{".repeat(DEPTH_MAX);
+        for before in [
+            "",
+            "[],",
+            &format!(r#""{brackets}","#),
+            &format!(r#""\"{brackets}","#),
+            r#""\\","#,
+            r#""]]\\\"]","#,
+        ] {
+            let fits = |depth| text(format!("[{before}{}]", nested(depth - 1)).as_bytes()).is_ok();
+            assert!(fits(DEPTH_MAX) && !fits(DEPTH_MAX + 1), "{before}");
+        }
+        assert!(text(format!(r#""{brackets}\"#).as_bytes()).is_ok());
     }
 }

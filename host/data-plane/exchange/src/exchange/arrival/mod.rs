@@ -36,7 +36,6 @@ impl Exchange {
         {
             return Reply::plain(Ok(public));
         }
-        let now_ms = self.clock.now_ms();
         let identified = {
             let _span = tracing::debug_span!("identity.verify").entered();
             match call.as_ref().map(|call| &call.operation) {
@@ -52,7 +51,7 @@ impl Exchange {
             Ok(call) => identified.and_then(|principal| declared::with_data_class(principal, call)),
             Err(_) => identified,
         };
-        match (call, identified) {
+        match (&call, identified) {
             (Ok(call), Ok(principal)) => {
                 let caller_event = peer.as_ref().and_then(|peer| peer.event.clone());
                 let credential = Credential {
@@ -64,7 +63,7 @@ impl Exchange {
                 self.interact(
                     principal,
                     credential,
-                    &call,
+                    call,
                     lineage,
                     caller_event,
                     &base_url,
@@ -73,10 +72,11 @@ impl Exchange {
             }
             (Ok(call), Err(failure)) => {
                 // Boxed, so that it does not enlarge every call's future.
-                Box::pin(self.refuse_unauthenticated(&call, failure, now_ms)).await
+                Box::pin(self.refuse_unauthenticated(call, failure, self.clock.now_ms())).await
             }
             // An unauthenticated caller gets the authentication failure, not the decoding one.
-            (Err(_), Err(failure)) | (Err(failure), Ok(_)) => self.refuse(failure),
+            (Err(_), Err(failure)) => self.refuse(failure),
+            (Err(failure), Ok(_)) => self.refuse(failure.clone()),
         }
     }
 
