@@ -7,13 +7,13 @@
 //! writer thread commits all pending records (a **group**) with one write and one `fdatasync`.
 //!
 //! In reading order:
-//! - [`event`], [`record`] and `encode`: the entries;
+//! - [`event`] and [`record`]: the entries;
 //! - [`frame`] and [`segment`]: the file format;
 //! - [`merkle`], [`note`] and [`keys`]: hashing and signing;
 //! - [`disk`], `store`, `queue` and [`log`]: the write path;
 //! - `recovery`, [`replay`](mod@replay), [`Trail`], [`verify`](mod@verify) and `unsigned`: reading
 //!   and verification;
-//! - `recent`: the newest records in memory, for the reader that follows the log;
+//! - `following` and `recent`: the reader that follows the log, and the newest records in memory;
 //! - [`Sealed`]: caches of what was read from sealed segments;
 //! - [`consistency`] and [`witness`]: cosigning by other clusters;
 //! - [`retention`] and [`subjects`]: expiry and erasure;
@@ -44,9 +44,9 @@ pub mod consistency;
 mod derived_file;
 mod discard;
 pub mod disk;
-mod encode;
 mod error;
 pub mod event;
+mod following;
 pub mod frame;
 mod group;
 mod heads;
@@ -82,19 +82,19 @@ mod writer;
 
 pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
-pub use encode::needs_escaping;
 pub use error::{Damage, Error, Failure};
 pub use event::{
     Action, Agent, AgentAuditEvent, Chain, Decision, DecisionOutcome, Inference, Processing,
     ReflexMatch, Routing, Shadow, Trace, event_name, timestamp,
 };
+pub use following::Following;
 pub use heads::{last_head, note_at};
 pub use keys::Keys;
 pub use log::Log;
 pub use merkle::to_hex;
 pub use note::{Head, VerifierKey};
 pub use position::Position;
-pub use recent::Following;
+pub use record::needs_escaping;
 pub use record::{Intent, Outcome, Record};
 pub use recovery::Recovery;
 pub use replay::{Bookmark, Replay, replay};

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::future::Future;
-use std::ops::Range;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -15,10 +14,10 @@ use crate::keys::Keys;
 use crate::note::{Head, NoteSigner, VerifierKey};
 use crate::position::Position;
 use crate::queue::Shared;
-use crate::recent::{Following, Recent};
+use crate::recent::Recent;
 use crate::record::Record;
 use crate::recovery::{Recovery, recover};
-use crate::replay::{Bookmark, Replay};
+use crate::replay::Replay;
 use crate::retention::{self, Segment};
 use crate::segment::{Part, file_name};
 use crate::store::Spans;
@@ -163,17 +162,6 @@ impl Log {
     /// Keeps new records in up to `bytes_max` of memory, until [`Self::follow`] takes them.
     pub fn keep_recent(&self, bytes_max: usize) {
         self.inner.recent.set_limit(bytes_max);
-    }
-
-    /// Iterates over the durable records with these indices, for the one reader that follows the log.
-    /// A record comes from memory at most once, and otherwise from the disk, which blocks. `bookmark`
-    /// is as for [`Replay::resuming`].
-    #[must_use]
-    pub fn follow(&self, indices: Range<u64>, bookmark: Option<Bookmark>) -> Following<'_> {
-        if indices.is_empty() {
-            self.inner.recent.shrink();
-        }
-        Following::new(self, indices, bookmark)
     }
 
     pub(crate) fn recent(&self) -> &Recent {

@@ -1,6 +1,9 @@
 //! A log entry: the intent before an interaction, or its outcome. Each can carry opaque state
 //! that must be exactly as durable as the entry.
 
+mod encode;
+
+pub use encode::needs_escaping;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
@@ -75,7 +78,7 @@ impl Record {
     pub fn encode(&self, bytes: &mut Vec<u8>) -> Result<(), Error> {
         self.check()?;
         let start = bytes.len();
-        let written = crate::encode::record(self, bytes);
+        let written = encode::record(self, bytes);
         let length = bytes.len().saturating_sub(start);
         let why = match written {
             Err(error) => error.to_string(),

@@ -7,13 +7,13 @@
 use serde::Serialize;
 use serde_json::Result;
 
+use super::{Intent, Outcome, Record};
 use crate::event::{
     Action, Agent, AgentAuditEvent, ApiVersion, Decision, Kind, Metadata, Routing, Spec, Trace,
 };
-use crate::record::{Intent, Outcome, Record};
 
 /// Appends the JSON of `record` to `bytes`.
-pub(crate) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
+pub(super) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
     let mut json = Json(bytes);
     let carried = match record {
         Record::Intent(Intent {
