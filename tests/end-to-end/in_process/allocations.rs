@@ -14,7 +14,7 @@ use serde_json::json;
 use super::TestClock;
 
 /// What this test counts. `cargo xtask bench hop --counts` shows where they are.
-const ALLOCATIONS: u64 = 80;
+const ALLOCATIONS: u64 = 67;
 const CALLS: usize = 200;
 
 static COUNT: AtomicU64 = AtomicU64::new(0);
