@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::TestClock;
 
-/// What this test counts. `cargo xtask bench hop --counts` shows where they are.
+/// The expected allocations of one call. `cargo xtask bench hop --counts` profiles them.
 const ALLOCATIONS: u64 = 67;
 const CALLS: usize = 200;
 

@@ -18,8 +18,8 @@ pub struct Payload {
     json: Bytes,
     /// The bytes as received, if they were translated.
     original: Option<Arc<Original>>,
-    /// What validation has read from an agent's response, so that it is not read again. Its type is
-    /// hidden here, since it depends on this one.
+    /// The cached metadata of a validated response. Type-erased, since the metadata's type depends
+    /// on `Payload`.
     pub(crate) metadata: Option<Arc<dyn Any + Send + Sync>>,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct RecordEffects {
     /// The changes of the call's request.
     #[serde(default, skip_serializing_if = "ChainEffects::is_empty")]
     pub chain: ChainEffects,
-    /// What changed for a sidecar.
+    /// A change to a sidecar's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarChange>,
     /// Set if a standby serves the call.
