@@ -155,7 +155,10 @@ impl Disk for FsDisk {
     }
 
     fn find(&self, name: &str) -> io::Result<FileStat> {
-        let found = fs::metadata(self.dir.join(name))?;
+        // This runs for every group, and `join` would allocate twice.
+        let mut path = PathBuf::with_capacity(self.dir.as_os_str().len() + 1 + name.len());
+        path.extend([&self.dir, Path::new(name)]);
+        let found = fs::metadata(path)?;
         Ok(FileStat {
             file: id_of(&found),
             length: found.len(),

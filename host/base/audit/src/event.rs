@@ -5,12 +5,13 @@
 //!
 //! Schema `audit.kgents.io/v1 AgentAuditEvent`.
 
-use jiff::civil::{DateTime, datetime};
-use jiff::tz::Offset;
-use jiff::{SignedDuration, Timestamp};
+mod time;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
+
+pub use time::{event_name, parse_timestamp, read_timestamp, timestamp};
 
 /// The schema's version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -399,86 +400,9 @@ pub struct Trace {
     pub span_id: SmolStr,
 }
 
-/// Builds an event name such as `evt-2025-12-11-143052-b7d9f0a1c2` from the start time (since the
-/// Unix epoch) and 5 random bytes. Two names from the same second collide about once in 10^12.
-#[must_use]
-pub fn event_name(timestamp_ms: u64, random: [u8; 5]) -> SmolStr {
-    let mut name = *b"evt-0000-00-00-000000-##########";
-    let (time, suffix) = name.split_at_mut(22);
-    fill_zeros(time, decimal_time(timestamp_ms) / 1000);
-    // It cannot fail, since the lengths match.
-    let _ = const_hex::encode_to_slice(random, suffix);
-    str::from_utf8(&name).unwrap_or_default().into()
-}
-
-/// `timestamp_ms` (since the Unix epoch) as RFC 3339: `2025-12-11T14:30:52.123Z`.
-/// Saturates at the end of the year 9999, the last that RFC 3339 can express.
-#[must_use]
-pub fn timestamp(timestamp_ms: u64) -> String {
-    let mut text = *b"0000-00-00T00:00:00.000Z";
-    fill_zeros(&mut text, decimal_time(timestamp_ms));
-    str::from_utf8(&text).unwrap_or_default().to_owned()
-}
-
-/// Parses the output of [`timestamp`] into milliseconds since the Unix epoch.
-#[must_use]
-pub fn read_timestamp(text: &str) -> Option<u64> {
-    let at: DateTime = text.strip_suffix('Z')?.parse().ok()?;
-    u64::try_from(at.duration_since(EPOCH).as_millis()).ok()
-}
-
-const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
-
-/// The date and time in UTC as a number with the digits `YYYYMMDDhhmmssSSS`.
-fn decimal_time(timestamp_ms: u64) -> u64 {
-    let timestamp_ms = i64::try_from(timestamp_ms).unwrap_or(i64::MAX);
-    let at = match Timestamp::from_millisecond(timestamp_ms) {
-        Ok(at) => Offset::UTC.to_datetime(at),
-        // This is slower, but reaches the last day of 9999.
-        Err(_) => EPOCH.saturating_add(SignedDuration::from_millis(timestamp_ms)),
-    };
-    let parts = [at.month(), at.day(), at.hour(), at.minute(), at.second()];
-    let append = |number, part| number * 100 + i64::from(part);
-    let seconds = parts.into_iter().fold(i64::from(at.year()), append);
-    (seconds * 1000 + i64::from(at.millisecond())).unsigned_abs()
-}
-
-/// Replaces the zeros of `template` with the last digits of `number`. Every call has two such texts,
-/// and `format!` takes ten times as long.
-fn fill_zeros(template: &mut [u8], mut number: u64) {
-    for digit in template.iter_mut().rev().filter(|byte| **byte == b'0') {
-        *digit += (number % 10) as u8;
-        number /= 10;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn timestamps_and_event_names_use_the_utc_calendar() {
-        let check = |ms, expected: &str| {
-            assert_eq!(timestamp(ms), expected);
-            assert_eq!(read_timestamp(expected), Some(ms));
-        };
-        check(0, "1970-01-01T00:00:00.000Z");
-        check(951_782_400_000, "2000-02-29T00:00:00.000Z");
-        check(951_868_799_999, "2000-02-29T23:59:59.999Z");
-        check(1_765_463_452_123, "2025-12-11T14:30:52.123Z");
-        check(4_107_542_400_000, "2100-03-01T00:00:00.000Z");
-        check(253_402_300_799_999, "9999-12-31T23:59:59.999Z");
-        assert_eq!(timestamp(u64::MAX), "9999-12-31T23:59:59.999Z");
-        assert_eq!(read_timestamp("1969-12-31T23:59:59.000Z"), None);
-        assert_eq!(
-            event_name(1_000, [0; 5]),
-            "evt-1970-01-01-000001-0000000000"
-        );
-        assert_eq!(
-            event_name(1_765_463_452_123, [0xb7, 0xd9, 0xf0, 0xa1, 0xc2]),
-            "evt-2025-12-11-143052-b7d9f0a1c2"
-        );
-    }
 
     #[test]
     fn an_event_serializes_exactly_as_the_schema_specifies() {

@@ -114,9 +114,7 @@ pub(crate) fn encode_in_place(record: &Record, bytes: &mut Vec<u8>) -> Result<()
     bytes.clear();
     bytes.resize(PREFIX_BYTES, 0);
     record.encode(bytes)?;
-    let (prefix, payload) = bytes.split_at_mut(PREFIX_BYTES);
-    let word = length_word(payload).to_le_bytes();
-    prefix.copy_from_slice([word, checksum(word, payload).to_le_bytes()].as_flattened());
+    write_prefix(length_word(bytes.split_at(PREFIX_BYTES).1), bytes);
     Ok(())
 }
 
@@ -129,11 +127,10 @@ pub fn encode_header(json: &[u8], bytes: &mut Vec<u8>) {
 #[must_use]
 pub fn marker_bytes(marker: Marker) -> [u8; MARKER_BYTES] {
     let mut bytes = [0; MARKER_BYTES];
-    let (prefix, body) = bytes.split_at_mut(PREFIX_BYTES);
+    let (_, body) = bytes.split_at_mut(PREFIX_BYTES);
     let numbers = [marker.segment, marker.offset, marker.first].map(u64::to_le_bytes);
     body.copy_from_slice(numbers.as_flattened());
-    let word = MARKER_WORD.to_le_bytes();
-    prefix.copy_from_slice([word, checksum(word, body).to_le_bytes()].as_flattened());
+    write_prefix(MARKER_WORD, &mut bytes);
     bytes
 }
 
@@ -170,6 +167,17 @@ fn encode(word: u32, body: &[u8], bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(&word);
     bytes.extend_from_slice(&checksum(word, body).to_le_bytes());
     bytes.extend_from_slice(body);
+}
+
+/// Writes the prefix of a frame whose body is in place.
+fn write_prefix(word: u32, frame: &mut [u8]) {
+    let word = word.to_le_bytes();
+    let (first, rest) = frame.split_at_mut(word.len());
+    first.copy_from_slice(&word);
+    // A copy of the word stands in the checksum's place, so that one pass covers word and body.
+    rest.split_at_mut(word.len()).0.copy_from_slice(&word);
+    let checksum = crc32c::crc32c(rest).to_le_bytes();
+    rest.split_at_mut(word.len()).0.copy_from_slice(&checksum);
 }
 
 fn checksum(word: [u8; 4], body: &[u8]) -> u32 {

@@ -17,11 +17,10 @@ pub fn leaf(payload: &[u8]) -> Hash {
 
 /// Hash of an inner node: SHA-256(0x01 ‖ left ‖ right). Source: RFC 6962, 2.1.
 pub(crate) fn node(left: &Hash, right: &Hash) -> Hash {
-    let mut context = Context::new(&SHA256);
-    context.update(&[1]);
-    context.update(left);
-    context.update(right);
-    bytes(&context.finish())
+    let mut input = [1; 65];
+    input[1..33].copy_from_slice(left);
+    input[33..].copy_from_slice(right);
+    bytes(&digest(&SHA256, &input))
 }
 
 fn bytes(digest: &Digest) -> Hash {

@@ -181,7 +181,8 @@ fn handle_sign_result(shared: &Shared, signed: Result<(), Failure>, store: &Stor
         Ok(()) => {
             let head = store.head();
             let mut queue = shared.lock();
-            if queue.head.as_ref() != head {
+            // The store signs each size once.
+            if queue.head.as_ref().map(|head| head.size) != head.map(|head| head.size) {
                 queue.head = head.cloned();
             }
         }

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
+use kgents_audit::event::parse_timestamp;
 use kgents_audit::{
     AgentAuditEvent, Chain, DecisionOutcome, Head, Position, Trail, VerifierKey, consistency,
     last_head, note_at, verify_from,
@@ -109,7 +110,7 @@ impl<'a> Row<'a> {
         let is_wait = spec.action.kind == "HOLD_CALL" && event.metadata.recorded_by.is_none();
         Some(Self {
             event,
-            time: spec.timestamp.parse().ok()?,
+            time: parse_timestamp(&spec.timestamp)?,
             trail,
             index,
             is_interaction: is_interaction && !is_wait,

@@ -53,9 +53,18 @@ pub(super) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
 /// Whether `text` has a character that a JSON string must escape. Source: RFC 8259 §7.
 #[must_use]
 pub fn needs_escaping(text: &str) -> bool {
-    let is_special = |byte| (byte < 0x20) | (byte == b'"') | (byte == b'\\');
-    // Without an early exit, the compiler checks many bytes at once.
-    (text.bytes()).fold(false, |found, byte| found | is_special(byte))
+    let is_special = |byte: &u8| (*byte < 0x20) | (*byte == b'"') | (*byte == b'\\');
+    // With a fixed length and no early exit, the compiler checks a block at once.
+    let has_special = |block: &[u8; 16]| {
+        block
+            .iter()
+            .fold(false, |found, byte| found | is_special(byte))
+    };
+    let bytes = text.as_bytes();
+    match bytes.last_chunk() {
+        Some(last) => bytes.as_chunks().0.iter().any(has_special) || has_special(last),
+        None => bytes.iter().any(is_special),
+    }
 }
 
 /// Each method first writes `before`, which is the JSON up to the value.
@@ -262,6 +271,17 @@ mod tests {
                 "event": "?", "timestamp_ms": 1, "svid": "?", "action": "?", "target": "?", "?carried": ["?"],
             } }),
         ]
+    }
+
+    #[test]
+    fn a_special_character_is_found_at_every_position() {
+        for (before, after) in (0..40).flat_map(|before| (0..40).map(move |after| (before, after)))
+        {
+            for (middle, expected) in [("\"", true), ("\\", true), ("\x1f", true), (" é", false)] {
+                let text = "a".repeat(before) + middle + &"a".repeat(after);
+                assert_eq!(needs_escaping(&text), expected, "{text:?}");
+            }
+        }
     }
 
     proptest! {
