@@ -49,6 +49,11 @@ impl Role {
     }
 }
 
+/// Whether the account's lineage is only itself, as that of the mesh's account usually is.
+fn is_alone(account: &Account) -> bool {
+    account.terms.parent.is_none() && account.terms.owner.is_none() && account.moved_in == 0
+}
+
 impl Ledger {
     /// The amounts that are free in the account and all its ancestors.
     pub fn available(&self, name: &str, now_ms: u64) -> Available {
@@ -127,10 +132,6 @@ impl Ledger {
     /// Returns the account and every account that counts its usage, without duplicates.
     fn lineage(&self, name: &str) -> Lineage {
         let mut lineage = Lineage::new();
-        let is_alone = |it: &Account| {
-            it.terms.parent.is_none() && it.terms.owner.is_none() && it.moved_in == 0
-        };
-        // As the mesh's account usually is.
         if self.accounts.get(name).is_some_and(is_alone) {
             lineage.push((name.into(), Role::Own));
             return lineage;
@@ -204,8 +205,13 @@ impl Ledger {
         at_ms: u64,
         change: impl Fn(&mut Account, Role),
     ) {
-        if !self.accounts.contains_key(name) {
-            self.entry(name, at_ms);
+        match self.accounts.get_mut(name) {
+            Some(account) if is_alone(account) => {
+                account.roll(at_ms);
+                return change(account, Role::Own);
+            }
+            Some(_) => {}
+            None => _ = self.entry(name, at_ms),
         }
         for (name, role) in self.lineage(name) {
             if let Some(account) = self.accounts.get_mut(name.as_str()) {

@@ -186,8 +186,7 @@ impl Directory {
     /// One agent by name.
     pub fn agent(&self, name: &str) -> Option<&Arc<Agent>> {
         let name = Text::new(name);
-        let (known, agent) = self.agents.from(|known| known.borrowed() < name).next()?;
-        (known.borrowed() == name).then_some(agent)
+        self.agents.find(|known| known.borrowed().cmp(&name))
     }
 
     /// All agents by name.

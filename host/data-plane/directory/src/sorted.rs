@@ -77,6 +77,18 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
         entries.skip(skip)
     }
 
+    /// The value of the key that `compare` finds equal. `compare` must agree with the keys' order.
+    pub fn find(&self, compare: impl Fn(&K) -> std::cmp::Ordering) -> Option<&V> {
+        let (last, others) = self.chunks.split_last()?;
+        let ends_before =
+            |chunk: &Chunk<K, V>| chunk.last().is_some_and(|(key, _)| compare(key).is_lt());
+        let chunk = others
+            .get(others.partition_point(ends_before))
+            .unwrap_or(last);
+        let index = chunk.binary_search_by(|(key, _)| compare(key)).ok()?;
+        chunk.get(index).map(|(_, value)| value)
+    }
+
     /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
@@ -166,6 +178,9 @@ mod tests {
                 let found: Vec<u8> = sorted.from(|key| *key < from).map(|(key, _)| *key).collect();
                 let expected: Vec<u8> = map.range(from..).map(|(key, _)| *key).collect();
                 prop_assert_eq!(found, expected);
+                for key in 0..=u8::MAX {
+                    prop_assert_eq!(sorted.find(|known| known.cmp(&key)), map.get(&key));
+                }
                 for chunk in &sorted.chunks {
                     prop_assert!((1..=CHUNK_MAX).contains(&chunk.len()));
                 }

@@ -3,6 +3,8 @@
 use kgents_directory::Agent;
 use kgents_ports::delegation::Role;
 use kgents_types::Operation;
+use std::array::from_fn;
+use std::sync::LazyLock;
 
 /// A step that has exemptions. No call is exempt from the steps that are not listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,9 @@ pub(super) enum Step {
     Budget,
     Intent,
 }
+
+/// The number of steps.
+const STEPS: usize = Step::Intent as usize + 1;
 
 /// The kind of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,8 +77,7 @@ pub(super) struct Case {
 pub struct Exemption {
     /// Its name in logs.
     pub name: &'static str,
-    /// The result of [`steps`].
-    steps: u16,
+    steps: &'static [Step],
     kinds: &'static [Kind],
     scope: Scope,
     reason: &'static str,
@@ -95,129 +99,128 @@ const MODELS: &[Kind] = &[Kind::Model, Kind::StoredResponse];
 pub const EXEMPTIONS: &[Exemption] = &[
     Exemption {
         name: "named-model",
-        steps: steps(&[Step::TargetReflexes]),
+        steps: &[Step::TargetReflexes],
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "the request names its model, so all its reflexes ran in the first step",
     },
     Exemption {
         name: "model-approval",
-        steps: steps(&[Step::Approval]),
+        steps: &[Step::Approval],
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "a policy with `@approval` loads only if it is about calls of agents",
     },
     Exemption {
         name: "model-ids",
-        steps: steps(&[Step::TaskOwner, Step::Conversation]),
+        steps: &[Step::TaskOwner, Step::Conversation],
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "an id belongs to a provider, so its owner is checked as providers are selected",
     },
     Exemption {
         name: "model-provider",
-        steps: steps(&[Step::Items, Step::RequestState, Step::ChainToken]),
+        steps: &[Step::Items, Step::RequestState, Step::ChainToken],
         kinds: MODELS,
         scope: Scope::Everywhere,
         reason: "a provider offers no MCP items, and makes no calls through the mesh",
     },
     Exemption {
         name: "stored-response",
-        steps: steps(&[Step::Chain, Step::RateLimit]),
+        steps: &[Step::Chain, Step::RateLimit],
         kinds: &[Kind::StoredResponse],
         scope: Scope::Everywhere,
         reason: "it starts no work, so an agent can clean up without a user",
     },
     Exemption {
         name: "message-state",
-        steps: steps(&[Step::RequestState]),
+        steps: &[Step::RequestState],
         kinds: MESSAGES,
         scope: Scope::Everywhere,
         reason: "only an MCP request has a `requestState`",
     },
     Exemption {
         name: "builtin-agent",
-        steps: steps(&[
+        steps: &[
             Step::Conversation,
             Step::ChainToken,
             Step::Budget,
             Step::Intent,
-        ]),
+        ],
         kinds: &[Kind::BuiltinMessage],
         scope: Scope::Everywhere,
         reason: "the mesh answers by itself, uses no tokens and shares no conversation",
     },
     Exemption {
         name: "mcp-named-server",
-        steps: steps(&[Step::TargetReflexes]),
+        steps: &[Step::TargetReflexes],
         kinds: MCP,
         scope: Scope::Everywhere,
         reason: "the request names its server, so that server's reflexes ran in the first step",
     },
     Exemption {
         name: "mcp-session",
-        steps: steps(&[Step::Conversation]),
+        steps: &[Step::Conversation],
         kinds: MCP,
         scope: Scope::Everywhere,
         reason: "the key of an MCP session includes its caller",
     },
     Exemption {
         name: "mcp-read",
-        steps: steps(&[Step::Chain, Step::RateLimit, Step::ChainToken, Step::Budget]),
+        steps: &[Step::Chain, Step::RateLimit, Step::ChainToken, Step::Budget],
         kinds: &[Kind::McpRead],
         scope: Scope::Everywhere,
         reason: "it calls no tool, so an agent can start up without a user or a budget",
     },
     Exemption {
         name: "sidecar-api-keys",
-        steps: steps(&[Step::OriginKey]),
+        steps: &[Step::OriginKey],
         kinds: ALL,
         scope: Scope::Sidecar,
         reason: "only the nucleus has the API keys",
     },
     Exemption {
         name: "outbound-token",
-        steps: steps(&[Step::ChainToken]),
+        steps: &[Step::ChainToken],
         kinds: ALL,
         scope: Scope::Outbound,
         reason: "the process that hands the call to the agent issues the token",
     },
     Exemption {
         name: "outbound-origin",
-        steps: steps(&[Step::ActAlone]),
+        steps: &[Step::ActAlone],
         kinds: ALL,
         scope: Scope::OutboundDelegated,
         reason: "a sidecar has only its own agent's policies for outbound calls",
     },
     Exemption {
         name: "other-cluster-pays",
-        steps: steps(&[Step::Budget]),
+        steps: &[Step::Budget],
         kinds: &[Kind::Message, Kind::Tool],
         scope: Scope::FromOtherCluster,
         reason: "the caller's own cluster pays, and counts the call under its cap",
     },
     Exemption {
         name: "failover",
-        steps: steps(&[Step::RequestReflexes]),
+        steps: &[Step::RequestReflexes],
         kinds: MESSAGES,
         scope: Scope::Failover,
         reason: "they ran for the first attempt, and must see a request once",
     },
 ];
 
-impl Step {
-    const fn bit(self) -> u16 {
-        1 << self as u16
-    }
-}
-
-/// A set of steps, which every call searches a dozen times.
-const fn steps(list: &[Step]) -> u16 {
-    match list {
-        [] => 0,
-        [first, rest @ ..] => first.bit() | steps(rest),
-    }
-}
+/// The rows of [`EXEMPTIONS`] by kind and step, since every call looks up a dozen steps.
+static ROWS: LazyLock<[[Vec<&Exemption>; STEPS]; ALL.len()]> = LazyLock::new(|| {
+    from_fn(|kind| {
+        from_fn(|step| {
+            let covers = |row: &&Exemption| {
+                row.steps.iter().any(|known| *known as usize == step)
+                    && row.kinds.iter().any(|known| *known as usize == kind)
+            };
+            EXEMPTIONS.iter().filter(covers).collect()
+        })
+    })
+});
 
 impl Kind {
     /// The kind of an operation. `agent` is its target, once that is known.
@@ -237,10 +240,10 @@ impl Case {
     /// Whether `step` applies to the call.
     #[inline]
     pub fn needs(self, step: Step) -> bool {
-        let covers = |row: &&Exemption| {
-            row.steps & step.bit() != 0 && row.kinds.contains(&self.kind) && self.is_in(row.scope)
-        };
-        let Some(Exemption { name, reason, .. }) = EXEMPTIONS.iter().find(covers) else {
+        let of_kind = ROWS.get(self.kind as usize);
+        let rows = of_kind.and_then(|by_step| by_step.get(step as usize));
+        let row = rows.and_then(|rows| rows.iter().find(|row| self.is_in(row.scope)));
+        let Some(Exemption { name, reason, .. }) = row else {
             return true;
         };
         tracing::trace!(?step, exemption = name, reason, "skipped an admission step");
@@ -256,5 +259,25 @@ impl Case {
             Scope::FromOtherCluster => self.is_from_other_cluster,
             Scope::Failover => self.is_failover,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_has_each_row_under_exactly_its_kinds_and_steps() {
+        let mut pairs = 0;
+        for row in EXEMPTIONS {
+            for kind in row.kinds {
+                for step in row.steps {
+                    let rows = &ROWS[*kind as usize][*step as usize];
+                    assert!(rows.iter().any(|found| found.name == row.name));
+                    pairs += 1;
+                }
+            }
+        }
+        assert_eq!(ROWS.iter().flatten().flatten().count(), pairs);
     }
 }
