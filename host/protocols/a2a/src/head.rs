@@ -213,7 +213,7 @@ impl RequestHead<'_> {
         };
         let present = PROPAGATED_NAMES
             .iter()
-            .filter(|name| self.headers.contains_key(*name));
+            .filter(|name| contains(self.headers, name));
         present.filter_map(header).collect()
     }
 
@@ -264,10 +264,8 @@ impl RequestHead<'_> {
 /// URIs. Repeated headers are joined (RFC 9110 §5.2).
 #[must_use]
 pub fn extensions(headers: &HeaderMap) -> Option<String> {
-    let name = match headers.contains_key(&EXTENSIONS) {
-        true => &EXTENSIONS,
-        false => &EXTENSIONS_OLD,
-    };
+    let names = [&EXTENSIONS, &EXTENSIONS_OLD];
+    let name = names.into_iter().find(|name| contains(headers, name))?;
     let mut values = headers.get_all(name).iter().filter_map(|value| {
         value
             .to_str()
@@ -288,6 +286,12 @@ pub fn extensions(headers: &HeaderMap) -> Option<String> {
 #[must_use]
 pub fn is_visible_to_reflexes(name: &str) -> bool {
     name == "user-agent" || (name.starts_with("x-") && !is_sensitive(name))
+}
+
+/// Whether a rare header is present. Comparing a few names costs less than hashing one.
+#[must_use]
+pub fn contains(headers: &HeaderMap, name: &HeaderName) -> bool {
+    headers.keys().any(|present| present == name)
 }
 
 fn is_sensitive(name: &str) -> bool {

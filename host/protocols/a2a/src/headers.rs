@@ -1,8 +1,5 @@
 //! Writes the `kgents-*` response headers, and strips hop-by-hop and reserved headers.
 
-use std::borrow::Cow;
-
-use bytes::Bytes;
 use http::header::{
     CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
@@ -14,60 +11,69 @@ use crate::head::{EXTENSIONS_HEADER, EXTENSIONS_HEADER_OLD};
 /// The prefix of the headers that only the mesh may set.
 pub const PREFIX: &str = "kgents-";
 
-/// In the order of the values in [`add_of_reply`].
-static OF_REPLY: [HeaderName; 12] = [
-    HeaderName::from_static("kgents-event"),
-    HeaderName::from_static("kgents-agent"),
-    HeaderName::from_static("kgents-cluster"),
-    HeaderName::from_static("kgents-method"),
-    HeaderName::from_static("kgents-confidence"),
-    HeaderName::from_static("kgents-fallback"),
-    HeaderName::from_static("kgents-encoder"),
-    HeaderName::from_static("kgents-degraded"),
-    HeaderName::from_static("kgents-deprecated"),
-    HeaderName::from_static("kgents-missing"),
-    // Callers of each A2A version look for that version's header.
-    HeaderName::from_static(EXTENSIONS_HEADER),
-    HeaderName::from_static(EXTENSIONS_HEADER_OLD),
-];
+const EVENT: HeaderName = HeaderName::from_static("kgents-event");
+const AGENT: HeaderName = HeaderName::from_static("kgents-agent");
+const CLUSTER: HeaderName = HeaderName::from_static("kgents-cluster");
+const METHOD: HeaderName = HeaderName::from_static("kgents-method");
+const CONFIDENCE: HeaderName = HeaderName::from_static("kgents-confidence");
+const FALLBACK: HeaderName = HeaderName::from_static("kgents-fallback");
 
 /// Adds the `kgents-*` and extension headers of a response. Invalid header values are skipped.
 pub fn add_of_reply(head: &ReplyHead, headers: &mut HeaderMap) {
-    let confidence = head.confidence.filter(|value| value.is_finite());
-    let confidence = confidence.map(|value| match value {
+    if !head.event.is_empty() {
+        append(headers, EVENT, &head.event);
+    }
+    if let Some(agent) = &head.agent {
+        append(headers, AGENT, agent);
+    }
+    if let Some(cluster) = &head.cluster {
+        append(headers, CLUSTER, cluster);
+    }
+    if let Some(method) = &head.method {
+        append(headers, METHOD, method);
+    }
+    if head.confidence == Some(1.0) {
         // As for every call by name. Formatting a float is slow.
-        1.0 => Cow::Borrowed("1.0000"),
-        _ => format!("{value:.4}").into(),
-    });
+        headers.append(CONFIDENCE, const { HeaderValue::from_static("1.0000") });
+    } else if let Some(value) = head.confidence.filter(|value| value.is_finite()) {
+        append(headers, CONFIDENCE, &format!("{value:.4}"));
+    }
+    let fallback = if head.fallback { "true" } else { "false" };
+    headers.append(FALLBACK, HeaderValue::from_static(fallback));
     let missing = Some(head.missing.join(", ")).filter(|names| !names.is_empty());
-    let texts = [
-        Some(head.event.as_str()).filter(|event| !event.is_empty()),
-        head.agent.as_deref(),
-        head.cluster.as_deref(),
-        head.method.as_deref(),
-        confidence.as_deref(),
-        Some(if head.fallback { "true" } else { "false" }),
-        head.encoder.as_deref(),
-        head.degraded.as_deref(),
-        head.deprecated.as_deref(),
-        missing.as_deref(),
-        head.extensions.as_deref(),
-        head.extensions.as_deref(),
-    ];
-    // The values share one buffer.
-    let mut values = String::with_capacity(texts.iter().flatten().map(|text| text.len()).sum());
-    values.extend(texts.iter().flatten().copied());
-    let mut values = Bytes::from(values);
-    for (name, text) in OF_REPLY.iter().zip(&texts) {
-        let Some(text) = text else { continue };
-        if let Ok(value) = HeaderValue::from_maybe_shared(values.split_to(text.len())) {
-            headers.append(name, value);
+    for (name, text) in [
+        ("kgents-encoder", head.encoder.as_deref()),
+        ("kgents-degraded", head.degraded.as_deref()),
+        ("kgents-deprecated", head.deprecated.as_deref()),
+        ("kgents-missing", missing.as_deref()),
+        // Callers of each A2A version look for that version's header.
+        (EXTENSIONS_HEADER, head.extensions.as_deref()),
+        (EXTENSIONS_HEADER_OLD, head.extensions.as_deref()),
+    ] {
+        if let Some(text) = text {
+            append(headers, HeaderName::from_static(name), text);
         }
     }
     for (name, value) in &head.headers {
-        if let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), HeaderValue::from_str(value)) {
-            headers.append(name, value);
+        if let Ok(name) = name.parse() {
+            append(headers, name, value);
         }
+    }
+}
+
+fn append(headers: &mut HeaderMap, name: HeaderName, text: &str) {
+    if let Ok(value) = HeaderValue::from_str(text) {
+        headers.append(name, value);
+    }
+}
+
+/// The value of a `Content-Type` or `Accept` header. The usual one is validated at compile time.
+#[must_use]
+pub fn media_type(text: &'static str) -> HeaderValue {
+    const JSON: &str = "application/json";
+    match text {
+        JSON => const { HeaderValue::from_static(JSON) },
+        _ => HeaderValue::from_static(text),
     }
 }
 

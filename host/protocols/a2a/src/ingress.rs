@@ -13,6 +13,7 @@ use kgents_types::{Call, Failure, FailureKind, InferenceApi, Payload, ReplyHead}
 use crate::decode::{decode, decode_routed};
 use crate::exchange_wire::WireError;
 use crate::head::RequestHead;
+use crate::headers::{add_of_reply, media_type};
 use crate::path::{Refusal, Route, accepts, is_model_path};
 use crate::reply::{Encoded, ReplyBinding, ReplyShape};
 use crate::{content_encoding, openai};
@@ -66,8 +67,8 @@ pub fn bearer_in(headers: &HeaderMap, name: HeaderName) -> Option<String> {
         // Reject duplicates: a proxy may have checked the other one.
         return Some(String::new());
     }
-    let (scheme, token) = value.split_once(' ').unwrap_or_default();
-    let is_bearer = scheme.eq_ignore_ascii_case("bearer");
+    let (scheme, token) = value.split_at_checked("bearer ".len()).unwrap_or_default();
+    let is_bearer = scheme.eq_ignore_ascii_case("bearer ");
     Some(if is_bearer {
         token.trim().to_owned()
     } else {
@@ -257,9 +258,9 @@ pub fn stream_headers(head: &ReplyHead, content_type: &'static str) -> HeaderMap
 
 fn headers(head: &ReplyHead, content_type: &'static str) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(8);
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(CONTENT_TYPE, media_type(content_type));
     if !head.event.is_empty() {
-        crate::headers::add_of_reply(head, &mut headers);
+        add_of_reply(head, &mut headers);
     }
     headers
 }

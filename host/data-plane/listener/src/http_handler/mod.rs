@@ -114,7 +114,7 @@ impl HttpHandler {
             tls,
             stop,
             move |mut request, remote| {
-                if request.headers().contains_key(passthrough::DIGEST) {
+                if kgents_a2a::head::contains(request.headers(), &passthrough::DIGEST) {
                     request.extensions_mut().insert(remote.ip());
                 }
                 let handler = select(&mut request);

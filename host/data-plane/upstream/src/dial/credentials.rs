@@ -102,6 +102,11 @@ impl<'a> Callee<'a> {
         }
         Ok(None)
     }
+
+    /// Whether its requests carry an OAuth token, which is renewed after a 401.
+    pub fn uses_oauth(self) -> bool {
+        matches!(self.token_request(), Ok(Some(_)))
+    }
 }
 
 /// The SPIFFE IDs of a call's callers, the original one first.
@@ -139,7 +144,8 @@ impl CredentialProvider {
                 .hint("fix `spec.credentials` in the agent's card")
         };
         if let Some(request) = callee.token_request()? {
-            let token = self.tokens.of(callee.name, &request, now_ms).await;
+            // Boxed, so that it does not enlarge every call's future.
+            let token = Box::pin(self.tokens.of(callee.name, &request, now_ms)).await;
             let token = token.map_err(|error| match error {
                 TokenError::Refused(code) => exchange_refused(callee.name, &code),
                 TokenError::Failed(reason) if callee.is_per_user() => {
@@ -171,7 +177,7 @@ impl CredentialProvider {
         url: String,
         outgoing: Outgoing,
     ) -> Result<Reply, Error> {
-        if !matches!(callee.token_request(), Ok(Some(_))) {
+        if !callee.uses_oauth() {
             return pool.follow(url, outgoing).await;
         }
         let mut retry = outgoing.clone();

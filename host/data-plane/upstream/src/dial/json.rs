@@ -128,24 +128,31 @@ impl UpstreamClient {
         request: UpstreamRequest,
         call_context: &CallContext<'_>,
     ) -> Result<Reply, Failure> {
-        let mut headers = self
-            .headers(agent, request.accept, request.content_type, call_context)
-            .await?;
-        if request.old {
-            use_legacy_headers(&mut headers);
-        }
-        let outgoing = Outgoing {
-            method: request.method,
-            headers,
-            body: request.body,
-            pod,
+        let build = || async {
+            let mut headers = self
+                .headers(agent, request.accept, request.content_type, call_context)
+                .await?;
+            if request.old {
+                use_legacy_headers(&mut headers);
+            }
+            Ok::<_, Failure>(Outgoing {
+                method: request.method.clone(),
+                headers,
+                body: request.body.clone(),
+                pod,
+            })
         };
-        let (callee, now_ms) = (Callee::agent(agent, call_context), self.clock.now_ms());
-        let reply = self
-            .credentials
-            .send(&self.pool, callee, now_ms, request.url, outgoing)
-            .await
-            .map_err(|error| request_failed(agent, &error))?;
+        let (callee, outgoing) = (Callee::agent(agent, call_context), build().await?);
+        let reply = if callee.uses_oauth() {
+            let now_ms = self.clock.now_ms();
+            // Boxed, so that it does not enlarge every call's future.
+            Box::pin((self.credentials).send(&self.pool, callee, now_ms, request.url, outgoing))
+                .await
+        } else {
+            let rebuild = || Box::pin(async { build().await.ok() });
+            self.pool.follow_with(request.url, outgoing, rebuild).await
+        };
+        let reply = reply.map_err(|error| request_failed(agent, &error))?;
         if callee.is_per_user() && matches!(reply.status.as_u16(), 401 | 403) {
             reply.discard();
             return Err(user_rejected(&agent.name));

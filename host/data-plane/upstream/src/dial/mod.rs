@@ -53,6 +53,7 @@ use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http2_conn::Http2Pool;
 use kgents_a2a::card::interface::STDIO_SCHEME;
+use kgents_a2a::headers::media_type;
 use kgents_a2a::{head, upstream};
 use kgents_approvals::Pins;
 use kgents_directory::{Agent, Freshness, RefetchResult};
@@ -214,7 +215,7 @@ impl UpstreamClient {
             Failure::new(FailureKind::Unreachable, message)
         };
         let mut headers = HeaderMap::with_capacity(HEADERS_CAPACITY);
-        headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
+        headers.insert(header::ACCEPT, media_type(accept));
         for (name, value) in call_context.trace.headers() {
             if let Ok(value) = value.try_into() {
                 headers.insert(HeaderName::from_static(name), value);
@@ -234,12 +235,15 @@ impl UpstreamClient {
             headers.insert(name, value.clone());
         }
         if let Some(content_type) = content_type {
-            let content_type = HeaderValue::from_static(content_type);
-            headers.insert(header::CONTENT_TYPE, content_type);
+            headers.insert(header::CONTENT_TYPE, media_type(content_type));
         }
-        let (callee, now_ms) = (Callee::agent(agent, call_context), self.clock.now_ms());
-        let added = self.credentials.add(&mut headers, callee, now_ms).await;
-        added.map_err(Failure::undelivered)?;
+        let callee = Callee::agent(agent, call_context);
+        if !callee.credentials.is_empty() {
+            let added = self
+                .credentials
+                .add(&mut headers, callee, self.clock.now_ms());
+            added.await.map_err(Failure::undelivered)?;
+        }
         Ok(headers)
     }
 
@@ -289,12 +293,14 @@ impl UpstreamClient {
         operation: &Operation,
         call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
+        // The larger futures are boxed, so that they do not enlarge that of every call.
         match backend.interface.binding {
             Binding::Grpc => {
-                self.call_grpc(agent, backend, operation, call_context)
-                    .await
+                pin_in_place(|| self.call_grpc(agent, backend, operation, call_context)).await
             }
-            Binding::Mcp => self.call_mcp(agent, backend, operation, call_context).await,
+            Binding::Mcp => {
+                pin_in_place(|| self.call_mcp(agent, backend, operation, call_context)).await
+            }
             Binding::JsonRpc | Binding::HttpJson => {
                 self.call_json(agent, backend, operation, call_context)
                     .await

@@ -136,7 +136,8 @@ impl Pool {
         loop {
             let (mut connection, is_new) = match origin.take() {
                 Some(connection) => (connection, false),
-                None => (Box::new(self.connect(&origin).await?), true),
+                // The future is boxed, so that it does not enlarge that of every call.
+                None => (Box::new(Box::pin(self.connect(&origin)).await?), true),
             };
             match connection.send(request).await {
                 Ok(response) => return Ok(Reply::new(response, connection, origin)),

@@ -14,27 +14,37 @@ impl Pool {
     ///
     /// # Errors
     /// As [`Pool::send`].
-    pub(super) async fn follow(
+    pub(super) async fn follow(&self, url: String, outgoing: Outgoing) -> Result<Reply, Error> {
+        // The original is sent, since it has room for the further headers and a clone has none.
+        let copy = outgoing.clone();
+        let rebuild = || std::future::ready(Some(copy.clone()));
+        self.follow_with(url, outgoing, rebuild).await
+    }
+
+    /// Like [`Self::follow`], but keeps no copy of the request. `rebuild` makes the request for a
+    /// redirect, which is not followed without one.
+    pub(super) async fn follow_with<F: Future<Output = Option<Outgoing>>>(
         &self,
         mut url: String,
         mut outgoing: Outgoing,
+        rebuild: impl Fn() -> F,
     ) -> Result<Reply, Error> {
+        let is_get = outgoing.method == Method::GET;
         for _ in 0..REDIRECTS_MAX {
-            // The original is sent, since it has room for the further headers and a clone has none.
-            let copy = outgoing.clone();
-            let reply = self
-                .send(url.clone(), std::mem::replace(&mut outgoing, copy))
-                .await?;
+            let reply = self.send(url.clone(), outgoing).await?;
             let keeps_request = match reply.status {
                 StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
-                status => status.is_redirection() && outgoing.method == Method::GET,
+                status => status.is_redirection() && is_get,
             };
             let location = location(&reply).filter(|_| keeps_request);
             let Some(next) = location.and_then(|location| within_origin(&url, location)) else {
                 return Ok(reply);
             };
+            let Some(rebuilt) = rebuild().await else {
+                return Ok(reply);
+            };
             reply.discard();
-            url = next;
+            (url, outgoing) = (next, rebuilt);
         }
         self.send(url, outgoing).await
     }

@@ -394,6 +394,25 @@ async fn a_redirect_is_not_followed() {
 }
 
 #[tokio::test]
+async fn a_redirect_repeats_the_whole_request_and_a_loop_ends() {
+    let redirect = "HTTP/1.1 307 Temporary Redirect\r\nlocation: /\r\ncontent-length: 0\r\n\r\n";
+    let server = server(redirect, false).await;
+    let world = world(&server.url, serde_json::json!("svid"), &[Rule::Loopback]);
+    let kind = world.fails(&send(), LONG_TIMEOUT).await;
+    assert_eq!(kind, FailureKind::Unreachable);
+    let request = server.request();
+    for part in [
+        "POST ",
+        "authorization: Bearer ",
+        "traceparent: ",
+        "SendMessage",
+    ] {
+        assert!(request.contains(part), "{part}");
+    }
+    assert_eq!(*server.seen.lock().unwrap(), [request.as_str(); 4]);
+}
+
+#[tokio::test]
 async fn a_card_fetch_retries_without_the_version_header() {
     let response = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n";
     for (response, versions) in [(ANSWER, vec![true]), (response, vec![true, false])] {
