@@ -42,7 +42,7 @@ jobs:
         # A Linux binary needs the glibc that it was built with, or a later one.
         runner: [ubuntu-22.04, ubuntu-22.04-arm, macos-15-intel, macos-15]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
         with:
@@ -56,7 +56,10 @@ jobs:
           for formula in gnu-tar coreutils; do
             echo "$(brew --prefix "$formula")/libexec/gnubin" >>"$GITHUB_PATH"
           done
-      - run: cargo xtask dist --lto
+      - if: runner.os == 'macOS'
+        run: cargo xtask dist --lto
+      - if: runner.os == 'Linux'
+        run: rustup component add llvm-tools && cargo xtask dist --lto --pgo
       - run: cargo xtask dist --verify
       - uses: actions/upload-artifact@v4
         with:
@@ -74,7 +77,7 @@ jobs:
           - { runner: ubuntu-24.04, arch: amd64 }
           - { runner: ubuntu-24.04-arm, arch: arm64 }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 240
     permissions:
       contents: read
       packages: write
@@ -90,7 +93,7 @@ jobs:
         run: rustup toolchain install --no-self-update
       - run: sudo apt-get update -q && sudo apt-get install -y -q skopeo
       - run: cargo xtask build --lto
-      - run: cargo xtask image --lto
+      - run: rustup component add llvm-tools && cargo xtask image --lto --pgo
       - name: Push the images of this architecture
         env:
           TOKEN: ${{ github.token }}

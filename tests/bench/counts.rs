@@ -6,12 +6,15 @@
 
 mod callgrind;
 mod perf;
+mod training;
+
+pub use training::train;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use kgents_tests::process::is_installed;
+use kgents_tests::process::{Killed, is_installed};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
@@ -93,6 +96,16 @@ trait Counter {
         pids: &[u32],
         work: impl FnOnce() -> Result<()>,
     ) -> Result<Self::Counts>;
+
+    /// Ends a sidecar after its case. Dropping kills it.
+    fn stop_sidecar(&self, _sidecar: Killed) -> Result<()> {
+        Ok(())
+    }
+
+    /// Ends the mesh after the last case. Dropping kills it.
+    fn stop_mesh(&self, _mesh: Mesh) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// Counts with each tool that is available, and names the others in a note.
@@ -176,7 +189,8 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
         target,
         &[caller.0.id(), callee.0.id()],
     )?];
-    drop((caller, callee));
+    counter.stop_sidecar(caller)?;
+    counter.stop_sidecar(callee)?;
 
     if !launcher.is_empty() {
         mesh = mesh.stop()?.up_with(&launcher)?;
@@ -200,6 +214,7 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
     ] {
         counts.push(count(case, target, &[mesh.pid()])?);
     }
+    counter.stop_mesh(mesh)?;
     Ok(counts)
 }
 

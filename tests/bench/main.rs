@@ -162,10 +162,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let ended = if words.first().is_some_and(|word| word == agent::COMMAND) {
-        agent::serve()
-    } else {
-        parse(&words).and_then(|arguments| measure(&arguments))
+    let ended = match words.as_slice() {
+        [command, ..] if command == agent::COMMAND => agent::serve(),
+        [command, work] if command == "train" => counts::train(work.as_ref()),
+        _ => parse(&words).and_then(|arguments| measure(&arguments)),
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,

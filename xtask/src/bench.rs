@@ -5,8 +5,8 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Result;
 
-use crate::build;
 use crate::workspace::{Workspace, step};
+use crate::{build, pgo};
 
 /// The benchmark program. Example names must be unique in the workspace.
 const EXAMPLE: &str = "bench";
@@ -50,23 +50,13 @@ pub struct Arguments {
 /// When it does not build, or a measurement failed.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     build::components(workspace, build::Scope::Tests)?;
-    let mut programs = workspace.cargo_native("build");
-    programs.args(["-p", "kgents-tests", "--no-default-features"]);
-    programs.args(["--features", "kgents-tests/valgrind"]);
-    programs.args([
-        "--bin",
-        "kgents",
-        "--bin",
-        "kgents-sidecar",
-        "--example",
-        EXAMPLE,
-    ]);
-    // Allocations are counted by the names of the allocator's functions.
-    for package in ["kgents", "kgents-sidecar"] {
-        let symbols = format!("profile.release.package.{package}.strip='none'");
-        programs.args(["--config", &symbols]);
+    let mut programs = workspace.cargo_bench();
+    programs.args(["--bin", "kgents", "--bin", "kgents-sidecar"]);
+    // With PGO, the benchmarks are built first, for the training run.
+    if !workspace.uses_pgo {
+        programs.args(["--example", EXAMPLE]);
     }
-    step("binary and benchmarks", &mut programs)?;
+    pgo::build(workspace, "programs", &mut programs)?;
     let mut measurement = Command::new(workspace.example(EXAMPLE));
     if arguments.subject.as_deref() == Some("reflex") {
         let folder = workspace.target.join("bench-cel");

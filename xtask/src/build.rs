@@ -13,9 +13,9 @@ use anyhow::{Context, Result, bail};
 use wit_component::{ComponentEncoder, StringEncoding, dummy_module, embed_component_metadata};
 use wit_parser::{ManglingAndAbi, Resolve};
 
-use crate::faces;
 use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
 use crate::workspace::{Workspace, headline, read, step, write};
+use crate::{faces, pgo};
 
 /// The five deciders: names of their folders, worlds and components.
 const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
@@ -73,23 +73,24 @@ pub fn binaries(workspace: &Workspace) -> Result<()> {
 /// A missing prerequisite, or the first step that failed.
 pub fn cli(workspace: &Workspace, scope: Scope) -> Result<()> {
     components(workspace, scope)?;
-    step(
-        "binary",
-        workspace.cargo_native("build").args(["--bin", "kgents"]),
-    )?;
+    let mut build = workspace.cargo_native("build");
+    build.args(["--bin", "kgents"]);
+    // The training run needs sidecars.
+    build.args(workspace.uses_pgo.then_some("--bin=kgents-sidecar"));
+    pgo::build(workspace, "binary", &mut build)?;
     eprintln!("built {}", workspace.binary("kgents").display());
     Ok(())
 }
 
 /// Builds `kgents-sidecar` for shipping. It is selected alone, because the features of `kgents`
-/// would link Cranelift into it.
+/// would link Cranelift into it. With PGO, `kgents` must be built already.
 ///
 /// # Errors
 /// A missing prerequisite, or the first step that failed.
 pub fn sidecar(workspace: &Workspace) -> Result<()> {
     components(workspace, Scope::Embedded)?;
     let mut build = workspace.cargo_in_profile("build");
-    step("sidecar", build.args(["-p", "kgents-sidecar"]))?;
+    pgo::build(workspace, "sidecar", build.args(["-p", "kgents-sidecar"]))?;
     println!("{}", workspace.binary("kgents-sidecar").display());
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! the command that repeats it.
 //!
 //! In reading order: [`workspace`] (paths, running commands), [`prerequisites`], [`disk`], [`build`] (with
-//! [`faces`]), then one module per command. [`nextest`] runs tests, and [`test_report`] counts
+//! [`faces`] and [`pgo`]), then one module per command. [`nextest`] runs tests, and [`test_report`] counts
 //! their results.
 
 mod bench;
@@ -19,6 +19,7 @@ mod install;
 mod launch;
 mod model;
 mod nextest;
+mod pgo;
 mod postgres;
 mod prerequisites;
 mod test;
@@ -42,6 +43,9 @@ struct Arguments {
     /// Use Cargo's `dist` profile instead of `release`, as published packages do.
     #[arg(long, global = true)]
     lto: bool,
+    /// Use profile-guided optimisation, as published Linux packages do; needs rustup's `llvm-tools`.
+    #[arg(long, global = true)]
+    pgo: bool,
 }
 
 #[derive(Subcommand)]
@@ -152,9 +156,11 @@ impl Arguments {
         match (is_optimised, self.lto) {
             (true, true) => Ok(Profile::Dist),
             (true, false) => Ok(Profile::Release),
-            (false, false) => Ok(Profile::Dev),
-            (false, true) => {
-                anyhow::bail!("only `build`, `install`, `dist`, `image` and `bench` take `--lto`")
+            (false, false) if !self.pgo => Ok(Profile::Dev),
+            (false, _) => {
+                anyhow::bail!(
+                    "only `build`, `install`, `dist`, `image` and `bench` take `--lto` and `--pgo`"
+                )
             }
         }
     }
@@ -172,7 +178,11 @@ impl Command {
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse()) {
+    let result = match std::env::var(pgo::FLAG_VARIABLE) {
+        Ok(flag) => pgo::wrap_rustc(&flag),
+        Err(_) => run(Arguments::parse()),
+    };
+    match result {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -182,11 +192,20 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    let workspace = Workspace::find(arguments.profile()?)?;
+    let mut workspace = Workspace::find(arguments.profile()?)?;
+    if arguments.pgo {
+        pgo::profdata()?;
+        workspace.uses_pgo = true;
+    }
     disk::ensure(&workspace, arguments.command.disk_gb())?;
     let success = |()| ExitCode::SUCCESS;
     match arguments.command {
-        Command::Build { sidecar: true, .. } => build::sidecar(&workspace).map(success),
+        Command::Build { sidecar: true, .. } => {
+            if workspace.uses_pgo {
+                build::cli(&workspace, Scope::Embedded)?;
+            }
+            build::sidecar(&workspace).map(success)
+        }
         Command::Build {
             components: true, ..
         } => build::components(&workspace, Scope::Embedded).map(success),

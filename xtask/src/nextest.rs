@@ -122,6 +122,7 @@ mod tests {
         let checkout = Workspace::find(Profile::Dev).unwrap();
         let workspace = Workspace {
             profile: Profile::Dev,
+            uses_pgo: false,
             target: root.join("built"),
             components: root.join("components"),
             root,

@@ -34,6 +34,8 @@ pub struct Workspace {
     pub components: PathBuf,
     /// The profile of native builds.
     pub profile: Profile,
+    /// Whether binaries are built with profile-guided optimisation.
+    pub uses_pgo: bool,
 }
 
 /// A Cargo profile for native code.
@@ -94,6 +96,7 @@ impl Workspace {
             target,
             components,
             profile,
+            uses_pgo: false,
         })
     }
 
@@ -144,6 +147,19 @@ impl Workspace {
             command.arg("--workspace");
         } else {
             command.args(OPTIMISED_PACKAGES.iter().flat_map(|name| ["-p", name]));
+        }
+        command
+    }
+
+    /// `cargo build` with the packages and settings of the benchmarks, for the caller to narrow by target.
+    pub fn cargo_bench(&self) -> Command {
+        let mut command = self.cargo_native("build");
+        command.args(["-p", "kgents-tests", "--no-default-features"]);
+        command.args(["--features", "kgents-tests/valgrind"]);
+        // Allocations are counted by the names of the allocator's functions.
+        for package in ["kgents", "kgents-sidecar"] {
+            let symbols = format!("profile.release.package.{package}.strip='none'");
+            command.args(["--config", &symbols]);
         }
         command
     }
