@@ -96,7 +96,7 @@ impl UpstreamClient {
             let mut reply = self.send(agent, pod, request, call_context).await?;
             if let Some(to) = redirect::target(&reply) {
                 let message = format!(
-                    "the agent redirects to `{to}` (HTTP {}); only 307 and 308 within its origin are followed",
+                    "the agent redirects to `{to}` (HTTP {}); only 307 and 308 within its origin are followed, at most three times",
                     reply.status.as_u16()
                 );
                 return Err(Failure::new(FailureKind::Unreachable, message)
