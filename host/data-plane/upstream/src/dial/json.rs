@@ -149,7 +149,8 @@ impl UpstreamClient {
             Box::pin((self.credentials).send(&self.pool, callee, now_ms, request.url, outgoing))
                 .await
         } else {
-            let rebuild = || Box::pin(async { build().await.ok() });
+            let warn = |failure: &Failure| tracing::warn!(%failure, "cannot follow a redirect");
+            let rebuild = || Box::pin(async { build().await.inspect_err(warn).ok() });
             self.pool.follow_with(request.url, outgoing, rebuild).await
         };
         let reply = reply.map_err(|error| request_failed(agent, &error))?;

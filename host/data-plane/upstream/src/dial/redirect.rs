@@ -22,7 +22,7 @@ impl Pool {
     }
 
     /// Like [`Self::follow`], but keeps no copy of the request. `rebuild` makes the request for a
-    /// redirect, which is not followed without one.
+    /// redirect. If it returns `None`, the redirect is not followed.
     pub(super) async fn follow_with<F: Future<Output = Option<Outgoing>>>(
         &self,
         mut url: String,
