@@ -74,3 +74,36 @@ fn the_status_names_the_commands_for_a_cluster_that_is_restored_to_before_its_jo
     until_peer(&eu, "us", "state", "live");
     until_answered(&us, "/agents/parrot--eu");
 }
+
+#[test]
+fn both_sides_name_the_void_key_of_a_cluster_that_is_restored_to_before_a_rotation() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let (us, mut eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
+    let status = |mesh: &Mesh| mesh.json(&["federation", "status"]);
+    let is_named = |mesh: &Mesh| status(mesh).to_string().contains("`eu` uses a void key");
+    join(&eu, &us);
+    back_up(&mut eu);
+    eu.up();
+    eu.cli(&["federation", "rotate-key"]).ended(0);
+    until_peer(&us, "eu", "key", status(&eu)["key"].as_str().unwrap());
+    assert!(!is_named(&eu));
+
+    eu.stop();
+    restore(&eu);
+    eu.up();
+    eu.add(&agent);
+    until("the void key", || {
+        (is_named(&us) && is_named(&eu)).then_some(())
+    });
+    assert!(
+        eu.cli(&["federation", "rotate-key"])
+            .stderr
+            .contains("void key")
+    );
+
+    us.cli(&["federation", "evict", "eu"]).ended(0);
+    eu.cli(&["federation", "leave"]).ended(0);
+    join(&eu, &us);
+    until_answered(&us, "/agents/parrot--eu");
+    assert!(!is_named(&us) && !is_named(&eu));
+}

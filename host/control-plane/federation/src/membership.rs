@@ -217,6 +217,10 @@ impl Federation {
 
     pub(crate) async fn rotate_key(self: &Arc<Self>) -> Result<(), Failure> {
         self.check_member()?;
+        // The members would take a successor of a void key for a forgery.
+        if self.node.lock().has_void_key() {
+            return Err(refused(&crate::status::void_key(&self.settings.cluster)));
+        }
         tokio::task::block_in_place(|| {
             let _one_at_a_time = self.derived.lock();
             let identity = self.change_secrets(|secrets| {

@@ -81,6 +81,9 @@ impl Federation {
         problems.extend(own.and_then(|own| evicted_by(&node, own)).map(|by| {
             format!("this cluster was {by}; run `kgents federation leave`, then join again")
         }));
+        if node.has_void_key() && !node.is_evicted() {
+            problems.push(void_key(&settings.cluster));
+        }
         let is_absent =
             |primary: &&String| !self.is_primary() && self.view.load().named(primary).is_none();
         problems.extend(settings.primary.iter().filter(is_absent).map(|primary| {
@@ -119,6 +122,7 @@ impl Federation {
             Reachability::Expired => "expired",
         };
         if head.is_some() {
+            problems.extend(contact.has_void_key.then(|| void_key(entry.name())));
             problems.extend(self.problems_of(&[
                 Topic::Contact(*id),
                 Topic::UnknownTo(*id),
@@ -166,6 +170,15 @@ impl Federation {
             .filter_map(|topic| problems.get(topic).cloned())
             .collect()
     }
+}
+
+/// Describes a cluster whose key is void, with the fix.
+pub(crate) fn void_key(cluster: &str) -> String {
+    format!(
+        "`{cluster}` uses a void key, as after a restore to before `rotate-key`, so the other members \
+         ignore its changes; run `kgents federation evict {cluster}` on another member, then \
+         `kgents federation leave` on `{cluster}`, and join again"
+    )
 }
 
 fn evicted_by(node: &Node, entry: &Verified) -> Option<String> {

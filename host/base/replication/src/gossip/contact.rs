@@ -62,6 +62,8 @@ pub struct Contact {
     pub skew_ms: i64,
     /// Its last fault, and how many it has had.
     pub fault: Option<(Fault, u64)>,
+    /// Whether it signs with a key that it has rotated away, so that its heads are ignored.
+    pub has_void_key: bool,
     /// The start of the current run of failed outgoing exchanges. Idle time does not count, because
     /// two clusters of a large federation seldom gossip directly.
     pub(super) failing_since_ms: Option<u64>,

@@ -227,7 +227,7 @@ impl Verified {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Identity {
     id: Id,
-    rotations: Vec<Vec<u8>>,
+    pub(super) rotations: Vec<Vec<u8>>,
     seed: [u8; 32],
 }
 

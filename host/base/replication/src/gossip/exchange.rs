@@ -106,6 +106,7 @@ impl Node {
         if let Some((differing, theirs)) = &message.versions {
             let ours: BTreeMap<Id, Version> = self.versions(*differing).collect();
             let theirs: BTreeMap<Id, Version> = theirs.iter().copied().collect();
+            self.check_version(from, theirs.get(from));
             to_send.extend(newer(&ours, &theirs));
             answer.wanted_entries = newer(&theirs, &ours).take(ENTRIES_MAX).collect();
         }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::contact::{Contact, Fault};
-use super::entry::{Content, Digest, Entry, Head, Id, Identity, Listing, Verified, digest};
+use super::entry::{
+    Content, Digest, Entry, Head, Id, Identity, Listing, Verified, Version, digest,
+};
 
 /// The maximum number of clusters in the table, including those that have left.
 pub(super) const CLUSTERS_MAX: usize = 2048;
@@ -53,6 +55,7 @@ pub struct Node {
     /// The peers not yet chosen in the current round-robin cycle.
     pub(super) turns: Vec<Id>,
     changes: u64,
+    has_void_key: bool,
 }
 
 pub(super) fn bucket(id: &Id) -> usize {
@@ -77,6 +80,7 @@ impl Node {
             summary: [0; BUCKETS],
             turns: Vec::new(),
             changes: 0,
+            has_void_key: false,
         };
         for entry in snapshot.entries {
             node.insert(entry.verify()?, 0);
@@ -135,6 +139,24 @@ impl Node {
     pub fn is_evicted(&self) -> bool {
         self.own()
             .is_some_and(|own| matches!(own.content, Content::Eviction(..)))
+    }
+
+    /// Whether a peer knows a later key of this cluster, as after a restore to before a rotation.
+    pub const fn has_void_key(&self) -> bool {
+        self.has_void_key
+    }
+
+    /// Notes whether the head that a peer currently presents as its own has a void key.
+    pub fn check_key(&mut self, head: &Verified) {
+        self.check_version(&head.subject(), Some(&head.version));
+    }
+
+    /// Like [`Self::check_key`]. `None` means that the peer has the same head as this cluster's table.
+    pub(super) fn check_version(&mut self, peer: &Id, presented: Option<&Version>) {
+        if let Some(known) = self.clusters.get_mut(peer) {
+            let keys = known.entry.version.keys;
+            known.contact.has_void_key = presented.is_some_and(|version| version.keys < keys);
+        }
     }
 
     /// Looks up an item by digest.
@@ -199,6 +221,15 @@ impl Node {
     /// The reason for refusing the entry.
     pub fn accept(&mut self, new: Arc<Verified>, now_ms: u64) -> Result<bool, Fault> {
         let id = new.subject();
+        // No head that this cluster can sign would replace that one.
+        if id == self.identity.id()
+            && matches!(new.content, Content::Head(..))
+            && new.entry.rotations.len() > self.identity.rotations.len()
+            && new.entry.rotations.starts_with(&self.identity.rotations)
+        {
+            self.has_void_key = true;
+            return Ok(false);
+        }
         match self.clusters.get(&id) {
             Some(known)
                 if new.version < known.entry.version

@@ -45,6 +45,7 @@ impl Federation {
         if node.cluster(&member.id).is_none() {
             return;
         }
+        node.check_key(&greeting.head);
         let own = node.identity().id();
         let about_self = own_head.into_iter().chain(eviction);
         let about_self = about_self.filter(|entry| entry.subject() == own);
