@@ -23,6 +23,7 @@ mod proposals;
 mod readiness;
 mod replicas;
 mod resources;
+mod services;
 mod sidecars;
 mod smoke;
 mod spinkube;
@@ -45,9 +46,11 @@ type Results = BTreeMap<String, bool>;
 
 /// Runs first in every cluster.
 const INSTALL: Scenario = ("install", smoke::install);
-const SCENARIOS: [Scenario; 16] = [
+const SCENARIOS: [Scenario; 18] = [
     ("smoke", smoke::run),
     ("resources", resources::run),
+    ("headless", services::headless),
+    ("labels", services::labels),
     ("reflexes", resources::reflexes),
     ("readiness", readiness::run),
     ("tenancy", tenancy::run),

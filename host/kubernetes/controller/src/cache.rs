@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kgents_client::sync::{Key, Kind};
 use kgents_kubernetes_api::kinds;
 use kube::api::DynamicObject;
@@ -46,6 +47,29 @@ impl Cache {
     pub fn current(&self, kind: Kind) -> Option<&BTreeMap<Name, Arc<Item>>> {
         let watched = self.kinds.get(&kind).filter(|one| one.is_current)?;
         Some(&watched.items)
+    }
+
+    /// A Service, with each named target port replaced by its number if a pod has that port.
+    pub fn service(&self, name: &Name) -> Option<Arc<ServiceItem>> {
+        let stored = self.services.items.get(name)?;
+        let mut service = Arc::clone(stored);
+        let targets = stored.target_ports.iter();
+        for (port, _) in targets.filter(|(_, target)| matches!(target, IntOrString::String(_))) {
+            let slices = self.slices.items.range((name.0.clone(), String::new())..);
+            let numbers = slices
+                .take_while(|((namespace, _), _)| *namespace == name.0)
+                .filter(|(_, slice)| slice.service == name.1)
+                .filter_map(|(_, slice)| {
+                    let is_ready = slice.pods.iter().any(|pod| pod.is_ready);
+                    Some((is_ready, *slice.ports.get(port)?))
+                });
+            // During a rollout the pods can differ, and ready ones decide.
+            if let Some((_, number)) = numbers.max() {
+                let targets = &mut Arc::make_mut(&mut service).target_ports;
+                targets.insert(port.clone(), IntOrString::Int(number.into()));
+            }
+        }
+        Some(service)
     }
 }
 
@@ -141,6 +165,8 @@ pub(crate) struct ServiceItem {
     /// Whether a selector confines it to pods of its own namespace.
     pub has_selector: bool,
     pub is_headless: bool,
+    /// The `targetPort` of each port by name, if the Service is headless.
+    pub target_ports: BTreeMap<String, IntOrString>,
     /// Whether its primary IP family is IPv6.
     pub is_ipv6: bool,
     /// Its `kgents.io/` annotations, without that prefix.
@@ -161,6 +187,16 @@ impl ServiceItem {
             .and_then(|all| all.first())
             .is_some_and(|first| first == "IPv6");
         let ports = spec.and_then(|spec| spec.ports).unwrap_or_default();
+        let target_ports = ports
+            .iter()
+            .filter(|_| is_headless)
+            .filter_map(|port| {
+                Some((
+                    port.name.clone().unwrap_or_default(),
+                    port.target_port.clone()?,
+                ))
+            })
+            .collect();
         let ours = |(key, value): (String, String)| {
             Some((key.strip_prefix("kgents.io/")?.to_owned(), value))
         };
@@ -175,6 +211,7 @@ impl ServiceItem {
                 .collect(),
             has_selector,
             is_headless,
+            target_ports,
             is_ipv6,
             labels: labels.unwrap_or_default(),
             annotations,

@@ -9,8 +9,9 @@ use futures_util::StreamExt as _;
 use kgents_a2a::Card;
 use kgents_client::sync::Kind;
 use kgents_kubernetes_api::events::{Report, reference};
-use kgents_kubernetes_api::kinds;
+use kgents_kubernetes_api::{kinds, request};
 use kgents_types::{Binding, Payload};
+use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 use url::Url;
 
@@ -18,6 +19,7 @@ use crate::cache::{Cache, DISCOVERED, Item, Name, ServiceItem, digest};
 use crate::endpoint;
 use crate::pace::Backoff;
 use crate::shared::{Shared, paced};
+use crate::tracking::is_tracking;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(60);
 /// Long enough for the watch to deliver what was just written.
@@ -51,6 +53,9 @@ pub(crate) async fn run(shared: &Shared) {
         let results = futures_util::stream::iter(due).map(|(name, service)| async move {
             let last = known.get(&name).and_then(|it| it.fingerprint.as_ref());
             let result = discover(shared, &name, &service, last).await;
+            if result.is_err() {
+                remove_tracking_labels(shared, &name).await;
+            }
             (name, service, result)
         });
         let results: Vec<_> = results.buffer_unordered(CONCURRENCY_MAX).collect().await;
@@ -87,8 +92,8 @@ fn work(shared: &Shared, attempts: &mut BTreeMap<Name, Attempt>) -> Option<(Due,
         value.is_some_and(|value| value != "false")
     };
     attempts.retain(|name, _| is_annotated(name));
-    let is_due = |(name, service): &(&Name, &Arc<ServiceItem>)| {
-        let card = cards.get(*name);
+    let is_due = |(name, service): &(Name, Arc<ServiceItem>)| {
+        let card = cards.get(name);
         let has_waited = |last: &Attempt| {
             let wait = last.failure.as_ref().map(|(_, wait)| *wait);
             let wait = wait.unwrap_or(if card.is_some() {
@@ -96,14 +101,15 @@ fn work(shared: &Shared, attempts: &mut BTreeMap<Name, Attempt>) -> Option<(Due,
             } else {
                 SETTLE
             });
-            last.service != **service || last.at.elapsed() >= wait
+            last.service != *service || last.at.elapsed() >= wait
         };
-        is_annotated(name)
-            && card.is_none_or(|card| card.is_discovered())
-            && attempts.get(*name).is_none_or(has_waited)
+        card.is_none_or(|card| card.is_discovered()) && attempts.get(name).is_none_or(has_waited)
     };
-    let due = services.iter().filter(is_due);
-    let due = due.map(|(name, service)| (name.clone(), Arc::clone(service)));
+    let due = services
+        .keys()
+        .filter(|name| is_annotated(name))
+        .filter_map(|name| Some((name.clone(), cache.service(name)?)))
+        .filter(is_due);
     let orphans = cards
         .iter()
         .filter(|(name, card)| card.is_discovered() && !is_annotated(name));
@@ -167,6 +173,7 @@ async fn discover(
         false => spec(&fetch(&url).await?, &url)?,
     };
     let mut labels = service.labels.clone();
+    labels.retain(|key, _| !is_tracking(key, &service.labels));
     labels.insert(DISCOVERED.to_owned(), "true".to_owned());
     let cards = kinds::resource(Kind::AgentCard);
     let owner = json!({ "apiVersion": "v1", "kind": "Service", "name": name, "uid": service.uid });
@@ -187,6 +194,31 @@ async fn discover(
     let applied = shared.apply(&cards, namespace, &card).await;
     let applied = applied.map_err(|error| error.message)?;
     Ok(fingerprint(&Item::of(Kind::AgentCard, applied)))
+}
+
+/// Removes the tracking labels that an earlier release copied to a card. [`discover`] does so too,
+/// but only if the agent answers.
+async fn remove_tracking_labels(shared: &Shared, key: &Name) {
+    let labels_of = |cache: &Cache| {
+        let card = cache
+            .current(Kind::AgentCard)?
+            .get(key)
+            .filter(|card| card.is_discovered())?;
+        serde_json::from_value(card.document.pointer("/metadata/labels")?.clone()).ok()
+    };
+    let labels: BTreeMap<String, String> = labels_of(&shared.cache.lock()).unwrap_or_default();
+    let removed = labels.keys().filter(|key| is_tracking(key, &labels));
+    let removed: BTreeMap<_, _> = removed.map(|key| (key, Value::Null)).collect();
+    if removed.is_empty() {
+        return;
+    }
+    let (namespace, name) = key;
+    let api = shared.api(&kinds::resource(Kind::AgentCard), namespace);
+    let patch = Patch::Merge(json!({ "metadata": { "labels": removed } }));
+    let what = format!("remove labels of the AgentCard {namespace}/{name}");
+    if let Err(error) = request(&what, api.patch(name, &PatchParams::default(), &patch)).await {
+        shared.problems.report(ACTION, &error);
+    }
 }
 
 /// Reads the A2A card below a Service's URL. Redirects are not followed.

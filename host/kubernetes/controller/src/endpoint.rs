@@ -1,5 +1,6 @@
 //! Turns Services and short host names into URLs that the nucleus can call from its namespace.
 
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 use url::Url;
 
@@ -31,11 +32,20 @@ pub(crate) fn service_url(
             .or(service.ports.first())
             .ok_or_else(|| format!("the Service `{name}` has no port, or is an ExternalName"))?,
     };
+    // DNS returns the pods of a headless Service, and nothing translates the port.
+    let port = match service.target_ports.get(&port.0) {
+        None => port.1,
+        Some(IntOrString::Int(number)) => *number,
+        Some(IntOrString::String(target)) => {
+            return Err(format!(
+                "found no pod of the headless Service `{name}` with a port named `{target}`; start one, or set `targetPort` to a number"
+            ));
+        }
+    };
     let path = service.annotations.get("path").map_or(path, String::as_str);
     let path = path.trim_start_matches('/');
     Ok(format!(
-        "http://{name}.{namespace}.svc.{domain}:{}/{path}",
-        port.1
+        "http://{name}.{namespace}.svc.{domain}:{port}/{path}"
     ))
 }
 

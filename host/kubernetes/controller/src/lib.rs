@@ -30,6 +30,7 @@ mod spinkube;
 mod status;
 mod sync;
 mod tenancy;
+mod tracking;
 mod watch;
 
 pub use settings::Settings;

@@ -75,16 +75,16 @@ fn check_tenancy(
 /// The URL of the Service that has a card's name.
 fn own_service(item: &Item, cache: &Cache, mesh: MeshLocation<'_>) -> Result<String, Problem> {
     let (name, not_found) = (item.name(), |why| Problem::new("ServiceNotFound", why));
-    let service = cache.services.items.get(&name).ok_or_else(|| {
+    let service = cache.service(&name).ok_or_else(|| {
         not_found(format!(
             "there is no Service `{}` in this namespace; create it, or set `spec.interfaces`",
             item.key.name
         ))
     })?;
-    mesh.check_service(&name, service)
+    mesh.check_service(&name, &service)
         .map_err(|why| Problem::new(Problem::FORBIDDEN, why))?;
     let is_mcp = endpoint::is_mcp(item.spec("protocols"));
-    endpoint::service_url(&name, service, is_mcp, mesh.domain).map_err(not_found)
+    endpoint::service_url(&name, &service, is_mcp, mesh.domain).map_err(not_found)
 }
 
 impl DesiredResource<'_> {

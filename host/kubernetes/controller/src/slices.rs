@@ -106,8 +106,15 @@ impl<'a> Index<'a> {
         }
         let port = parsed.port_or_known_default()?;
         let (mut ready, mut not_ready) = (BTreeSet::new(), BTreeSet::new());
-        for slice in self.slices.get(&(name.0.as_str(), name.1.as_str()))? {
-            let Some(port) = target_port(service, slice, port) else {
+        let slices = self.slices.get(&(name.0.as_str(), name.1.as_str()))?;
+        let names = port_names(service, slices, port);
+        // A headless Service need not list its pods' ports.
+        let unlisted = (service.is_headless && names.is_empty()).then_some(port);
+        for slice in slices {
+            let listed = names
+                .iter()
+                .find_map(|name| slice.ports.get(*name).copied());
+            let Some(port) = listed.or(unlisted) else {
                 continue;
             };
             // A dual-stack Service has each pod in two slices.
@@ -150,15 +157,20 @@ fn service_name(host: &str, domain: &str) -> Option<Name> {
     (!namespace.contains('.')).then(|| (namespace.to_owned(), name.to_owned()))
 }
 
-/// Where the pods of a slice take connections to `port` of their Service.
-fn target_port(service: &ServiceItem, slice: &SliceItem, port: u16) -> Option<u16> {
-    // DNS returns the pods of a headless Service, and nothing translates the port.
-    if service.is_headless {
-        return Some(port);
-    }
-    let named = service.ports.iter();
-    let mut named = named.filter(|(_, number)| *number == i32::from(port));
-    named.find_map(|(name, _)| slice.ports.get(name).copied())
+/// The names of the Service's ports that `port` in a URL stands for. The URL of a headless Service
+/// may have the pods' own port, which goes first.
+fn port_names<'a>(service: &'a ServiceItem, slices: &[&SliceItem], port: u16) -> Vec<&'a String> {
+    let is_of_pods = |name: &String| {
+        slices
+            .iter()
+            .any(|slice| slice.ports.get(name) == Some(&port))
+    };
+    let ports = service.ports.iter();
+    let of_pods = ports
+        .clone()
+        .find(|(name, _)| service.is_headless && is_of_pods(name));
+    let of_service = ports.filter(|(_, number)| of_pods.is_none() && *number == i32::from(port));
+    of_service.chain(of_pods).map(|(name, _)| name).collect()
 }
 
 #[cfg(test)]
@@ -275,7 +287,7 @@ mod tests {
                 dual_stack.clone(),
                 "[[fd00::1]:81] []",
             ),
-            (json!({"clusterIP": "None"}), dual_stack, "[10.0.0.1:80] []"),
+            (json!({"clusterIP": "None"}), dual_stack, "[10.0.0.1:81] []"),
             // One pod in two slices.
             (
                 json!({}),
@@ -334,5 +346,35 @@ mod tests {
         }
         cache.slices.is_current = false;
         assert_eq!(pods_of_cards(&cache, &card("a", URL), MESH), None);
+    }
+
+    #[test]
+    fn a_headless_service_is_called_at_the_port_of_each_pod() {
+        let slices = [
+            slice(81, &[ready("1", "10.0.0.1")]),
+            slice(82, &[terminating("2", "10.0.0.2")]),
+        ];
+        let headless = |target: Value, slices: &[Value]| {
+            let ports = json!([{"name": "a2a", "port": 80, "targetPort": target}]);
+            cache(&json!({"clusterIP": "None", "ports": ports}), slices)
+        };
+        let name = ("a".to_owned(), "calc".to_owned());
+        let url = |cache: &Cache| {
+            crate::endpoint::service_url(&name, &cache.service(&name).unwrap(), false, "c")
+        };
+        let named = headless(json!("web"), &slices);
+        assert_eq!(url(&named).unwrap(), "http://calc.a.svc.c:81/");
+        assert_eq!(url(&headless(json!(81), &[])), url(&named));
+        assert!(
+            url(&headless(json!("web"), &[]))
+                .unwrap_err()
+                .contains("a port named `web`")
+        );
+        for (port, first, second) in [(80, 81, 82), (81, 81, 82), (82, 81, 82), (7, 7, 7)] {
+            assert_eq!(
+                found(&named, &card("a", &format!("http://calc.a:{port}"))),
+                format!("calc.a:{port} [10.0.0.1:{first}] [10.0.0.2:{second}]")
+            );
+        }
     }
 }
