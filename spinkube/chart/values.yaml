@@ -70,7 +70,8 @@ nucleus:
   resources:
     requests: { cpu: 100m, memory: 192Mi }
     limits: { memory: 2Gi }
-  # For example, Secrets that `mesh.encoder` or a card's `credentials` name.
+  # For example, Secrets that `mesh.encoder` or a card's `credentials` name, or the socket
+  # for `mesh.sidecars.spiffe_socket`.
   env: []
   volumes: []
   volumeMounts: []

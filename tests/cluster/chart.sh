@@ -22,6 +22,10 @@ has "$(render --set 'mesh.listen=[::]:8420')" '"admin": "[::]:8421"' '--listen=[
 has "$(render --set nucleus.securityContext.runAsUser=1000680000)" '"runAsUser":1000680000'
 has "$(render --set controller.priorityClassName=high,nucleus.podLabels.team=a,nucleus.serviceAccountAnnotations.role=b)" \
   'priorityClassName: "high"' 'team: a' '{"role":"b"}'
+has "$(render --set mesh.sidecars.spiffe_socket=unix:///spiffe/spire-agent.sock,mesh.sidecars.accept_pod_ids=true \
+  --set 'nucleus.volumes[0].name=spiffe,nucleus.volumes[0].csi.driver=csi.spiffe.io' \
+  --set 'nucleus.volumeMounts[0].name=spiffe,nucleus.volumeMounts[0].mountPath=/spiffe')" \
+  'unix:///spiffe/spire-agent.sock' 'driver: csi.spiffe.io' 'mountPath: /spiffe'
 has "users: $(render --set platformAssignsUser=true | grep -c 65532)" 'users: 0'
 
 upgrade=(helm upgrade kgents spinkube/chart -n kgents --dry-run=server --set mesh.trust_domain=other.example)

@@ -15,13 +15,15 @@ use crate::{cluster, dist, model, postgres};
 
 /// Prefixes of the skips that CI allows: tests that need special privileges or a program that no
 /// package manager has, and those that cannot apply to the Spin suite.
-const MAY_SKIP: [&str; 6] = [
+const MAY_SKIP: [&str; 8] = [
     "full-disk:",
     "network-namespaces:",
     "open-files:",
     "spin:",
     "cluster:",
     "spin-suite:",
+    "spire-agent:",
+    "spire-server:",
 ];
 
 /// Packages to select along with any other, so that dependencies get the features of the whole

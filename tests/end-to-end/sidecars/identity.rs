@@ -403,3 +403,37 @@ fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
         "{ran:?}"
     );
 }
+
+#[test]
+fn a_pod_id_is_an_agent_only_with_the_setting_and_until_it_is_revoked() {
+    for is_accepted in [false, true] {
+        let pair = Pair::start(&format!("sidecars: {{ accept_pod_ids: {is_accepted} }}"));
+        let (signer, issued_ms) = (authorities(&pair.mesh), now_ms());
+        let nucleus = pair.mesh.nucleus_url().trim_start_matches("http://");
+        let answers = |id: &str| {
+            let caller = svid(&pair.mesh, &signer, &format!("spiffe://{id}"), issued_ms);
+            [
+                (PARROT, pair.parrot.inbound(), "/"),
+                ("spiffe://mesh.local/nucleus", nucleus, "/agents/parrot"),
+            ]
+            .map(|(server, address, path)| {
+                post(caller.client(server).unwrap(), address, path, &hello()).contains("\"result\"")
+            })
+        };
+        let pod = "mesh.local/ns/shop/sa/writer";
+        assert_eq!(answers(pod), [is_accepted; 2]);
+        for id in [
+            "other.example/ns/shop/sa/writer",
+            "mesh.local/ns/a.shop/sa/writer",
+            "mesh.local/ns/shop/sa/writer/a",
+        ] {
+            assert_eq!(answers(id), [false; 2], "{id}");
+        }
+        pair.mesh
+            .cli(&["identity", "revoke", "writer.shop"])
+            .ended(0);
+        until("the revocation", || {
+            (answers(pod) == [false; 2]).then_some(())
+        });
+    }
+}

@@ -13,6 +13,7 @@ mod outages;
 pub mod pod;
 mod restores;
 mod revocation;
+mod spire;
 mod streams;
 mod trust_domain;
 

@@ -40,6 +40,12 @@ pub struct Sidecars {
     /// PEM files with further CAs that may issue SVIDs of this trust domain, such as SPIRE's;
     /// reloaded when they change.
     pub trust: Vec<String>,
+    /// A SPIFFE Workload API, such as `unix:///run/spire/agent.sock`. The mesh trusts the CAs that
+    /// it lists for this trust domain, and follows their rotation.
+    pub spiffe_socket: Option<String>,
+    /// If true, an SVID for `/ns/NAMESPACE/sa/ACCOUNT`, as SPIRE gives to pods, identifies the agent
+    /// `ACCOUNT.NAMESPACE`.
+    pub accept_pod_ids: bool,
 }
 
 impl Default for Sidecars {
@@ -49,6 +55,8 @@ impl Default for Sidecars {
             max_age: Span::of(MAX_AGE),
             allowance: ALLOWANCE_TOKENS,
             trust: Vec::new(),
+            spiffe_socket: None,
+            accept_pod_ids: false,
         }
     }
 }

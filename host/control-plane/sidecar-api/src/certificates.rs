@@ -3,6 +3,7 @@
 use crate::keys::Keys;
 use crate::services::Services;
 use crate::settings::Settings;
+use crate::workload_bundle::WorkloadBundle;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_exchange::Exchange;
 use kgents_identity::kubernetes::ServiceAccounts;
@@ -22,6 +23,8 @@ pub(crate) struct Certificates {
     pub keys: Keys,
     pub peers: Peers,
     pub settings: Settings,
+    /// From `sidecars.spiffe_socket`.
+    pub workload_bundle: WorkloadBundle,
     authorities: ArcSwap<Authorities>,
     /// From `sidecars.trust`.
     foreign: ArcSwap<Vec<Vec<u8>>>,
@@ -41,6 +44,7 @@ impl Certificates {
         let now_ms = exchange.clock.now_ms();
         let certificates = Self {
             authorities: ArcSwap::from_pointee(keys.authorities(&settings.trust_domain, now_ms)?),
+            workload_bundle: WorkloadBundle::open(&keys, &settings)?,
             keys,
             peers: Peers::default(),
             settings,
@@ -64,6 +68,10 @@ impl Certificates {
             ("the CA", self.read_authorities(now_ms)),
             ("the revocations", self.read_revoked()),
             ("sidecars.trust", self.read_foreign()),
+            (
+                "sidecars.spiffe_socket",
+                self.workload_bundle.save(&self.keys),
+            ),
             ("tls", self.read_files()),
             ("the nucleus's SVID", self.renew(now_ms)),
         ] {
@@ -90,6 +98,7 @@ impl Certificates {
             .certificates(self.settings.svid_ttl, self.exchange.clock.now_ms());
         own.into_iter()
             .chain(self.foreign.load().iter().cloned())
+            .chain(self.workload_bundle.certificates())
             .collect()
     }
 
@@ -172,8 +181,9 @@ impl Certificates {
                 now_ms,
                 &self.settings.hosts,
             )?;
-            self.peers
-                .install(Arc::new(Credentials::new(vec![svid], key, bundle)?));
+            let credentials = Credentials::new(vec![svid], key, bundle)?
+                .with_pod_ids(self.settings.published.accepts_pod_ids);
+            self.peers.install(Arc::new(credentials));
         }
         Ok(())
     }

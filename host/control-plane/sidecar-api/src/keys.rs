@@ -18,7 +18,7 @@ const ISSUED: &str = "issued.json";
 
 /// The `identity/` folder.
 #[derive(Clone, Debug)]
-pub struct Keys(Documents);
+pub struct Keys(pub(crate) Documents);
 
 impl Keys {
     /// Locates the folder among a mesh's documents.

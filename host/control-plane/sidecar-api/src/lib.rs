@@ -2,6 +2,7 @@
 //! their leases and accepts their audit records. It also provides TLS for the nucleus's listener.
 //!
 //! - [`keys`]: key files shared with the CLI. `certificates`: the CA and the listener's certificate.
+//! - `workload_bundle`: the CAs of a Workload API, such as SPIRE's.
 //! - `joins`, `members`: the known sidecars. `detour`: calls to them.
 //! - `publish`: snapshots of replicated state. `view`, `statements`, `model`: each identity's subset.
 //! - `routes`, `accounting`: request handlers. `quota`: their limits. `shipped`: audit record checks.
@@ -36,6 +37,7 @@ mod shipped;
 mod sidecars;
 mod statements;
 mod view;
+mod workload_bundle;
 
 pub use members::SidecarView;
 pub use services::Services;

@@ -143,7 +143,10 @@ impl Sidecars {
             bundle: self.certificates.bundle(),
         };
         self.signer
-            .sign(messages::trust_scope(nonce), &trust)
+            .sign(
+                messages::trust_scope(nonce),
+                &(trust, self.settings().published.accepts_pod_ids),
+            )
             .map(Bytes::from)
             .map_err(|_| bug())
     }

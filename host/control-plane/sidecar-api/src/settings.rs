@@ -17,6 +17,8 @@ pub struct Settings {
     pub requires_tls: bool,
     /// Files with further CAs of the trust domain.
     pub trust: Vec<PathBuf>,
+    /// A Workload API with further CAs of the trust domain.
+    pub spiffe_socket: Option<spiffe::transport::Endpoint>,
     /// The lifetime of an SVID.
     pub svid_ttl: Duration,
     /// How long a sidecar works without the nucleus.

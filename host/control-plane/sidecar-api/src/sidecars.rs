@@ -163,7 +163,8 @@ impl Sidecars {
                 let _ = spawn(Self::maintain).await;
             }
         };
-        tokio::join!(publishing, maintenance);
+        let following = self.certificates.workload_bundle.follow(self.settings());
+        tokio::join!(publishing, maintenance, following);
     }
 
     pub(crate) fn settings(&self) -> &Settings {

@@ -74,6 +74,9 @@ pub struct Settings {
     pub timeout_ms: u64,
     /// `sidecars.max_age`.
     pub age_ms_max: u64,
+    /// `sidecars.accept_pod_ids`.
+    #[serde(default)]
+    pub accepts_pod_ids: bool,
     /// The name of the nucleus's encoder, if it has one.
     pub encoder: Option<String>,
     /// `delegation`.

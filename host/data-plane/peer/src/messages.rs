@@ -52,6 +52,7 @@ pub const fn sync_scope(nonce: &str) -> Scope<'_> {
 }
 
 /// The trust bundle with which a sidecar verifies the nucleus. Its postcard format is frozen.
+/// The response appends `sidecars.accept_pod_ids`, which earlier releases neither send nor read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trust {
     /// The trust domain.

@@ -79,6 +79,8 @@ pub fn mutual(
         Handshake::Done(Some(leaf)) => leaf,
     };
     let certificate = Certificate::parse(leaf).map_err(|_| unknown(Refusal::WrongIdentity))?;
+    let certificate =
+        certificate.map_pod_id(peers.credentials().is_some_and(|own| own.accepts_pod_ids));
     match crate::identity::principal(&certificate.id, trust_domain) {
         None if certificate.id != kgents_svid::nucleus_id(trust_domain) => {
             Err(Some((Refusal::WrongIdentity, certificate.id)))

@@ -18,7 +18,7 @@ pub(crate) const ALPN: [&str; 2] = ["h2", "http/1.1"];
 /// An immutable TLS identity. It is replaced when the SVID is renewed or the bundle changes.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The parsed leaf certificate.
+    /// The parsed leaf certificate. A pod's ID is replaced by its agent's.
     pub certificate: Certificate,
     /// The SVID and its intermediates, in DER.
     pub chain: Vec<Vec<u8>>,
@@ -26,6 +26,8 @@ pub struct Credentials {
     pub key: Vec<u8>,
     /// The trusted CAs, in DER.
     pub bundle: Vec<Vec<u8>>,
+    /// Whether a peer with a pod's ID counts as its agent. False by default.
+    pub accepts_pod_ids: bool,
     certified: Arc<SingleCertAndKey>,
     pub(crate) signing_key: Arc<dyn SigningKey>,
     pub(crate) roots: Arc<RootCertStore>,
@@ -48,7 +50,8 @@ impl Credentials {
         let roots = roots(&bundle)?;
         let server = server(&roots, None, &certified)?;
         Ok(Self {
-            certificate,
+            certificate: certificate.map_pod_id(true),
+            accepts_pod_ids: false,
             chain,
             key,
             bundle,
@@ -58,6 +61,13 @@ impl Credentials {
             server,
             federated: Arc::default(),
         })
+    }
+
+    /// Sets [`Self::accepts_pod_ids`].
+    #[must_use]
+    pub const fn with_pod_ids(mut self, accepts_pod_ids: bool) -> Self {
+        self.accepts_pod_ids = accepts_pod_ids;
+        self
     }
 
     /// Returns the same SVID for a federation. It trusts these trust domains as well as its own.
@@ -104,7 +114,7 @@ impl Credentials {
             Some(bundle) => roots(bundle)?,
             None => Arc::clone(&self.roots),
         };
-        let builder = client(roots, server_id, revoked)?;
+        let builder = client(roots, server_id, revoked, self.accepts_pod_ids)?;
         let mut config =
             builder.with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&self.certified));
         config.resumption = Resumption::disabled();
@@ -116,7 +126,7 @@ impl Credentials {
     /// # Errors
     /// When the bundle is invalid.
     pub fn anonymous_client(bundle: &[Vec<u8>], server_id: &str) -> Result<ClientConfig, Error> {
-        Ok(client(roots(bundle)?, server_id, Arc::default())?.with_no_client_auth())
+        Ok(client(roots(bundle)?, server_id, Arc::default(), false)?.with_no_client_auth())
     }
 }
 
@@ -141,11 +151,13 @@ fn client(
     roots: Arc<RootCertStore>,
     server_id: &str,
     revoked: Arc<Revocations>,
+    accepts_pod_ids: bool,
 ) -> Result<ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, Error> {
     let verifier = ExpectedServer {
         roots,
         id: server_id.to_owned(),
         revoked,
+        accepts_pod_ids,
         algorithms: provider().signature_verification_algorithms,
     };
     Ok(ClientConfig::builder_with_provider(provider())

@@ -33,3 +33,15 @@ pub use verify::{Certificate, Refusal};
 pub fn nucleus_id(trust_domain: &str) -> String {
     format!("spiffe://{trust_domain}/nucleus")
 }
+
+/// Maps SPIRE's usual ID of a pod, `/ns/NAMESPACE/sa/ACCOUNT`, to `/agents/ACCOUNT.NAMESPACE` in the
+/// same trust domain. `None` for any other ID.
+pub fn agent_id_of_pod(id: &str) -> Option<String> {
+    match id.split('/').collect::<Vec<_>>()[..] {
+        // With a dot, the agent would belong to another namespace.
+        ["spiffe:", "", domain, "ns", namespace, "sa", account] if !namespace.contains('.') => {
+            Some(format!("spiffe://{domain}/agents/{account}.{namespace}"))
+        }
+        _ => None,
+    }
+}

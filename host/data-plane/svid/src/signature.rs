@@ -63,6 +63,7 @@ impl Credentials {
             first.is_some_and(|it| it.verify_signature(key, message, signature).is_ok())
         });
         let certificate = Certificate::of_peer(leaf, intermediates).ok();
+        let certificate = certificate.map(|signer| signer.map_pod_id(self.accepts_pod_ids));
         certificate.filter(|_| is_valid).ok_or_else(invalid)
     }
 }

@@ -57,6 +57,15 @@ impl Certificate {
         })
     }
 
+    /// Replaces a pod's ID by its agent's, if `accepts_pod_ids`. See [`crate::agent_id_of_pod`].
+    #[must_use]
+    pub fn map_pod_id(mut self, accepts_pod_ids: bool) -> Self {
+        if accepts_pod_ids && let Some(id) = crate::agent_id_of_pod(&self.id) {
+            self.id = id;
+        }
+        self
+    }
+
     /// Whether it has been revoked.
     pub fn is_revoked(&self, revoked: &Revocations) -> bool {
         let revoked_ms = revoked.revoked_ms(&self.id);
@@ -155,6 +164,7 @@ pub(crate) struct ExpectedServer {
     pub roots: Arc<RootCertStore>,
     pub id: String,
     pub revoked: Arc<Revocations>,
+    pub accepts_pod_ids: bool,
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -169,7 +179,8 @@ impl ServerCertVerifier for ExpectedServer {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let (parsed, all) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, all)?;
-        let certificate = Certificate::of_peer(leaf, intermediates)?;
+        let certificate =
+            Certificate::of_peer(leaf, intermediates)?.map_pod_id(self.accepts_pod_ids);
         if certificate.id != self.id {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
@@ -270,6 +281,7 @@ mod tests {
             roots: roots(&bundle).unwrap(),
             id,
             revoked: Arc::default(),
+            accepts_pod_ids: false,
             algorithms: provider().signature_verification_algorithms,
         };
         let of_client = |bundles| {

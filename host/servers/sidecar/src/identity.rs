@@ -14,6 +14,7 @@ use kgents_svid::{Credentials, KeyRequest, nucleus_id};
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::MtlsClient;
 use parking_lot::Mutex;
+use spiffe::X509Svid;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +41,7 @@ struct Parts {
     svid: Option<(Chain, Vec<u8>)>,
     /// The CAs from a Workload API.
     foreign: Vec<Vec<u8>>,
+    accepts_pod_ids: bool,
 }
 
 pub struct Identity {
@@ -195,6 +197,11 @@ impl Identity {
         })
     }
 
+    /// Follows `sidecars.accept_pod_ids`.
+    pub fn accept_pod_ids(&self, accepts: bool) -> anyhow::Result<()> {
+        self.update(|parts| parts.accepts_pod_ids = accepts)
+    }
+
     /// Fetches the signed bundle, and triggers a renewal if a rotation was missed. Refuses the
     /// bundle of another trust domain, since a running sidecar cannot change its identity.
     pub async fn fetch_trust(&self) -> anyhow::Result<Trust> {
@@ -221,7 +228,11 @@ impl Identity {
                 trust.trust_domain
             );
         }
+        let extended = self
+            .mesh_key
+            .verify::<(Trust, bool)>(messages::trust_scope(&nonce), &signed);
         self.update(|parts| {
+            parts.accepts_pod_ids = matches!(extended, Ok((_, true)));
             let before = parts.trust.replace(trust.clone());
             if before.is_some_and(|before| before.bundle != trust.bundle) {
                 self.renew_now.notify_one();
@@ -283,14 +294,10 @@ impl Identity {
             .with_context(|| format!("timed out waiting for an SVID from `{socket}`"))??;
         while let Some(context) = contexts.next().await {
             let context = context?;
-            let is_agent = |svid: &&Arc<spiffe::X509Svid>| {
-                kgents_peer::identity::principal(&svid.spiffe_id().to_string(), trust_domain)
-                    .is_some()
-            };
-            let svid = context.svids().iter().find(is_agent);
-            let svid = svid.ok_or_else(|| {
+            let svid = self.choose(context.svids(), trust_domain).ok_or_else(|| {
                 Refused(format!(
-                    "`{socket}` has no SVID like spiffe://{trust_domain}/agents/NAME"
+                    "`{socket}` has no SVID like spiffe://{trust_domain}/agents/NAME; one like \
+                     /ns/NAMESPACE/sa/ACCOUNT needs `sidecars.accept_pod_ids: true` in mesh.yaml"
                 ))
             })?;
             let der = |all: &[spiffe::cert::Certificate]| {
@@ -310,6 +317,23 @@ impl Identity {
             })?;
         }
         Ok(RETRY)
+    }
+
+    /// Chooses an agent's SVID: that of the current identity, else one that is no pod's ID.
+    fn choose<'a>(&self, svids: &'a [Arc<X509Svid>], trust_domain: &str) -> Option<&'a X509Svid> {
+        let (current, accepts_pod_ids) =
+            (self.peers.credentials(), self.parts.lock().accepts_pod_ids);
+        let ranked = svids.iter().filter_map(|svid| {
+            let id = svid.spiffe_id().to_string();
+            let of_pod = kgents_svid::agent_id_of_pod(&id).filter(|_| accepts_pod_ids);
+            let id = of_pod.as_ref().unwrap_or(&id);
+            kgents_peer::identity::principal(id, trust_domain)?;
+            let is_other = current
+                .as_ref()
+                .is_some_and(|own| own.certificate.id != *id);
+            Some(((is_other, of_pod.is_some()), &**svid))
+        });
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, svid)| svid)
     }
 
     async fn post(
@@ -358,13 +382,14 @@ impl Identity {
             .filter(|one| !trust.bundle.contains(one));
         let bundle: Vec<Vec<u8>> = trust.bundle.iter().chain(foreign).cloned().collect();
         let before = self.peers.credentials();
-        if before
-            .as_ref()
-            .is_some_and(|before| (&before.chain, &before.bundle) == (chain, &bundle))
-        {
+        if before.as_ref().is_some_and(|before| {
+            (&before.chain, &before.bundle) == (chain, &bundle)
+                && before.accepts_pod_ids == parts.accepts_pod_ids
+        }) {
             return Ok(());
         }
-        let credentials = Arc::new(Credentials::new(chain.clone(), key.clone(), bundle)?);
+        let credentials = Credentials::new(chain.clone(), key.clone(), bundle)?;
+        let credentials = Arc::new(credentials.with_pod_ids(parts.accepts_pod_ids));
         let id = &credentials.certificate.id;
         anyhow::ensure!(
             before.is_none_or(|before| before.certificate.id == *id),

@@ -94,6 +94,11 @@ impl Follower {
         if let Some((_, Some(list))) = update.items.iter().find(|(key, _)| *key == items::REVOKED) {
             self.link.peers.set_revoked(serde_json::from_slice(list)?);
         }
+        if let Some((_, Some(json))) = update.items.iter().find(|(key, _)| *key == items::SETTINGS)
+        {
+            let settings: items::Settings = serde_json::from_slice(json)?;
+            self.identity.accept_pod_ids(settings.accepts_pod_ids)?;
+        }
         let applied = tokio::task::block_in_place(|| apply(&update, requested_at))?;
         self.cursor = update.cursor;
         Ok(applied)

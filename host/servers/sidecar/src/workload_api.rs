@@ -8,7 +8,7 @@ use http::{HeaderValue, Request, Response, header};
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kgents_svid::Credentials;
+use kgents_svid::{Certificate, Credentials};
 use prost::Message;
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -116,8 +116,13 @@ fn answer(request: &Request<Incoming>, mut current: Current) -> Response<Body> {
 }
 
 fn svid(credentials: &Credentials) -> Vec<u8> {
+    // A pod's ID is served as its certificate has it.
+    let leaf = credentials
+        .chain
+        .first()
+        .and_then(|leaf| Certificate::parse(leaf).ok());
     let svid = X509Svid {
-        spiffe_id: credentials.certificate.id.clone(),
+        spiffe_id: leaf.map(|leaf| leaf.id).unwrap_or_default(),
         chain: credentials.chain.concat(),
         key: credentials.key.clone(),
         bundle: credentials.bundle.concat(),

@@ -253,4 +253,6 @@ pub struct Svid {
     pub chain: Vec<Vec<u8>>,
     pub key: Vec<u8>,
     pub bundle: Vec<Vec<u8>>,
+    #[serde(default)]
+    pub accepts_pod_ids: bool,
 }

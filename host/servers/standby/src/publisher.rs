@@ -135,6 +135,7 @@ impl Publisher {
                 chain: svid.chain.clone(),
                 key: svid.key.clone(),
                 bundle: svid.bundle.clone(),
+                accepts_pod_ids: svid.accepts_pod_ids,
             };
             self.items.set(messages::SVID, Some(json(&item)));
             self.svid = Some(svid);

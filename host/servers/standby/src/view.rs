@@ -157,8 +157,15 @@ impl View {
                 .peers
                 .set_revoked(parse(value)?.unwrap_or_default());
         } else if key == messages::SVID {
-            if let Some(Svid { chain, key, bundle }) = parse(value)? {
-                let credentials = Credentials::new(chain, key, bundle)?;
+            if let Some(Svid {
+                chain,
+                key,
+                bundle,
+                accepts_pod_ids,
+            }) = parse(value)?
+            {
+                let credentials =
+                    Credentials::new(chain, key, bundle)?.with_pod_ids(accepts_pod_ids);
                 transport.peers.install(Arc::new(credentials));
             }
         } else {

@@ -31,6 +31,17 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             "`sidecars.svid_ttl` must be at least `4s`, and `sidecars.max_age` at least `2s`",
         ));
     }
+    let spiffe_socket = mesh
+        .sidecars
+        .spiffe_socket
+        .as_deref()
+        .map(str::parse)
+        .transpose()
+        .map_err(|error| {
+            invalid(&format!(
+                "`sidecars.spiffe_socket` must be like `unix:///run/spire/agent.sock`: {error}"
+            ))
+        })?;
     let host = |url: String| {
         Some(
             url.parse::<http::Uri>()
@@ -58,6 +69,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             .zip(mesh.tls.key.as_ref().map(path)),
         requires_tls: mesh.tls.required,
         trust: mesh.sidecars.trust.iter().map(path).collect(),
+        spiffe_socket,
         svid_ttl,
         age_max,
         allowance_tokens: mesh.sidecars.allowance,
@@ -71,6 +83,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             claim_tokens_max: Some(mesh.limits.claim_tokens),
             timeout_ms: millis(mesh.upstreams.timeout.get()),
             age_ms_max: millis(age_max),
+            accepts_pod_ids: mesh.sidecars.accept_pod_ids,
             encoder: None,
             delegation: mesh.delegation.settings(),
         },
