@@ -302,3 +302,32 @@ fn cards_are_cacheable_and_the_extended_card_needs_authentication() {
         .refusal();
     assert_eq!(none.reason, "UNSUPPORTED_OPERATION");
 }
+
+#[test]
+fn an_expired_owner_lets_no_other_caller_in() {
+    let agents = [Agent::start()];
+    let mesh = mesh_with(&agents, "owners: { retention: 2s }\n");
+    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    let succeeds = |client: &Client, method: &str, params: &Value| {
+        client
+            .rpc("/agents/parrot", method, params)
+            .json()
+            .get("result")
+            .is_some()
+    };
+    let mut chat = message("hello");
+    chat["message"]["contextId"] = json!("ticket-42");
+    let open = begin(&ada, "parrot");
+    // In the second round, the owner returns to the conversation's tombstone.
+    for _ in 0..2 {
+        assert!(succeeds(&ada, "SendMessage", &chat));
+        let ended = json!({ "id": begin(&ada, "parrot") });
+        assert!(succeeds(&ada, "CancelTask", &ended));
+        until("the ended task to expire", || {
+            (ids(&ada.rest("GET", "/tasks", None).json()) == [&open]).then_some(())
+        });
+        assert!(!succeeds(&ada, "GetTask", &ended) && !succeeds(&eve, "GetTask", &ended));
+        assert!(!succeeds(&eve, "SendMessage", &chat));
+    }
+    assert!(succeeds(&ada, "GetTask", &json!({ "id": open })));
+}

@@ -66,6 +66,10 @@ impl Mesh {
         let second = Duration::from_secs(1);
         let parts = Parts {
             state: kgents_storage_backend::State::in_folder(folder),
+            owner_retention: kgents_records::store::Retention {
+                owners: Duration::MAX,
+                tombstones: None,
+            },
             trust_domain: "mesh.local".into(),
             cluster: "local".into(),
             anonymous: false,

@@ -4,6 +4,7 @@ mod failover;
 mod faults;
 mod handover;
 mod outages;
+mod owners;
 mod protection;
 pub mod standbys;
 mod storage;

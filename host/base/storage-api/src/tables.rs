@@ -49,6 +49,9 @@ pub trait Tables: Send + Sync {
     /// Reads the rows whose keys start with `prefix`, sorted by key.
     fn scan(&self, table: Table, prefix: &str) -> io::Result<Rows>;
 
+    /// Reads up to `count` rows that follow the key `after`, in an order that does not change.
+    fn rows_after(&self, table: Table, after: Option<&str>, count: usize) -> io::Result<Rows>;
+
     /// Applies all changes or none. Of several changes to one row, the last counts.
     fn commit(&self, changes: &[Change]) -> io::Result<()>;
 

@@ -25,6 +25,7 @@ mod layout;
 pub mod mcp_settings;
 pub mod mesh_file;
 pub mod oauth;
+pub mod owners;
 pub mod paths;
 pub mod policy_tests;
 pub mod providers;

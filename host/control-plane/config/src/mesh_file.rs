@@ -14,6 +14,7 @@ use crate::encoder::EncoderFile;
 use crate::federation::Federation;
 use crate::kubernetes::Kubernetes;
 use crate::oauth::OAuth;
+use crate::owners::Owners;
 use crate::providers::{Alias, Provider, Reservations};
 use crate::servers::Server;
 use crate::sidecars::{Sidecars, Tls};
@@ -103,6 +104,8 @@ pub struct MeshFile {
     pub reservations: Reservations,
     /// Durability, retention and archive of the audit trail.
     pub audit: Audit,
+    /// How long the owners of tasks and conversations are kept.
+    pub owners: Owners,
     /// Calls and tool changes that wait for a person.
     pub approvals: Approvals,
     /// Requests that pass through several agents: rights, budget and loops.
@@ -327,6 +330,7 @@ impl Default for MeshFile {
             aliases: BTreeMap::new(),
             reservations: Reservations::default(),
             audit: Audit::default(),
+            owners: Owners::default(),
             health: Health::default(),
             limits: Limits::default(),
             public_url: None,

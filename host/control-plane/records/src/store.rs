@@ -7,6 +7,7 @@
 //! replayed at startup.
 
 mod error;
+mod expiry;
 mod file;
 mod file_tables;
 mod owners;
@@ -14,6 +15,7 @@ mod scrub;
 mod vectors;
 
 pub use error::Error;
+pub use expiry::Retention;
 pub use file_tables::FileTables;
 pub use kgents_storage_api::Rows;
 pub use owners::TaskStore;

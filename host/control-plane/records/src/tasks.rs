@@ -2,15 +2,25 @@
 //! are tracked the same way. Owners are written with outcome records, held in memory until the
 //! next checkpoint, and read from the store after that.
 
+mod sweep;
+
 use crate::store::TaskStore;
 use kgents_ports::ownership::{ANY_CALLER, Owned, TaskOwner, owned_by};
 
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
 /// The capacity of the cache of stored owners.
 const CACHE_ENTRIES: usize = 16_384;
+/// The most ids whose use is noted between two sweeps; about 10 MB.
+const USED_MAX: usize = 900_000;
+
+/// The hash of a caller and an id.
+fn usage_key(caller: &str, task: &str) -> u64 {
+    foldhash::quality::FixedState::default().hash_one((caller, task))
+}
 
 /// Task owners: pending ones in memory, and a cache in front of the store. The pending set grows
 /// until the next checkpoint, which takes a few seconds unless the store is failing.
@@ -33,6 +43,8 @@ struct Unflushed {
     owners: HashMap<String, Vec<TaskOwner>>,
     /// Incremented at each checkpoint.
     stored: u64,
+    /// The [`usage_key`] of the owners that were read from the store since the last sweep began.
+    used: HashSet<u64>,
 }
 
 impl Unflushed {
@@ -80,7 +92,10 @@ impl Tasks {
             Some(owners) => owners,
             None => {
                 let owners = Arc::new(self.store.owners(caller, task)?);
-                let fresh = self.fresh.lock();
+                let mut fresh = self.fresh.lock();
+                if !owners.is_empty() && fresh.used.len() < USED_MAX {
+                    fresh.used.insert(usage_key(caller, task));
+                }
                 if !owners.is_empty() && fresh.stored == before && caller != ANY_CALLER {
                     self.cache.insert(key, Arc::clone(&owners));
                 }

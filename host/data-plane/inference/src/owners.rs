@@ -86,9 +86,11 @@ impl Owners {
                     continue;
                 };
                 let id = record.task.clone();
-                if record.caller == caller && record.is_visible_to(principal, None) {
-                    let owned = found.owned.entry(provider.to_owned()).or_default();
-                    owned.insert(id.clone(), record.stored.clone());
+                if record.belongs_to(&caller) && record.is_visible_to(principal, None) {
+                    if !record.is_tombstone() {
+                        let owned = found.owned.entry(provider.to_owned()).or_default();
+                        owned.insert(id.clone(), record.stored.clone());
+                    }
                     own.insert(id);
                 } else {
                     found.taken.insert(id);

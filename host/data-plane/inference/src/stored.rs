@@ -76,7 +76,7 @@ pub(crate) fn owner(principal: &Principal, provider: &Provider, id: &str) -> Opt
 
 /// The caller's key in those records.
 pub(crate) fn caller(principal: &Principal) -> String {
-    format!("inference/{}", ownership::caller(principal))
+    format!("{}{}", ownership::INFERENCE, ownership::caller(principal))
 }
 
 /// The name of the provider in a record, if it is one of those.

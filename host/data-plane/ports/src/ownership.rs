@@ -6,6 +6,7 @@ use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
 use kgents_types::validate::ID_BYTES_MAX;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 
 /// A caller's tasks, by agent and id.
@@ -17,6 +18,14 @@ pub const ANY_CALLER: &str = "*";
 
 /// See [`conversations_with`].
 const CONVERSATIONS: &str = "context/";
+/// The prefix of the digest that replaces a caller in a tombstone. No real caller has such a name.
+const EXPIRED: &str = "expired/";
+/// The prefix of the conversation id that stands for an MCP session.
+pub const MCP_SESSION: &str = "mcp-session/";
+/// The prefix of the caller in the record of state that a model provider stores.
+pub const INFERENCE: &str = "inference/";
+/// A task id of this length, such as a UUID, is taken to be unique among an agent's replicas.
+const UNIQUE_ID_BYTES_MIN: usize = 32;
 
 /// An ownership record for a task or conversation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,7 +124,58 @@ impl TaskOwner {
         };
         let is_enforced = chain.check == OriginCheck::Always
             || agent.is_some_and(|agent| enforces_delegation(&agent.card.labels));
-        !is_enforced || *began_for == caller(&chain.origin)
+        !is_enforced || self.stands_for(began_for, &caller(&chain.origin))
+    }
+
+    /// Whether this is the record, or the tombstone, of something that belongs to `caller`.
+    pub fn belongs_to(&self, caller: &str) -> bool {
+        self.stands_for(self.owner(), caller)
+    }
+
+    /// Whether this is the result of [`Self::tombstone`].
+    pub fn is_tombstone(&self) -> bool {
+        self.owner().starts_with(EXPIRED)
+    }
+
+    /// Returns the record that must replace this one when it expires, if deleting it could let
+    /// another caller in. A tombstone has digests in place of the callers' names.
+    pub fn tombstone(&self) -> Option<Self> {
+        let owner = self.pseudonym(self.owner());
+        let (is_needed, agent, caller) = if self.is_task() {
+            // Nobody can use a task without an owner. But another replica may reuse its id, and a
+            // provider's id without an owner passes in fields that the mesh does not know.
+            let may_repeat = self.replica.is_some() && self.task.len() < UNIQUE_ID_BYTES_MIN;
+            let is_needed = may_repeat || self.is_ambiguous || self.caller.starts_with(INFERENCE);
+            (is_needed, self.agent.clone(), owner)
+        } else {
+            // Any caller may take a conversation without an owner, and the agent may still have it.
+            let is_needed = self.holder.is_none() && !self.task.starts_with(MCP_SESSION);
+            (is_needed, owner, self.caller.clone())
+        };
+        is_needed.then(|| Self {
+            on_behalf_of: self.on_behalf_of.as_ref().map(|name| self.pseudonym(name)),
+            replica: self.replica,
+            is_ambiguous: self.is_ambiguous,
+            ..Self::new(agent, self.task.clone(), caller)
+        })
+    }
+
+    fn owner(&self) -> &str {
+        if self.is_task() {
+            &self.caller
+        } else {
+            &self.agent
+        }
+    }
+
+    fn stands_for(&self, recorded: &str, caller: &str) -> bool {
+        recorded == caller || (recorded.starts_with(EXPIRED) && recorded == self.pseudonym(caller))
+    }
+
+    /// Includes the id, so that the tombstones of one caller differ.
+    fn pseudonym(&self, caller: &str) -> String {
+        let digest = Sha256::digest(format!("{}\0{caller}", self.task));
+        format!("{EXPIRED}{:.32}", hex::encode(digest))
     }
 
     /// Merges in an earlier record about the same task or id.

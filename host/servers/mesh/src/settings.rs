@@ -23,6 +23,15 @@ fn decisions(config: &Config) -> kgents_routing::route_cache::Settings {
     }
 }
 
+/// Returns the retention of owners, which do not outlast their audit events.
+fn owner_retention(config: &Config) -> kgents_records::store::Retention {
+    let (owners, events) = (&config.mesh.owners, config.mesh.audit.retention);
+    kgents_records::store::Retention {
+        owners: events.unwrap_or(owners.retention).0.min(owners.retention.0),
+        tombstones: owners.tombstone_retention.map(|age| age.0),
+    }
+}
+
 /// Returns the retention of the history; `None` if it is disabled.
 fn history(config: &Config) -> Option<HistorySettings> {
     let history = &config.mesh.history;
@@ -59,6 +68,7 @@ pub(crate) fn nucleus(
             .as_ref()
             .map(|name| name.get().to_owned()),
         strict: config.mesh.audit.strict,
+        owner_retention: owner_retention(config),
         approval_ttl: config.mesh.approvals.ttl.get(),
         approval_wait: config.mesh.approvals.wait.get(),
         probe_every: config.mesh.health.every.get(),

@@ -68,6 +68,10 @@ cards:
 audit:
   strict: false
 
+# A task that nobody has used for this long can no longer be read through the mesh.
+owners:
+  retention: 30d
+
 # When agents call agents. `enforce: true` requires the original caller's permission too,
 # and `charge: origin` makes that caller's account pay.
 delegation:

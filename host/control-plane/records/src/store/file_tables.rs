@@ -68,46 +68,6 @@ impl FileTables {
         self.read(|read| Ok(read.list_tables()?.map(|it| it.name().to_owned()).collect()))
     }
 
-    /// Reads up to `count` rows that follow the key `after`, sorted by key.
-    pub fn rows_after(&self, table: Table, after: Option<&str>, count: usize) -> io::Result<Rows> {
-        let keys = (
-            after.map_or(Bound::Unbounded, Bound::Excluded),
-            Bound::<&str>::Unbounded,
-        );
-        self.read(|read| {
-            let mut page = Rows::new();
-            match table {
-                CALLERS => {
-                    let rows = read.open_table(CALLERS_IN_FILE)?;
-                    for row in rows.range::<&str>(keys)?.take(count) {
-                        let (key, value) = row?;
-                        page.push((key.value().into(), value.value().into()));
-                    }
-                }
-                PHEROMONES => {
-                    let rows = read.open_table(PHEROMONES_IN_FILE)?;
-                    let after = after.map(number).transpose()?;
-                    let numbers = (
-                        after.map_or(Bound::Unbounded, Bound::Excluded),
-                        Bound::<u64>::Unbounded,
-                    );
-                    for row in rows.range::<u64>(numbers)?.take(count) {
-                        let (key, value) = row?;
-                        page.push((number_key(key.value()), value.value().into()));
-                    }
-                }
-                table => {
-                    let rows = read.open_table(plain(table))?;
-                    for row in rows.range::<&str>(keys)?.take(count) {
-                        let (key, value) = row?;
-                        page.push((key.value().into(), value.value().into()));
-                    }
-                }
-            }
-            Ok(page)
-        })
-    }
-
     /// Rewrites the file without deleted rows. redb neither clears free pages nor drops all of them
     /// when it compacts, so the live rows are copied to a new file, which replaces the old one.
     pub(super) fn scrub(&self) -> Result<(), Error> {
@@ -147,6 +107,46 @@ impl FileTables {
 }
 
 impl Tables for FileTables {
+    /// Reads up to `count` rows that follow the key `after`, sorted by key.
+    fn rows_after(&self, table: Table, after: Option<&str>, count: usize) -> io::Result<Rows> {
+        let keys = (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::<&str>::Unbounded,
+        );
+        self.read(|read| {
+            let mut page = Rows::new();
+            match table {
+                CALLERS => {
+                    let rows = read.open_table(CALLERS_IN_FILE)?;
+                    for row in rows.range::<&str>(keys)?.take(count) {
+                        let (key, value) = row?;
+                        page.push((key.value().into(), value.value().into()));
+                    }
+                }
+                PHEROMONES => {
+                    let rows = read.open_table(PHEROMONES_IN_FILE)?;
+                    let after = after.map(number).transpose()?;
+                    let numbers = (
+                        after.map_or(Bound::Unbounded, Bound::Excluded),
+                        Bound::<u64>::Unbounded,
+                    );
+                    for row in rows.range::<u64>(numbers)?.take(count) {
+                        let (key, value) = row?;
+                        page.push((number_key(key.value()), value.value().into()));
+                    }
+                }
+                table => {
+                    let rows = read.open_table(plain(table))?;
+                    for row in rows.range::<&str>(keys)?.take(count) {
+                        let (key, value) = row?;
+                        page.push((key.value().into(), value.value().into()));
+                    }
+                }
+            }
+            Ok(page)
+        })
+    }
+
     fn get_many(&self, table: Table, keys: &[&str]) -> io::Result<Vec<Option<Vec<u8>>>> {
         self.read(|read| match table {
             CALLERS => {

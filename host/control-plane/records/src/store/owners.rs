@@ -14,7 +14,6 @@ pub(super) fn changes(
     tables: &dyn Tables,
     owners: &[TaskOwner],
 ) -> Result<(Vec<Change>, Vec<TaskOwner>), Error> {
-    let task_key = |owner: &TaskOwner| format!("{}\0{}", owner.task, owner.agent);
     let of_tasks = owners.iter().filter(|owner| owner.is_task());
     let mut callers = read(tables, CALLERS, of_tasks.map(task_key))?;
     let earlier = callers.iter().filter_map(|(task, caller)| {
@@ -56,7 +55,12 @@ pub(super) fn changes(
     Ok((callers.chain(tasks).collect(), displaced))
 }
 
-fn read(
+/// The key of a task in `CALLERS`.
+pub(super) fn task_key(owner: &TaskOwner) -> String {
+    format!("{}\0{}", owner.task, owner.agent)
+}
+
+pub(super) fn read(
     tables: &dyn Tables,
     table: Table,
     keys: impl Iterator<Item = String>,

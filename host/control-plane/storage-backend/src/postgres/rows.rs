@@ -74,8 +74,20 @@ impl RowStore {
         )
     }
 
+    /// The paths of the documents that start with `prefix`, sorted.
+    pub fn paths(&self, prefix: &str) -> io::Result<Vec<String>> {
+        let sql = format!("select key {WITH_PREFIX} order by key");
+        let rows = self.0.read(
+            &sql,
+            &[(&DOCUMENTS.0, Type::TEXT), (&indexed(prefix), Type::BYTEA)],
+        )?;
+        rows.iter().map(key_of).collect()
+    }
+}
+
+impl Tables for RowStore {
     /// Up to `count` rows that follow the key `after`, in the order of the keys' digests.
-    pub fn rows_after(&self, table: Table, after: Option<&str>, count: usize) -> io::Result<Rows> {
+    fn rows_after(&self, table: Table, after: Option<&str>, count: usize) -> io::Result<Rows> {
         let sql = "select key, value from kgents_rows where kind = $1 and \
                    digest > coalesce(sha256($2), ''::bytea) order by digest limit $3";
         let (after, count) = (
@@ -93,18 +105,6 @@ impl RowStore {
         self.open(table, &rows)
     }
 
-    /// The paths of the documents that start with `prefix`, sorted.
-    pub fn paths(&self, prefix: &str) -> io::Result<Vec<String>> {
-        let sql = format!("select key {WITH_PREFIX} order by key");
-        let rows = self.0.read(
-            &sql,
-            &[(&DOCUMENTS.0, Type::TEXT), (&indexed(prefix), Type::BYTEA)],
-        )?;
-        rows.iter().map(key_of).collect()
-    }
-}
-
-impl Tables for RowStore {
     fn get_many(&self, table: Table, keys: &[&str]) -> io::Result<Vec<Option<Vec<u8>>>> {
         if keys.is_empty() {
             return Ok(Vec::new());

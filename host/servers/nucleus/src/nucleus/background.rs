@@ -13,6 +13,10 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 const STANDBY_SILENT_CHECKS: u32 = 15;
 /// How often the last uses of API keys are stored, and old keys removed.
 const API_KEYS_INTERVAL: Duration = Duration::from_secs(60);
+/// Owners are swept sixteen times in their retention, but at least this often.
+const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(6 * 3600);
+/// The first sweep comes early, since a process may not live for a whole interval.
+const FIRST_SWEEP_AFTER: Duration = Duration::from_secs(60);
 
 impl Nucleus {
     /// Runs the background work until the future is dropped: health probes, checkpoints, embedding
@@ -35,9 +39,25 @@ impl Nucleus {
             self.refresh_cards(),
             self.refresh_issuer_keys(),
             self.maintain_api_keys_periodically(),
+            self.expire_owners(),
             self.save_sessions(),
             self.exchange.maintain_chains(),
         );
+    }
+
+    async fn expire_owners(&self) {
+        let (clock, retention) = (&self.exchange.clock, self.owner_retention);
+        let every = (retention.owners / 16).clamp(Duration::from_secs(1), SWEEP_INTERVAL_MAX);
+        clock.sleep(every.min(FIRST_SWEEP_AFTER)).await;
+        loop {
+            let sweep =
+                self.tasks
+                    .sweep(&self.store, self.journal.calls(), retention, clock.now_ms());
+            if let Err(error) = sweep.await {
+                tracing::warn!(code = error.code(), %error, "failed to expire the owners of tasks");
+            }
+            clock.sleep(every).await;
+        }
     }
 
     async fn save_sessions(&self) {

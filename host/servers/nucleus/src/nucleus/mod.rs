@@ -39,6 +39,8 @@ use kgents_push::metrics::PushMetrics;
 use kgents_push::push;
 use kgents_push::push::{Push, PushBackoff};
 use kgents_records::journal::Journal;
+use kgents_records::store::Retention;
+use kgents_records::tasks::Tasks;
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_reflex_host::reflexes;
 use kgents_reflex_host::reflexes::Reflexes;
@@ -89,6 +91,8 @@ pub struct Settings {
     /// Whether an intent must be durable in the audit log before the call proceeds. Always so
     /// with a database.
     pub strict: bool,
+    /// How long the owners of tasks and conversations are kept.
+    pub owner_retention: Retention,
     /// How long a call may wait for approval, and how long its approval is valid.
     pub approval_ttl: Duration,
     /// How long an MCP request waits for its approval.
@@ -175,6 +179,8 @@ pub struct Nucleus {
     /// Their store, with a database.
     sessions: Option<Arc<Sessions>>,
     svid: String,
+    tasks: Arc<Tasks>,
+    owner_retention: Retention,
     services: Services,
     pins: Arc<Pins>,
     /// Held while a server's tools are compared and recorded.
@@ -363,6 +369,8 @@ impl Nucleus {
             registry: state.registry,
             upstream,
             journal: state.journal,
+            tasks: state.tasks,
+            owner_retention: settings.owner_retention,
             health,
             trainer,
             reflexes,

@@ -35,6 +35,7 @@ pub(super) struct State {
     pub(super) registry: Arc<Registry>,
     pub(super) journal: Arc<Journal>,
     pub(super) catalog: Arc<LocalCatalog>,
+    pub(super) tasks: Arc<Tasks>,
     pub(super) log: Log,
     /// The number of intents in the log that have no outcome.
     pub(super) interrupted: usize,
@@ -92,7 +93,7 @@ impl State {
         }));
         let catalog = Arc::new(LocalCatalog::new(
             Arc::clone(&registry),
-            tasks,
+            Arc::clone(&tasks),
             settings.fallback.take(),
         ));
         let state = Self {
@@ -103,6 +104,7 @@ impl State {
             registry,
             journal,
             catalog,
+            tasks,
             log,
             interrupted,
         };

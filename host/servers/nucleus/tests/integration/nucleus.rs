@@ -54,6 +54,10 @@ fn start(dir: &Path) -> Nucleus {
         accept: 0.8,
         locality: kgents_routing::routing::Locality::default(),
         fallback: None,
+        owner_retention: kgents_records::store::Retention {
+            owners: Duration::MAX,
+            tombstones: None,
+        },
         strict: false,
         approval_ttl: Duration::from_secs(60),
         approval_wait: Duration::from_secs(60),

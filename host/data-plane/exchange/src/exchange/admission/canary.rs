@@ -41,7 +41,7 @@ impl Exchange {
             }
             let owners = owners(&agent.name)?;
             if !owners.is_empty() {
-                return Ok(owners.iter().any(|it| it.agent == own).then_some(agent));
+                return Ok(owners.iter().any(|it| it.belongs_to(&own)).then_some(agent));
             }
         }
         // Concurrent first messages of one conversation must get the same agent.

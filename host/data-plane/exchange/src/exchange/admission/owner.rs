@@ -4,7 +4,7 @@ use super::target::message_of;
 use crate::exchange::tasks::not_found;
 use crate::exchange::{Exchange, Interaction};
 use kgents_directory::Agent;
-use kgents_ports::ownership::{TaskOwner, caller, conversations_with};
+use kgents_ports::ownership::{caller, conversations_with};
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation};
 use std::sync::Arc;
@@ -52,8 +52,11 @@ impl Exchange {
     ) -> Result<(), Failure> {
         let key = conversations_with(&agent.name);
         let (owners, own) = (self.catalog.records(&key, context)?, caller(principal));
-        let is_own = |it: &TaskOwner| it.agent == own && it.is_visible_to(principal, Some(agent));
-        if owners.is_empty() || owners.iter().any(is_own) {
+        // A caller that has returned to an expired conversation has a record and a tombstone.
+        let mut records = owners.iter().filter(|it| it.belongs_to(&own)).peekable();
+        let is_own =
+            records.peek().is_some() && records.all(|it| it.is_visible_to(principal, Some(agent)));
+        if owners.is_empty() || is_own {
             return Ok(());
         }
         let message = format!("conversation `{context}` not found");

@@ -6,7 +6,7 @@
 use crate::exchange::Exchange;
 use kgents_directory::Agent;
 use kgents_ports::affinity::{Affinity, hash};
-use kgents_ports::ownership::{TaskOwner, caller};
+use kgents_ports::ownership::{MCP_SESSION, TaskOwner, caller};
 use kgents_ports::principal::Principal;
 use kgents_types::Operation;
 
@@ -72,7 +72,7 @@ impl Exchange {
         let has_session = !session.is_empty()
             || (!self.upstream.replicas(agent, operation).is_empty()
                 && self.upstream.needs_session(agent));
-        has_session.then(|| format!("mcp-session/{:016x}", hash(session.as_bytes())))
+        has_session.then(|| format!("{MCP_SESSION}{:016x}", hash(session.as_bytes())))
     }
 }
 

@@ -1,0 +1,99 @@
+//! Expires the owners of tasks and conversations, by sweeping their table in pages.
+//!
+//! A row is written without a time, as earlier releases write it too. The next sweep adds one, and
+//! renews it if the row has been used since.
+
+use super::{CALLERS, Error, PUSH, Store, TASKS, decode, encode, owners};
+use kgents_ports::ownership::TaskOwner;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Checkpoints wait while a page is swept.
+const PAGE_ROWS: usize = 256;
+
+/// How long unused rows are kept.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// For an owner.
+    pub owners: Duration,
+    /// For the [tombstone](TaskOwner::tombstone) of an owner; `None` keeps it for ever.
+    pub tombstones: Option<Duration>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Row {
+    #[serde(flatten)]
+    owner: TaskOwner,
+    /// When a sweep last found the row new or in use.
+    used_ms: Option<u64>,
+}
+
+impl Store {
+    /// Sweeps the page after the key `after`. Returns the expired owners, and the key to continue
+    /// after unless the table has ended.
+    pub(crate) fn expire_owners(
+        &self,
+        after: Option<&str>,
+        retention: Retention,
+        now_ms: u64,
+        is_used: impl Fn(&TaskOwner) -> bool,
+    ) -> Result<(Vec<TaskOwner>, Option<String>), Error> {
+        let _exclusive = self.checkpointing.lock();
+        let page = self.tables.rows_after(TASKS, after, PAGE_ROWS)?;
+        let keys: Vec<&str> = page.iter().map(|(key, _)| key.as_str()).collect();
+        let webhooks = self.tables.get_many(PUSH, &keys)?;
+        let (mut changes, mut expired) = (Vec::new(), Vec::new());
+        for ((key, row), webhook) in page.iter().zip(webhooks) {
+            // A damaged row refuses every caller, and the lookup reports it.
+            let Ok(mut row) = decode::<Row>(key, row) else {
+                continue;
+            };
+            let age_max = match (row.owner.is_tombstone(), retention.tombstones) {
+                (false, _) => retention.owners,
+                (true, Some(age_max)) => age_max,
+                (true, None) => continue,
+            };
+            // A time in the future is from before the clock was set back.
+            let age_ms = row.used_ms.and_then(|used_ms| now_ms.checked_sub(used_ms));
+            match age_ms
+                .filter(|_| !is_used(&row.owner))
+                .map(Duration::from_millis)
+            {
+                None => {
+                    row.used_ms = Some(now_ms);
+                    changes.push(TASKS.put(key, encode(&row)));
+                }
+                Some(age) if age >= age_max && webhook.is_none() => {
+                    changes.push(TASKS.delete(key));
+                    expired.push(row.owner);
+                }
+                Some(_) => {}
+            }
+        }
+        let callers = owners::read(&*self.tables, CALLERS, expired.iter().map(owners::task_key))?;
+        let mut tombstones = Vec::new();
+        for owner in &expired {
+            let task = owners::task_key(owner);
+            match callers
+                .get(&task)
+                .and_then(Option::as_deref)
+                .filter(|_| owner.is_task())
+            {
+                // The id has passed to another caller.
+                Some(caller) if caller != owner.caller.as_bytes() => continue,
+                Some(_) => changes.push(CALLERS.delete(task)),
+                None => {}
+            }
+            tombstones.extend(owner.tombstone().filter(|_| !owner.is_tombstone()));
+        }
+        // INVARIANT: one commit, so that a conversation is never without a row.
+        changes.extend(owners::changes(&*self.tables, &tombstones)?.0);
+        if !changes.is_empty() {
+            self.commit(changes)?;
+        }
+        Ok((
+            expired,
+            keys.get(PAGE_ROWS - 1).map(|key| (*key).to_owned()),
+        ))
+    }
+}
