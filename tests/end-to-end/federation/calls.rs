@@ -380,3 +380,28 @@ fn a_burst_of_messages_from_a_member_is_refused_and_named() {
     assert!(responses.contains("HTTP/1.1 429"), "{responses}");
     until_peer(&us, "eu", "problems", "messages in a second");
 }
+
+#[test]
+fn a_webhook_can_be_added_to_a_task_of_another_cluster() {
+    let mut setup = super::setup("us", "");
+    setup
+        .yaml
+        .push_str("notifications: { allow: [loopback] }\n");
+    let (us, eu) = (Mesh::with(setup), cluster("eu", ""));
+    let (agent, receiver) = (Agent::start(), Agent::named("receiver"));
+    eu.add(&agent);
+    join(&eu, &us);
+    until_health(&us, "parrot--eu", "healthy");
+    let (client, path) = (us.client(), "/agents/parrot--eu");
+    let begun = answered(client.say(path, "begin")).json();
+    let task = begun["result"]["task"]["id"].as_str().unwrap();
+    let config = json!({ "taskId": task, "url": format!("http://{}/hook", receiver.address()) });
+    answered(client.rpc(path, "CreateTaskPushNotificationConfig", &config));
+    agent.finish(task);
+    until("the notification", || {
+        receiver
+            .seen()
+            .into_iter()
+            .find(|seen| seen.text().contains("TASK_STATE_COMPLETED"))
+    });
+}

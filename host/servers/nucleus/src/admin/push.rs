@@ -273,7 +273,7 @@ impl Admin {
             affinity: self.task_affinity(request.who, request.agent, task),
             extensions: None,
             activated: None,
-            who: None,
+            who: Some(request.who),
             deadline: tokio::time::Instant::now() + self.limits.answer,
             activity: None,
             is_routed: false,

@@ -59,6 +59,7 @@ impl Exchange {
         };
         let later = without_repeated_task(&first, later);
         let final_status = self.clone().final_status(
+            principal.clone(),
             Arc::clone(agent),
             get,
             interaction.context.trace.clone(),
@@ -72,6 +73,7 @@ impl Exchange {
     /// A2A 0.3 server closes the stream of a cancelled task without a final event.
     async fn final_status(
         self,
+        principal: Principal,
         agent: Arc<Agent>,
         get: Operation,
         trace: TraceContext,
@@ -81,7 +83,7 @@ impl Exchange {
             trace: &trace,
             extensions: None,
             activated: None,
-            who: None,
+            who: Some(&principal),
             deadline: tokio::time::Instant::now() + self.limits.answer,
             activity: None,
             is_routed: false,
