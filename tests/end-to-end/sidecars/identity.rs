@@ -437,3 +437,27 @@ fn a_pod_id_is_an_agent_only_with_the_setting_and_until_it_is_revoked() {
         });
     }
 }
+
+#[test]
+fn a_server_or_signer_with_a_pod_id_is_its_agent_only_with_the_setting() {
+    let mesh = Mesh::with(setup(""));
+    let issue = |id| svid(&mesh, &authorities(&mesh), id, now_ms());
+    let pod = issue("spiffe://mesh.local/ns/shop/sa/writer");
+    let agent = "spiffe://mesh.local/agents/writer.shop";
+    for is_accepted in [false, true] {
+        let own = issue(PLANNER).with_pod_ids(is_accepted);
+        let signature = pod.sign(b"test").unwrap();
+        let signer = own.verify(&pod.chain, (b"test", &signature), now_ms());
+        assert_eq!(signer.unwrap().id == agent, is_accepted);
+
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let mut server = rustls::ServerConnection::new(pod.server()).unwrap();
+        std::thread::spawn(move || server.complete_io(&mut listener.accept()?.0));
+        let mut client = connect(own.client(agent).unwrap(), &address);
+        assert_eq!(
+            client.conn.complete_io(&mut client.sock).is_ok(),
+            is_accepted
+        );
+    }
+}
