@@ -27,6 +27,7 @@ use kgents_mcp::{header_params, item};
 use kgents_registry::registry::endpoint::answer;
 use kgents_routing::route_cache::shared;
 use kgents_spin_app::{LockedApp, RuntimeConfig, manifest};
+use kgents_storage_backend::postgres::conninfo::{Conninfo, find_password};
 use kgents_types::Binding;
 
 /// Longest response line, in bytes.
@@ -45,7 +46,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 26] = [
+pub const TARGETS: [Target; 27] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -72,7 +73,17 @@ pub const TARGETS: [Target; 26] = [
     ("delegation", delegation::headers),
     ("content", content::events),
     ("argument", arguments::text),
+    ("conninfo", conninfo),
 ];
+
+/// A database URL, or a password file.
+pub fn conninfo(bytes: &[u8]) {
+    if let Ok(parsed) = Conninfo::parse(&String::from_utf8_lossy(bytes), |_| None) {
+        assert_ne!(parsed.get("host"), Some(""));
+    }
+    let password = find_password(bytes, ["db", "5432", "mesh", "app"]);
+    assert!(password.is_none_or(|password| !password.contains(&b'\n')));
+}
 
 /// A routed text, from which the router takes the parts that may be its request.
 pub fn excerpts(bytes: &[u8]) {

@@ -45,6 +45,7 @@ budget:
 state:
   # A Secret with the keys `url` and `key` (the state key). It is mounted at /var/run/kgents/state,
   # so for a CA under `ca.crt`, end the URL with `?sslrootcert=/var/run/kgents/state/ca.crt`.
+  # `sslcert`, `sslkey`, `sslcrl` and `passfile` work likewise. These files rotate without a restart.
   existingSecret: ""
   # For a mesh that has a volume: `import` stops it and moves its data to the database, and `done`
   # says that the data has moved.

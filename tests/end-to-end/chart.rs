@@ -57,6 +57,17 @@ fn replicas_on_a_database_have_no_volume_and_roll_one_at_a_time() {
     let volumes = pod["volumes"].as_array().unwrap();
     assert!(volumes.contains(&json!({ "name": "data", "emptyDir": {} })));
     let container = &pod["containers"][0];
+    // Every key of the Secret is a file that rotates, with a mode that suits a key or a password file.
+    let secret = json!({ "secretName": "db", "defaultMode": 0o440 });
+    assert!(volumes.contains(&json!({ "name": "state", "secret": secret })));
+    let mount = json!({ "name": "state", "mountPath": "/var/run/kgents/state", "readOnly": true });
+    assert!(
+        container["volumeMounts"]
+            .as_array()
+            .unwrap()
+            .contains(&mount)
+    );
+    assert!(pod["securityContext"]["fsGroup"].is_number());
     assert!(container["lifecycle"]["preStop"].is_object());
     let variables = container["env"].as_array().unwrap().iter();
     let names: Vec<&str> = variables.map(|it| it["name"].as_str().unwrap()).collect();

@@ -1,7 +1,7 @@
 //! Runs a real PostgreSQL server on a loopback port, in a temporary folder.
 
 use std::cell::Cell;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -280,6 +280,19 @@ impl Postgres {
         self.stop();
         self.up();
         self.file(format!("{ca}.pem"))
+    }
+
+    /// Writes a private file into the server's data folder.
+    pub fn put(&self, name: &str, text: &str) {
+        let name = format!("data/{name}");
+        fs::write(self.file(&name), text).unwrap();
+        fs::set_permissions(self.file(&name), fs::Permissions::from_mode(0o600)).unwrap();
+        self.hand_over(&name);
+    }
+
+    /// `psql`, without arguments and as the test's own user.
+    pub fn psql(&self) -> Command {
+        Command::new(self.programs.join("psql"))
     }
 
     /// Starts a streaming standby. It is synchronous if `synchronous_standby_names` is `*`.

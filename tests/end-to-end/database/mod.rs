@@ -3,9 +3,11 @@
 mod failover;
 mod faults;
 mod handover;
+mod libpq;
 mod outages;
 mod owners;
 mod protection;
+mod roles;
 pub mod standbys;
 mod storage;
 

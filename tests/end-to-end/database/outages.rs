@@ -1,8 +1,9 @@
 //! The database is away, or comes back without its last writes.
 
-use std::thread;
+use std::{fs, thread};
 
-use kgents_tests::{Agent, Postgres, until};
+use kgents_tests::postgres::PASSWORD;
+use kgents_tests::{Agent, Mesh, Postgres, until};
 
 use super::{PARROT, arrivals, call, leads, occurrences, replica, start};
 
@@ -81,4 +82,79 @@ fn a_failover_that_loses_writes_stops_the_leader_and_leaves_a_gap() {
     assert_eq!(occurrences(&trail, &kept), 1);
     assert_eq!(occurrences(&trail, &lost), 0);
     standby.verified();
+}
+
+fn until_readiness(replicas: &[Mesh], status: u16) {
+    for replica in replicas {
+        until(&format!("/readyz to be {status} on both ports"), || {
+            let probes = [
+                replica.page("/readyz"),
+                replica.anonymous_client().get("/readyz"),
+            ];
+            probes
+                .iter()
+                .all(|probe| probe.status == status)
+                .then_some(())
+        });
+    }
+}
+
+#[test]
+#[ignore = "replicas"]
+fn a_replica_that_cannot_log_in_says_why_and_is_unready_until_its_password_file_changes() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let (file, agent) = (tempfile::NamedTempFile::new().unwrap(), Agent::start());
+    fs::write(&file, format!("*:*:*:*:{PASSWORD}")).unwrap();
+    let url = format!(
+        "postgres://kgents@{}/postgres?passfile={}",
+        server.address(),
+        file.path().display()
+    );
+    let replicas: [_; 2] = start(&agent, || replica(&server, &url, 1_000));
+    let client = replicas[1].client();
+
+    server.sql("alter role kgents password 'rotated'");
+    server.sql("select pg_terminate_backend(pid) from pg_stat_activity where usename = 'kgents'");
+    until_readiness(&replicas, 503);
+    for log in replicas.iter().map(Mesh::log) {
+        assert!(
+            log.contains("password authentication failed") && !log.contains(PASSWORD),
+            "{log}"
+        );
+    }
+    fs::write(&file, "\u{feff}*:*:*:*:rotated\r\n").unwrap();
+    until_readiness(&replicas, 200);
+    call(&client, "hello").unwrap();
+}
+
+#[test]
+#[ignore = "replicas"]
+fn while_commits_stall_no_connections_pile_up_and_calls_are_refused() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let agent = Agent::start();
+    let replicas: [_; 2] = start(&agent, || replica(&server, &server.url(), 1_000));
+    let client = replicas[0].client();
+
+    server.set("synchronous_standby_names", "absent");
+    assert_eq!(client.say(PARROT, "refused").status, 503);
+    until_readiness(&replicas, 503);
+    let repeated = "select query from pg_stat_activity where wait_event = 'SyncRep' or wait_event_type = 'Lock' \
+                    group by query having count(*) > 1";
+    assert_eq!(server.sql(repeated), "");
+    assert!(
+        replicas[0]
+            .log()
+            .contains("waits for the synchronous standby")
+    );
+
+    server.set("synchronous_standby_names", "");
+    until_readiness(&replicas, 200);
+    call(&client, "hello").unwrap();
+    assert_eq!(arrivals(&agent, "refused"), 0);
+    assert_eq!(server.sql("select epoch from kgents_mesh"), "1");
+    replicas[0].verified();
 }

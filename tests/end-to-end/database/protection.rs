@@ -12,7 +12,7 @@ use kgents_tests::process::{free_address, has};
 use kgents_tests::{Agent, Mesh, Postgres};
 
 use super::storage::content;
-use super::{call, connect, lead, replica, start};
+use super::{call, connect, lead, leads, replica, start};
 
 const TABLE: Table = Table("table/1");
 
@@ -168,7 +168,7 @@ fn tls_to_the_database_accepts_only_the_given_ca() {
     let [earlier, current] =
         ["earlier", "current"].map(|ca| format!("sslrootcert={}", server.enable_tls(ca).display()));
     assert_refused(&server, &earlier, "certificate");
-    assert_refused(&server, "sslmode=require", "certificate");
+    assert_refused(&server, "sslmode=verify-full", "certificate");
 
     let (database, _lease) = lead(&server, &format!("{}?{current}", server.url()));
     database.documents().write("document", b"text").unwrap();
@@ -194,4 +194,29 @@ fn of_several_hosts_the_writable_one_is_used_also_after_a_promotion() {
     standby.promote();
     documents.write("after", b"text").unwrap();
     assert_eq!(documents.list().unwrap(), ["after", "before"]);
+}
+
+#[test]
+#[ignore = "replicas"]
+fn a_copy_of_the_leaders_data_folder_starts_as_a_standby() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let setup = || replica(&server, &server.url(), 1_000);
+    let (mut first, mut copy) = (Mesh::with(setup()), Mesh::folders(setup()));
+    fs::create_dir_all(copy.data()).unwrap();
+    fs::copy(
+        first.data().join("state.json"),
+        copy.data().join("state.json"),
+    )
+    .unwrap();
+    copy.up();
+    assert!(leads(&first) && !leads(&copy));
+    assert_eq!(server.sql("select epoch from kgents_mesh"), "1");
+
+    // The copy of a dead leader's folder looks like that folder after a reboot, and starts as the leader.
+    copy.kill();
+    first.kill();
+    copy.up();
+    assert!(leads(&copy));
 }

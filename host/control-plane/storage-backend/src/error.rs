@@ -8,7 +8,7 @@ pub enum Error {
     /// The database's URL is invalid, for this reason.
     #[error("invalid database URL: {0}")]
     Url(String),
-    /// A file cannot be used: the state key, the database's CA, or the link to the database.
+    /// A file cannot be used: the state key, a file that the URL names, or the link to the database.
     #[error("cannot use `{}`: {why}", path.display())]
     File {
         /// The file.

@@ -1,6 +1,8 @@
 //! Finds the state of a data folder.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,8 +26,7 @@ pub struct Link {
     /// How to reach the database.
     #[serde(flatten)]
     pub settings: Settings,
-    /// A random name of the data folder. A replica that restarts on it need not wait for its own
-    /// lease to expire.
+    /// A random name of the data folder, which its copies have too.
     pub folder_id: String,
 }
 
@@ -48,6 +49,22 @@ impl Link {
             path,
             why: error.to_string(),
         })
+    }
+
+    /// Names the folder's `lock` on the running kernel at `address`, as `FOLDER_ID/…`. A replica that
+    /// restarts gets the same name, and need not wait for its own lease. A copy gets another name.
+    ///
+    /// # Errors
+    /// If the lock file cannot be examined.
+    pub fn lock_id(&self, lock: &std::fs::File, address: IpAddr) -> std::io::Result<String> {
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
+            .or_else(|_| crate::postgres::random_id())?;
+        let (folder, boot, file) = (&self.folder_id, boot.trim(), lock.metadata()?);
+        Ok(format!(
+            "{folder}/{boot}/{address}/{}/{}",
+            file.dev(),
+            file.ino()
+        ))
     }
 
     /// Links a data folder to a database, durably.

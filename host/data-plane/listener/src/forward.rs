@@ -55,6 +55,7 @@ struct Shared {
     last_leader: Option<SocketAddr>,
     closes_after_response: bool,
     is_draining: bool,
+    problem: Option<&'static str>,
 }
 
 /// Forwards the connections of one listener. Dropping it closes them.
@@ -78,6 +79,12 @@ impl Forwarder {
             shared.last_leader = leader.or(shared.last_leader);
             std::mem::replace(&mut shared.leader, leader) != leader
         });
+    }
+
+    /// Sets the reason for which `/readyz` fails, or clears it.
+    pub fn set_problem(&self, problem: Option<&'static str>) {
+        self.shared
+            .send_if_modified(|shared| std::mem::replace(&mut shared.problem, problem) != problem);
     }
 
     /// Ends each HTTP/1.1 connection with its next response. Unlike closing an idle connection,
@@ -209,7 +216,9 @@ impl Client {
         let version = request.version();
         let mut response = match request.uri().path() {
             HEALTH_PATH => http_handler::text(StatusCode::OK, "ok\n").map(Either::Right),
-            READY_PATH => readiness(self.local.as_deref()).map(Either::Right),
+            READY_PATH => {
+                readiness(self.local.as_deref(), self.shared.borrow().problem).map(Either::Right)
+            }
             _ => self.serve_call(request).await?,
         };
         *response.version_mut() = version;
@@ -287,7 +296,10 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for WhileLe
 }
 
 /// The response of a standby's `/readyz`. It stays ready during an election, to hold the calls.
-pub fn readiness(local: Option<&dyn Local>) -> Response<Body> {
+pub fn readiness(local: Option<&dyn Local>, problem: Option<&str>) -> Response<Body> {
+    if let Some(problem) = problem {
+        return http_handler::text(StatusCode::SERVICE_UNAVAILABLE, problem);
+    }
     if local.is_some_and(Local::is_cut_off) {
         let message = "this replica cannot reach the mesh's leader\n";
         return http_handler::text(StatusCode::SERVICE_UNAVAILABLE, message);

@@ -40,6 +40,10 @@ impl Front {
             .set_leader(leader.records, leader.standby_key.map(Key));
     }
 
+    pub fn set_problem(&self, problem: Option<&'static str>) {
+        self.callers.set_problem(problem);
+    }
+
     pub fn local(&self) -> Option<Arc<dyn Local>> {
         self.server.clone().map(|it| it as _)
     }

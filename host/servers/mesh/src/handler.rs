@@ -48,6 +48,8 @@ pub fn build(config: &Config, run: &Run, layers: &Layers) -> HttpHandler {
         missing_guards: reflexes.missing_guards(),
         problems: loader.problems(),
     }));
+    let state = layers.nucleus.state.clone();
+    handler.database_problem = Some(Arc::new(move || state.database()?.problem()));
     handler
 }
 
@@ -83,6 +85,7 @@ pub fn for_calls(
         agent: None,
         console: None,
         reflex_status: None,
+        database_problem: None,
     }
 }
 

@@ -56,6 +56,7 @@ pub struct Standby {
 struct Candidacy {
     election: Election,
     own: Leader,
+    database: Database,
 }
 
 impl Standby {
@@ -78,18 +79,24 @@ impl Standby {
                 front = Some(Front::new(drain_timeout)?);
                 key = Some(Key::random()?);
                 let advertised = |bound| advertised(bound, options.advertise, database);
-                let listen = Some(advertised(addresses.listen)?);
+                let address = advertised(addresses.listen)?;
+                let listen = Some(address);
                 let own = Leader {
                     listen,
                     records: listen,
                     federation: addresses.federation.map(advertised).transpose()?,
                     folder_id: Link::read(&config.data_dir)
                         .map_err(Failure::from)?
-                        .map(|link| link.folder_id),
+                        .map(|link| link.lock_id(&lock, address.ip()))
+                        .transpose()?,
                     standby_key: key.map(|key| key.0),
                 };
                 let election = database.election(own.clone())?;
-                candidacy = Some(Candidacy { election, own });
+                candidacy = Some(Candidacy {
+                    election,
+                    own,
+                    database: database.clone(),
+                });
             }
             let mut metrics = Metrics::default();
             let telemetry = options
@@ -186,6 +193,7 @@ impl Standby {
         let pages = Arc::new(AdminPages {
             metrics: Arc::clone(&self.own_metrics),
             local: front.local(),
+            database: candidacy.database.clone(),
             link: Arc::clone(&front.link),
         });
         let admin = serve::serve(admin, stopping, move |request, _| {
@@ -246,6 +254,7 @@ impl Candidacy {
             {
                 return lease;
             }
+            front.set_problem(self.database.problem());
             tokio::time::sleep(POLL_EVERY).await;
         }
     }
@@ -307,6 +316,7 @@ pub(crate) fn register_role(metrics: &mut Metrics, is_leader: bool) {
 struct AdminPages {
     metrics: Arc<Metrics>,
     local: Option<Arc<dyn Local>>,
+    database: Database,
     link: Arc<kgents_standby::Link>,
 }
 
@@ -318,7 +328,7 @@ impl AdminPages {
         };
         let mut response = match head.uri.path() {
             "/healthz" => http_handler::text(StatusCode::OK, "ok\n"),
-            "/readyz" => readiness(self.local.as_deref()),
+            "/readyz" => readiness(self.local.as_deref(), self.database.problem()),
             "/metrics" => http_handler::metrics(&self.metrics, &head.headers),
             // The controller tries another replica at once.
             path if path.starts_with("/v1/") => for_leader(),

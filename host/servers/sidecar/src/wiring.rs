@@ -197,6 +197,7 @@ impl Wiring {
             agent: None,
             console: None,
             reflex_status: None,
+            database_problem: None,
         })
     }
 }

@@ -6,55 +6,63 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use kgents_http_client::Roots;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_postgres::config::SslMode;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Config, Row};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::{Row, SimpleQueryMessage};
 
 use super::describe;
-use super::settings::Servers;
+use super::login::Session;
+use super::outage::{OUTAGE_MAX, Outage};
+use super::settings::{Server, Servers};
 use crate::Error;
 
-/// The time for one host to accept a login.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this, a statement is repeated on a new connection. It is never cancelled, because a
-/// cancelled commit reports success without waiting for the standby.
+/// After this, a statement is repeated on a new connection, once the server no longer runs it. It is
+/// never cancelled, because a cancelled commit reports success without waiting for the standby.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an outage is waited for. After that, each statement fails at its first error.
-const OUTAGE_MAX: Duration = Duration::from_secs(30);
+/// The time between logins to a server that refuses them or is stalled.
+const LOGIN_DELAY: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The SQLSTATE classes and codes of a server that is starting, stopping, read-only or busy.
 const TRANSIENT: [&str; 6] = ["08", "25006", "40", "53300", "55P03", "57"];
 const DISK_FULL: &str = "53100";
+const PERMISSION_DENIED: &str = "42501";
+/// The beginnings of this user's statements that the server has run for a while, and what they wait
+/// for. A process id would not find them through PgBouncer. A role that was set cannot see them.
+const STALLED: &str = "set local role none; select query, wait_event from pg_stat_activity \
+    where usename = session_user and datname = current_database() and state = 'active' \
+    and wait_event_type is distinct from 'Client' and query_start < now() - interval '1 second'";
 
 pub(super) type Parameters<'a> = [(&'a (dyn ToSql + Sync), Type)];
 
 /// Why a statement failed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Fault {
     /// The server's SQLSTATE, if it answered.
     pub code: Option<String>,
-    message: String,
+    pub message: String,
+    /// Whether the server is up, but this process cannot log in or lacks a right.
+    pub is_refusal: bool,
 }
 
 impl Fault {
-    fn of(error: &tokio_postgres::Error) -> Self {
+    pub fn of(error: &tokio_postgres::Error) -> Self {
+        let code = error.code().map(|code| code.code());
         Self {
-            code: error.code().map(|code| code.code().to_owned()),
+            code: code.map(str::to_owned),
             message: describe(error),
+            is_refusal: code == Some(PERMISSION_DENIED),
         }
     }
 
-    fn timed_out() -> Self {
+    pub fn new(message: impl ToString) -> Self {
         Self {
             code: None,
-            message: "timed out".to_owned(),
+            message: message.to_string(),
+            is_refusal: false,
         }
     }
 
@@ -67,69 +75,49 @@ impl Fault {
 
 /// One connection, which is opened when it is needed.
 #[derive(Default)]
-pub(super) struct Connection(tokio::sync::Mutex<Option<Arc<Client>>>);
+pub(super) struct Connection(tokio::sync::Mutex<Slot>);
+
+#[derive(Default)]
+struct Slot {
+    session: Option<Arc<Session>>,
+    /// The statements that earlier sessions gave up. The server may still run them.
+    abandoned: Vec<String>,
+    /// Why the last session could not be opened, and the time for the next attempt.
+    failure: Option<(Fault, Instant)>,
+}
 
 /// The hosts of a database.
 pub(super) struct Hosts {
-    configs: Vec<Config>,
-    tls: MakeRustlsConnect,
+    servers: Arc<Servers>,
     pub place: String,
     runtime: Handle,
     /// The index of the host that last was the primary.
     primary: AtomicUsize,
-    /// The start of the current outage.
-    failing_since: Mutex<Option<Instant>>,
+    outage: Mutex<Option<Outage>>,
 }
 
 impl Hosts {
     pub fn new(servers: Servers, runtime: Handle) -> Result<Self, Error> {
-        let Servers {
-            mut configs,
-            roots,
-            place,
-        } = servers;
-        let uses_tls = configs
-            .iter()
-            .any(|config| config.get_ssl_mode() != SslMode::Disable);
-        let tls = match roots {
-            Some(path) => std::fs::read(&path)
-                .and_then(|pem| kgents_http_client::client_config(Roots::Pem(&pem)))
-                .map_err(|error| Error::File {
-                    path,
-                    why: error.to_string(),
-                })?,
-            None if uses_tls => kgents_http_client::client_config(Roots::System)?,
-            None => kgents_http_client::client_config(Roots::Empty)?,
-        };
-        if let Ok(password) = std::env::var("PGPASSWORD") {
-            for config in configs
-                .iter_mut()
-                .filter(|config| config.get_password().is_none())
-            {
-                config.password(&password);
-            }
-        }
+        servers.check()?;
         Ok(Self {
-            configs,
-            tls: MakeRustlsConnect::new(tls),
-            place,
+            place: servers.place.clone(),
+            servers: Arc::new(servers),
             runtime,
             primary: AtomicUsize::new(0),
-            failing_since: Mutex::default(),
+            outage: Mutex::default(),
         })
     }
 
     /// The first host and port that is reached over TCP.
     pub fn first_address(&self) -> Option<(String, u16)> {
-        self.configs
-            .iter()
-            .find_map(|config| match config.get_hosts().first()? {
-                tokio_postgres::config::Host::Tcp(host) => Some((
-                    host.clone(),
-                    config.get_ports().first().copied().unwrap_or(5432),
-                )),
-                tokio_postgres::config::Host::Unix(_) => None,
-            })
+        let mut servers = self.servers.list.iter();
+        servers
+            .find(|server| !server.is_socket())
+            .map(Server::target)
+    }
+
+    pub fn problem(&self) -> Option<&'static str> {
+        self.outage.lock().as_ref()?.problem()
     }
 
     /// Runs a statement, which must be safe to repeat, until it succeeds or the outage is too long.
@@ -143,8 +131,8 @@ impl Hosts {
         loop {
             match self.query_once(connection, sql, parameters).await {
                 Err(fault) if fault.is_transient() => {
-                    let since = self.failing_since.lock().unwrap_or(started).min(started);
-                    if since.elapsed() >= OUTAGE_MAX {
+                    let since = self.outage.lock().as_ref().map(|outage| outage.since);
+                    if since.unwrap_or(started).min(started).elapsed() >= OUTAGE_MAX {
                         return Err(fault);
                     }
                 }
@@ -161,105 +149,88 @@ impl Hosts {
         sql: &str,
         parameters: &Parameters<'_>,
     ) -> Result<Vec<Row>, Fault> {
-        self.run(connection, async |client| {
-            client.query_typed(sql, parameters).await
+        self.run(connection, sql, async |session| {
+            session.client.query_typed(sql, parameters).await
         })
         .await
     }
 
     /// Runs several statements once, in one transaction.
     pub async fn script(&self, connection: &Connection, sql: &str) -> Result<(), Fault> {
-        self.run(connection, async |client| client.batch_execute(sql).await)
-            .await
+        self.run(connection, sql, async |session| {
+            session.client.batch_execute(sql).await
+        })
+        .await
     }
 
     async fn run<T>(
         &self,
         connection: &Connection,
-        work: impl AsyncFnOnce(Arc<Client>) -> Result<T, tokio_postgres::Error>,
+        sql: &str,
+        work: impl AsyncFnOnce(Arc<Session>) -> Result<T, tokio_postgres::Error>,
     ) -> Result<T, Fault> {
         let started = Instant::now();
-        let result = match self.client(connection).await {
-            Ok(client) => match timeout(STATEMENT_TIMEOUT, work(client)).await {
-                Ok(result) => result.map_err(|error| Fault::of(&error)),
-                Err(_) => Err(Fault::timed_out()),
-            },
-            Err(fault) => Err(fault),
-        };
-        match &result {
-            Err(fault) if fault.is_transient() => {
-                *connection.0.lock().await = None;
-                let mut since = self.failing_since.lock();
-                if since.is_none() {
-                    *since = Some(started);
-                    tracing::warn!(
-                        database = self.place,
-                        reason = fault.message,
-                        "the database is unavailable"
-                    );
-                }
-            }
-            _ if self.failing_since.lock().take().is_some() => {
-                tracing::info!(database = self.place, "the database is available again")
-            }
-            _ => {}
+        let session = self.session(connection).await;
+        let session = session.inspect_err(|fault| self.note(sql, started, Some(fault)))?;
+        let result = answer(work(Arc::clone(&session))).await;
+        self.note(sql, started, result.as_ref().err());
+        if result.as_ref().is_err_and(Fault::is_transient) {
+            let mut slot = connection.0.lock().await;
+            slot.session.take_if(|open| Arc::ptr_eq(open, &session));
+            slot.abandoned.push(sql.to_owned());
         }
         result
     }
 
-    async fn client(&self, connection: &Connection) -> Result<Arc<Client>, Fault> {
-        if let Some(client) = connection
-            .0
-            .lock()
-            .await
-            .clone()
-            .filter(|client| !client.is_closed())
-        {
-            return Ok(client);
-        }
-        let mut faults = Vec::new();
-        let hosts = self
-            .configs
-            .iter()
-            .enumerate()
-            .cycle()
-            .skip(self.primary.load(Ordering::Relaxed));
-        for (index, config) in hosts.take(self.configs.len()) {
-            match self.connect(config).await {
-                Ok(client) => {
-                    self.primary.store(index, Ordering::Relaxed);
-                    return Ok(Arc::clone(
-                        connection.0.lock().await.insert(Arc::new(client)),
-                    ));
-                }
-                Err(fault) => faults.push(fault),
+    /// Starts, continues or ends an outage.
+    fn note(&self, sql: &str, started: Instant, fault: Option<&Fault>) {
+        let (mut outage, database) = (self.outage.lock(), &self.place);
+        if let Some(fault) = fault.filter(|fault| fault.is_transient() || fault.is_refusal) {
+            let outage = outage.get_or_insert_with(|| Outage::new(started));
+            if outage.note(sql, fault, Instant::now()) {
+                tracing::warn!(
+                    database,
+                    reason = fault.message,
+                    "the database is unavailable"
+                );
             }
+        } else if outage
+            .take_if(|outage| outage.is_ended_by(sql, Instant::now()))
+            .is_some()
+        {
+            tracing::info!(database, "the database is available again");
         }
-        let message = faults
-            .iter()
-            .map(|fault| fault.message.as_str())
-            .collect::<Vec<_>>()
-            .join("; ");
-        let code = faults
-            .into_iter()
-            .find(|fault| !fault.is_transient())
-            .and_then(|fault| fault.code);
-        Err(Fault { code, message })
+    }
+
+    /// Concurrent statements share one login, and its failure.
+    async fn session(&self, connection: &Connection) -> Result<Arc<Session>, Fault> {
+        let mut slot = connection.0.lock().await;
+        match (&slot.session, &slot.failure) {
+            (Some(session), _) if !session.client.is_closed() => return Ok(Arc::clone(session)),
+            (_, Some((fault, retry))) if Instant::now() < *retry => return Err(fault.clone()),
+            _ => {}
+        }
+        let (fault, delay) = match self.log_in().await {
+            Ok(session) => match require_ended(&session, &slot.abandoned).await {
+                Ok(()) => {
+                    *slot = Slot::default();
+                    return Ok(Arc::clone(slot.session.insert(Arc::new(session))));
+                }
+                Err(fault) => (fault, LOGIN_DELAY),
+            },
+            Err(fault) if fault.is_refusal => (fault, LOGIN_DELAY),
+            Err(fault) => (fault, RETRY_DELAY),
+        };
+        slot.failure = Some((fault.clone(), Instant::now() + delay));
+        Err(fault)
     }
 
     /// Connects on the database's runtime, so that a busy caller's runtime cannot delay the lease.
-    async fn connect(&self, config: &Config) -> Result<Client, Fault> {
-        let (config, tls) = (config.clone(), self.tls.clone());
-        let connecting = self.runtime.spawn(async move {
-            let connected = timeout(CONNECT_TIMEOUT, config.connect(tls)).await;
-            let (client, socket) = connected
-                .map_err(|_| Fault::timed_out())?
-                .map_err(|error| Fault::of(&error))?;
-            // Its error also fails the client's statements.
-            tokio::spawn(socket);
-            Ok(client)
-        });
-        connecting.await.unwrap_or_else(|_| Err(Fault::timed_out()))
+    async fn log_in(&self) -> Result<Session, Fault> {
+        let login = Arc::clone(&self.servers).log_in(self.primary.load(Ordering::Relaxed));
+        let (index, session) = self.runtime.spawn(login).await.map_err(Fault::new)??;
+        self.primary.store(index, Ordering::Relaxed);
+        Ok(session)
     }
 
     /// Converts a fault to an error that names the database.
@@ -274,4 +245,43 @@ impl Hosts {
             format!("cannot use the database {}: {}", self.place, fault.message),
         )
     }
+}
+
+async fn answer<T>(
+    statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> Result<T, Fault> {
+    match timeout(STATEMENT_TIMEOUT, statement).await {
+        Ok(result) => result.map_err(|error| Fault::of(&error)),
+        Err(_) => Err(Fault::new("timed out")),
+    }
+}
+
+/// Fails while the server runs an abandoned statement. Closing its socket does not end a backend
+/// that waits, so each repetition would block one more.
+async fn require_ended(session: &Session, abandoned: &[String]) -> Result<(), Fault> {
+    if abandoned.is_empty() {
+        return Ok(());
+    }
+    let messages = match answer(session.client.simple_query(STALLED)).await {
+        Err(fault) if !fault.is_transient() => {
+            tracing::warn!(
+                reason = fault.message,
+                "cannot read `pg_stat_activity`, so stalled connections can pile up"
+            );
+            return Ok(());
+        }
+        result => result?,
+    };
+    for message in messages {
+        if let SimpleQueryMessage::Row(row) = message
+            && let (Ok(Some(running)), Ok(event)) = (row.try_get(0), row.try_get(1))
+            && abandoned.iter().any(|sql| sql.starts_with(running))
+        {
+            return Err(Fault::new(match event {
+                Some("SyncRep") => "a commit waits for the synchronous standby",
+                _ => "an earlier statement still runs or waits for a lock",
+            }));
+        }
+    }
+    Ok(())
 }

@@ -36,7 +36,7 @@ pub struct Leader {
     pub listen: Option<SocketAddr>,
     /// Its address for other clusters.
     pub federation: Option<SocketAddr>,
-    /// The id of its data folder, which only one process can lock.
+    /// Names the lock that it holds on its data folder: [`crate::Link::lock_id`].
     pub folder_id: Option<String>,
     /// Its address for the records of standbys, which it takes also while it stops.
     pub records: Option<SocketAddr>,
@@ -88,6 +88,8 @@ pub struct Election {
     holder: String,
     watch: Watch,
     has_withdrawn: bool,
+    /// Whether the last leader seen has this data folder or a copy of it.
+    has_same_folder: bool,
 }
 
 impl Election {
@@ -102,6 +104,7 @@ impl Election {
             holder,
             watch: Watch::default(),
             has_withdrawn: false,
+            has_same_folder: false,
         })
     }
 
@@ -110,16 +113,26 @@ impl Election {
         self.has_withdrawn = true;
     }
 
-    /// Reads the lease, and takes it if it is free or has expired. Blocks briefly.
+    /// Reads the lease, and takes it if it is free or has expired. Blocks briefly. If the holder has
+    /// this data folder's id, waits for a renewal or the expiry, which tells a copy from a reboot.
     ///
     /// # Errors
     /// If the database is unavailable. The call can be repeated.
     pub fn poll(&mut self) -> io::Result<Poll> {
         let pool = Arc::clone(&self.pool);
-        pool.block(self.poll_async())
+        let (started, mut first) = (Instant::now(), None);
+        loop {
+            let polled = pool.block(self.poll_async())?;
+            let is_renewed = *first.get_or_insert(self.watch.last) != self.watch.last;
+            let is_open = self.has_same_folder && !is_renewed && matches!(polled, Poll::Led(_));
+            if !is_open || started.elapsed() > LEASE * 2 {
+                return Ok(polled);
+            }
+            std::thread::sleep(POLL_EVERY);
+        }
     }
 
-    /// Like [`Self::poll`], on the caller's runtime.
+    /// Like [`Self::poll`], on the caller's runtime and without waiting.
     ///
     /// # Errors
     /// As [`Self::poll`].
@@ -159,7 +172,10 @@ impl Election {
             ),
             _ => None,
         };
-        // This process has the folder's lock, so an earlier one on that folder has ended.
+        let [own, other] = [Some(&self.candidate), leader.as_ref()]
+            .map(|leader| leader?.folder_id.as_ref()?.split('/').next());
+        self.has_same_folder = own.is_some() && own == other;
+        // This process has the folder's lock, so an earlier holder of the same lock has ended.
         let is_gone = |leader: &Leader| {
             has_expired
                 || (leader.folder_id.is_some() && leader.folder_id == self.candidate.folder_id)

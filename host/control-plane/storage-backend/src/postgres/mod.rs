@@ -1,16 +1,21 @@
 //! A mesh's state in PostgreSQL.
 //!
-//! Reading order: `settings`, `cipher`, `connection`, `pool`; then `schema-1.sql`, `rows`, `trail`,
-//! `replicas` and `lease`.
+//! Reading order: `conninfo`, `settings`, `credentials`, `verifier`, `login`; `cipher`, `outage`,
+//! `connection`, `pool`; then `schema-1.sql`, `grants.sql`, `rows`, `trail`, `replicas` and `lease`.
 
 mod cipher;
 mod connection;
+pub mod conninfo;
+mod credentials;
 mod lease;
+mod login;
+mod outage;
 mod pool;
 mod replicas;
 mod rows;
 mod settings;
 mod trail;
+mod verifier;
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
@@ -32,6 +37,7 @@ use rows::RowStore;
 use trail::Trail;
 
 const SCHEMA: &str = include_str!("schema-1.sql");
+const GRANTS: &str = include_str!("grants.sql");
 const SCHEMA_VERSION: i32 = 1;
 /// The kind, key and value of the row that shows whether a state key is the right one.
 const KEY_CHECK: &str = "key-check";
@@ -87,6 +93,11 @@ impl Database {
         &self.0.hosts.place
     }
 
+    /// Why this process is not ready: a refused login, or an outage of 30 s. Does not block.
+    pub fn problem(&self) -> Option<&'static str> {
+        self.0.hosts.problem()
+    }
+
     /// The phase of its mesh; `None` if it has none. Does not wait for an outage to end.
     ///
     /// # Errors
@@ -139,11 +150,19 @@ impl Database {
     }
 
     /// Creates the schema with a mesh in `phase`, unless there is one. Replicas may do so at once.
+    /// Closes a new or existing schema to other roles.
     ///
     /// # Errors
     /// As [`Self::phase`], and if the user may not create tables.
     pub fn migrate(&self, phase: Phase) -> Result<(), Error> {
         if self.phase()?.is_some() {
+            let mut roles = self.other_roles()?;
+            self.script(GRANTS)?;
+            let kept = self.other_roles()?;
+            roles.retain(|role| !kept.contains(role));
+            if !roles.is_empty() {
+                tracing::warn!(?roles, "revoked access to the mesh's tables");
+            }
             return Ok(());
         }
         let pool = &self.0;
@@ -152,21 +171,34 @@ impl Database {
                 .seal(KEY_CHECK, KEY_CHECK, KEY_CHECK.as_bytes())?,
         );
         let script = format!(
-            "{SCHEMA} insert into kgents_mesh (schema_version, schema_version_min, key_check, phase) \
+            "{SCHEMA} {GRANTS} insert into kgents_mesh (schema_version, schema_version_min, key_check, phase) \
              values ({SCHEMA_VERSION}, {SCHEMA_VERSION}, decode('{check}', 'hex'), '{}')",
             phase.name()
         );
-        let created = pool.block(async {
-            pool.hosts
-                .script(&pool.lease, &script)
-                .await
-                .map_err(|fault| pool.hosts.error(&fault))
-        });
+        let created = self.script(&script);
         // The script is one transaction. If another replica ran it first, this one has failed.
         match self.phase()? {
             Some(_) => Ok(()),
             None => Ok(created?),
         }
+    }
+
+    fn script(&self, sql: &str) -> io::Result<()> {
+        let pool = &self.0;
+        pool.block(async {
+            let result = pool.hosts.script(&pool.lease, sql).await;
+            result.map_err(|fault| pool.hosts.error(&fault))
+        })
+    }
+
+    /// The roles that can read or change a table, except this one, the owner's members and superusers.
+    pub fn other_roles(&self) -> io::Result<Vec<String>> {
+        let sql = "select distinct rolname::text from pg_roles r, pg_class c \
+                   where relname ~ '^kgents_' and relkind = 'r' and pg_table_is_visible(c.oid) \
+                   and rolname !~ '^pg_' and rolname <> current_user and not pg_has_role(r.oid, relowner, 'member') \
+                   and has_table_privilege(r.oid, c.oid, 'select, insert, update, delete, truncate, trigger') order by 1";
+        let rows = self.0.read(sql, &[])?;
+        rows.iter().map(|row| column(row, 0)).collect()
     }
 
     /// Sets the phase of its mesh. Only the leader may.
@@ -302,4 +334,6 @@ fn describe(error: &tokio_postgres::Error) -> String {
         .map(ToString::to_string)
         .collect::<Vec<_>>()
         .join(": ")
+        // rustls puts this before the verifier's messages.
+        .replace("unexpected error: ", "")
 }

@@ -1,22 +1,21 @@
-//! Turns a database URL into one connection configuration for each host. Pure.
-//!
-//! `tokio-postgres` parses the URL. It knows neither `sslrootcert` nor the modes that verify, and it
-//! has no timeout for a host that accepts a connection and then hangs.
+//! Turns a database URL into one connection configuration for each host.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{ChannelBinding, SslNegotiation, TargetSessionAttrs};
 
+use super::conninfo::{Conninfo, invalid};
 use crate::Error;
 
-/// A connection whose peer has vanished is closed after about this time.
-const DEAD_PEER: Duration = Duration::from_secs(5);
-const ROOT_CERTIFICATE: &str = "sslrootcert=";
+/// By default, a connection whose peer has vanished is closed after about this time.
+const DEAD_PEER_SECONDS: u32 = 5;
+/// The default time for one address to accept a login. libpq's is unlimited, and so never fails over.
+const CONNECT_TIMEOUT_SECONDS: u32 = 3;
 
 /// How to reach a mesh's database. It may hold a password, so it has no `Debug`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,12 +26,35 @@ pub struct Settings {
     pub key_file: PathBuf,
 }
 
+/// libpq's `sslmode`, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Mode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// One host of a URL.
+#[derive(Clone)]
+pub(super) struct Server {
+    /// A name, an IP address or the folder of a Unix socket.
+    pub host: String,
+    /// The address to connect to, instead of those of `host`.
+    pub address: Option<IpAddr>,
+    pub port: u16,
+    pub mode: Mode,
+}
+
 /// A parsed URL.
 pub(super) struct Servers {
-    /// One for each host, in order.
-    pub configs: Vec<Config>,
-    /// The file with the CA certificates, if they are not the system's.
-    pub roots: Option<PathBuf>,
+    pub list: Vec<Server>,
+    pub conninfo: Conninfo,
+    /// What all hosts have in common.
+    pub config: Config,
+    pub connect_timeout: Duration,
     /// The hosts and the database's name, for messages.
     pub place: String,
 }
@@ -41,14 +63,13 @@ impl Settings {
     /// The same settings for a process with another working folder.
     pub(crate) fn absolute(&self) -> Result<Self, Error> {
         let mut url = self.url.trim().to_owned();
-        if let Some(roots) = self.servers()?.roots.filter(|roots| roots.is_relative()) {
-            let folder = std::env::current_dir()?.join("");
-            let folder = utf8_percent_encode(folder.to_str().unwrap_or_default(), NON_ALPHANUMERIC)
-                .to_string();
-            let start = url
-                .rfind(ROOT_CERTIFICATE)
-                .ok_or_else(|| Error::Url(format!("cannot resolve `{}`", roots.display())))?;
-            url.insert_str(start + ROOT_CERTIFICATE.len(), &folder);
+        for (name, path) in Conninfo::parse(&self.url, |_| None)?.paths() {
+            if Path::new(path).is_relative() {
+                let path = std::path::absolute(path)?.into_os_string();
+                let path = percent_encode(path.as_encoded_bytes(), NON_ALPHANUMERIC);
+                // The last value of a parameter counts.
+                url = format!("{url}&{name}={path}");
+            }
         }
         Ok(Self {
             url,
@@ -57,113 +78,223 @@ impl Settings {
     }
 
     pub(super) fn servers(&self) -> Result<Servers, Error> {
-        let invalid = |why: &str| Error::Url(why.to_owned());
-        let schemes = ["postgres://", "postgresql://"];
-        let rest = schemes
-            .iter()
-            .find_map(|scheme| self.url.trim().strip_prefix(scheme));
-        let rest = rest.ok_or_else(|| invalid("it does not start with `postgres://`"))?;
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
-        // The text is not quoted below, since part of a password may have ended up anywhere.
-        if database.contains('@') || query.contains('@') || authority.matches('@').count() > 1 {
+        let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
+        Servers::new(Conninfo::parse(&self.url, variable)?)
+    }
+}
+
+impl Servers {
+    fn new(conninfo: Conninfo) -> Result<Self, Error> {
+        let [hosts, addresses, ports] = ["host", "hostaddr", "port"].map(|name| {
+            Vec::from_iter(
+                conninfo
+                    .get(name)
+                    .into_iter()
+                    .flat_map(|list| list.split(',')),
+            )
+        });
+        let count = hosts.len().max(addresses.len()).max(1);
+        let ports = ports.repeat(if ports.len() == 1 { count } else { 1 });
+        let lists = [hosts, addresses, ports];
+        if lists.iter().any(|list| ![0, count].contains(&list.len())) {
             return Err(invalid(
-                "its password or an option has an unencoded `@`, `/` or `?`",
+                "`host`, `hostaddr` and `port` list different numbers of values",
             ));
         }
-        let (user, hosts) = authority.split_at(authority.find('@').map_or(0, |at| at + 1));
-        let (mut roots, mut tls, mut options) = (None, None, Vec::new());
-        for option in query.split('&').filter(|option| !option.is_empty()) {
-            match option.split_once('=').unwrap_or_default() {
-                ("sslrootcert", "system") | ("sslmode", "prefer" | "allow") => {}
-                ("sslrootcert", file) => {
-                    roots = Some(PathBuf::from(
-                        &*percent_decode_str(file).decode_utf8_lossy(),
-                    ))
-                }
-                ("sslmode", "require" | "verify-ca" | "verify-full") => tls = Some(true),
-                ("sslmode", "disable") => tls = Some(false),
-                _ => options.push(option),
+        let (mut list, mut places) = (Vec::new(), Vec::new());
+        for index in 0..count {
+            let [host, address, port] = lists
+                .each_ref()
+                .map(|list| list.get(index).copied().filter(|value| !value.is_empty()));
+            let host = host
+                .or(address)
+                .ok_or_else(|| invalid("it has no host; for a Unix socket, add `?host=FOLDER`"))?;
+            let (address, number) = (address.map(str::parse), port.map_or(Ok(5432), str::parse));
+            let mut server = Server {
+                host: host.to_owned(),
+                address: address
+                    .transpose()
+                    .map_err(|_| invalid("`hostaddr` is not an IP address"))?,
+                port: number.map_err(|_| invalid("`port` is not a port number"))?,
+                mode: Mode::Disable,
+            };
+            if !server.is_socket() {
+                server.mode = mode(&conninfo, server.is_local());
             }
+            list.push(server);
+            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+            places.push(match host.contains(':') {
+                true => format!("[{host}]{port}"),
+                false => format!("{host}{port}"),
+            });
         }
-        let config = |host: &str| {
-            let url = format!("postgres://{user}{host}/{database}?{}", options.join("&"));
-            let mut config: Config = url
-                .trim_end_matches('?')
-                .parse()
-                .map_err(|error| invalid(&super::describe(&error)))?;
-            if config.get_hosts().is_empty() {
-                return Err(invalid("it has no host"));
-            }
-            let uses_tls =
-                tls.unwrap_or_else(|| roots.is_some() || !config.get_hosts().iter().all(is_local));
-            config
-                .ssl_mode(if uses_tls {
-                    SslMode::Require
-                } else {
-                    SslMode::Disable
-                })
-                .target_session_attrs(TargetSessionAttrs::ReadWrite)
-                .tcp_user_timeout(DEAD_PEER)
-                .keepalives_idle(DEAD_PEER);
-            if config.get_application_name().is_none() {
-                config.application_name("kgents");
-            }
-            Ok(config)
-        };
-        let configs = hosts.split(',').map(config).collect::<Result<_, _>>()?;
-        Ok(Servers {
-            configs,
-            roots,
-            place: format!("postgres://{hosts}/{database}"),
+        let database = conninfo.get("dbname").unwrap_or_default();
+        Ok(Self {
+            list,
+            config: config(&conninfo)?,
+            connect_timeout: match conninfo.number("connect_timeout") {
+                Some(0) => Duration::MAX,
+                given => seconds(given.unwrap_or(CONNECT_TIMEOUT_SECONDS)),
+            },
+            place: format!("postgres://{}/{database}", places.join(",")),
+            conninfo,
         })
     }
 }
 
-fn is_local(host: &Host) -> bool {
-    match host {
-        Host::Tcp(name) => {
-            name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-        }
-        Host::Unix(_) => true,
+impl Server {
+    pub fn is_socket(&self) -> bool {
+        self.address.is_none() && self.host.starts_with('/')
     }
+
+    pub fn is_local(&self) -> bool {
+        let is_loopback =
+            self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        self.is_socket() || (is_loopback && self.address.is_none_or(|ip| ip.is_loopback()))
+    }
+
+    /// The name or address to connect to over TCP, and the port.
+    pub fn target(&self) -> (String, u16) {
+        let address = self.address.map(|address| address.to_string());
+        (address.unwrap_or_else(|| self.host.clone()), self.port)
+    }
+}
+
+fn mode(conninfo: &Conninfo, is_local: bool) -> Mode {
+    let has = |name, value| conninfo.get(name) == Some(value);
+    let files = ["sslrootcert", "sslcert", "sslcrl", "sslcrldir"];
+    match conninfo.get("sslmode") {
+        Some("disable") => Mode::Disable,
+        // Anyone can get a certificate from a public CA, so only the name proves anything.
+        _ if has("sslrootcert", "system") => Mode::VerifyFull,
+        Some("allow") => Mode::Allow,
+        Some("prefer") => Mode::Prefer,
+        Some("require") => Mode::Require,
+        Some("verify-ca") => Mode::VerifyCa,
+        Some(_) => Mode::VerifyFull,
+        None if !is_local || conninfo.is_in_url("sslrootcert") => Mode::VerifyFull,
+        None if has("requiressl", "1") || has("channel_binding", "require") => Mode::Require,
+        None if files.iter().any(|name| conninfo.get(name).is_some()) => Mode::Prefer,
+        None => Mode::Allow,
+    }
+}
+
+fn seconds(count: u32) -> Duration {
+    Duration::from_secs(count.into())
+}
+
+fn config(conninfo: &Conninfo) -> Result<Config, Error> {
+    let user = conninfo
+        .get("user")
+        .map(str::to_owned)
+        .or_else(|| whoami::username().ok());
+    let user = user.ok_or_else(|| invalid("it has no user"))?;
+    let application = conninfo
+        .get("application_name")
+        .or(conninfo.get("fallback_application_name"));
+    let timeout_ms = conninfo
+        .number("tcp_user_timeout")
+        .unwrap_or(DEAD_PEER_SECONDS * 1000);
+    let mut config = Config::new();
+    config
+        .dbname(conninfo.get("dbname").unwrap_or(&user))
+        .user(&user)
+        .application_name(application.unwrap_or("kgents"))
+        // A writable server also satisfies `primary` and `any`.
+        .target_session_attrs(TargetSessionAttrs::ReadWrite)
+        .tcp_user_timeout(Duration::from_millis(timeout_ms.into()))
+        .keepalives(conninfo.number("keepalives") != Some(0))
+        .channel_binding(match conninfo.get("channel_binding") {
+            Some("disable") => ChannelBinding::Disable,
+            Some("require") => ChannelBinding::Require,
+            _ => ChannelBinding::Prefer,
+        });
+    if let idle @ 1.. = conninfo
+        .number("keepalives_idle")
+        .unwrap_or(DEAD_PEER_SECONDS)
+    {
+        config.keepalives_idle(seconds(idle));
+    }
+    if let Some(interval @ 1..) = conninfo.number("keepalives_interval") {
+        config.keepalives_interval(seconds(interval));
+    }
+    if let Some(count @ 1..) = conninfo.number("keepalives_count") {
+        config.keepalives_retries(count);
+    }
+    if let Some(options) = conninfo.get("options") {
+        config.options(options);
+    }
+    if conninfo.get("sslnegotiation") == Some("direct") {
+        if mode(conninfo, false) < Mode::Require {
+            return Err(invalid(
+                "`sslnegotiation=direct` needs `sslmode=require` or stronger",
+            ));
+        }
+        config.ssl_negotiation(SslNegotiation::Direct);
+    }
+    Ok(config)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Mode::*;
     use super::*;
 
     fn servers(url: &str) -> Result<Servers, Error> {
-        Settings {
-            url: url.to_owned(),
-            key_file: PathBuf::new(),
-        }
-        .servers()
+        Servers::new(Conninfo::parse(url, |_| None)?)
     }
 
     #[test]
-    fn tls_is_required_for_every_host_but_this_one() {
-        for (url, expected) in [
+    fn by_default_tls_is_verified_for_every_host_but_this_one() {
+        for (rest, expected) in [
             (
-                "postgres://u:p%40@db:5433,127.0.0.1,[::1]:1/m",
-                vec![true, false, false],
+                "db:5433,127.0.0.1,[::1]:1/m",
+                vec![VerifyFull, Allow, Allow],
             ),
-            ("postgresql://u@db/m?sslmode=prefer\r\n", vec![true]),
-            (
-                "postgres://u@db/m?sslmode=disable&connect_timeout=3",
-                vec![false],
-            ),
-            ("postgres://u@localhost/m?sslmode=verify-full", vec![true]),
-            ("postgres://u@localhost/m?sslrootcert=ca.pem", vec![true]),
-            ("postgres://u@/m?host=/run/postgresql", vec![false]),
+            ("localhost/m?hostaddr=192.0.2.1", vec![VerifyFull]),
+            ("localhost/m?host=db", vec![VerifyFull]),
+            ("db/m?sslmode=&requiressl=0", vec![VerifyFull]),
+            ("db/m?sslmode=prefer", vec![Prefer]),
+            ("db/m?sslmode=disable", vec![Disable]),
+            ("db/m?sslmode=require&sslrootcert=system", vec![VerifyFull]),
+            ("localhost/m?sslrootcert=ca.pem", vec![VerifyFull]),
+            ("/m?host=/run/postgresql&sslmode=require", vec![Disable]),
         ] {
-            let configs = servers(url).unwrap().configs;
-            let found: Vec<_> = configs
-                .iter()
-                .map(|it| it.get_ssl_mode() == SslMode::Require)
-                .collect();
-            assert_eq!(found, expected, "{url}");
+            let list = servers(&format!("postgres://u@{rest}")).unwrap().list;
+            let found: Vec<_> = list.iter().map(|server| server.mode).collect();
+            assert_eq!(found, expected, "{rest}");
         }
+    }
+
+    #[test]
+    fn timeouts_replace_the_defaults() {
+        let query = "connect_timeout=20&tcp_user_timeout=9000&keepalives_idle=60&keepalives_interval=7&keepalives_count=2";
+        let Servers {
+            config,
+            connect_timeout,
+            ..
+        } = servers(&format!("postgres://u@db?{query}")).unwrap();
+        assert_eq!(connect_timeout, seconds(20));
+        assert_eq!(config.get_tcp_user_timeout(), Some(&seconds(9)));
+        assert_eq!(config.get_keepalives_idle(), seconds(60));
+        assert_eq!(config.get_keepalives_interval(), Some(seconds(7)));
+        assert_eq!(config.get_keepalives_retries(), Some(2));
+    }
+
+    #[test]
+    fn relative_paths_are_stored_as_absolute_ones() {
+        let settings = Settings {
+            url: "postgres://u@db?passfile=a%20b&sslrootcert=system".to_owned(),
+            key_file: "key".into(),
+        };
+        let stored = settings.absolute().unwrap();
+        assert!(stored.absolute().unwrap() == stored);
+        let conninfo = servers(&stored.url).unwrap().conninfo;
+        assert_eq!(
+            conninfo.get("passfile"),
+            std::path::absolute("a b").unwrap().to_str()
+        );
+        assert_eq!(conninfo.get("sslrootcert"), Some("system"));
     }
 
     #[test]

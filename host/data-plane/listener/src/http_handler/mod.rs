@@ -69,6 +69,8 @@ pub struct HttpHandler {
     pub policies: Arc<PolicyStore>,
     /// For `/readyz`; `None` where reflexes are only replicated.
     pub reflex_status: Option<Arc<dyn Fn() -> ReflexStatus + Send + Sync>>,
+    /// For `/readyz`: why the database cannot be used.
+    pub database_problem: Option<Arc<dyn Fn() -> Option<&'static str> + Send + Sync>>,
     /// Largest request body, in bytes.
     pub body_max: usize,
     /// The configured public URL. Without one, the `Host` header is used.
@@ -289,6 +291,9 @@ impl HttpHandler {
 
     /// The response of `/readyz`.
     pub fn ready(&self) -> Response<Body> {
+        if let Some(problem) = self.database_problem.as_ref().and_then(|problem| problem()) {
+            return text(StatusCode::SERVICE_UNAVAILABLE, problem);
+        }
         if self.exchange.audit.is_unavailable() {
             let message = "the audit log cannot be written, so all requests are refused; run kgents audit \
                  verify\n";

@@ -33,6 +33,14 @@ pub fn findings(data_dir: &Path) -> (Vec<Finding>, Option<State>) {
 
 fn server(database: &Database) -> Result<Vec<Finding>, Error> {
     let mut findings = describe(database.place(), &database.durability()?);
+    let roles = database.other_roles()?.join("`, `");
+    if !roles.is_empty() {
+        findings.push(Finding::warn(
+            SUBJECT,
+            format!("other roles can read or change the mesh's tables: `{roles}`"),
+            "revoke their rights, unless they run replicas or backups",
+        ));
+    }
     findings.push(leader(database.leader()?));
     Ok(findings)
 }
