@@ -98,7 +98,7 @@ fn every_operation_succeeds_and_matches_the_openapi_document() {
     notification(&mut tour, &agent);
     audit(&mut tour);
     administration(&mut tour);
-    grants(&mut tour, &mesh);
+    grants(&mut tour);
     for (path, method, operation) in openapi::operations() {
         let is_covered = tour.covered.contains(text(&operation["operationId"]));
         if method == "get" && !is_covered && !path.contains("{id}") {
@@ -228,15 +228,9 @@ fn administration(tour: &mut Tour) {
     tour.delete(&format!("/v1/keys/{}", text(&key["id"])));
 }
 
-fn grants(tour: &mut Tour, mesh: &Mesh) {
-    // On PostgreSQL, a grant can only be printed.
-    let is_dry_run = mesh.database().is_some();
-    let request = json!({ "user": "ada", "agent": "parrot", "dry_run": is_dry_run });
+fn grants(tour: &mut Tour) {
+    let request = json!({ "user": "ada", "agent": "parrot" });
     let grant = tour.post("/v1/access/grants", request);
     tour.post("/v1/access/explain", json!({ "user": "ada" }));
-    if is_dry_run {
-        tour.covered.insert("RevokeGrant");
-    } else {
-        tour.delete(&format!("/v1/access/grants/{}", text(&grant["id"])));
-    }
+    tour.delete(&format!("/v1/access/grants/{}", text(&grant["id"])));
 }

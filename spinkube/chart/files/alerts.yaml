@@ -32,6 +32,11 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations: { summary: "Another cluster is not live" }
+      - alert: KgentsConfigurationDiffers
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="ConfigurationDiffers"}) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "A replica's mesh folder differs or is invalid; kgents status names it" }
       - alert: KgentsDatabaseNotDurable
         expr: max by (mesh_cluster) (kgents_status_alert{alert="DatabaseNotDurable"}) == 1
         for: 15m

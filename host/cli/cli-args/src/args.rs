@@ -54,6 +54,9 @@ pub struct UpArgs {
     /// current folder
     #[arg(long, value_name = "FILE", requires = "gateway_only")]
     pub env_file: Option<PathBuf>,
+    /// On a database: replace the stored configuration by the mesh folder, once this replica leads
+    #[arg(long, conflicts_with = "from")]
+    pub adopt_folder: bool,
     /// The database for the state.
     #[command(flatten)]
     pub state: StateArgs,

@@ -90,7 +90,8 @@ fn up(args: &UpArgs, global: &Global, context: &Context) -> ExitCode {
         mesh_dir: args.mesh_dir.clone(),
         verbosity: global.verbose,
     };
-    let mut config = match Config::load(&context.environment, start) {
+    let read = |dir: &_| up::read_folder(dir, args, &context.data_dir);
+    let mut config = match Config::load_with(&context.environment, start, read) {
         Ok(config) => config,
         Err(problems) => return context.output.fail(&commands::failure_of(&problems)).into(),
     };

@@ -119,11 +119,16 @@ fn listed(mistakes: &[FileError]) -> String {
 
 /// Reads a mesh folder, or returns the errors of all its files.
 pub fn read(dir: &Path) -> Result<Content, Problems> {
+    read_copy(dir, dir)
+}
+
+/// Like [`read`], for a copy. The paths in its cards are relative to the mesh folder `origin`.
+pub fn read_copy(dir: &Path, origin: &Path) -> Result<Content, Problems> {
     let mut mistakes = Vec::new();
     let mesh = keep(read_mesh(dir), &mut mistakes);
     let policies = keep(read_policies(dir), &mut mistakes);
     let budgets = keep(read_budgets(dir), &mut mistakes);
-    let cards = keep(read_cards(dir, &mesh), &mut mistakes);
+    let cards = keep(read_copied_cards(dir, &mesh, origin), &mut mistakes);
     let example_files = keep(read_examples(dir), &mut mistakes);
     keep(read_pheromones(dir), &mut mistakes);
     if mistakes.is_empty() {
@@ -223,10 +228,19 @@ pub fn read_examples(dir: &Path) -> Result<Vec<ExampleFile>, Vec<FileError>> {
 
 /// Reads agents/* and the cards and MCP servers that mesh.yaml lists, or returns all errors.
 pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileError>> {
+    read_copied_cards(dir, mesh, dir)
+}
+
+/// Like [`read_cards`], for a copy of the mesh folder `origin`.
+pub fn read_copied_cards(
+    dir: &Path,
+    mesh: &MeshFile,
+    origin: &Path,
+) -> Result<Vec<Card>, Vec<FileError>> {
     let card = |path: &Path, text: String| {
         let card = |json| Card::File {
             path: path.to_owned(),
-            json: secrets::placed(json, dir),
+            json: secrets::placed(json, origin),
         };
         Ok(cards_json(&text, None)?
             .into_iter()
@@ -239,7 +253,7 @@ pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileErro
         let path = PathBuf::from(MESH_FILE);
         match super::servers::card(name, server) {
             Ok(json) => {
-                let json = secrets::placed(json, dir);
+                let json = secrets::placed(json, origin);
                 cards.push(Card::File { path, json });
             }
             Err(mistake) => mistakes.extend(placed(&path, vec![mistake])),

@@ -4,7 +4,8 @@
 //! and the published JSON schemas are generated from the types that are parsed.
 //!
 //! Reading order: `mesh_file` and `resources` (the types), `values` (validated strings),
-//! `read` (text to type), `folder` (a whole mesh folder), `paths` and `run` (this machine).
+//! `read` (text to type), `folder` (a whole mesh folder), `paths` and `run` (this machine),
+//! `snapshot` and `merge` (the configuration that replicas share).
 
 pub mod approvals;
 pub mod audit;
@@ -23,6 +24,7 @@ pub mod folder;
 pub mod kubernetes;
 mod layout;
 pub mod mcp_settings;
+pub mod merge;
 pub mod mesh_file;
 pub mod oauth;
 pub mod owners;
@@ -35,6 +37,7 @@ pub mod run;
 pub mod secrets;
 pub mod servers;
 pub mod sidecars;
+pub mod snapshot;
 pub mod templates;
 pub mod values;
 pub mod walk;
@@ -55,6 +58,9 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The mesh folder, absolute; none means the built-in defaults.
     pub mesh_dir: Option<PathBuf>,
+    /// The folder that policies, cards and the other files load from: the mesh folder, or a copy of
+    /// the stored configuration. The paths in those files are relative to `mesh_dir`.
+    pub rules_dir: Option<PathBuf>,
     /// The expected path of the packed model; `None` without a home folder.
     pub model_path: Option<PathBuf>,
     /// The command prefix that reaches this mesh from any shell.
@@ -91,14 +97,27 @@ impl Config {
     /// # Errors
     /// The errors of all files in the folder.
     pub fn load(environment: &Environment, start: Start) -> Result<Self, Problems> {
+        Self::load_with(environment, start, folder::read)
+    }
+
+    /// Like [`Self::load`], but reads the folder with `read`.
+    ///
+    /// # Errors
+    /// Those of `read`, or if the folder has no mesh.yaml.
+    pub fn load_with(
+        environment: &Environment,
+        start: Start,
+        read: impl FnOnce(&Path) -> Result<folder::Content, Problems>,
+    ) -> Result<Self, Problems> {
         let mesh_dir = mesh_dir(&environment.current_dir, start.mesh_dir)?;
         let content = match &mesh_dir {
-            Some(dir) => folder::read(dir)?,
+            Some(dir) => read(dir)?,
             None => folder::built_in(&environment.operator())?,
         };
         Ok(Self {
             invocation: environment.invocation(&start.data_dir),
             data_dir: start.data_dir,
+            rules_dir: mesh_dir.clone(),
             mesh_dir,
             model_path: environment.model_path(),
             verbosity: start.verbosity,
@@ -110,16 +129,15 @@ impl Config {
         })
     }
 
-    /// Reads the files again that a running mesh reloads: all but mesh.yaml.
+    /// Loads a copy of the stored configuration, and keeps only the settings of this replica.
     ///
     /// # Errors
     /// As [`Self::load`].
-    pub fn reloaded(&self) -> Result<Self, Problems> {
-        let Some(dir) = &self.mesh_dir else {
-            return Ok(self.clone());
-        };
-        let content = folder::read(dir)?;
+    pub fn with_copy(&self, copy: PathBuf) -> Result<Self, Problems> {
+        let content = folder::read_copy(&copy, self.mesh_dir.as_deref().unwrap_or(&copy))?;
         Ok(Self {
+            rules_dir: Some(copy),
+            mesh: content.mesh.with_replica_settings(&self.mesh),
             policies: content.policies,
             budgets: content.budgets,
             cards: content.cards,

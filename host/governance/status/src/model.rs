@@ -9,13 +9,14 @@ use crate::approvals::WaitingApprovals;
 pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
 
 /// The names of all alerts. Each has a Prometheus rule and a runbook entry.
-pub const ALERTS: [&str; 17] = [
+pub const ALERTS: [&str; 18] = [
     "AgentsFailed",
     "Anomalies",
     "AuditFailing",
     "BudgetExceeded",
     "BudgetProjectedOver",
     "ClusterUnreachable",
+    "ConfigurationDiffers",
     "DatabaseNotDurable",
     "DatabaseUnreachable",
     "DecidersUnreachable",
@@ -110,6 +111,9 @@ pub struct Replica {
     pub version: String,
     /// Whether it is the leader.
     pub is_leader: bool,
+    /// How its mesh folder differs from the stored configuration, or why the folder is invalid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folder_problem: Option<String>,
 }
 
 /// A cluster that gave no status.

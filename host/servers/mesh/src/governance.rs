@@ -39,9 +39,17 @@ impl MeshFolder for Folder {
         self.reflex_loader.test_specification(text, others)
     }
 
+    fn refresh(&self, file: &Path) -> Result<(), String> {
+        let Some(shared) = &self.reloader.shared else {
+            return Ok(());
+        };
+        let refreshed = shared.replica.lock().refresh(&file.to_string_lossy());
+        refreshed.map_err(|error| format!("cannot update `{}`: {error:#}", file.display()))
+    }
+
     fn reload(&self) -> Vec<String> {
         self.reloader.reload(&self.dir, &self.mesh, None);
-        self.reflex_loader.reload(&self.dir);
+        self.reflex_loader.reload(&self.reloader.rules_dir);
         self.reflex_loader.problems()
     }
 }
@@ -115,7 +123,7 @@ pub fn mesh_folder(
 ) -> Option<Arc<dyn MeshFolder>> {
     let dir = config.mesh_dir.clone()?;
     Some(Arc::new(Folder {
-        mesh: folder::read_mesh(&dir).unwrap_or_default(),
+        mesh: folder::read_mesh(&reloader.rules_dir).unwrap_or_default(),
         dir,
         reloader: Arc::clone(reloader),
         reflex_loader: Arc::clone(reflex_loader),

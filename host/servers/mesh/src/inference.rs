@@ -25,6 +25,11 @@ pub fn gateway(
     accounts: Arc<dyn Accounts>,
     metrics: &mut Registry,
 ) -> anyhow::Result<Arc<Gateway>> {
+    Ok(Arc::new(Gateway::new(catalog(config)?, accounts, metrics)?))
+}
+
+/// Builds the catalog of models. Fails for an alias whose model no provider serves.
+pub fn catalog(config: &Config) -> anyhow::Result<Catalog> {
     let mut all: Vec<_> = config.mesh.providers.iter().collect();
     all.sort_by_key(|(_, provider)| provider.priority);
     let dir = config.mesh_dir.as_deref().unwrap_or(Path::new("."));
@@ -38,11 +43,10 @@ pub fn gateway(
         .map(|(name, alias)| (name.clone(), alias.0.clone()));
     let catalog =
         Catalog::new(providers.collect(), aliases.collect()).map_err(anyhow::Error::msg)?;
-    let catalog = catalog.with_mode(match config.mesh.reservations {
+    Ok(catalog.with_mode(match config.mesh.reservations {
         Reservations::WorstCase => Mode::WorstCase,
         Reservations::Estimate => Mode::Estimate,
-    });
-    Ok(Arc::new(Gateway::new(catalog, accounts, metrics)?))
+    }))
 }
 
 /// Whether `model` is an alias, or a provider serves it.

@@ -5,6 +5,7 @@ use crate::agents::CardLoader;
 use crate::listener::Addresses;
 use crate::reflexes::ReflexLoader;
 use crate::reload::Reloader;
+use crate::shared_config::SharedConfig;
 use crate::{Failure, Options, deciders, governance, kubernetes, remote_reflexes, settings};
 use kgents_admin::governance::Governance;
 use kgents_config::Config;
@@ -42,6 +43,7 @@ impl Layers {
     /// Opens the stored state and loads the mesh folder.
     pub async fn open(
         config: &Config,
+        shared: Option<Arc<SharedConfig>>,
         state: &kgents_storage_backend::State,
         options: &Options,
         addresses: Addresses,
@@ -64,7 +66,7 @@ impl Layers {
             )
         })?;
         let (reflex_loader, remote_reflex_problems) =
-            block_in_place(|| load_reflexes(config, state, &nucleus.reflexes))?;
+            block_in_place(|| load_reflexes(config, shared.as_deref(), state, &nucleus.reflexes))?;
         for problem in nucleus.policies.status().problems {
             tracing::error!(
                 problem,
@@ -85,9 +87,11 @@ impl Layers {
             journal: Arc::clone(&nucleus.journal),
             trainer: Arc::clone(&nucleus.trainer),
             pheromones: Arc::clone(&nucleus.pheromones),
+            shared,
+            rules_dir: config.rules_dir.clone().unwrap_or_default(),
             loading_policies: Default::default(),
         });
-        if let Some(dir) = &config.mesh_dir {
+        if let Some(dir) = &config.rules_dir {
             reloader.declare_pheromones(dir);
         }
         let services = kubernetes_services(&nucleus);
@@ -163,13 +167,15 @@ async fn check_guards(reflexes: Arc<Reflexes>) {
 /// Deploys the built-in reflexes, then the mesh folder's, then the remote ones. Blocks.
 fn load_reflexes(
     config: &Config,
+    shared: Option<&SharedConfig>,
     state: &kgents_storage_backend::State,
     reflexes: &Arc<Reflexes>,
 ) -> anyhow::Result<(Arc<ReflexLoader>, remote_reflexes::Problems)> {
     let built_in = config.mesh.reflexes.shipped.clone();
-    let mut loader = ReflexLoader::open(state, Arc::clone(reflexes), built_in)?;
+    let was_complete = shared.is_some_and(|shared| shared.replica.lock().had_all_guards());
+    let mut loader = ReflexLoader::open(state, Arc::clone(reflexes), built_in, was_complete)?;
     loader.deploy_all_built_in()?;
-    if let Some(dir) = &config.mesh_dir {
+    if let Some(dir) = &config.rules_dir {
         loader.reload(dir);
     }
     // Last, since a local reflex takes precedence over a remote one of the same name.

@@ -23,6 +23,9 @@ pub struct Options {
     /// The address at which other replicas reach this one. The default is that of its listener, or
     /// else the one from which it reaches the database.
     pub advertise: Option<std::net::IpAddr>,
+    /// Whether the mesh folder replaces an older stored configuration once this replica leads. It
+    /// always does in Kubernetes, where a new pod has the current ConfigMap.
+    pub adopts_folder: bool,
 }
 
 /// The addresses of a mesh whose gateway and deciders run as a Spin application. The caller writes
@@ -57,6 +60,7 @@ impl Default for Options {
             export_traces: false,
             database: None,
             advertise: None,
+            adopts_folder: false,
         }
     }
 }

@@ -27,7 +27,7 @@ pub async fn run(dir: PathBuf, changed: UnboundedSender<()>) {
 }
 
 /// A hash of the path, size and times of each file that the mesh reads.
-fn fingerprint(dir: &Path) -> u64 {
+pub fn fingerprint(dir: &Path) -> u64 {
     let mut files: Vec<PathBuf> = folder::mesh_file(dir).into_iter().collect();
     for subfolder in [POLICIES, BUDGETS, AGENTS, ROUTING, REFLEXES, PHEROMONES] {
         // A folder that cannot be listed counts as empty; reading it reports why.

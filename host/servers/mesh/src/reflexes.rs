@@ -45,7 +45,7 @@ pub(crate) struct ReflexLoader {
     stored: Stored,
     /// Set if the versions could not be stored. The next reload tries again.
     is_unsaved: AtomicBool,
-    /// Whether the last reload left no guard missing. False before the first.
+    /// Whether the last reload left no guard missing.
     is_complete: AtomicBool,
     /// Locked during a reload, which may take minutes.
     files: Mutex<Files>,
@@ -65,11 +65,13 @@ struct LoadFailure {
 }
 
 impl ReflexLoader {
-    /// Opens the engine and the component cache, without deploying anything.
+    /// Opens the engine and the component cache, without deploying anything. `was_complete` says
+    /// that the last leader had every guard of the same files in force.
     pub fn open(
         state: &State,
         reflexes: Arc<Reflexes>,
         shipped: Vec<Shipped>,
+        was_complete: bool,
     ) -> anyhow::Result<Self> {
         let engine = ReflexEngine::new(ReflexConfig::default())?;
         let stored = Stored::of(state);
@@ -84,7 +86,7 @@ impl ReflexLoader {
             shipped,
             stored,
             is_unsaved: AtomicBool::new(false),
-            is_complete: AtomicBool::new(false),
+            is_complete: AtomicBool::new(was_complete),
             files: Mutex::new(known(versions)),
             problems: Mutex::default(),
             remote_pollers: Vec::new(),
@@ -295,6 +297,7 @@ impl ReflexLoader {
             && let Err(error) = self.restore(good)
         {
             tracing::error!(%path, reflex = good.reflex, error, "cannot restore the last good version of a reflex");
+            self.is_complete.store(false, Ordering::Relaxed);
             known.good = None;
         }
         let active = known.good.as_ref().filter(|good| good.component.is_some());

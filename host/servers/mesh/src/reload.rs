@@ -3,6 +3,7 @@
 
 use crate::agents::CardLoader;
 use crate::deciders::sources;
+use crate::shared_config::SharedConfig;
 use kgents_authorization::PolicyStore;
 use kgents_budget::Budget;
 use kgents_config::values::CardSource;
@@ -12,7 +13,7 @@ use kgents_nucleus_kubernetes::Cluster;
 use kgents_pheromone_store::{DeclaredBy, Pheromones};
 use kgents_records::journal::Journal;
 use kgents_registry::registry::Registry;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Applies the mesh folder to a running mesh.
@@ -23,6 +24,10 @@ pub struct Reloader {
     pub journal: Arc<Journal>,
     pub trainer: Arc<Trainer>,
     pub pheromones: Arc<Pheromones>,
+    /// Set on a database.
+    pub shared: Option<Arc<SharedConfig>>,
+    /// See [`kgents_config::Config::rules_dir`].
+    pub rules_dir: PathBuf,
     /// Held from reading the policies until they are active, so that a slow reload cannot bring
     /// back a policy that a later one has removed.
     pub loading_policies: parking_lot::Mutex<()>,
@@ -31,7 +36,18 @@ pub struct Reloader {
 impl Reloader {
     /// Reloads everything but the reflexes. `mesh` is mesh.yaml as of the start. In a cluster,
     /// budgets and examples are merged with the Kubernetes resources. Blocks.
-    pub fn reload(&self, dir: &Path, mesh: &MeshFile, cluster: Option<&Cluster>) {
+    pub fn reload(&self, mesh_dir: &Path, mesh: &MeshFile, cluster: Option<&Cluster>) {
+        // Locked to the end, so that no later edit is loaded before it is stored.
+        let mut replica = self.shared.as_ref().map(|shared| shared.replica.lock());
+        if let Some(Err(error)) = replica.as_mut().map(|replica| replica.merge()) {
+            let error = format!("{error:#}");
+            tracing::error!(
+                error,
+                "cannot store the configuration; keeping the active one"
+            );
+            return;
+        }
+        let dir = &self.rules_dir;
         self.declare_pheromones(dir);
         self.reload_policies(dir);
         match (folder::read_budgets(dir), cluster) {
@@ -44,9 +60,9 @@ impl Reloader {
                 "invalid budgets; keeping the active ones"
             ),
         }
-        match folder::read_cards(dir, mesh) {
+        match folder::read_copied_cards(dir, mesh, mesh_dir) {
             Ok(cards) => {
-                log_warnings(dir, mesh, &cards);
+                log_warnings(mesh_dir, mesh, &cards);
                 self.card_loader.register_files(&cards);
             }
             Err(errors) => tracing::error!(

@@ -63,10 +63,10 @@ pub struct Mesh {
 /// state cannot be opened.
 pub async fn start(config: &Config, options: Options) -> Result<Mesh, Error> {
     let mut standby = Standby::open(config, options).await?;
-    if !standby.try_to_lead(config)? {
+    if !standby.try_to_lead()? {
         standby.elected().await?;
     }
-    Mesh::promote(config, standby).await
+    Mesh::promote(standby).await
 }
 
 impl Mesh {
@@ -74,16 +74,15 @@ impl Mesh {
     ///
     /// # Errors
     /// If a setting is invalid, or the stored state cannot be opened.
-    pub async fn promote(config: &Config, standby: Standby) -> Result<Self, Error> {
+    pub async fn promote(mut standby: Standby) -> Result<Self, Error> {
         let lease = standby.lease.clone();
         let starting = async {
-            if !standby.has_waited {
-                return Self::start(config, standby).await;
-            }
-            // The last leader has applied the changes of the mesh folder since this replica started.
-            let config = block_in_place(|| config.reloaded()).map_err(|problems| {
-                Failure::new(problems.code(), problems.to_string()).hint(problems.hint())
-            })?;
+            let Some((shared, lease)) = standby.shared.as_ref().zip(lease.as_ref()) else {
+                return Self::start(&standby.config.clone(), standby).await;
+            };
+            let config = block_in_place(|| shared.replica.lock().promote(lease.epoch()))?;
+            let addresses = standby.listeners.addresses()?;
+            standby.run = handler::describe(&config, addresses, &standby.options);
             Self::start(&config, standby).await
         };
         let started = Box::pin(starting).await;
@@ -105,6 +104,7 @@ impl Mesh {
             mut metrics,
             telemetry,
             lock,
+            shared,
             ..
         } = standby;
         let addresses = listeners.addresses()?;
@@ -116,7 +116,16 @@ impl Mesh {
             state.claim_caches().map_err(Failure::from)?;
             standby::register_role(&mut metrics, true);
         }
-        let layers = Layers::open(config, &state, &options, addresses, &mut metrics).await?;
+        let layers =
+            Layers::open(config, shared, &state, &options, addresses, &mut metrics).await?;
+        if let Some((shared, lease)) = layers.reloader.shared.as_ref().zip(lease.as_ref()) {
+            block_in_place(|| {
+                shared
+                    .replica
+                    .lock()
+                    .begin(lease.epoch(), &layers.reflex_loader)
+            })?;
+        }
         layers.nucleus.trainer.begin();
 
         backups::record_restore(&layers, &state, &run.trust_domain).await?;
@@ -130,7 +139,7 @@ impl Mesh {
         let inspector = Inspector::new(&layers, config.mesh_dir.as_deref(), exported_key);
         let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, inspector));
         if let Some((key, lease)) = key.zip(lease.clone()) {
-            let leader = standby_calls::leader(key, lease, Arc::clone(&admin), &layers)?;
+            let leader = standby_calls::leader(config, key, lease, Arc::clone(&admin), &layers)?;
             handler.sidecars = Some(Arc::new(leader));
         }
         let handler = Arc::new(handler);

@@ -88,6 +88,15 @@ pub(crate) fn nucleus(
     })
 }
 
+/// Finds the mistakes in mesh.yaml that its schema admits, and that would fail a leader's start.
+pub(crate) fn validate(config: &Config, listen: SocketAddr) -> anyhow::Result<()> {
+    sidecars::settings(config, listen)?;
+    federation::settings(config, None)?;
+    oauth::settings(config, listen)?;
+    cards::settings(config, listen)?;
+    crate::inference::catalog(config).map(drop)
+}
+
 /// Allows these ranges, except the mesh's own listeners.
 pub(crate) fn allow(ranges: &[Range], addresses: Addresses) -> Allow {
     let rules = ranges.iter().map(Range::rule).collect();

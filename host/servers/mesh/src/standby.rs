@@ -23,6 +23,7 @@ use tokio::task::block_in_place;
 
 use crate::front::Front;
 use crate::listener::Listeners;
+use crate::shared_config::SharedConfig;
 use crate::{Error, Failure, GatewayKeySource, Options, data_dir, handler, standby_calls};
 
 /// How long a replica that stops ends its connections with their next responses, before it closes
@@ -46,8 +47,9 @@ pub struct Standby {
     pub(crate) telemetry: Option<Telemetry>,
     /// The metrics that it has until then.
     own_metrics: Arc<Metrics>,
-    /// Whether another replica has led since it started.
-    pub(crate) has_waited: bool,
+    pub(crate) config: Config,
+    /// Set on a database.
+    pub(crate) shared: Option<Arc<SharedConfig>>,
     pub(crate) lock: std::fs::File,
     candidacy: Option<Candidacy>,
     drain_timeout: Duration,
@@ -75,11 +77,14 @@ impl Standby {
                     .map_err(Failure::from)?;
             let drain_timeout = config.mesh.drain_timeout.get();
             let (mut candidacy, mut front, mut key) = (None, None, None);
+            let (mut config, mut shared) = (config.clone(), None);
             if let Some(database) = state.database() {
                 front = Some(Front::new(drain_timeout)?);
                 key = Some(Key::random()?);
                 let advertised = |bound| advertised(bound, options.advertise, database);
                 let address = advertised(addresses.listen)?;
+                shared =
+                    block_in_place(|| SharedConfig::open(&mut config, &state, &options, address))?;
                 let listen = Some(address);
                 let own = Leader {
                     listen,
@@ -104,7 +109,7 @@ impl Standby {
                 .then(|| Telemetry::start("kgents", config.mesh.cluster.get(), &mut metrics));
             let telemetry = telemetry.transpose().map_err(anyhow::Error::msg)?;
             Ok(Self {
-                run: handler::describe(config, addresses, &options),
+                run: handler::describe(&config, addresses, &options),
                 state,
                 listeners,
                 options,
@@ -114,13 +119,19 @@ impl Standby {
                 metrics,
                 telemetry,
                 own_metrics: Arc::default(),
-                has_waited: false,
+                config,
+                shared,
                 lock,
                 candidacy,
                 drain_timeout,
             })
         };
         opening.await.map_err(Error::classify)
+    }
+
+    /// The configuration that this replica serves. On a database it can differ from the mesh folder.
+    pub const fn config(&self) -> &Config {
+        &self.config
     }
 
     /// The contents of `run.json`, by which commands find this replica.
@@ -146,7 +157,8 @@ impl Standby {
     ///
     /// # Errors
     /// If the database cannot be reached, or a setting is invalid.
-    pub fn try_to_lead(&mut self, config: &Config) -> Result<bool, Error> {
+    pub fn try_to_lead(&mut self) -> Result<bool, Error> {
+        let config = &self.config;
         let Some((candidacy, front)) = self.candidacy.as_mut().zip(self.front.as_mut()) else {
             return Ok(true);
         };
@@ -175,7 +187,7 @@ impl Standby {
             let server = block_in_place(starting).map_err(Error::classify)?;
             front.server = Some(Arc::new(server));
         }
-        (self.own_metrics, self.has_waited) = (Arc::new(metrics), true);
+        self.own_metrics = Arc::new(metrics);
         Ok(false)
     }
 

@@ -6,6 +6,7 @@ use kgents_audit::Keys;
 use kgents_authorization::PolicyStore;
 use kgents_config::Config;
 use kgents_config::run::Run;
+use kgents_config::snapshot::File;
 use kgents_exchange::Limits;
 use kgents_identity::Authority;
 use kgents_standby::{Key, Leader, Link, Parts, Server, Sources};
@@ -67,6 +68,7 @@ pub fn server(
         trust_domain: trust_domain.to_owned(),
         cluster: cluster.to_owned(),
         region,
+        settings_digest: File::of_settings(mesh).digest.clone(),
     };
     let handler = |exchange| handler::for_calls(config, replica.run, exchange, policies);
     Ok(Server::start(parts, metrics, handler)?)
@@ -74,6 +76,7 @@ pub fn server(
 
 /// Builds the leader's routes for standbys and sidecars.
 pub fn leader(
+    config: &Config,
     key: Key,
     lease: Arc<Lease>,
     admin: Arc<Admin>,
@@ -81,6 +84,7 @@ pub fn leader(
 ) -> std::io::Result<Leader> {
     let nucleus = &layers.nucleus;
     let sources = Sources {
+        settings_digest: File::of_settings(&config.mesh).digest.clone(),
         exchange: nucleus.exchange.clone(),
         journal: Arc::clone(&nucleus.journal),
         policies: Arc::clone(&nucleus.policies),

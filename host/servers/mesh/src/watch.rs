@@ -26,30 +26,48 @@ const GUARD_RETRY: Duration = Duration::from_secs(10);
 pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Result<()> {
     let (changed, mut changes) = mpsc::unbounded_channel();
     // Read again, so that command line overrides do not count as a change of mesh.yaml.
-    let mesh = folder::read_mesh(dir).unwrap_or_default();
+    let rules_dir = &layers.reloader.rules_dir;
+    let mesh = folder::read_mesh(rules_dir).unwrap_or_default();
     // Events carry absolute paths.
     let root = std::path::absolute(dir)?;
     let watched = WatchedFiles::of(&root, &mesh);
     tasks.spawn(poll::run(root.clone(), changed.clone()));
+    if let Some(shared) = layers.reloader.shared.clone() {
+        let changed = changed.clone();
+        tasks.spawn(async move {
+            loop {
+                shared.changed.notified().await;
+                let _ = changed.send(());
+            }
+        });
+    }
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         if event.is_ok_and(|event| watched.is_changed(&event)) {
             let _ = changed.send(());
         }
     })?;
-    watcher.watch(&root, RecursiveMode::Recursive)?;
+    if let Err(error) = watcher.watch(&root, RecursiveMode::Recursive) {
+        // A replica must be able to lead after its folder has vanished.
+        tracing::warn!(%error, "cannot watch the mesh folder, so it is only polled");
+    }
     let dir = dir.to_owned();
     layers.nucleus.registry.set_listed(card_urls(&mesh));
     log_warnings(
         &dir,
         &mesh,
-        &folder::read_cards(&dir, &mesh).unwrap_or_default(),
+        &folder::read_cards(rules_dir, &mesh).unwrap_or_default(),
     );
     let (reloaded, reloads) = watch::channel(());
     let (loader, reflexes) = (
         Arc::clone(&layers.reflex_loader),
         Arc::clone(&layers.nucleus.reflexes),
     );
-    tasks.spawn(reload_reflexes(dir.clone(), loader, reflexes, reloads));
+    tasks.spawn(reload_reflexes(
+        rules_dir.clone(),
+        loader,
+        reflexes,
+        reloads,
+    ));
     let (reloader, cluster) = (Arc::clone(&layers.reloader), layers.cluster.clone());
     tasks.spawn(async move {
         let _watcher = watcher;

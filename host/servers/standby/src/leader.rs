@@ -139,7 +139,8 @@ impl Leader {
                 publisher.refresh_stopped(&leader.sources);
                 let update = publisher.since(cursor);
                 let is_due = update.cursor != cursor || checks_left == 0;
-                let encoded = is_due.then(|| postcard::to_allocvec(&update));
+                let response = (update, &leader.sources.settings_digest);
+                let encoded = is_due.then(|| postcard::to_allocvec(&response));
                 encoded.transpose().map_err(|_| bug())
             });
             if let Some(update) = checking.await? {

@@ -38,7 +38,8 @@ pub const SVID: &str = "reaches/svid";
 /// Absent while no request is stopped.
 pub const STOPPED: &str = "reaches/stopped";
 
-/// A request. The response to `Sync` is an `Update`; the others are a `Result` in JSON.
+/// A request. The response to `Sync` is an `Update` and then the digest of the leader's settings,
+/// which earlier releases neither send nor read. The other responses are a `Result` in JSON.
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Waits for changes of the view, for up to a second.

@@ -26,6 +26,8 @@ use crate::messages::{self, Svid, WholeAgent};
 
 /// The leader's subsystems that standbys depend on.
 pub struct Sources {
+    /// The digest of the shared settings of mesh.yaml that this replica runs on.
+    pub settings_digest: String,
     /// Authenticates and routes.
     pub exchange: Exchange,
     /// Appends records, and keeps the ledger.

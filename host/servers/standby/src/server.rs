@@ -72,6 +72,8 @@ pub struct Parts {
     pub cluster: String,
     /// Its region.
     pub region: Option<String>,
+    /// The digest of the shared settings of mesh.yaml that this replica runs on.
+    pub settings_digest: String,
 }
 
 /// Serves calls on a standby. Dropping it stops its work in the background.
@@ -131,6 +133,7 @@ impl Server {
                 calls: Arc::clone(&delegation.calls),
                 transport,
                 cluster: parts.cluster.as_str().into(),
+                settings_digest: parts.settings_digest,
                 synced: watch::Sender::default(),
             },
             queue,
@@ -282,7 +285,7 @@ impl Server {
                 let last = *synced.borrow_and_update();
                 if let Some(last) = last.filter(|last| last.key == key) {
                     return Some(Basis {
-                        cursor: last.cursor?,
+                        cursor: last.cursor.filter(|_| last.has_same_settings)?,
                         token: token.clone(),
                         principal,
                     });

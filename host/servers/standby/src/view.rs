@@ -33,6 +33,8 @@ pub struct Synced {
     pub key: Key,
     /// `None` if the view is unusable.
     pub cursor: Option<Cursor>,
+    /// Whether the leader runs on this replica's settings. If not, the leader gets all new calls.
+    pub has_same_settings: bool,
     pub at: Instant,
 }
 
@@ -49,6 +51,7 @@ pub struct View {
     pub calls: Arc<OpenCalls>,
     pub transport: Arc<Transport>,
     pub cluster: Arc<str>,
+    pub settings_digest: String,
     /// Set after the changes. A call that reads it first sees at least those, and the leader refuses
     /// it if there were more. So a view may change under a call.
     pub synced: watch::Sender<Option<Synced>>,
@@ -91,21 +94,28 @@ impl View {
             });
             self.synced.send_replace(Some(Synced {
                 key,
-                cursor: applied.as_ref().ok().copied(),
+                cursor: applied.as_ref().ok().map(|applied| applied.0),
+                has_same_settings: applied.as_ref().is_ok_and(|applied| applied.1),
                 at: Instant::now(),
             }));
             // Only a snapshot can repair a partly applied update.
-            cursor = applied.as_ref().copied().unwrap_or_default();
+            cursor = applied
+                .as_ref()
+                .map(|applied| applied.0)
+                .unwrap_or_default();
             if applied.is_err() {
                 tokio::time::sleep(RETRY_DELAY * 100).await;
             }
         }
     }
 
-    fn apply(&self, update: &[u8], held: &mut Held) -> anyhow::Result<Cursor> {
-        let update: Update<'_> = postcard::from_bytes(update)?;
+    /// Returns the new cursor, and whether the leader has this replica's settings.
+    fn apply(&self, response: &[u8], held: &mut Held) -> anyhow::Result<(Cursor, bool)> {
+        let (update, rest): (Update<'_>, _) = postcard::take_from_bytes(response)?;
+        let has_same_settings =
+            rest.is_empty() || postcard::from_bytes::<&str>(rest)? == self.settings_digest;
         if update.items.is_empty() {
-            return Ok(update.cursor);
+            return Ok((update.cursor, has_same_settings));
         }
         let gone = update.removed(held.keys.iter().map(String::as_str));
         let removed = gone.iter().map(|key| (key.as_str(), None));
@@ -124,7 +134,7 @@ impl View {
         for key in &gone {
             held.keys.remove(key);
         }
-        Ok(update.cursor)
+        Ok((update.cursor, has_same_settings))
     }
 
     fn set(

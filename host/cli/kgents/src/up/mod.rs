@@ -17,9 +17,10 @@ pub use kgents_mesh::{Problem, Subject};
 pub use suite::files::write_suite;
 
 use crate::cli::UpArgs;
-use crate::config::Config;
+use crate::config::folder::{self, Content};
 use crate::config::mesh_file::Cards;
 use crate::config::run::LISTEN_ERROR_FILE;
+use crate::config::{Config, Problems};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use announce::Announcer;
@@ -36,6 +37,21 @@ use tokio::net::TcpListener;
 
 /// The variable that Kubernetes sets in every pod.
 pub const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
+
+/// Reads the mesh folder. A replica on a database can serve the stored configuration instead, so
+/// from an invalid folder it needs only its own settings, such as `listen`.
+pub fn read_folder(dir: &Path, args: &UpArgs, data_dir: &Path) -> Result<Content, Problems> {
+    folder::read(dir).or_else(|problems| {
+        let link = data_dir.join(kgents_storage_backend::LINK_FILE);
+        let has_database = options(args, None).database.is_some() || link.exists();
+        let mesh = folder::read_mesh(dir).ok();
+        let mesh = mesh.or_else(|| kgents_mesh::last_settings(data_dir));
+        Ok(Content {
+            mesh: mesh.filter(|_| has_database).ok_or(problems)?,
+            ..Content::default()
+        })
+    })
+}
 
 /// Runs a mesh on a runtime of its own.
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {
@@ -93,6 +109,7 @@ fn options(args: &UpArgs, suite: Option<&Suite>) -> Options {
         database: database
             .map(|(url, key_file)| kgents_storage_backend::postgres::Settings { url, key_file }),
         advertise: args.advertise,
+        adopts_folder: args.adopt_folder,
         ..Options::default()
     }
 }
@@ -112,6 +129,11 @@ async fn serve_until_stopped(
 ) -> anyhow::Result<Option<Mesh>> {
     let (config, options) = (announcer.config, options(announcer.args, suite.as_ref()));
     let mut standby = Standby::open(config, options).await.map_err(not_started)?;
+    let config = &standby.config().clone();
+    let announcer = &Announcer {
+        config,
+        ..*announcer
+    };
     // Before `run.json` is written, by which others find this process.
     let mut signal = pin!(shutdown_signal());
     if let Some(suite) = suite {
@@ -120,7 +142,7 @@ async fn serve_until_stopped(
             () = &mut signal => return Ok(None),
         }
     }
-    let was_standby = !standby.try_to_lead(config).map_err(not_started)?;
+    let was_standby = !standby.try_to_lead().map_err(not_started)?;
     let mut is_announced = false;
     if was_standby {
         let (run, listen) = (standby.run().clone(), standby.listen_address()?);
@@ -148,13 +170,14 @@ async fn serve_until_stopped(
         biased;
         // A standby has calls in flight, so it stops in order.
         () = &mut signal, if !was_standby => return Ok(None),
-        mesh = Mesh::promote(config, standby) => mesh.map_err(not_started)?,
+        mesh = Mesh::promote(standby) => mesh.map_err(not_started)?,
     };
     // The allocator purges freed memory only during later use, so an idle mesh would keep what
     // its start needed.
     mimalloc::collect(true);
     let failed = async {
-        if !is_announced {
+        // A new leader replaces a revoked key, which the gateways then need.
+        if !is_announced || announcer.args.env_file.is_some() {
             announcer.leader(&mesh, suite.as_mut()).await?;
         }
         Err(supervise(suite, config, mesh.listen_address(), &mesh.gateway_keys()).await)

@@ -27,7 +27,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 pub use lease::{Election, Leader, Lease, POLL_EVERY, Poll};
-pub use replicas::Replica;
+pub use replicas::{FolderReport, Replica};
 pub use rows::DOCUMENTS;
 pub use settings::Settings;
 

@@ -1,17 +1,24 @@
-//! The list of running replicas. It is for the status only, and no election depends on it.
+//! The list of running replicas. No election depends on it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kgents_storage_api::{Table, Tables as _};
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
+use super::Database;
 use super::connection::Connection;
 use super::pool::{Pool, column};
+use super::rows::RowStore;
 
+/// A [`FolderReport`] for each address. Each replica writes its own, and none is exported.
+const FOLDERS: Table = Table("folders/1");
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// Also deletes old rows. It skips locked ones, since two replicas could wait for each other.
 const HEARTBEAT: &str = "with expired as (delete from kgents_replicas where address in ( \
@@ -32,6 +39,39 @@ pub struct Replica {
     pub version: String,
     /// Whether it holds the lease.
     pub is_leader: bool,
+    /// The state of its mesh folder. Earlier releases report none.
+    pub folder: Option<FolderReport>,
+}
+
+/// How a replica's mesh folder compares with the stored configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FolderReport {
+    /// The id of the replica's data folder.
+    pub replica: String,
+    /// The digest of the mesh folder's files.
+    pub digest: String,
+    /// Completes the sentence "the mesh folder …", if the folder differs or is invalid.
+    pub problem: Option<String>,
+}
+
+impl Database {
+    /// Publishes the report of the replica at `address`. Returns whether the report is new.
+    pub fn report_folder(&self, address: SocketAddr, report: &FolderReport) -> io::Result<bool> {
+        let (key, json) = (address.to_string(), serde_json::to_vec(report)?);
+        let is_new = self.tables().get(FOLDERS, &key)?.as_ref() != Some(&json);
+        if is_new {
+            self.tables().commit(&[FOLDERS.put(key, json)])?;
+        }
+        Ok(is_new)
+    }
+
+    /// Deletes the reports of the replicas that have stopped.
+    pub fn prune_folder_reports(&self) -> io::Result<()> {
+        let (mut rows, running) = (self.tables().scan(FOLDERS, "")?, self.replicas()?);
+        rows.retain(|(address, _)| running.iter().all(|replica| replica.address != *address));
+        let deletions = rows.into_iter().map(|(address, _)| FOLDERS.delete(address));
+        self.tables().commit(&deletions.collect::<Vec<_>>())
+    }
 }
 
 /// Keeps this process in the list until it is dropped.
@@ -71,9 +111,14 @@ impl Drop for Heartbeat {
     }
 }
 
-pub(super) fn list(pool: &Pool) -> io::Result<Vec<Replica>> {
+pub(super) fn list(pool: &Arc<Pool>) -> io::Result<Vec<Replica>> {
+    let reports = BTreeMap::from_iter(RowStore(Arc::clone(pool)).scan(FOLDERS, "")?);
     let read = |row: &Row| -> io::Result<Replica> {
+        let report = reports.get(column::<&str>(row, 0)?);
         Ok(Replica {
+            folder: report
+                .map(|json| serde_json::from_slice(json))
+                .transpose()?,
             address: column(row, 0)?,
             version: column(row, 1)?,
             is_leader: column(row, 2)?,

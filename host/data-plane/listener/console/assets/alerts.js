@@ -25,6 +25,7 @@ function cause({ name, message }, { agents, at_ms }) {
     case "BudgetExceeded":
     case "BudgetProjectedOver": return anchor("#/budgets", "Show the budgets");
     case "ClusterUnreachable": return anchor("#/?cluster=all", "Show all clusters");
+    case "ConfigurationDiffers": return "Give every replica the same valid mesh folder. A changed mesh.yaml needs a restart.";
     case "DatabaseNotDurable": return "Check fsync and synchronous_standby_names in PostgreSQL.";
     case "DecidersUnreachable": return "The list of components below has the cause.";
     case "LoopDetected": return anchor("#/audit?outcome=denied", "Show the denied calls");

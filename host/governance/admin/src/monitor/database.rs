@@ -44,6 +44,7 @@ pub(crate) async fn sample(handles: &Handles, latest: &Mutex<Sample>) {
                 address: it.address,
                 version: it.version,
                 is_leader: it.is_leader,
+                folder_problem: it.folder.and_then(|report| report.problem),
             });
             Ok(Database {
                 version: durability.version,
@@ -66,7 +67,7 @@ pub(crate) async fn sample(handles: &Handles, latest: &Mutex<Sample>) {
 }
 
 /// The alerts about a database: their names, whether they fire, and their messages.
-pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(&'static str, bool, String); 3] {
+pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(&'static str, bool, String); 4] {
     let database = sample.database(now);
     let risk = database.as_ref().and_then(|it| {
         if !it.has_fsync {
@@ -77,7 +78,18 @@ pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(&'static str, bool, Str
             None
         }
     });
+    let describe = |replica: &Replica| {
+        let problem = replica.folder_problem.as_ref()?;
+        Some(format!("the mesh folder of {} {problem}", replica.address))
+    };
+    let replicas = database.iter().flat_map(|database| &database.replicas);
+    let folders: Vec<String> = replicas.filter_map(describe).collect();
     [
+        (
+            "ConfigurationDiffers",
+            !folders.is_empty(),
+            folders.join("; "),
+        ),
         (
             "DatabaseNotDurable",
             risk.is_some(),

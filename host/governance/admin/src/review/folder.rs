@@ -231,7 +231,9 @@ pub(crate) fn write(
     from: Option<&str>,
     to: Option<&str>,
 ) -> Result<(), WriteError> {
-    let dir = folder(handles).map_err(WriteError::Failed)?.dir();
+    let folder = folder(handles).map_err(WriteError::Failed)?;
+    let (dir, file) = (folder.dir(), paths(target).map_err(WriteError::Failed)?.0);
+    folder.refresh(&file).map_err(WriteError::Failed)?;
     let (now, from_parts, to_parts) = (
         read(dir, target).map_err(WriteError::Failed)?,
         split(target.kind, from),
@@ -247,7 +249,6 @@ pub(crate) fn write(
     }
     if now.each_ref().map(Option::as_deref) != to_parts {
         // An agent may have been registered since the review, for example across a restart.
-        let file = paths(target).map_err(WriteError::Failed)?.0;
         if target.kind == Kind::AgentCard && from.is_none() {
             origin::require_own(handles, target, Some(&file), false)
                 .map_err(|_| WriteError::Changed)?;

@@ -49,6 +49,9 @@ pub trait MeshFolder: Send + Sync {
     /// Compiles a reflex and runs its examples. Returns which of `others` it passes.
     fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String>;
 
+    /// Brings a stale file up to the configuration that the replicas share, before it is changed.
+    fn refresh(&self, file: &Path) -> Result<(), String>;
+
     /// Reloads the folder. Returns the problems of its reflexes.
     fn reload(&self) -> Vec<String>;
 }

@@ -27,12 +27,6 @@ impl ReviewService {
         to: Option<String>,
     ) -> Result<(), Failure> {
         let context = &self.handles.context;
-        // A new leader reads its own folder, so a failover could undo a revocation.
-        if self.cluster.is_none() && context.state.database().is_some() {
-            let message = "replicas on PostgreSQL each read their own mesh folder, so the mesh \
-                           cannot change a grant on all of them";
-            return Err(Failure::new(FailureKind::Refused, message).hint(GITOPS));
-        }
         let audit = &context.exchange.audit;
         let intent = audit.intend(interaction.context().intent(), None)?;
         audit.durable(intent).await?;

@@ -1,0 +1,89 @@
+//! Keeps one configuration for all replicas of a mesh on a database.
+//!
+//! The database has the last valid files. Each replica keeps a copy of them in its data folder, and
+//! the mesh loads that copy. The leader merges the edits of its own mesh folder into both.
+//!
+//! Invariants: an edit is stored before it is in force, and mesh.yaml is stored only once a leader
+//! has started with it.
+
+mod leader;
+mod replica;
+mod store;
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_config::{Config, MeshFile};
+use kgents_storage_backend::State;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::Options;
+use replica::{Memory, Replica};
+
+/// The copy's name in the data folder. Backups and exports skip hidden entries.
+const COPY: &str = ".configuration";
+/// How often a replica compares its folder with the stored configuration.
+const COMPARE_EVERY: Duration = Duration::from_secs(1);
+
+/// Returns the settings of a replica's last start on a database, if the data folder has had one.
+pub fn last_settings(data_dir: &Path) -> Option<MeshFile> {
+    Memory::read(data_dir).map(|memory| memory.settings)
+}
+
+/// A replica's handle of the stored configuration.
+pub(crate) struct SharedConfig {
+    /// All of its functions block.
+    pub replica: Mutex<Replica>,
+    /// Notified when the leader's copy has changed outside a reload.
+    pub changed: Notify,
+}
+
+impl SharedConfig {
+    /// Replaces `config` by the configuration to serve, and keeps comparing until the handle is
+    /// dropped. `address` names the replica. Returns `None` on a data folder, and if there is neither
+    /// a mesh folder nor a stored configuration. Blocks.
+    pub fn open(
+        config: &mut Config,
+        state: &State,
+        options: &Options,
+        address: SocketAddr,
+    ) -> anyhow::Result<Option<Arc<Self>>> {
+        let Some(mut replica) = Replica::open(config, state, options, address)? else {
+            return Ok(None);
+        };
+        *config = replica.start()?;
+        let shared = Arc::new(Self {
+            replica: Mutex::new(replica),
+            changed: Notify::new(),
+        });
+        let weak = Arc::downgrade(&shared);
+        tokio::spawn(async move {
+            let mut has_failed = false;
+            loop {
+                tokio::time::sleep(COMPARE_EVERY).await;
+                let Some(shared) = weak.upgrade() else { return };
+                let compared = tokio::task::spawn_blocking(move || shared.compare()).await;
+                let error = compared.unwrap_or_else(|error| Err(error.into())).err();
+                if let Some(error) = error.as_ref().filter(|_| !has_failed) {
+                    let error = format!("{error:#}");
+                    tracing::warn!(error, "cannot sync the stored configuration; retrying");
+                }
+                has_failed = error.is_some();
+            }
+        });
+        Ok(Some(shared))
+    }
+
+    fn compare(&self) -> anyhow::Result<()> {
+        let mut replica = self.replica.lock();
+        if !replica.is_elected {
+            replica.follow()?;
+        } else if replica.catch_up()? {
+            self.changed.notify_one();
+        }
+        replica.report()
+    }
+}
