@@ -6,16 +6,17 @@ use crate::services::Services;
 use crate::statements::Statement;
 use bytes::Bytes;
 use kgents_authorization::{PolicySources, PolicyStore};
-use kgents_directory::{Agent, Directory, Embeddings as _, Status, all_texts};
+use kgents_directory::{Agent, Embeddings as _, Status, all_texts};
 use kgents_engine::LoadError;
-use kgents_engine::reflexes::{CallKind, Trigger};
-use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState, ReflexItem};
+use kgents_engine::reflexes::CallKind;
+use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState};
 use kgents_peer::server::json;
 use kgents_ports::Policy as _;
 use kgents_ports::Upstream as _;
-use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes, Rule};
+use kgents_reflex_host::reflexes::{LimitSpec, Reflexes};
 use kgents_routing::model::{ModelSource as _, Overrides};
 use kgents_svid::Revocations;
+use kgents_view::detect::{ChangedRule, Versions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -67,7 +68,6 @@ pub(crate) struct PolicySet {
 }
 
 pub(crate) struct ReflexEntry {
-    rule: Arc<dyn Rule>,
     pub to: Option<String>,
     pub from: Option<String>,
     pub runs_in_sidecars: bool,
@@ -80,8 +80,7 @@ pub(crate) struct Published {
     next: Snapshot,
     current: Arc<Snapshot>,
     policies: Option<u64>,
-    /// The last directory, and the change counter of MCP tool lists.
-    directory: Option<(Arc<Directory>, u64)>,
+    versions: Versions,
     health: Option<(u64, u64)>,
     overrides: Option<Arc<Overrides>>,
 }
@@ -163,8 +162,7 @@ impl Published {
                 self.next.number += 1;
             }
         }
-        let before = self.directory.replace((Arc::clone(&directory), offers));
-        if before.is_some_and(|before| Arc::ptr_eq(&before.0, &directory) && before.1 == offers) {
+        if !self.versions.have_agents_changed(&directory, offers) {
             return;
         }
         let whitening = services.registry.embedder().whitening();
@@ -222,24 +220,17 @@ impl Published {
             self.next.limits = Arc::new(limits);
             self.next.number += 1;
         }
-        let (mut rules, before) = (services.reflexes.request_rules(), &self.next.reflexes);
+        let mut rules = services.reflexes.request_rules();
         // Sidecars relay every model call to the nucleus.
         rules.retain(|(rule, _)| {
             (rule.manifest().calls.as_ref()).is_none_or(|calls| calls.kinds != [CallKind::Models])
         });
-        let known = |rule: &Arc<dyn Rule>| {
-            let known = before.get(&rule.manifest().name);
-            known.filter(|known| Arc::ptr_eq(&known.rule, rule))
-        };
-        if rules.len() == before.len() && rules.iter().all(|(rule, _)| known(rule).is_some()) {
-            return;
+        for (name, changed) in self.versions.changed_rules(rules, Reflexes::fits_sidecar) {
+            let reflexes = Arc::make_mut(&mut self.next.reflexes);
+            reflexes.remove(&name);
+            reflexes.extend(changed.map(|changed| (name, reflex_entry(changed))));
+            self.next.number += 1;
         }
-        let entry = |(rule, owner): &(Arc<dyn Rule>, Owner)| {
-            let entry = known(rule).cloned().or_else(|| reflex_entry(rule, owner))?;
-            Some((rule.manifest().name.clone(), entry))
-        };
-        self.next.reflexes = Arc::new(rules.iter().filter_map(entry).collect());
-        self.next.number += 1;
     }
 }
 
@@ -273,22 +264,11 @@ fn agent_entry(
     })
 }
 
-fn reflex_entry(rule: &Arc<dyn Rule>, owner: &Owner) -> Option<Arc<ReflexEntry>> {
-    let manifest = rule.manifest();
-    let Trigger::Request { to, from } = manifest.trigger.clone() else {
-        return None;
-    };
-    let code = Reflexes::fits_sidecar(manifest)
-        .then(|| rule.precompiled())
-        .flatten();
-    let failed = |error: &_| tracing::error!(reflex = manifest.name, %error, "cannot compile a reflex for sidecars");
-    let code = code.and_then(|code| code.inspect_err(failed).ok());
-    let item = ReflexItem { to, from, code };
-    Some(Arc::new(ReflexEntry {
-        rule: Arc::clone(rule),
+fn reflex_entry(ChangedRule { item, owner, .. }: ChangedRule) -> Arc<ReflexEntry> {
+    Arc::new(ReflexEntry {
         runs_in_sidecars: item.code.is_some(),
         item: binary(&(&item, owner)),
         to: item.to,
         from: item.from,
-    }))
+    })
 }

@@ -7,20 +7,21 @@ use bytes::Bytes;
 use kgents_a2a::card::declarations::SUBJECT_LABEL;
 use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_authorization::PolicyStore;
-use kgents_directory::{Agent, Directory};
-use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
+use kgents_directory::Agent;
+use kgents_engine::reflexes::{Manifest, ReflexAction};
 use kgents_exchange::Exchange;
 use kgents_mcp::catalog::Offer;
-use kgents_peer::items::{AgentItem, EndpointItem, ReflexItem};
+use kgents_peer::items::{AgentItem, EndpointItem};
 use kgents_peer::server::json;
 use kgents_ports::delegation::Settings;
 use kgents_ports::{Policy as _, Upstream as _};
 use kgents_records::journal::Journal;
-use kgents_reflex_host::reflexes::{Owner, Reflexes, Rule};
+use kgents_reflex_host::reflexes::Reflexes;
 use kgents_replication::{Cursor, Update};
 use kgents_sidecar_api::Sidecars;
 use kgents_types::Payload;
 use kgents_upstream::dial::{ServicePods, UpstreamClient};
+use kgents_view::detect::{ChangedRule, Versions};
 
 use crate::messages::{self, Svid, WholeAgent};
 
@@ -55,11 +56,9 @@ pub(crate) struct Publisher {
     /// The last change that could alter a decision.
     decisive: u64,
     policies: Option<u64>,
-    /// The directory, and the change counter of MCP tool lists.
-    directory: Option<(Arc<Directory>, u64)>,
+    versions: Versions,
     /// The `Agent::number` of each item.
     agents: HashMap<String, u64>,
-    rules: HashMap<String, Arc<dyn Rule>>,
     pods: HashMap<String, Arc<[ServicePods]>>,
     sidecars: Arc<BTreeMap<String, EndpointItem>>,
     svid: Option<Arc<kgents_svid::Credentials>>,
@@ -71,9 +70,8 @@ impl Publisher {
             items: kgents_replication::Publisher::new(epoch),
             decisive: 0,
             policies: None,
-            directory: None,
+            versions: Versions::default(),
             agents: HashMap::new(),
-            rules: HashMap::new(),
             pods: HashMap::new(),
             sidecars: Arc::default(),
             svid: None,
@@ -154,8 +152,7 @@ impl Publisher {
     fn agents(&mut self, sources: &Sources) {
         let directory = sources.exchange.catalog.directory();
         let offers = sources.upstream.offers();
-        let before = self.directory.replace((Arc::clone(&directory), offers));
-        if before.is_some_and(|before| Arc::ptr_eq(&before.0, &directory) && before.1 == offers) {
+        if !self.versions.have_agents_changed(&directory, offers) {
             return;
         }
         // A standby of a release without delegation can serve calls only while nothing enforces it.
@@ -199,20 +196,10 @@ impl Publisher {
     }
 
     fn reflexes(&mut self, sources: &Sources) {
-        let mut before = std::mem::take(&mut self.rules);
-        for (rule, owner) in sources.reflexes.request_rules() {
-            let name = rule.manifest().name.clone();
-            if !before
-                .remove(&name)
-                .is_some_and(|known| Arc::ptr_eq(&known, &rule))
-            {
-                let key = format!("{}{name}", messages::REFLEX);
-                self.items.set(&key, reflex_item(&*rule, &owner));
-            }
-            self.rules.insert(name, rule);
-        }
-        for name in before.keys() {
-            self.items.set(&format!("{}{name}", messages::REFLEX), None);
+        let rules = sources.reflexes.request_rules();
+        for (name, changed) in self.versions.changed_rules(rules, is_stateless) {
+            let key = format!("{}{name}", messages::REFLEX);
+            self.items.set(&key, changed.map(reflex_item));
         }
     }
 }
@@ -235,19 +222,9 @@ fn is_stateless(manifest: &Manifest) -> bool {
         && !manifest.reads_skill
 }
 
-fn reflex_item(rule: &dyn Rule, owner: &Owner) -> Option<Bytes> {
-    let manifest = rule.manifest();
-    let Trigger::Request { to, from } = manifest.trigger.clone() else {
-        return None;
-    };
-    // Without code, its calls go to the leader.
-    let code = is_stateless(manifest).then(|| rule.precompiled()).flatten();
-    let code = code.and_then(Result::ok);
+fn reflex_item(ChangedRule { item, owner, rule }: ChangedRule) -> Bytes {
+    let calls = rule.manifest().calls.as_ref();
+    let kinds = calls.map_or(&[][..], |calls| &calls.kinds);
     // An empty item cannot be read, so standbys then forward every call.
-    let kinds = manifest
-        .calls
-        .as_ref()
-        .map_or(&[][..], |calls| &calls.kinds);
-    let item = postcard::to_allocvec(&(ReflexItem { to, from, code }, owner, kinds));
-    Some(item.unwrap_or_default().into())
+    Bytes::from(postcard::to_allocvec(&(item, owner, kinds)).unwrap_or_default())
 }

@@ -4,14 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kgents_engine::reflexes::{CallKind, Precompiled, ReflexConfig, ReflexEngine};
+use kgents_engine::reflexes::CallKind;
 use kgents_peer::items::ReflexItem;
 use kgents_ports::principal::Principal;
 use kgents_reflex_host::reflexes::{Owner, Reflexes};
-use parking_lot::{Mutex, RwLock};
-
-/// Instances of reflexes at once. They cost only address space.
-const INSTANCES_MAX: u32 = 2048;
+use kgents_view::install::ReflexInstaller;
+use parking_lot::RwLock;
 
 pub struct Rules {
     pub reflexes: Arc<Reflexes>,
@@ -19,7 +17,7 @@ pub struct Rules {
     at_leader: RwLock<BTreeMap<String, (ReflexItem, Vec<CallKind>)>>,
     /// The agent and the caller of each rate limit; `None` is any.
     pub limits: RwLock<Vec<(Option<String>, Option<String>)>>,
-    engine: Mutex<Option<ReflexEngine>>,
+    installer: ReflexInstaller,
 }
 
 impl Rules {
@@ -28,7 +26,7 @@ impl Rules {
             reflexes,
             at_leader: RwLock::default(),
             limits: RwLock::default(),
-            engine: Mutex::default(),
+            installer: ReflexInstaller::default(),
         }
     }
 
@@ -76,7 +74,8 @@ impl Rules {
             [] => Vec::new(),
             kinds => postcard::from_bytes(kinds)?,
         };
-        match item.code.take().map(|code| self.deploy(&code, owner)) {
+        let deploy = |code| self.installer.deploy(&self.reflexes, &code, owner);
+        match item.code.take().map(deploy) {
             Some(Ok(())) => {
                 self.at_leader.write().remove(name);
                 return Ok(());
@@ -93,24 +92,5 @@ impl Rules {
             .insert(name.to_owned(), (item, kinds));
         self.reflexes.withdraw(name);
         Ok(())
-    }
-
-    fn deploy(&self, reflex: &Precompiled, owner: Owner) -> anyhow::Result<()> {
-        let mut slot = self.engine.lock();
-        let fitting = slot.take();
-        let engine = match fitting.filter(|it| it.compatibility() == reflex.compatibility) {
-            Some(engine) => engine,
-            None => {
-                let config = ReflexConfig {
-                    instances_max: INSTANCES_MAX,
-                    ..ReflexConfig::default()
-                };
-                ReflexEngine::without_compiler(config, &reflex.compatibility)?
-            }
-        };
-        let rule = slot
-            .insert(engine)
-            .load(&reflex.component, Some(&reflex.code))?;
-        Ok(self.reflexes.deploy(Arc::new(rule), owner).map(drop)?)
     }
 }

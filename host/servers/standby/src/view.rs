@@ -1,19 +1,19 @@
 //! A standby's copy of the leader's agents, policies and reflexes.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
-use kgents_authorization::{PolicySources, PolicyStore, Scope};
+use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Directory, KeywordsOnly};
 use kgents_ports::Upstream as _;
 use kgents_ports::delegation::{OpenCalls, Settings};
 use kgents_replication::{Cursor, Update};
 use kgents_svid::Credentials;
+use kgents_view::install::{Changes, Follower, Installed, parse};
 use parking_lot::RwLock;
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::key::Key;
@@ -57,18 +57,11 @@ pub struct View {
     pub synced: watch::Sender<Option<Synced>>,
 }
 
-/// The keys of all items, and the scope of each namespace with policies.
-#[derive(Default)]
-struct Held {
-    keys: BTreeSet<String>,
-    scopes: HashMap<String, Scope>,
-}
-
 impl View {
     /// Follows the leader until the future is dropped. Each request also shows that this standby runs.
     /// Calls `rejoined` when the leader is new, or has not been reached for a while.
     pub async fn follow(&self, link: &Link, standby: &str, rejoined: impl Fn()) {
-        let (mut cursor, mut held) = (Cursor::default(), Held::default());
+        let (mut cursor, mut held) = (Cursor::default(), Installed::default());
         let mut answered: Option<(Key, Instant)> = None;
         loop {
             let request = Request::Sync {
@@ -110,43 +103,18 @@ impl View {
     }
 
     /// Returns the new cursor, and whether the leader has this replica's settings.
-    fn apply(&self, response: &[u8], held: &mut Held) -> anyhow::Result<(Cursor, bool)> {
+    fn apply(&self, response: &[u8], held: &mut Installed) -> anyhow::Result<(Cursor, bool)> {
         let (update, rest): (Update<'_>, _) = postcard::take_from_bytes(response)?;
         let has_same_settings =
             rest.is_empty() || postcard::from_bytes::<&str>(rest)? == self.settings_digest;
-        if update.items.is_empty() {
-            return Ok((update.cursor, has_same_settings));
-        }
-        let gone = update.removed(held.keys.iter().map(String::as_str));
-        let removed = gone.iter().map(|key| (key.as_str(), None));
-        let set = update.items.iter().filter(|(_, value)| value.is_some());
-        let mut agents = Vec::new();
-        for (key, value) in removed.chain(set.copied()) {
-            held.keys.insert(key.to_owned());
-            let applied = match key.strip_prefix(messages::AGENT) {
-                Some(name) => parse(value).map(|agent| agents.push((name, agent))),
-                None => self.set(key, value, &mut held.scopes),
-            };
-            applied.with_context(|| format!("cannot read `{key}`"))?;
-        }
-        self.set_agents(agents)?;
-        // Only now, so that a snapshot removes them after a failure.
-        for key in &gone {
-            held.keys.remove(key);
-        }
+        held.apply(&update, self, &self.policies)?;
         Ok((update.cursor, has_same_settings))
     }
 
-    fn set(
-        &self,
-        key: &str,
-        value: Option<&[u8]>,
-        scopes: &mut HashMap<String, Scope>,
-    ) -> anyhow::Result<()> {
+    /// Fails for an unknown key, since ignoring it could skip a rule.
+    fn set(&self, key: &str, value: Option<&[u8]>) -> anyhow::Result<()> {
         let transport = &self.transport;
-        if let Some(name) = key.strip_prefix(messages::POLICIES) {
-            self.set_policies(name, parse(value)?, scopes)?;
-        } else if let Some(name) = key.strip_prefix(messages::REFLEX) {
+        if let Some(name) = key.strip_prefix(messages::REFLEX) {
             self.rules.set(name, value)?;
         } else if let Some(agent) = key.strip_prefix(messages::PODS) {
             let pods = parse(value)?.unwrap_or_default();
@@ -178,43 +146,34 @@ impl View {
                     Credentials::new(chain, key, bundle)?.with_pod_ids(accepts_pod_ids);
                 transport.peers.install(Arc::new(credentials));
             }
-        } else {
+        } else if !key.starts_with(Self::AGENT) && !key.starts_with(Self::POLICIES) {
             anyhow::bail!("it is from a later version");
         }
         Ok(())
     }
+}
 
-    fn set_policies(
-        &self,
-        name: &str,
-        set: Option<PolicySources>,
-        scopes: &mut HashMap<String, Scope>,
-    ) -> anyhow::Result<()> {
-        let store = &self.policies;
-        let before = scopes.get(name).cloned();
-        match set.map(|set| (set.namespace, set.sources)) {
-            Some((None, sources)) => store.reload(&sources)?,
-            Some((Some((scope, _)), sources)) => {
-                store.install(scope.clone(), Some(store.load_namespace(name, &sources)?));
-                scopes.insert(name.to_owned(), scope);
-            }
-            None => drop(scopes.remove(name)),
-        }
-        if let Some(before) = before.filter(|before| scopes.get(name) != Some(before)) {
-            store.install(before, None);
-        }
-        Ok(())
+impl Follower for View {
+    const AGENT: &'static str = messages::AGENT;
+    const POLICIES: &'static str = messages::POLICIES;
+
+    fn set_rules(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
+        changes.0.iter().try_for_each(|(key, value)| {
+            (self.set(key, *value)).with_context(|| format!("cannot read `{key}`"))
+        })
     }
 
-    fn set_agents(&self, changes: Vec<(&str, Option<WholeAgent>)>) -> anyhow::Result<()> {
-        if changes.is_empty() {
+    fn set_agents(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
+        let changed: HashSet<&str> = changes.below(Self::AGENT).map(|(name, _)| name).collect();
+        if changed.is_empty() {
             return Ok(());
         }
         let before = self.directory.load_full();
-        let changed: HashSet<&str> = changes.iter().map(|(name, _)| *name).collect();
         let (revision, mut removed, mut added) = (before.revision + 1, Vec::new(), Vec::new());
-        for (name, whole) in changes {
-            let Some(whole) = whole else {
+        for (name, value) in changes.below(Self::AGENT) {
+            let whole = parse::<WholeAgent>(value);
+            let Some(whole) = whole.with_context(|| format!("cannot read the agent `{name}`"))?
+            else {
                 self.transport.offers.write().remove(name);
                 self.for_leader.write().remove(name);
                 removed.push(name);
@@ -237,8 +196,4 @@ impl View {
         self.transport.servers.keep_servers(&kept);
         Ok(())
     }
-}
-
-fn parse<T: DeserializeOwned>(value: Option<&[u8]>) -> anyhow::Result<Option<T>> {
-    Ok(value.map(serde_json::from_slice).transpose()?)
 }

@@ -1,6 +1,6 @@
 //! The replicated agents: their directory, health and sidecars.
 
-use super::Changes;
+use super::{Changes, parse};
 use anyhow::Context as _;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_classifier::Table;
@@ -122,10 +122,7 @@ impl Agents {
             state.whitening = bytes.and_then(Whitening::from_bytes).map(Arc::new);
         }
         for (name, value) in changes.below(items::ENDPOINT) {
-            let item = value
-                .map(serde_json::from_slice)
-                .transpose()
-                .context("cannot read an endpoint")?;
+            let item = parse(value).context("cannot read an endpoint")?;
             match item {
                 Some(item) => self
                     .endpoints
@@ -169,10 +166,7 @@ impl Agents {
         };
         let (mut removed, mut added) = (Vec::new(), Vec::new());
         for (name, value) in changes.below(items::AGENT) {
-            let item: Option<AgentItem> = value
-                .map(serde_json::from_slice)
-                .transpose()
-                .context("cannot read an agent")?;
+            let item: Option<AgentItem> = parse(value).context("cannot read an agent")?;
             let agent = item.as_ref().and_then(|item| {
                 let agent = item.agent(name, before.revision + 1, &self.cluster);
                 agent.inspect_err(|error| tracing::error!(agent = name, %error, "cannot read a card; the agent is unknown here")).ok()

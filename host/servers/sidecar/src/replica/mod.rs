@@ -10,7 +10,7 @@ pub use reflexes::Rules;
 use crate::deciders::Deciders;
 use anyhow::Context as _;
 use arc_swap::ArcSwapOption;
-use kgents_authorization::{PolicySources, PolicyStore, Scope};
+use kgents_authorization::PolicyStore;
 use kgents_peer::items::{self, Settings};
 use kgents_peer::receipt::ReceiptKey;
 use kgents_ports::delegation::OpenCalls;
@@ -19,39 +19,12 @@ use kgents_ports::{Policy, PolicyDecision, PolicyRequest};
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_replication::Update;
 use kgents_types::{Failure, FailureKind};
+use kgents_view::install::{Changes, Follower, Installed, parse};
 use model::Model;
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-
-/// The items of an update, with `None` for those that are gone.
-pub struct Changes<'a>(BTreeMap<String, Option<&'a [u8]>>);
-
-impl<'a> Changes<'a> {
-    /// `None` if the item did not change.
-    fn bytes(&self, key: &str) -> Option<Option<&'a [u8]>> {
-        self.0.get(key).copied()
-    }
-
-    /// The new value of a JSON item.
-    fn json<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<T>> {
-        let value = self
-            .bytes(key)
-            .flatten()
-            .map(serde_json::from_slice)
-            .transpose();
-        value.with_context(|| format!("cannot read `{key}`"))
-    }
-
-    /// The items below a prefix, by the rest of their key.
-    fn below(&self, prefix: &'static str) -> impl Iterator<Item = (&str, Option<&'a [u8]>)> {
-        let from = self.0.range(prefix.to_owned()..);
-        from.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
-    }
-}
 
 /// The policies, which allow nothing once the replica is too old.
 pub struct Policies {
@@ -124,8 +97,7 @@ pub struct Replica {
     /// How many processes share a rate limit.
     pub processes: AtomicU32,
     cluster: String,
-    /// The keys of all items, and the scope of each namespace with policies.
-    held: Mutex<(BTreeSet<String>, HashMap<String, Scope>)>,
+    installed: Mutex<Installed>,
 }
 
 impl Replica {
@@ -136,13 +108,7 @@ impl Replica {
         (principal, upstream): (&Principal, Option<http::Uri>),
         metrics: ReflexMetrics,
     ) -> anyhow::Result<Self> {
-        let changes = Changes(
-            first
-                .items
-                .iter()
-                .map(|(key, value)| ((*key).to_owned(), *value))
-                .collect(),
-        );
+        let changes = Changes(first.items.iter().copied().collect());
         let Settings {
             cluster, locality, ..
         } = changes
@@ -174,14 +140,14 @@ impl Replica {
             agents,
             processes: 1.into(),
             cluster,
-            held: Mutex::default(),
+            installed: Mutex::default(),
         })
     }
 
     /// Applies an update requested at `requested_at`. Blocks. After a failure the replica allows
     /// nothing until a snapshot is applied.
     pub fn apply(&self, update: &Update<'_>, requested_at: Instant) -> anyhow::Result<()> {
-        let applied = self.apply_items(update);
+        let applied = (self.installed.lock()).apply(update, self, &self.policies.store);
         let requested_ms = millis(requested_at.saturating_duration_since(self.policies.began));
         let settings = self.settings.load();
         let settings = settings.as_ref().filter(|_| applied.is_ok());
@@ -197,27 +163,14 @@ impl Replica {
                 .store(requested_ms, Ordering::Relaxed)
         })
     }
+}
 
-    fn apply_items(&self, update: &Update<'_>) -> anyhow::Result<()> {
-        if update.items.is_empty() {
-            return Ok(());
-        }
-        let (keys, scopes) = &mut *self.held.lock();
-        let removed = update
-            .removed(keys.iter().map(String::as_str))
-            .into_iter()
-            .map(|key| (key, None));
-        let changes = Changes(
-            removed
-                .chain(
-                    update
-                        .items
-                        .iter()
-                        .map(|(key, value)| ((*key).to_owned(), *value)),
-                )
-                .collect(),
-        );
-        keys.extend(changes.0.keys().cloned());
+/// A sidecar ignores the keys that it does not know.
+impl Follower for Replica {
+    const AGENT: &'static str = items::AGENT;
+    const POLICIES: &'static str = items::POLICIES;
+
+    fn set_rules(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
         if let Some(settings) = changes.json::<Settings>(items::SETTINGS)? {
             anyhow::ensure!(
                 settings.cluster == self.cluster,
@@ -235,48 +188,12 @@ impl Replica {
             self.receipt_key
                 .store(key.map(|key| Arc::new(ReceiptKey::new(key))));
         }
-        // Add an agent's restrictions before the agent, and remove them after it.
-        let is_removal =
-            |(key, value): &(String, Option<_>)| value.is_none() && key.starts_with(items::AGENT);
-        let (removals, others) = changes.0.clone().into_iter().partition(is_removal);
-        self.agents.apply(&Changes(removals))?;
-        self.apply_policies(&changes, scopes)?;
-        self.rules.apply(&changes)?;
-        self.agents.apply(&Changes(others))?;
-        for (name, _) in changes
-            .below(items::POLICIES)
-            .filter(|(_, value)| value.is_none())
-        {
-            if let Some(scope) = scopes.remove(name) {
-                self.policies.store.install(scope, None);
-            }
-        }
-        self.model.apply(&changes, &self.agents)?;
-        keys.retain(|key| changes.bytes(key) != Some(None));
-        Ok(())
+        self.rules.apply(changes)
     }
 
-    fn apply_policies(
-        &self,
-        changes: &Changes<'_>,
-        scopes: &mut HashMap<String, Scope>,
-    ) -> anyhow::Result<()> {
-        let store = &self.policies.store;
-        for value in changes
-            .below(items::POLICIES)
-            .filter_map(|(_, value)| value)
-        {
-            let PolicySources { namespace, sources } =
-                serde_json::from_slice(value).context("cannot read policies")?;
-            match namespace {
-                None => store.reload(&sources)?,
-                Some((scope, name)) => {
-                    store.install(scope.clone(), Some(store.load_namespace(&name, &sources)?));
-                    scopes.insert(name, scope);
-                }
-            }
-        }
-        Ok(())
+    fn set_agents(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
+        self.agents.apply(changes)?;
+        self.model.apply(changes, &self.agents)
     }
 }
 

@@ -6,18 +6,15 @@
 
 use super::{Agents, Changes, Policies};
 use anyhow::Context as _;
-use kgents_engine::reflexes::{Precompiled, ReflexConfig, ReflexEngine};
 use kgents_peer::items::{self, ReflexItem};
 use kgents_ports::clock::SystemClock;
 use kgents_ports::principal::Principal;
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes};
+use kgents_view::install::ReflexInstaller;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Instances of reflexes at once. They cost only address space.
-const INSTANCES_MAX: u32 = 2048;
 
 pub struct Rules {
     pub outbound: Arc<Reflexes>,
@@ -25,7 +22,7 @@ pub struct Rules {
     who: Principal,
     /// The reflexes that only the nucleus can run, without their code.
     at_nucleus: RwLock<BTreeMap<String, ReflexItem>>,
-    engine: Mutex<Option<ReflexEngine>>,
+    installer: ReflexInstaller,
     limits: Mutex<Vec<LimitSpec>>,
 }
 
@@ -56,7 +53,7 @@ impl Rules {
             inbound: start()?,
             who: who.clone(),
             at_nucleus: RwLock::default(),
-            engine: Mutex::default(),
+            installer: ReflexInstaller::default(),
             limits: Mutex::default(),
         })
     }
@@ -112,7 +109,7 @@ impl Rules {
         let code = item.as_mut().and_then(|item| item.code.take());
         let mut runs_in_sidecars = code.is_some();
         if let (Some(reflexes), Some(code), Some(owner)) = (host, &code, owner)
-            && let Err(error) = self.deploy(reflexes, code, owner)
+            && let Err(error) = self.installer.deploy(reflexes, code, owner)
         {
             tracing::error!(
                 reflex = name,
@@ -133,32 +130,6 @@ impl Rules {
                 reflexes.withdraw(name);
             }
         }
-    }
-
-    fn deploy(
-        &self,
-        reflexes: &Reflexes,
-        reflex: &Precompiled,
-        owner: Owner,
-    ) -> anyhow::Result<()> {
-        let mut slot = self.engine.lock();
-        let engine = match slot
-            .take()
-            .filter(|engine| engine.compatibility() == reflex.compatibility)
-        {
-            Some(engine) => engine,
-            None => {
-                let config = ReflexConfig {
-                    instances_max: INSTANCES_MAX,
-                    ..ReflexConfig::default()
-                };
-                ReflexEngine::without_compiler(config, &reflex.compatibility)?
-            }
-        };
-        let rule = slot
-            .insert(engine)
-            .load(&reflex.component, Some(&reflex.code))?;
-        Ok(reflexes.deploy(Arc::new(rule), owner).map(drop)?)
     }
 }
 
