@@ -222,9 +222,6 @@ fn resume_sidecar(mesh: &Mesh, stored: &StoredSidecar, clock: Env) {
     let mut sidecar = Sidecar::new(mesh, &[]);
     sidecar.env = clock;
     fs::rename(mesh.scratch().join("sidecar"), sidecar.data()).unwrap();
-    // Unpacking made this file look new. The sidecar takes its age for the time of its last shipment.
-    let shipped = fs::File::open(sidecar.data().join("shipped.json")).unwrap();
-    shipped.set_modified(std::time::UNIX_EPOCH).unwrap();
     let own_events = |sidecar: &Sidecar| {
         let mut verify = Command::new(kgents_tests::binary());
         verify.args(["audit", "verify", "-o", "json", "--data"]);

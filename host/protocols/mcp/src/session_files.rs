@@ -1,10 +1,10 @@
-//! Keeps one small file per session, so that sessions survive a restart. A file's modification
-//! time is the session's last use.
+//! Keeps one small file per session, so that sessions survive a restart. A second file,
+//! `NAME.used`, has the time of the session's last use.
 //!
 //! Files are replaced atomically but not synced. They survive the death of the process, and a
 //! file that a power loss damages reads as absent. A [`SessionStore`] can replace the folder.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +17,12 @@ use sha2::{Digest as _, Sha256};
 
 /// The idle timeout of a session. Clients start a new one after it expires.
 pub(crate) const IDLE: Duration = Duration::from_secs(3600);
-/// The minimum interval between updates of a file's modification time.
+/// The minimum interval between updates of a session's last use.
 pub(crate) const TOUCH_INTERVAL: Duration = Duration::from_secs(60);
 /// The name of the subfolder in the data folder.
 const FOLDER: &str = "mcp-sessions";
+/// The extension of the file with a session's last use, in Unix seconds.
+const USED: &str = "used";
 
 /// Stores sessions by name. Only `remove_unused` may wait for more than a local disk, since the
 /// others run on the async runtime and under locks.
@@ -144,14 +146,12 @@ impl SessionStore for Folder {
         let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
         file.write_all(&bytes)?;
         file.persist(self.0.join(name))?;
+        self.touch(name);
         Ok(())
     }
 
     fn touch(&self, name: &str) {
-        let file = File::options().write(true).open(self.0.join(name));
-        if let Err(error) = file.and_then(|file| file.set_modified(SystemTime::now())) {
-            tracing::debug!(%error, "cannot record the use of an MCP session");
-        }
+        record_use(&self.0.join(name), SystemTime::now());
     }
 
     fn remove(&self, name: &str) {
@@ -167,16 +167,37 @@ impl SessionStore for Folder {
     }
 }
 
-fn is_unused(path: &Path, cutoff: SystemTime) -> bool {
-    let used = fs::metadata(path).and_then(|metadata| metadata.modified());
-    used.is_ok_and(|used| used < cutoff)
+fn record_use(path: &Path, at: SystemTime) {
+    let since_epoch = at.duration_since(SystemTime::UNIX_EPOCH);
+    let seconds = since_epoch.unwrap_or_default().as_secs().to_string();
+    let written = tempfile::NamedTempFile::new_in(path.with_file_name("")).and_then(|mut file| {
+        file.write_all(seconds.as_bytes())?;
+        Ok(file.persist(path.with_extension(USED))?)
+    });
+    if let Err(error) = written {
+        tracing::debug!(%error, "cannot record the use of an MCP session");
+    }
 }
 
+/// A session without a time, such as one of an earlier release, starts its idle timeout now.
+fn is_unused(path: &Path, cutoff: SystemTime) -> bool {
+    let text = fs::read_to_string(path.with_extension(USED)).unwrap_or_default();
+    let since_epoch = text.parse().ok().map(Duration::from_secs);
+    let used = since_epoch.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
+    if used.is_none() && path.exists() {
+        record_use(path, SystemTime::now());
+    }
+    used.is_some_and(|used| used < cutoff)
+}
+
+/// Removes both files of a session, given either.
 fn remove(path: &Path) {
-    if let Err(error) = fs::remove_file(path)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        tracing::warn!(%error, path = %path.display(), "cannot remove the file of an MCP session");
+    for path in ["", USED].map(|extension| path.with_extension(extension)) {
+        if let Err(error) = fs::remove_file(&path)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, path = %path.display(), "cannot remove the file of an MCP session");
+        }
     }
 }
 
@@ -214,10 +235,21 @@ mod tests {
         let files = SessionFiles::in_data_folder(data.path());
         let (file, now) = (files.file("1").save(&7).unwrap(), SystemTime::now());
         let path = data.path().join(FOLDER).join(&file.name);
-        let opened = File::options().write(true).open(path).unwrap();
-        opened.set_modified(now - 2 * IDLE).unwrap();
+        record_use(&path, now - 2 * IDLE);
         assert_eq!(file.load::<u8>(now), None);
         file.touch();
         assert_eq!(file.load(now), Some(7));
+    }
+
+    #[test]
+    fn a_copied_file_of_an_earlier_release_opens_and_then_expires() {
+        let data = tempfile::tempdir().unwrap();
+        let file = SessionFiles::in_data_folder(data.path()).file("1");
+        fs::create_dir(data.path().join(FOLDER)).unwrap();
+        let mut copy = fs::File::create(data.path().join(FOLDER).join(&file.name)).unwrap();
+        copy.write_all(b"7").unwrap();
+        copy.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(file.load(SystemTime::now()), Some(7));
+        assert_eq!(file.load::<u8>(SystemTime::now() + 2 * IDLE), None);
     }
 }

@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use foldhash::{HashSet, HashSetExt as _};
 use kgents_audit::{Bookmark, Log, Position, Record};
 use kgents_peer::messages::{self, Acknowledgement, Batch, Continuity};
+use kgents_ports::clock::{Clock as _, SystemClock};
 use kgents_svid::files;
 use kgents_types::Failure;
 use parking_lot::Mutex;
@@ -19,6 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// When the position was saved, in Unix milliseconds. Earlier releases need the position's own file
+/// to hold only a number.
+const SAVED_AT: &str = "shipped-at.json";
 const SHIP_EVERY: Duration = Duration::from_millis(50);
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 /// How often an idle sidecar asks for the trail's position, which a restore moves back.
@@ -49,12 +53,11 @@ pub struct Shipper {
 
 impl Shipper {
     pub fn new(link: Arc<Link>, log: Log, file: PathBuf) -> anyhow::Result<Self> {
-        let shipped = files::read_json::<u64>(&file)?
-            .unwrap_or(0)
-            .min(log.records())
-            .into();
-        let saved = file.metadata().and_then(|file| file.modified());
-        let age = saved.ok().and_then(|saved| saved.elapsed().ok());
+        let shipped = files::read_json(&file)?.unwrap_or(0).min(log.records());
+        let saved_ms = files::read_json(&file.with_file_name(SAVED_AT))?;
+        // Earlier releases store no time.
+        let last_ms = saved_ms.max(last_record_ms(&log, shipped));
+        let age = last_ms.map(|ms| Duration::from_millis(SystemClock.now_ms().saturating_sub(ms)));
         log.keep_recent(UNSHIPPED_BYTES_MAX);
         Ok(Self {
             was_dormant: age.is_some_and(|age| age > DORMANT_AFTER).into(),
@@ -63,7 +66,7 @@ impl Shipper {
             link,
             log,
             file,
-            shipped,
+            shipped: shipped.into(),
             bookmark: Mutex::default(),
             rounds: Rounds::default(),
         })
@@ -137,6 +140,7 @@ impl Shipper {
         let shipped = self.shipped.load(Ordering::Acquire);
         tokio::task::block_in_place(|| {
             files::write_json(&self.file, &shipped)?;
+            files::write_json(&self.file.with_file_name(SAVED_AT), &SystemClock.now_ms())?;
             self.first_kept
                 .store(self.log.discard_before(shipped)?, Ordering::Release);
             Ok(())
@@ -250,5 +254,16 @@ impl Shipper {
             },
             following.bookmark(),
         ))
+    }
+}
+
+/// The time of the last of the first `count` records, unless the log has discarded that record.
+fn last_record_ms(log: &Log, count: u64) -> Option<u64> {
+    let last = Position::at(count.checked_sub(1)?);
+    match log.replay(last).next()?.ok()?.1 {
+        Record::Intent(intent) => Some(intent.timestamp_ms),
+        Record::Outcome(outcome) => {
+            kgents_audit::event::read_timestamp(&outcome.event.spec.timestamp)
+        }
     }
 }

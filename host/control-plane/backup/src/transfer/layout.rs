@@ -132,7 +132,9 @@ pub(super) fn state_files(data_dir: &Path) -> Result<Vec<String>, Error> {
     while let Some(relative) = pending.pop() {
         let (folder, name) = relative.rsplit_once('/').unwrap_or(("", relative.as_str()));
         let is_temporary = name.starts_with(".tmp") || TEMPORARY.contains(&relative.as_str());
-        if is_temporary || (folder == COMPONENTS && !name.ends_with(".wasm")) {
+        // A database keeps no times of use, so these would be outdated after an export.
+        let is_last_use = folder == "mcp-sessions" && name.ends_with(".used");
+        if is_temporary || is_last_use || (folder == COMPONENTS && !name.ends_with(".wasm")) {
             continue;
         }
         let path = data_dir.join(&relative);
@@ -241,6 +243,7 @@ mod tests {
             "audit.damaged/vkey",
             "history/keys/a",
             "identity/.tmp1234",
+            "mcp-sessions/a.used",
             "reflexes/built/a.wasm",
             "reflexes/cache/a.wasm",
             "reflexes/deployed/a.cwasm",
