@@ -11,7 +11,9 @@ use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, 
 use crate::routing::{Agents, FLIGHTS, HOTELS, turn};
 
 /// What a data folder may hold when the state is in a database.
-const LOCAL_FILES: [&str; 12] = [
+const LOCAL_FILES: [&str; 14] = [
+    ".configuration",
+    ".configuration.json",
     "apps",
     "lock",
     "run.json",

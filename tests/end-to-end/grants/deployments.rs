@@ -1,6 +1,6 @@
 //! Grants with OAuth, in Kubernetes and on PostgreSQL.
 
-use kgents_tests::postgres::keep_state_in_folder;
+use kgents_tests::mesh::leads;
 use kgents_tests::{Agent, Answer, Client, Mesh, Postgres, until};
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use crate::tenants::cluster::{Cluster, Key, MESH};
 #[test]
 fn an_oauth_user_is_named_as_at_the_issuer() {
     let login = Login::start();
-    let (mut setup, _folder) = (login.setup(Vec::new()), keep_state_in_folder());
+    let mut setup = login.setup(Vec::new());
     setup
         .files
         .retain(|(path, _)| !path.starts_with("policies/"));
@@ -52,15 +52,28 @@ fn an_oauth_user_is_named_as_at_the_issuer() {
 }
 
 #[test]
-fn on_postgresql_a_grant_is_refused_and_can_be_printed() {
+fn on_postgresql_a_grant_and_its_revocation_survive_failovers() {
     let Some(server) = Postgres::start() else {
         return;
     };
-    let mut setup = setup("", &[]);
-    setup.args = server.arguments(&server.url());
-    let mesh = Mesh::with(setup);
+    let [mut mesh, mut other] = [(); 2].map(|()| {
+        let mut setup = setup("", &[]);
+        setup.args = server.arguments(&server.url());
+        Mesh::with(setup)
+    });
+    let status = |mesh: &Mesh| mesh.client_of("ada").say("/agents/echo", "hi").status;
+    let request = json!({ "user": "ada", "agent": "echo" });
+    let grant = succeeded(&other.client().post(GRANTS, &request));
+    mesh.stop();
+    until("the standby to lead", || leads(&other).then_some(()));
+    assert_eq!(status(&other), 200);
+    succeeded(&revoke(&other.client(), text(&grant["id"])));
+    other.stop();
+    // This folder still has the grant's file.
+    mesh.up();
+    assert_eq!(status(&mesh), 404);
+
     let line = "access grant --group support --agent echo";
-    assert_has(mesh.cli(&words(line)).ended(1).stderr, "PostgreSQL");
     let yaml = mesh.cli(&words(&format!("{line} --dry-run"))).ended(0);
     mesh.write("policies/support.yaml", &yaml.stdout);
     until("the printed grant", || {

@@ -5,7 +5,6 @@ mod deployments;
 mod property;
 
 use kgents_tests::http::Request;
-use kgents_tests::postgres::keep_state_in_folder;
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Answer, Client, Mesh, Setup, until};
 use serde_json::{Value, json};
@@ -66,9 +65,8 @@ fn shop(server: &Scripted, policies: &str) -> Setup {
     setup(&yaml, &[("policies/own.cedar", policies)])
 }
 
-/// Starts a mesh from [`shop`], and waits for its tools. On PostgreSQL, grants would be refused.
+/// Starts a mesh from [`shop`], and waits for its tools.
 fn start(setup: Setup) -> Mesh {
-    let _folder = keep_state_in_folder();
     let mesh = Mesh::with(setup);
     until_listed(&mesh.client());
     mesh

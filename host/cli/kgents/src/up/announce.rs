@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Context as _;
-use kgents_mesh::{EncoderStatus, GatewayKey, Mesh};
+use kgents_mesh::{EncoderStatus, GatewayKey, GatewayKeySource, Mesh};
 use serde::Serialize;
 
 use super::gateway_variables;
@@ -69,21 +69,25 @@ impl Announcer<'_> {
         Ok(())
     }
 
-    /// `key` is awaited only if a gateway needs it.
+    /// With `--env-file` this never returns, since each new leader may replace a revoked key.
     pub async fn standby(
         &self,
         run: &Run,
         listen: SocketAddr,
-        key: impl Future<Output = GatewayKey>,
+        keys: &GatewayKeySource,
         mut suite: Option<&mut Suite>,
     ) -> anyhow::Result<()> {
         if let Some(suite) = &mut suite {
             suite
-                .serve_gateway(self.config, listen, &key.await.secret)
+                .serve_gateway(self.config, listen, &keys.next(None).await.secret)
                 .await?;
         } else if self.args.env_file.is_some() {
             self.write_run_file(run)?;
-            return self.gateway_only(run, listen, &key.await);
+            let mut key = keys.next(None).await;
+            loop {
+                self.gateway_only(run, listen, &key)?;
+                key = keys.next(Some(&key.secret)).await;
+            }
         }
         self.write_run_file(run)?;
         let role = "  role      standby: it serves calls, and takes over if the leader stops\n";

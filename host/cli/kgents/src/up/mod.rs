@@ -149,7 +149,7 @@ async fn serve_until_stopped(
         let keys = standby.gateway_keys();
         let failed = async {
             announcer
-                .standby(&run, listen, keys.next(None), suite.as_mut())
+                .standby(&run, listen, &keys, suite.as_mut())
                 .await?;
             is_announced = true;
             Err(supervise(suite, config, listen, &keys).await)
@@ -176,8 +176,7 @@ async fn serve_until_stopped(
     // its start needed.
     mimalloc::collect(true);
     let failed = async {
-        // A new leader replaces a revoked key, which the gateways then need.
-        if !is_announced || announcer.args.env_file.is_some() {
+        if !is_announced {
             announcer.leader(&mesh, suite.as_mut()).await?;
         }
         Err(supervise(suite, config, mesh.listen_address(), &mesh.gateway_keys()).await)
