@@ -16,6 +16,7 @@ mod store;
 
 pub use approval::{Approval, ApprovalList, Chain, Decision, Kind, Status};
 pub use pins::{Pins, ToolChange, definition_digest};
+pub use store::handover::{LeaderRequest, LeaderResponse};
 pub use store::{Approvals, HeldMessage, NewApproval, REQUEST_BYTES_MAX, Ticket};
 
 use kgents_types::{Failure, FailureKind};

@@ -15,6 +15,7 @@ use kgents_exchange::RevocationCheck;
 use kgents_listener::http_handler::peers::connection;
 use kgents_listener::http_handler::{Body, HttpHandler};
 use kgents_listener::serve::serve_with;
+use kgents_listener::shutdown::Shutdown;
 use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_peer::call;
 use kgents_peer::server::{read, respond};
@@ -27,7 +28,6 @@ use rustls::ServerConfig;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 
 /// The size limit of a greeting request.
 const GREET_BYTES_MAX: usize = 1024;
@@ -58,19 +58,19 @@ impl Federation {
         federation.refresh(true).map(|()| federation)
     }
 
-    /// Serves other clusters and gossips with them, until `stop` turns true and their calls have
+    /// Serves other clusters and gossips with them, until the `shutdown`, and until their calls have
     /// ended.
     pub async fn serve(
         self: Arc<Self>,
         handler: Arc<HttpHandler>,
         listener: TcpListener,
-        stop: watch::Receiver<bool>,
+        mut shutdown: Shutdown,
     ) {
         let federation = Arc::clone(&self);
         let serving = serve_with(
             listener,
             Some(Arc::clone(&self) as _),
-            stop,
+            shutdown.clone(),
             move |request, _| {
                 let (federation, handler) = (Arc::clone(&federation), Arc::clone(&handler));
                 async move {
@@ -89,10 +89,14 @@ impl Federation {
                 self.join_loop()
             )
         };
+        let (mut serving, is_replica) = (std::pin::pin!(serving), shutdown.dismissed.is_some());
         tokio::select! {
-            () = serving => {}
-            _ = background => {}
+            () = &mut serving => return,
+            _ = background => return,
+            // The next leader speaks for this cluster.
+            () = shutdown.stopped(), if is_replica => {}
         }
+        serving.await;
         if let Err(failure) = self.refresh_and_save().await {
             tracing::warn!(failure.message, "cannot store the federation's state");
         }

@@ -71,6 +71,9 @@ pub struct LedgerCheckpoint {
     /// The calls of each standby replica, by its id.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub standbys: std::collections::BTreeMap<String, StandbyAccount>,
+    /// Set by a leader that hands over: the caps of each open call, the outermost first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Vec<Vec<kgents_ports::delegation::AccountRecord>>>,
 }
 
 /// The journal's state for one standby replica.
@@ -85,6 +88,9 @@ pub struct StandbyAccount {
     pub lost: std::collections::BTreeSet<usize>,
     /// The events that have an intent and no outcome.
     pub open: std::collections::BTreeSet<String>,
+    /// The tokens that the agents of those calls have used in model calls at former leaders.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub model_tokens: std::collections::BTreeMap<String, u64>,
     /// When its last record was appended.
     pub seen_ms: u64,
 }

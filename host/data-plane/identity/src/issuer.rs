@@ -237,6 +237,11 @@ impl Issuer {
         Ok(claims)
     }
 
+    /// Whether the issuer's keys have been fetched.
+    pub fn has_keys(&self) -> bool {
+        self.known_keys().is_ok()
+    }
+
     fn known_keys(&self) -> Result<Arc<JwkSet>, Failure> {
         let keys = self.keys.load_full();
         if keys.keys.is_empty() {

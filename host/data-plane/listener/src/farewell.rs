@@ -5,34 +5,37 @@
 //! as undelivered. A client with no request in flight just discards the connection.
 //! Source: RFC 9112 §9.5 and §9.6.
 
+use crate::shutdown::Shutdown;
 use crate::tls::Io;
 use bytes::{Buf as _, Bytes};
 use kgents_types::{Failure, FailureKind};
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::watch;
 use tokio::time::Sleep;
 
 /// How long to discard input after that response. Closing with unread bytes would reset the
 /// connection and lose the response.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// A connection that sends the extra response if it is shut down after `stop` is set.
+/// A connection that sends the extra response if it is closed because of `shutdown`.
 pub(crate) struct ClosingConnection {
     io: Box<dyn Io>,
-    stop: watch::Receiver<bool>,
+    shutdown: Shutdown,
+    remote: SocketAddr,
     /// The unsent part of the response, and the end of the linger time.
     closing: Option<(Bytes, Pin<Box<Sleep>>)>,
 }
 
 impl ClosingConnection {
-    pub fn new(io: Box<dyn Io>, stop: watch::Receiver<bool>) -> Self {
+    pub fn new(io: Box<dyn Io>, shutdown: Shutdown, remote: SocketAddr) -> Self {
         Self {
             io,
-            stop,
+            shutdown,
+            remote,
             closing: None,
         }
     }
@@ -83,9 +86,14 @@ impl AsyncWrite for ClosingConnection {
 
     // INVARIANT: hyper shuts a connection down only after it has answered each request it served.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { io, stop, closing } = self.get_mut();
+        let Self {
+            io,
+            shutdown,
+            remote,
+            closing,
+        } = self.get_mut();
         let mut io = Pin::new(io);
-        if !*stop.borrow() {
+        if !shutdown.is_closing(*remote) {
             return io.poll_shutdown(context);
         }
         let (unsent, linger) =

@@ -12,5 +12,6 @@ pub mod forward;
 mod heartbeat;
 pub mod http_handler;
 pub mod serve;
+pub mod shutdown;
 pub mod tls;
 mod when_woken;

@@ -1,6 +1,7 @@
 //! Accepts HTTP/1.1 and HTTP/2 connections, and drains them on shutdown.
 
 use crate::farewell::ClosingConnection;
+use crate::shutdown::Shutdown;
 use crate::tls::{self, Connection, Handshake, Io, Tls};
 use http::{HeaderValue, Method, Request, Response, Version, header};
 use http_body_util::{Either, Empty};
@@ -8,14 +9,14 @@ use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::GracefulShutdown;
 use std::convert::Infallible;
 use std::error::Error;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -58,7 +59,7 @@ where
         tokio::time::sleep(GRACE + FAREWELL).await;
     };
     tokio::select! {
-        () = serve_with(listener, None, stop, answer) => {}
+        () = serve_with(listener, None, stop.into(), answer) => {}
         () = deadline => tracing::warn!("some calls did not finish within the grace period and were aborted"),
     }
 }
@@ -67,7 +68,7 @@ where
 pub async fn serve_with<A, F, B>(
     listener: TcpListener,
     tls: Option<Arc<dyn Tls>>,
-    mut stop: watch::Receiver<bool>,
+    mut shutdown: Shutdown,
     answer: A,
 ) where
     A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + 'static,
@@ -76,12 +77,13 @@ pub async fn serve_with<A, F, B>(
     B::Data: Send,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let graceful = GracefulShutdown::new();
+    // Each connection holds a receiver.
+    let connections = watch::Sender::new(());
     let permits = Arc::new(Semaphore::new(connections_max()));
     loop {
         let accepted = tokio::select! {
             accepted = accept(&listener, &permits) => accepted,
-            _ = stop.wait_for(|stop| *stop) => break,
+            () = shutdown.stopped() => break,
         };
         let (socket, remote, permit) = match accepted {
             Ok(accepted) => accepted,
@@ -94,10 +96,11 @@ pub async fn serve_with<A, F, B>(
         // Nagle's algorithm would delay small responses.
         let _ = socket.set_nodelay(true);
         let (answer, tls) = (answer.clone(), tls.clone());
-        let (watcher, stopping) = (graceful.watcher(), stop.clone());
+        let (open, shutdown) = (connections.subscribe(), shutdown.clone());
+        shutdown.dismissed.iter().for_each(|it| it.forget(remote));
         tokio::spawn(async move {
-            let _permit = permit;
-            let opening = open_until(socket, tls.as_deref(), remote, stopping);
+            let _held = (permit, open);
+            let opening = open_until(socket, tls.as_deref(), remote, shutdown.clone());
             let Some((io, connection, is_http2)) = opening.await else {
                 return;
             };
@@ -113,10 +116,19 @@ pub async fn serve_with<A, F, B>(
                 async move { Ok::<_, Infallible>(strip_head_body(response.await, is_head)) }
             });
             let server = builder(is_http2);
-            let connection = server.serve_connection(TokioIo::new(io), service);
+            let mut connection = pin!(server.serve_connection(TokioIo::new(io), service));
+            let serving = async {
+                tokio::select! {
+                    // The connection comes first, so that it reads a request that has arrived.
+                    biased;
+                    served = connection.as_mut() => return served,
+                    () = shutdown.closing(remote) => connection.as_mut().graceful_shutdown(),
+                }
+                connection.await
+            };
             let served = tokio::select! {
                 biased;
-                served = watcher.watch(connection.into_owned()) => served,
+                served = serving => served,
                 () = client.revoked() => return,
             };
             if let Err(error) = served {
@@ -125,28 +137,34 @@ pub async fn serve_with<A, F, B>(
         });
     }
     drop(listener);
-    graceful.shutdown().await;
+    connections.closed().await;
 }
 
-/// [`open`] with a timeout. A handshake may still finish just after `stop`, because its client may
+/// [`open`] with a timeout. A handshake may still finish just after the stop, because its client may
 /// already have sent a request.
 async fn open_until(
     socket: TcpStream,
     tls: Option<&dyn Tls>,
     remote: SocketAddr,
-    mut stop: watch::Receiver<bool>,
+    mut shutdown: Shutdown,
 ) -> Option<(Box<dyn Io>, Connection, bool)> {
     let stopped = async {
-        let _ = stop.wait_for(|stop| *stop).await;
+        shutdown.stopped().await;
         tokio::time::sleep(FAREWELL / 2).await;
     };
     let (io, connection, is_http2) = tokio::select! {
         opened = tokio::time::timeout(HEAD_TIMEOUT, open(socket, tls, remote)) => opened.ok()??,
         () = stopped => return None,
     };
-    let io = match connection {
+    let io: Box<dyn Io> = match connection {
         Connection::Mutual { .. } | Connection::Cluster { .. } if !is_http2 => {
-            Box::new(ClosingConnection::new(io, stop))
+            Box::new(ClosingConnection::new(io, shutdown, remote))
+        }
+        // Such a client would not repeat a request that crossed the close of its new connection.
+        Connection::Tls if !is_http2 && shutdown.dismissed.is_some() => {
+            let mut buffered = tokio::io::BufReader::new(io);
+            let _ = tokio::time::timeout(FAREWELL / 2, buffered.fill_buf()).await;
+            Box::new(buffered)
         }
         _ => io,
     };

@@ -388,7 +388,11 @@ pub async fn send(
     receive(peers, to, posting, call_context).await
 }
 
-async fn receive(
+/// Reads the response of a call that `posting` sends.
+///
+/// # Errors
+/// As [`send`].
+pub async fn receive(
     peers: &Peers,
     to: &Endpoint,
     posting: BoxFuture<'_, Result<MtlsResponse, Failure>>,

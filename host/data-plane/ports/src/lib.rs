@@ -17,6 +17,7 @@ pub mod primary;
 pub mod principal;
 pub mod resilience;
 pub mod spans;
+pub mod successor;
 pub mod task_page;
 pub mod trace;
 

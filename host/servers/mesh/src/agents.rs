@@ -12,6 +12,7 @@ use kgents_types::{Failure, FailureKind};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The delay before a card's URL is fetched again after a failure.
@@ -64,7 +65,12 @@ impl CardLoader {
     }
 
     /// Fetches and registers the cards that are given as URLs, retrying until all succeed.
-    pub async fn fetch_urls(self, cards: Vec<Card>, clock: Arc<dyn Clock>) {
+    pub async fn fetch_urls(
+        self,
+        cards: Vec<Card>,
+        clock: Arc<dyn Clock>,
+        has_tried_all: Arc<AtomicBool>,
+    ) {
         let mut pending: Vec<String> = cards
             .into_iter()
             .filter_map(|card| match card {
@@ -72,16 +78,18 @@ impl CardLoader {
                 Card::File { .. } => None,
             })
             .collect();
-        while !pending.is_empty() {
+        loop {
             for url in std::mem::take(&mut pending) {
                 if let Err(failure) = self.fetch(&url).await {
                     tracing::warn!(url, failure.message, "cannot fetch a card; will retry");
                     pending.push(url);
                 }
             }
-            if !pending.is_empty() {
-                clock.sleep(RETRY_DELAY).await;
+            has_tried_all.store(true, Ordering::Relaxed);
+            if pending.is_empty() {
+                return;
             }
+            clock.sleep(RETRY_DELAY).await;
         }
     }
 

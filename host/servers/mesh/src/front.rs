@@ -5,11 +5,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_listener::forward::{Forwarder, Local};
+use kgents_listener::forward::{Destination, Forwarder, Local};
 use kgents_standby::{Key, Link, Server};
 use kgents_storage_backend::postgres::Leader;
-
-use crate::listener::Listeners;
+use tokio::net::TcpListener;
 
 /// How long a call waits for a leader, beyond the last one's drain: as long as for the database.
 const HOLD_MAX: Duration = Duration::from_secs(30);
@@ -34,8 +33,19 @@ impl Front {
     }
 
     pub fn set_leader(&self, leader: &Leader) {
-        self.callers.set_leader(leader.listen);
-        self.clusters.set_leader(leader.federation);
+        let absent = match leader.is_in_doubt {
+            true => Destination::InDoubt,
+            false => Destination::Nobody,
+        };
+        self.callers
+            .set_leader(match (leader.listen, leader.records) {
+                (Some(address), _) => Destination::Serving(address),
+                (None, Some(address)) if leader.can_hand_over => Destination::Serving(address),
+                (None, Some(address)) => Destination::Draining(address),
+                (None, None) => absent,
+            });
+        self.clusters
+            .set_leader(leader.federation.map_or(absent, Destination::Serving));
         self.link
             .set_leader(leader.records, leader.standby_key.map(Key));
     }
@@ -48,9 +58,13 @@ impl Front {
         self.server.clone().map(|it| it as _)
     }
 
-    pub async fn accept(&self, listeners: &Listeners) -> Infallible {
-        let callers = self.callers.accept(&listeners.listen, self.local());
-        let Some(federation) = &listeners.federation else {
+    pub async fn accept(
+        &self,
+        listen: &TcpListener,
+        federation: Option<&TcpListener>,
+    ) -> Infallible {
+        let callers = self.callers.accept(listen, self.local());
+        let Some(federation) = federation else {
             return callers.await;
         };
         tokio::select! {
@@ -64,9 +78,25 @@ impl Front {
         self.clusters.close_after_responses();
     }
 
+    pub fn begin_stop(&self) {
+        self.callers.begin_stop();
+        self.clusters.begin_stop();
+    }
+
+    pub fn copied_connections(&self) -> Vec<std::net::SocketAddr> {
+        [&self.callers, &self.clusters]
+            .map(Forwarder::copied_connections)
+            .concat()
+    }
+
     /// Waits for the connections to end, and for the records of their calls.
     pub async fn drain(&self) {
         tokio::join!(self.callers.drain(), self.clusters.drain());
+        self.idle().await;
+    }
+
+    /// Waits for the calls that it serves itself.
+    pub async fn idle(&self) {
         if let Some(server) = &self.server {
             server.idle().await;
         }

@@ -18,6 +18,7 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_sidecar_api::Sidecars;
 use prometheus_client::registry::Registry as Metrics;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::task::{JoinSet, block_in_place};
 
@@ -139,14 +140,19 @@ impl Layers {
         })
     }
 
-    /// Spawns the periodic work of each layer.
-    pub fn spawn_background(&self, config: &Config, tasks: &mut JoinSet<()>) {
+    /// Spawns the periodic work of each layer. The result turns true once each card at a URL was tried.
+    pub fn spawn_background(&self, config: &Config, tasks: &mut JoinSet<()>) -> Arc<AtomicBool> {
         let (nucleus, governance) = (Arc::clone(&self.nucleus), self.governance.clone());
         tasks.spawn(async move { nucleus.run().await });
         tasks.spawn(async move { governance.run().await });
         tasks.spawn(Arc::clone(&self.sidecars).run());
         let (loader, clock) = (self.card_loader.clone(), &self.nucleus.exchange.clock);
-        tasks.spawn(loader.fetch_urls(config.cards.clone(), Arc::clone(clock)));
+        let has_cards = Arc::<AtomicBool>::default();
+        tasks.spawn(loader.fetch_urls(
+            config.cards.clone(),
+            Arc::clone(clock),
+            Arc::clone(&has_cards),
+        ));
         if self.cluster.is_some() || !config.mesh.reflexes.elsewhere.is_empty() {
             tasks.spawn(check_guards(Arc::clone(&self.nucleus.reflexes)));
         }
@@ -154,6 +160,7 @@ impl Layers {
             let mesh_key = self.sidecars.mesh_key().to_string();
             tasks.spawn(async move { cluster.run(&mesh_key).await });
         }
+        has_cards
     }
 }
 

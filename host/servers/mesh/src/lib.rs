@@ -1,7 +1,8 @@
 //! The kgents server as a library. [`start`] opens a data folder, binds the listeners and returns a
 //! running [`Mesh`]. Signals, logging and terminal output are left to the caller.
 //!
-//! Reading order: `server` (start and stop), `layers` (builds the subsystems), [`settings`]
+//! Reading order: `server` (start and stop), `standby`, `candidacy` and `handover` (replicas),
+//! `layers` (builds the subsystems), [`settings`]
 //! (converts mesh.yaml for each), `watch`, `reload` and `agents` (the mesh folder), [`reflexes`],
 //! [`deciders`] and [`suite`] (the Wasm components), `admin` and `problems` (the admin listener).
 //!
@@ -13,6 +14,7 @@
 mod admin;
 mod agents;
 mod backups;
+mod candidacy;
 mod data_dir;
 pub mod deciders;
 mod error;
@@ -20,6 +22,7 @@ mod front;
 mod gateway_key;
 mod governance;
 mod handler;
+mod handover;
 mod inference;
 mod kubernetes;
 mod layers;

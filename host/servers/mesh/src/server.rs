@@ -1,7 +1,7 @@
 //! Starts and stops a mesh.
 
 use crate::admin::Admin;
-use crate::front::Front;
+use crate::handover::{HandedOver, Leadership, Spare, release, wait_until};
 use crate::layers::Layers;
 use crate::problems::Inspector;
 use crate::standby::{self, Standby};
@@ -16,9 +16,9 @@ use kgents_config::run::{RUN_FILE, Run};
 use kgents_identity::Authority;
 use kgents_listener::http_handler::{HttpHandler, LastRequest};
 use kgents_listener::serve;
+use kgents_listener::shutdown::{CLOSING_TIME, Shutdown};
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_otlp::Telemetry;
-use kgents_storage_backend::postgres::{Lease, POLL_EVERY};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -26,6 +26,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
+
+/// How long a new leader holds calls at most while it fetches keys, cards and tools. The last leader
+/// had those, so callers would notice that they are missing.
+const WARM_UP_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// A running mesh. Dropping it without [`Self::stop`] aborts its tasks, and the next start recovers
 /// as after a crash.
@@ -45,12 +49,10 @@ pub struct Mesh {
     servers: JoinSet<()>,
     /// All other tasks, which are aborted on shutdown.
     background: JoinSet<()>,
-    /// The connections that it took as a standby.
-    front: Option<Front>,
     /// Set while it is about to stop, and other replicas can take its callers.
     is_closing: Arc<AtomicBool>,
-    /// Its right to write, if the state is in a database.
-    lease: Option<Arc<Lease>>,
+    /// Set if the state is in a database.
+    leadership: Option<Leadership>,
     /// Last, so that the data folder is unlocked after its files are closed.
     _lock: std::fs::File,
 }
@@ -105,6 +107,7 @@ impl Mesh {
             telemetry,
             lock,
             shared,
+            candidacy,
             ..
         } = standby;
         let addresses = listeners.addresses()?;
@@ -138,9 +141,10 @@ impl Mesh {
         let exported_key = gateway_key.clone().filter(|_| options.suite.is_none());
         let inspector = Inspector::new(&layers, config.mesh_dir.as_deref(), exported_key);
         let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, inspector));
+        let mut routes = None;
         if let Some((key, lease)) = key.zip(lease.clone()) {
             let leader = standby_calls::leader(config, key, lease, Arc::clone(&admin), &layers)?;
-            handler.sidecars = Some(Arc::new(leader));
+            handler.sidecars = Some(Arc::clone(routes.insert(Arc::new(leader))) as _);
         }
         let handler = Arc::new(handler);
         if let Some(server) = front.as_ref().and_then(|front| front.server.as_ref()) {
@@ -163,7 +167,11 @@ impl Mesh {
         if let Some(cluster) = &layers.cluster {
             cluster.wait_for_pods().await;
         }
-        layers.spawn_background(config, &mut background);
+        let has_cards = layers.spawn_background(config, &mut background);
+        if lease.as_ref().is_some_and(|lease| lease.epoch() > 1) {
+            let is_warm = || has_cards.load(Ordering::Relaxed) && layers.nucleus.is_warm();
+            let _ = tokio::time::timeout(WARM_UP_MAX, wait_until(is_warm)).await;
+        }
         match &lease {
             Some(lease) => background.spawn(backups::record_losses(
                 &layers,
@@ -177,22 +185,46 @@ impl Mesh {
                 .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
         }
 
+        let leadership = match (lease, routes, front, candidacy) {
+            (Some(lease), Some(routes), Some(front), Some(candidacy)) => Some(Leadership {
+                nucleus: Arc::clone(&layers.nucleus),
+                handler: Arc::clone(&handler),
+                lease,
+                routes,
+                front: Arc::new(front),
+                spare: Some(Spare {
+                    candidacy,
+                    listen: standby::duplicate(&listeners.listen)?,
+                    federation: listeners
+                        .federation
+                        .as_ref()
+                        .map(standby::duplicate)
+                        .transpose()?,
+                }),
+                handed_over: HandedOver::default(),
+            }),
+            _ => None,
+        };
+        let shutdown = Shutdown {
+            stop: stopping,
+            dismissed: leadership.as_ref().map(|it| it.routes.dismissed()),
+        };
         let mut servers = JoinSet::new();
         if let Some((federation, listener)) = layers.federation.zip(listeners.federation) {
-            servers.spawn(federation.serve(Arc::clone(&handler), listener, stopping.clone()));
+            servers.spawn(federation.serve(Arc::clone(&handler), listener, shutdown.clone()));
         }
         let is_closing = Arc::new(AtomicBool::new(false));
         let (shared_handler, closing) = (Arc::clone(&handler), Arc::clone(&is_closing));
         servers.spawn(HttpHandler::serve(
             Arc::new(move |request| {
                 if closing.load(Ordering::Relaxed) {
-                    request.extensions_mut().insert(LastRequest);
+                    LastRequest::mark(request);
                 }
                 Arc::clone(&shared_handler)
             }),
             listeners.listen,
             Some(layers.sidecars.tls()),
-            stopping,
+            shutdown,
         ));
         Ok(Self {
             listen: addresses.listen,
@@ -208,9 +240,8 @@ impl Mesh {
             stop,
             servers,
             background,
-            front,
             is_closing,
-            lease,
+            leadership,
             _lock: lock,
         })
     }
@@ -258,15 +289,15 @@ impl Mesh {
     /// Resolves once this replica can no longer record calls, because another one leads or the
     /// database has lost writes. It must then be stopped. Never resolves on a data folder.
     pub async fn deposed(&self) -> Failure {
-        let Some(lease) = &self.lease else {
+        let Some(Leadership { lease, .. }) = &self.leadership else {
             return std::future::pending().await;
         };
         Failure::new("DEPOSED", lease.lost().await)
             .hint("start this replica again, and it joins as a standby")
     }
 
-    /// Stops accepting connections, drains the calls in flight, and flushes all state. Calls that
-    /// outlast `drain_timeout` are aborted.
+    /// Hands over to another replica if there is one, drains the calls in flight, and flushes all
+    /// state. Calls that outlast `drain_timeout` are aborted.
     pub async fn stop(mut self) {
         self.stop_or_abort(std::future::pending()).await;
     }
@@ -279,61 +310,25 @@ impl Mesh {
         tracing::info!("stopping");
         let _ = std::fs::remove_file(self.data_dir.join(RUN_FILE));
         let mut abort = pin!(abort.fuse());
-        let drain_until = Instant::now() + self.drain_timeout;
-        if self
-            .lease
-            .as_ref()
-            .is_some_and(|it| !it.is_lost() && it.withdraw().is_ok())
-        {
+        let mut until = Instant::now() + self.drain_timeout;
+        if let Some(leadership) = &mut self.leadership {
+            self.is_closing.store(true, Ordering::Relaxed);
             tokio::select! {
-                () = self.finish_own_calls(drain_until) => {}
+                () = leadership.step_down(&self.stop, &mut self.background, until) => {}
                 () = &mut abort => {}
             }
+            leadership.before_drain().await;
+            // For the requests that have begun since.
+            until = until.max(Instant::now() + CLOSING_TIME);
         }
-        let drain_until = match &self.front {
-            Some(front) => {
-                front.cut_off().await;
-                self.nucleus.journal.withdraw_from_standbys();
-                // For the requests that have begun since.
-                drain_until.max(Instant::now() + standby::CLOSING_TIME)
-            }
-            None => drain_until,
-        };
         let abort = async {
             if !abort.is_terminated() {
                 abort.await;
             }
         };
-        let _ = self.stop.send(true);
-        self.handler.mcp.close();
-        let exchange = &self.nucleus.exchange;
-        let drain = async {
-            let served = async { while self.servers.join_next().await.is_some() {} };
-            let forwarded = async {
-                if let Some(front) = &self.front {
-                    front.drain().await;
-                }
-            };
-            tokio::join!(served, forwarded);
-            exchange.detached_calls_finished().await;
-        };
-        let deadline = async {
-            tokio::select! {
-                () = tokio::time::sleep_until(drain_until) => {
-                    tracing::warn!("shutdown grace period expired: aborting calls in flight");
-                }
-                () = abort => tracing::warn!("aborting calls in flight"),
-            }
-            exchange.cut_off();
-            // Lets the callers receive their errors.
-            tokio::time::sleep(serve::FAREWELL).await;
-        };
-        tokio::select! {
-            () = drain => {}
-            () = deadline => {}
-        }
+        self.drain(until, abort).await;
         // Calls without a waiting caller must also end before the audit log closes.
-        exchange.cut_off();
+        self.nucleus.exchange.cut_off();
         self.background.abort_all();
         let flush_traces = async {
             if let Some(telemetry) = &self.telemetry {
@@ -348,31 +343,46 @@ impl Mesh {
             self.background.shutdown().await;
         };
         let _ = tokio::time::timeout(serve::FAREWELL, ended).await;
-        self.lease.as_deref().into_iter().for_each(release);
+        if let Some(leadership) = &self.leadership {
+            let _ = tokio::time::timeout(serve::FAREWELL, leadership.flushed()).await;
+            release(&leadership.lease);
+        }
     }
 
-    /// Waits for this replica's calls. Its listener stays open meanwhile, so that standbys go on
-    /// serving theirs.
-    async fn finish_own_calls(&self, until: Instant) {
-        self.is_closing.store(true, Ordering::Relaxed);
+    /// Closes the listeners and waits for the calls in flight. Fails them at `until` or `abort`.
+    async fn drain(&mut self, until: Instant, abort: impl Future<Output = ()>) {
+        let _ = self.stop.send(true);
         self.handler.mcp.close();
-        tokio::time::sleep(standby::CLOSING_TIME).await;
         let exchange = &self.nucleus.exchange;
-        let finished = async {
-            if let Some(server) = self.front.as_ref().and_then(|front| front.server.as_ref()) {
-                server.idle().await;
+        let front = self.leadership.as_ref().map(|it| Arc::clone(&it.front));
+        let drain = async {
+            let served = async { while self.servers.join_next().await.is_some() {} };
+            match &mut self.leadership {
+                Some(leadership) => _ = tokio::join!(served, leadership.drain()),
+                None => served.await,
             }
             exchange.detached_calls_finished().await;
-            while exchange.metrics.active.get() > 0 {
-                tokio::time::sleep(POLL_EVERY).await;
+            if let Some(leadership) = &self.leadership {
+                leadership.flushed().await;
             }
         };
-        let _ = tokio::time::timeout_at(until, finished).await;
-    }
-}
-
-fn release(lease: &Lease) {
-    if let Err(error) = lease.release() {
-        tracing::warn!(%error, "cannot release the lease; another replica leads once it expires");
+        let deadline = async {
+            tokio::select! {
+                () = tokio::time::sleep_until(until) => {
+                    tracing::warn!("shutdown grace period expired: aborting calls in flight");
+                }
+                () = abort => tracing::warn!("aborting calls in flight"),
+            }
+            exchange.cut_off();
+            if let Some(front) = &front {
+                front.cut_off().await;
+            }
+            // Lets the callers receive their errors.
+            tokio::time::sleep(serve::FAREWELL).await;
+        };
+        tokio::select! {
+            () = drain => {}
+            () = deadline => {}
+        }
     }
 }

@@ -11,9 +11,10 @@ use kgents_config::run::{RUN_FILE, Run};
 use kgents_listener::forward::{Local, readiness};
 use kgents_listener::http_handler;
 use kgents_listener::serve;
+use kgents_listener::shutdown::CLOSING_TIME;
 use kgents_otlp::Telemetry;
 use kgents_standby::Key;
-use kgents_storage_backend::postgres::{Database, Election, Leader, Lease, POLL_EVERY, Poll};
+use kgents_storage_backend::postgres::{Database, Leader, Lease};
 use kgents_storage_backend::{Link, State};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry as Metrics;
@@ -21,14 +22,11 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
 
+use crate::candidacy::Candidacy;
 use crate::front::Front;
 use crate::listener::Listeners;
 use crate::shared_config::SharedConfig;
 use crate::{Error, Failure, GatewayKeySource, Options, data_dir, handler, standby_calls};
-
-/// How long a replica that stops ends its connections with their next responses, before it closes
-/// the idle ones. It is also the time for standbys to see that a leader stops.
-pub(crate) const CLOSING_TIME: Duration = Duration::from_secs(1);
 
 /// A replica that has its data folder and its listeners, but does not lead yet.
 pub struct Standby {
@@ -51,14 +49,8 @@ pub struct Standby {
     /// Set on a database.
     pub(crate) shared: Option<Arc<SharedConfig>>,
     pub(crate) lock: std::fs::File,
-    candidacy: Option<Candidacy>,
+    pub(crate) candidacy: Option<Candidacy>,
     drain_timeout: Duration,
-}
-
-struct Candidacy {
-    election: Election,
-    own: Leader,
-    database: Database,
 }
 
 impl Standby {
@@ -95,13 +87,10 @@ impl Standby {
                         .map(|link| link.lock_id(&lock, address.ip()))
                         .transpose()?,
                     standby_key: key.map(|key| key.0),
+                    can_hand_over: true,
+                    ..Leader::default()
                 };
-                let election = database.election(own.clone())?;
-                candidacy = Some(Candidacy {
-                    election,
-                    own,
-                    database: database.clone(),
-                });
+                candidacy = Some(Candidacy::new(database, own)?);
             }
             let mut metrics = Metrics::default();
             let telemetry = options
@@ -214,10 +203,19 @@ impl Standby {
         });
         tokio::select! {
             lease = candidacy.run(front) => self.lease = Some(lease),
-            never = front.accept(&self.listeners) => match never {},
+            never = front.accept(&self.listeners.listen, self.listeners.federation.as_ref()) => match never {},
             () = admin => {}
         }
         Ok(())
+    }
+
+    /// For a replica that is told to stop: returns whether it must lead first, because a leader has
+    /// handed over on its offer.
+    pub async fn must_lead(&mut self) -> bool {
+        if let Some(until) = self.candidacy.as_mut().and_then(Candidacy::end_offers) {
+            let _ = tokio::time::timeout_at(until, self.elected()).await;
+        }
+        self.lease.is_some()
     }
 
     /// Stops listening, and waits for its calls to end: up to `drain_timeout`, or until `abort`
@@ -229,10 +227,11 @@ impl Standby {
         else {
             return;
         };
-        candidacy.election.withdraw();
+        candidacy.withdraw();
         let drained = async {
-            front.close_after_responses();
-            let _ = tokio::time::timeout(CLOSING_TIME, front.accept(&listeners)).await;
+            front.begin_stop();
+            let accepting = front.accept(&listeners.listen, listeners.federation.as_ref());
+            let _ = tokio::time::timeout(CLOSING_TIME, accepting).await;
             drop(listeners);
             let _ = tokio::time::timeout(self.drain_timeout, front.drain()).await;
         };
@@ -253,39 +252,6 @@ impl Standby {
         if let Some(telemetry) = &self.telemetry {
             telemetry.flush().await;
         }
-    }
-}
-
-impl Candidacy {
-    /// Follows the leader until it is this replica.
-    async fn run(&mut self, front: &Front) -> Arc<Lease> {
-        loop {
-            // The connection logs an outage.
-            if let Ok(polled) = self.election.poll_async().await
-                && let Some(lease) = self.follow(polled, front)
-            {
-                return lease;
-            }
-            front.set_problem(self.database.problem());
-            tokio::time::sleep(POLL_EVERY).await;
-        }
-    }
-
-    /// Points the front at the leader, and returns the lease if that is this replica.
-    fn follow(&self, polled: Poll, front: &Front) -> Option<Arc<Lease>> {
-        let (leader, lease) = match polled {
-            Poll::Elected(lease) => {
-                tracing::info!(epoch = lease.epoch(), "elected as the leader");
-                // Its callers then connect again, and are served directly.
-                front.close_after_responses();
-                (self.own.clone(), Some(Arc::new(lease)))
-            }
-            // Its address is that of an earlier process here, or a loopback address elsewhere.
-            Poll::Led(leader) if leader.records == self.own.records => (Leader::default(), None),
-            Poll::Led(leader) => (leader, None),
-        };
-        front.set_leader(&leader);
-        lease
     }
 }
 
@@ -310,7 +276,7 @@ fn advertised(
 }
 
 /// A second handle of a listener, so that the socket outlives the server that takes this one.
-fn duplicate(listener: &TcpListener) -> std::io::Result<TcpListener> {
+pub(crate) fn duplicate(listener: &TcpListener) -> std::io::Result<TcpListener> {
     TcpListener::from_std(
         std::os::fd::AsFd::as_fd(listener)
             .try_clone_to_owned()?

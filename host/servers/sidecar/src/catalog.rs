@@ -39,6 +39,13 @@ pub struct ReplicaCatalog {
     pub is_inbound: bool,
 }
 
+/// Whether a call fails without the result of a lookup.
+#[derive(Clone, Copy)]
+enum Need {
+    Required,
+    Optional,
+}
+
 impl ReplicaCatalog {
     fn remembered(&self, caller: &str, task: &str) -> Vec<TaskOwner> {
         let remembered = self.memory.owners.lock();
@@ -50,8 +57,8 @@ impl ReplicaCatalog {
     }
 
     /// Gets the records of one id from the nucleus, and remembers them.
-    fn fetch(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Failure> {
-        let owners = self.ask(caller, Some(task))?;
+    fn fetch(&self, caller: &str, task: &str, need: Need) -> Result<Vec<TaskOwner>, Failure> {
+        let owners = self.ask(caller, Some(task), need)?;
         for owner in &owners {
             self.remember(owner);
         }
@@ -88,12 +95,15 @@ impl ReplicaCatalog {
         });
     }
 
-    fn ask(&self, caller: &str, task: Option<&str>) -> Result<Vec<TaskOwner>, Failure> {
+    fn ask(&self, caller: &str, task: Option<&str>, need: Need) -> Result<Vec<TaskOwner>, Failure> {
         let request = OwnersRequest {
             caller: caller.to_owned(),
             task: task.map(str::to_owned),
         };
-        parse(&self.link.post_blocking(messages::OWNERS, &request)?)
+        parse(&match need {
+            Need::Required => self.link.look_up(messages::OWNERS, &request)?,
+            Need::Optional => self.link.post_blocking(messages::OWNERS, &request)?,
+        })
     }
 }
 
@@ -138,10 +148,11 @@ impl Catalog for ReplicaCatalog {
         let owners = self.remembered(caller, task);
         // The receiving side checks who owns a conversation.
         let own_name = kgents_ports::ownership::caller(&self.link.who);
-        let is_checked_here =
-            self.is_inbound || *caller == own_name || *caller == holders_of(&own_name);
-        if owners.is_empty() && is_checked_here {
-            return self.fetch(caller, task);
+        if owners.is_empty() && (self.is_inbound || *caller == own_name) {
+            return self.fetch(caller, task, Need::Required);
+        }
+        if owners.is_empty() && *caller == holders_of(&own_name) {
+            return self.fetch(caller, task, Need::Optional);
         }
         Ok(owners)
     }
@@ -155,12 +166,12 @@ impl Catalog for ReplicaCatalog {
         if self.is_inbound || has_replica {
             return remembered;
         }
-        let fetched = self.fetch(&key.caller, &key.task);
+        let fetched = self.fetch(&key.caller, &key.task, Need::Optional);
         fetched.ok().and_then(find).or(remembered)
     }
 
     fn owned(&self, caller: &str) -> Result<Owned, Failure> {
-        let fetched = self.ask(caller, None)?;
+        let fetched = self.ask(caller, None, Need::Required)?;
         let remembered = self.memory.owners.lock();
         let remembered = remembered.iter().flat_map(|(_, owners)| owners);
         let remembered = remembered.filter(|owner| owner.caller == caller).cloned();

@@ -165,16 +165,20 @@ impl Leases {
 
     /// Waits for the next lease renewal, unless it is known to bring no tokens.
     pub fn more_tokens(&self) -> Option<BoxFuture<'_, bool>> {
-        let mut state = self.state.lock();
+        let state = self.state.lock();
         let is_exhausted = state.is_exhausted
             && state
                 .reported
                 .is_some_and(|at| at.elapsed() < EXHAUSTED_FOR);
-        if is_exhausted || !self.link.is_up() {
+        if is_exhausted {
             return None;
         }
-        state.is_short = true;
-        Some(Box::pin(self.budget.request()))
+        let round = move || async move {
+            self.state.lock().is_short = true;
+            (self.budget.request().await && self.link.is_up()).then_some(())
+        };
+        let renewing = self.link.reachability.through_failover(round);
+        Some(Box::pin(async { renewing.await.is_some() }))
     }
 
     /// Waits for more permits, if only this sidecar's share of a rate limit has run out.

@@ -6,6 +6,7 @@ use kgents_peer::server::json;
 use kgents_peer::{Endpoint, Peers, read_body};
 use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind};
+use kgents_upstream::dial::MtlsResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -15,6 +16,12 @@ use std::time::Duration;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the response body, which may be a full snapshot.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How many connections one request tries at once, each of which may lead to another replica.
+const CONNECTIONS_MAX: usize = 3;
+
+/// Limits the threads that wait for an election, so that the runtime keeps some.
+static WAITING_THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(128);
 
 pub struct Link {
     pub peers: Arc<Peers>,
@@ -43,12 +50,59 @@ impl Link {
                 "timed out waiting for the nucleus",
             )
         };
-        let asking = tokio::time::timeout(HEAD_TIMEOUT, self.peers.post(&self.nucleus, path, body));
+        let asking = tokio::time::timeout(HEAD_TIMEOUT, self.deliver(path, &body));
         let response = asking.await.map_err(timed_out).flatten();
         self.reachability.note(response.is_ok());
+        let response = response.flatten();
         tokio::time::timeout(BODY_TIMEOUT, read_body(response?))
             .await
             .map_err(timed_out)?
+    }
+
+    /// Sends a call for the nucleus to perform. It waits through an election, and is sent at most once.
+    pub async fn post_call(&self, body: Bytes) -> Result<MtlsResponse, Failure> {
+        let attempt = || async {
+            match self.deliver(kgents_peer::call::CALL, &body).await {
+                Err(failure) if may_repeat(&failure) => {
+                    self.reachability.note(false);
+                    None
+                }
+                result => Some(result.flatten()),
+            }
+        };
+        let result = self.reachability.through_failover(attempt).await;
+        result.unwrap_or_else(|| Err(nucleus_unreachable().undelivered()))
+    }
+
+    /// Sends a request, and again if a stopping replica has turned it away. The outer error means that
+    /// no leader has answered.
+    async fn deliver(
+        &self,
+        path: &str,
+        body: &Bytes,
+    ) -> Result<Result<MtlsResponse, Failure>, Failure> {
+        let mut failure = nucleus_unreachable();
+        for _ in 0..CONNECTIONS_MAX {
+            failure = match self.peers.post(&self.nucleus, path, body.clone()).await {
+                Ok(response) if response.status() == http::StatusCode::SERVICE_UNAVAILABLE => {
+                    let refusal = read_body(response).await.err().unwrap_or(failure);
+                    if !refusal.is_undelivered {
+                        return Ok(Err(refusal));
+                    }
+                    refusal
+                }
+                Ok(response) => {
+                    let is_closing = response.is_last() && response.status().is_success();
+                    self.reachability.note_closing(is_closing);
+                    return Ok(Ok(response));
+                }
+                Err(failure) => failure,
+            };
+            if !may_repeat(&failure) {
+                break;
+            }
+        }
+        Err(failure)
     }
 
     pub async fn ask<T: DeserializeOwned>(
@@ -67,6 +121,26 @@ impl Link {
         let runtime = runtime.ok_or_else(nucleus_unreachable)?;
         tokio::task::block_in_place(|| runtime.block_on(self.post(path, message)))
     }
+
+    /// Like [`Self::post_blocking`], for a lookup without which a call fails. It waits through an
+    /// election.
+    pub fn look_up(&self, path: &str, message: &impl Serialize) -> Result<Bytes, Failure> {
+        let runtime = tokio::runtime::Handle::try_current();
+        let (Ok(runtime), Ok(_permit)) = (runtime, WAITING_THREADS.try_acquire()) else {
+            return self.post_blocking(path, message);
+        };
+        let attempt = || async {
+            let result = self.post(path, message).await;
+            (result.is_ok() || self.is_up()).then_some(result)
+        };
+        let asking = self.reachability.through_failover(attempt);
+        let result = tokio::task::block_in_place(|| runtime.block_on(asking));
+        result.unwrap_or_else(|| Err(nucleus_unreachable()))
+    }
+}
+
+fn may_repeat(failure: &Failure) -> bool {
+    failure.is_undelivered && failure.kind != FailureKind::Denied
 }
 
 pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {

@@ -146,7 +146,7 @@ impl Bound {
             outbound,
             self.outbound.0,
             None,
-            serving.outbound.stop.subscribe(),
+            serving.outbound.stop.subscribe().into(),
         ));
         if let Some((listener, _)) = self.inbound {
             let (peers, current) = (Arc::clone(&identity.peers), Arc::clone(handlers));
@@ -160,7 +160,7 @@ impl Bound {
                 inbound,
                 listener,
                 Some(Arc::new(tls)),
-                serving.inbound.stop.subscribe(),
+                serving.inbound.stop.subscribe().into(),
             ));
         }
         if let Some((listener, _)) = self.admin {

@@ -4,7 +4,7 @@
 //! possible, the nucleus relays the call and applies reflexes, rate limits and the budget itself.
 
 use crate::leases::Leases;
-use crate::link::{Link, nucleus_unreachable};
+use crate::link::Link;
 use crate::replica::Replica;
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
@@ -34,18 +34,19 @@ impl Outbound {
         operation: &Operation,
         about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
-        if !self.link.reachability.wait_through_failover().await {
-            return Err(nucleus_unreachable());
+        let link = &self.link;
+        let has_parent = about
+            .trace
+            .hop
+            .as_ref()
+            .is_some_and(|it| it.parent.is_some());
+        if !has_parent && about.trace.token.is_none() {
+            link.reachability.wait_through_drain().await;
         }
         let call = PeerCall::new(target, operation, about);
-        let call = call.with_chain(&self.link.peers, &self.link.nucleus, about)?;
-        call::send(
-            &self.link.peers,
-            &self.link.nucleus,
-            (call::CALL, &call),
-            about,
-        )
-        .await
+        let call = call.with_chain(&link.peers, &link.nucleus, about)?;
+        let posting = Box::pin(link.post_call(kgents_peer::server::json(&call)));
+        call::receive(&link.peers, &link.nucleus, posting, about).await
     }
 
     /// The sidecars of an agent, if it can be called directly.

@@ -7,16 +7,21 @@ use tokio::time::Instant;
 /// How long after the start of an outage calls still wait: an election and the next leader's start.
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
 
+/// How often a request is tried, each time after waiting for the nucleus.
+const ATTEMPTS_MAX: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A nucleus that ends each connection with its response for this long is a leader of a release that
+/// drains without handing over.
+const DRAINING_AFTER: Duration = Duration::from_secs(2);
+/// The default drain of such a leader.
+const DRAIN_TIME: Duration = Duration::from_secs(25);
+
+#[derive(Default)]
 pub struct Reachability {
     /// The time of the first failed request since the last answer.
     down_since: watch::Sender<Option<Instant>>,
-}
-
-impl Default for Reachability {
-    fn default() -> Self {
-        let down_since = watch::Sender::new(None);
-        Self { down_since }
-    }
+    /// Since when each response has ended its connection.
+    closing_since: watch::Sender<Option<Instant>>,
 }
 
 impl Reachability {
@@ -26,17 +31,47 @@ impl Reachability {
 
     /// Notes whether a request got a response.
     pub fn note(&self, is_answered: bool) {
-        self.down_since.send_if_modified(|since| {
-            let is_changed = since.is_none() != is_answered;
-            if is_changed {
-                *since = (!is_answered).then(Instant::now);
+        track(&self.down_since, !is_answered);
+        if !is_answered {
+            self.note_closing(false);
+        }
+    }
+
+    /// Notes whether a response has ended its connection.
+    pub fn note_closing(&self, is_closing: bool) {
+        track(&self.closing_since, is_closing);
+    }
+
+    /// Waits while a leader drains without handing over. New calls would keep that leader busy until
+    /// it aborts them.
+    pub async fn wait_through_drain(&self) {
+        let since = *self.closing_since.borrow();
+        if let Some(since) = since.filter(|it| it.elapsed() >= DRAINING_AFTER) {
+            let mut changes = self.closing_since.subscribe();
+            let _ = tokio::time::timeout_at(since + DRAIN_TIME, changes.wait_for(Option::is_none))
+                .await;
+        }
+    }
+
+    /// Repeats `attempt` through an election, until it returns something.
+    pub async fn through_failover<T, F>(&self, attempt: impl Fn() -> F) -> Option<T>
+    where
+        F: Future<Output = Option<T>>,
+    {
+        for _ in 0..ATTEMPTS_MAX {
+            if !self.wait_through_failover().await {
+                break;
             }
-            is_changed
-        });
+            if let Some(result) = attempt().await {
+                return Some(result);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        None
     }
 
     /// Returns whether the nucleus answers. Waits for it only at the start of an outage.
-    pub async fn wait_through_failover(&self) -> bool {
+    async fn wait_through_failover(&self) -> bool {
         let Some(since) = *self.down_since.borrow() else {
             return true;
         };
@@ -46,6 +81,17 @@ impl Reachability {
             .await
             .is_ok()
     }
+}
+
+/// Keeps the time since which a condition holds.
+fn track(since: &watch::Sender<Option<Instant>>, holds: bool) {
+    since.send_if_modified(|since| {
+        let is_changed = since.is_some() != holds;
+        if is_changed {
+            *since = holds.then(Instant::now);
+        }
+        is_changed
+    });
 }
 
 #[cfg(test)]

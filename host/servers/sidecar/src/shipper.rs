@@ -86,7 +86,10 @@ impl Shipper {
     /// Waits until the nucleus has the first `count` records.
     pub async fn shipped(&self, count: u64) -> Result<(), Failure> {
         while self.shipped.load(Ordering::Acquire) < count {
-            if !self.link.is_up() || !self.rounds.request().await {
+            let round = || async { self.rounds.request().await.then_some(()) };
+            // Boxed, so that it does not enlarge every call's future.
+            let shipping = Box::pin(self.link.reachability.through_failover(round));
+            if shipping.await.is_none() {
                 return Err(nucleus_unreachable()
                     .hint("`audit.strict` is set, so every call is recorded there first"));
             }

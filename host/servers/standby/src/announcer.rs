@@ -29,6 +29,11 @@ impl Announcer {
         (self.call, self.sent) = (Some(call), Sent::Nothing);
     }
 
+    /// Whether the end of the call has been taken, or there was nothing to announce.
+    pub fn is_done(&self) -> bool {
+        !matches!(self.sent, Sent::Open(_))
+    }
+
     /// Queues a change of a task that the call is about.
     pub fn change_task(&mut self, change: ChainChange) {
         self.of_tasks.push(change);

@@ -64,6 +64,11 @@ impl Chains {
                 ChainChange::Open {
                     mut call,
                     user_token,
+                }
+                | ChainChange::OpenCapped {
+                    mut call,
+                    user_token,
+                    ..
                 } => {
                     if let Some(known) = standby.guards.get(call.hop.event.as_str()) {
                         known.set_task(call.task);
@@ -106,6 +111,13 @@ impl Chains {
     pub fn beyond_model_tokens(&self, id: &str, event: &str, used: u64) -> u64 {
         let guard = self.standbys.get(id).and_then(|it| it.guards.get(event));
         guard.map_or(used, |guard| guard.call.beyond_model_tokens(used))
+    }
+
+    /// Whether a standby serves the call of this event.
+    pub fn contains(&self, event: &str) -> bool {
+        self.standbys
+            .values()
+            .any(|it| it.guards.contains_key(event))
     }
 
     /// Ends the calls of silent standbys, and the wait for standbys that announce nothing.

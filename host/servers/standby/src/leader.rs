@@ -21,6 +21,7 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
 use crate::chains::{CHECK_INTERVAL, Chains};
+use crate::handover::Neighbours;
 use crate::key::{Key, random};
 use crate::messages::{
     self, Basis, ChainChange, Entry, Note, Question, Record, Request, Routed, Verdict,
@@ -34,11 +35,12 @@ const SYNC_CHECKS: usize = 20;
 /// The leader's routes for standbys. It passes other requests on to those for sidecars.
 pub struct Leader {
     key: Key,
-    sources: Sources,
+    pub(crate) sources: Sources,
+    pub(crate) neighbours: Neighbours,
     publisher: Mutex<Publisher>,
     /// Held while a batch is appended, since a standby may send one twice.
     appending: Mutex<()>,
-    chains: Arc<Mutex<Chains>>,
+    pub(crate) chains: Arc<Mutex<Chains>>,
     _background: JoinSet<()>,
 }
 
@@ -71,6 +73,7 @@ impl Leader {
         Ok(Self {
             key,
             sources,
+            neighbours: Neighbours::default(),
             publisher: Mutex::new(Publisher::new(epoch)),
             appending: Mutex::default(),
             chains,
@@ -91,16 +94,27 @@ impl Leader {
         let sealed = reading.await.ok()?;
         let request = serde_json::from_slice(&self.key.open(&sealed, None)?)
             .inspect_err(|error| tracing::error!(%error, "cannot read a standby's request"));
-        let response = Arc::clone(&self).respond(request.ok()?).await.ok()?;
+        let request: Request = request.ok()?;
+        // The writes among these must not be repeated, and this replica passes them on if need be.
+        let is_final = matches!(request, Request::Handover(_));
+        let response = Arc::clone(&self).respond(handler, request).await.ok()?;
         // Its failures then say nothing about the mesh, so the standby must ask the next leader.
         let is_stopped = self.sources.exchange.stopped().now_or_never().is_some();
-        if is_stopped || (self.sources.is_deposed)() {
+        let has_ended = match self.sources.journal.successor() {
+            Some(_) => !is_final,
+            None => (self.sources.is_deposed)(),
+        };
+        if is_stopped || has_ended {
             return None;
         }
         self.key.seal(response, Some(&sealed)).ok()
     }
 
-    async fn respond(self: Arc<Self>, request: Request) -> Result<Vec<u8>, Failure> {
+    async fn respond(
+        self: Arc<Self>,
+        handler: &HttpHandler,
+        request: Request,
+    ) -> Result<Vec<u8>, Failure> {
         let (exchange, journal) = (&self.sources.exchange, &self.sources.journal);
         let now_ms = exchange.clock.now_ms();
         match request {
@@ -124,6 +138,7 @@ impl Leader {
                 encode(&blocking(move || catalog.records(&caller, &task)).await)
             }
             Request::Balance(principal) => encode(&journal.balance(&principal, now_ms).await),
+            Request::Handover(request) => self.answer_handover(handler, request).await,
             Request::AdminPage(path) => encode(&Ok((self.sources.admin_page)(&path))),
             Request::Route(question) => encode(&self.route(&question).await),
         }
@@ -208,7 +223,7 @@ impl Leader {
                     .inspect_err(|error| tracing::error!(%error, "cannot read a standby's chain"))
                     .ok()
             });
-            let changes = changes.collect();
+            let changes = changes.filter_map(|it| leader.with_cap(it)).collect();
             leader.chains.lock().apply(&standby, batch, changes);
             Ok(applied)
         });
@@ -290,10 +305,12 @@ impl Leader {
                 });
                 journal.intend_for(origin, intent, reserve)
             }
+            (_, Some(Record::Reserved(intent, reserve))) => {
+                journal.intend_for(origin, intent, Some(reserve))
+            }
             (_, Some(Record::Outcome(event, mut effects))) => {
                 if self.sources.exchange.delegation.settings.charges_origin {
-                    let (chains, name) = (self.chains.lock(), &event.metadata.name);
-                    effects.used = chains.beyond_model_tokens(&origin.standby, name, effects.used);
+                    effects.used = self.beyond_model_tokens(&origin.standby, &event, effects.used);
                 }
                 journal.conclude_for(origin, *event, effects)
             }
@@ -327,7 +344,7 @@ impl Leader {
     }
 }
 
-fn encode<T: Serialize>(result: &Result<T, Failure>) -> Result<Vec<u8>, Failure> {
+pub(crate) fn encode<T: Serialize>(result: &Result<T, Failure>) -> Result<Vec<u8>, Failure> {
     serde_json::to_vec(result)
         .map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))
 }

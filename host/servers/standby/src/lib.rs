@@ -5,6 +5,8 @@
 //! one ledger. The standby's `queue` repeats them until some leader answers, so its calls outlast a
 //! leader.
 //!
+//! A leader that stops hands over first, and ends its calls in flight as a `former_leader`.
+//!
 //! Invariants:
 //! - The leader accepts a call's first record only if its view and its caller's token are still
 //!   valid. So a standby allows nothing that the leader would deny at that moment.
@@ -18,11 +20,13 @@
 //! implementation of the trail and the ledger, and they would queue for the same lock there.
 //!
 //! Reading order: `key`, `messages`, `link`; `publisher`, `chains`, `leader`; `rules`, `transport`,
-//! `view`, `announcer`, `queue`, `attempt`, `ports` and `server`.
+//! `view`, `announcer`, `queue`, `attempt`, `ports` and `server`; `handover` and `former_leader`.
 
 mod announcer;
 mod attempt;
 mod chains;
+mod former_leader;
+mod handover;
 mod key;
 mod leader;
 mod link;
@@ -35,6 +39,7 @@ mod server;
 mod transport;
 mod view;
 
+pub use former_leader::FormerLeader;
 pub use key::Key;
 pub use leader::Leader;
 pub use link::Link;

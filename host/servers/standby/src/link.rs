@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::key::Key;
-use crate::messages::{KEY_ID, Request};
+use crate::messages::{HandoverRequest, KEY_ID, Request};
 
 /// After this, a request is sent again on another connection.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,6 +76,19 @@ impl Link {
     /// If no leader answers in time.
     pub async fn admin_page(&self, path: &str) -> Result<Option<serde_json::Value>, Failure> {
         self.ask(&Request::AdminPage(path.to_owned())).await
+    }
+
+    /// Tells a stopping leader that this replica can lead next. The offer soon expires.
+    pub async fn offer_to_lead(&self) {
+        self.ask_once::<()>(&Request::Handover(HandoverRequest::Candidate))
+            .await;
+    }
+
+    /// Tells the leader that this replica is stopping, and has it close the TLS connections from
+    /// these addresses. A leader without a successor waits while this is repeated.
+    pub async fn report_stop(&self, copied: Vec<SocketAddr>) {
+        self.ask_once::<()>(&Request::Handover(HandoverRequest::Stopping(copied)))
+            .await;
     }
 
     /// Resolves with the leader's key, once there is a leader.

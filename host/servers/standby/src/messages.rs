@@ -1,14 +1,17 @@
 //! What a standby and its leader send each other.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use kgents_a2a::Interface;
 use kgents_audit::{AgentAuditEvent, Intent};
 use kgents_directory::Directory;
+use kgents_mcp::legacy::Awaited;
 use kgents_peer::items::AgentItem;
-use kgents_ports::delegation::CallRecord;
+use kgents_ports::delegation::{AccountRecord, CallRecord};
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::principal::Principal;
+use kgents_ports::successor::Subscription;
 use kgents_ports::{Effects, Reservation, Route};
 use kgents_replication::Cursor;
 use kgents_types::Failure;
@@ -67,6 +70,25 @@ pub enum Request {
     Route(Question),
     /// Answers with the JSON of an admin page, or with none if there is no such page.
     AdminPage(String),
+    /// Only for a leader that can hand over.
+    Handover(HandoverRequest),
+}
+
+/// A request about a replica that stops.
+#[derive(Serialize, Deserialize)]
+pub enum HandoverRequest {
+    /// The sender can lead next.
+    Candidate,
+    /// The sender is stopping, and still copies the TLS connections from these addresses.
+    Stopping(Vec<SocketAddr>),
+    /// Answers with a `LeaderResponse`.
+    Approvals(kgents_approvals::LeaderRequest),
+    /// Starts push notifications.
+    Subscribe(Box<Subscription>),
+    /// Answers with the messages of MCP clients that have arrived.
+    Messages(Vec<Awaited>),
+    /// Answers with each of these API keys' ids that is no longer valid, and its `Failure`.
+    CheckKeys(Vec<String>),
 }
 
 /// A step of one call.
@@ -108,6 +130,12 @@ pub enum ChainChange {
         call: Box<CallRecord>,
         user_token: Option<String>,
     },
+    /// Like `Open`, from a former leader. A leader that would ignore the caps cannot read this form.
+    OpenCapped {
+        call: Box<CallRecord>,
+        user_token: Option<String>,
+        caps: Vec<AccountRecord>,
+    },
     /// The call of this event has ended, so only its task can keep its chain.
     Returned(String),
     TaskEnded {
@@ -132,13 +160,15 @@ pub enum ChainChange {
 pub enum Record {
     /// The leader finds the reservation's account by the caller.
     Intent(Intent, Option<(Principal, Reservation)>),
+    /// From a former leader, which has found the account itself.
+    Reserved(Intent, Reservation),
     Outcome(Box<AgentAuditEvent>, Effects),
 }
 
 impl Record {
     pub fn event(&self) -> &str {
         match self {
-            Self::Intent(intent, _) => &intent.event,
+            Self::Intent(intent, _) | Self::Reserved(intent, _) => &intent.event,
             Self::Outcome(event, _) => &event.metadata.name,
         }
     }

@@ -117,7 +117,7 @@ impl Queue {
         let mut announced = self.announced.lock();
         for change in &chains {
             match change {
-                ChainChange::Open { call, .. } => {
+                ChainChange::Open { call, .. } | ChainChange::OpenCapped { call, .. } => {
                     announced.insert(call.hop.event.to_string(), change.clone());
                 }
                 ChainChange::Returned(event) => drop(announced.remove(event)),

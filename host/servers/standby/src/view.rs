@@ -57,49 +57,60 @@ pub struct View {
     pub synced: watch::Sender<Option<Synced>>,
 }
 
+/// Passes the leader's updates to `install`, which may block, until the future is dropped. Each request
+/// also shows that this standby runs. Calls `rejoined` when the leader is new, or has not been reached
+/// for a while.
+pub async fn sync(
+    link: &Link,
+    standby: &str,
+    rejoined: impl Fn(),
+    mut install: impl FnMut(Key, &[u8]) -> anyhow::Result<Cursor>,
+) {
+    let mut cursor = Cursor::default();
+    let mut answered: Option<(Key, Instant)> = None;
+    loop {
+        let request = Request::Sync {
+            standby: standby.to_owned(),
+            cursor,
+        };
+        let request = serde_json::to_vec(&request).unwrap_or_default();
+        let Some((key, update)) = link.send(&request).await else {
+            tokio::time::sleep(RETRY_DELAY).await;
+            continue;
+        };
+        let before = answered.replace((key, Instant::now()));
+        if before.is_none_or(|(leader, at)| leader != key || at.elapsed() > PAUSE_MAX) {
+            rejoined();
+        }
+        let installed = tokio::task::block_in_place(|| install(key, &update));
+        // Only a snapshot can repair a partly applied update.
+        cursor = installed.as_ref().copied().unwrap_or_default();
+        if let Err(error) = installed {
+            let error = format!("{error:#}");
+            tracing::error!(
+                error,
+                "cannot use the leader's state, so all calls go to it"
+            );
+            tokio::time::sleep(RETRY_DELAY * 100).await;
+        }
+    }
+}
+
 impl View {
-    /// Follows the leader until the future is dropped. Each request also shows that this standby runs.
-    /// Calls `rejoined` when the leader is new, or has not been reached for a while.
+    /// Follows the leader; see [`sync`].
     pub async fn follow(&self, link: &Link, standby: &str, rejoined: impl Fn()) {
-        let (mut cursor, mut held) = (Cursor::default(), Installed::default());
-        let mut answered: Option<(Key, Instant)> = None;
-        loop {
-            let request = Request::Sync {
-                standby: standby.to_owned(),
-                cursor,
-            };
-            let request = serde_json::to_vec(&request).unwrap_or_default();
-            let Some((key, update)) = link.send(&request).await else {
-                tokio::time::sleep(RETRY_DELAY).await;
-                continue;
-            };
-            let before = answered.replace((key, Instant::now()));
-            if before.is_none_or(|(leader, at)| leader != key || at.elapsed() > PAUSE_MAX) {
-                rejoined();
-            }
-            let applied = tokio::task::block_in_place(|| self.apply(&update, &mut held));
-            let applied = applied.inspect_err(|error| {
-                let error = format!("{error:#}");
-                tracing::error!(
-                    error,
-                    "cannot use the leader's state, so all calls go to it"
-                );
-            });
+        let mut held = Installed::default();
+        let install = |key, update: &[u8]| {
+            let applied = self.apply(update, &mut held);
             self.synced.send_replace(Some(Synced {
                 key,
                 cursor: applied.as_ref().ok().map(|applied| applied.0),
                 has_same_settings: applied.as_ref().is_ok_and(|applied| applied.1),
                 at: Instant::now(),
             }));
-            // Only a snapshot can repair a partly applied update.
-            cursor = applied
-                .as_ref()
-                .map(|applied| applied.0)
-                .unwrap_or_default();
-            if applied.is_err() {
-                tokio::time::sleep(RETRY_DELAY * 100).await;
-            }
-        }
+            applied.map(|applied| applied.0)
+        };
+        sync(link, standby, rejoined, install).await;
     }
 
     /// Returns the new cursor, and whether the leader has this replica's settings.

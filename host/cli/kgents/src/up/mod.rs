@@ -162,6 +162,11 @@ async fn serve_until_stopped(
             elected = standby.elected() => elected.map(|()| None).map_err(not_started)?,
         };
         if let Some(result) = stopped {
+            if standby.must_lead().await {
+                let mut mesh = Mesh::promote(standby).await.map_err(not_started)?;
+                mesh.stop_or_abort(shutdown_signal()).await;
+                return result.map(|_| Some(mesh));
+            }
             standby.stop(shutdown_signal()).await;
             return result;
         }

@@ -4,7 +4,6 @@ use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Record};
 use kgents_budget::Entry;
 use kgents_directory::Agent;
-use kgents_ports::delegation::Restorer;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Audit, Balance, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
@@ -39,6 +38,13 @@ impl Journal {
             ..RecordEffects::default()
         };
         let mut state = self.state.lock();
+        if state.handover.is_some() {
+            drop(state);
+            return self.send_intent(intent, reserve.map(|(_, it)| it), effects);
+        }
+        if effects.standby.is_some() {
+            state.caps.apply(&mut effects.chain, self.calls(), at_ms);
+        }
         if let Some((_, reservation)) = &reserve {
             let applied = state
                 .ledger
@@ -69,17 +75,21 @@ impl Journal {
     ) -> Result<LogPosition, Failure> {
         let _span = tracing::debug_span!("audit.append", record = "outcome").entered();
         let at_ms = self.clock.now_ms();
+        let mut state = self.state.lock();
+        if state.handover.is_some() {
+            drop(state);
+            return self.send_outcome(event, effects, standby.as_ref());
+        }
         let Effects {
             used,
             task,
             conversations,
-            chain,
+            mut chain,
         } = effects;
         // This process has changed the chains of its own calls already.
         if standby.is_some() {
-            Restorer::new(self.calls()).apply(chain.clone(), at_ms);
+            state.caps.apply(&mut chain, self.calls(), at_ms);
         }
-        let mut state = self.state.lock();
         // Apply the effects even if the append fails: the tokens are spent and the task exists.
         // The intent record still shows that the call happened.
         let ledger = state.settle(&event, used, at_ms);
@@ -111,6 +121,9 @@ impl Audit for Journal {
     }
 
     fn durable(&self, log_position: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {
+        if let Some(sent) = self.durable_at_successor(log_position) {
+            return sent;
+        }
         Box::pin(async move {
             self.log
                 .durable(log_position)
@@ -134,7 +147,15 @@ impl Audit for Journal {
                 self.write_chains().await?;
                 self.write_owners(None).await
             };
-            writing.await.map_err(|error| {
+            let written = match self.successor() {
+                Some(_) => Ok(()),
+                None => writing.await,
+            };
+            // Also if this process has handed over during the write.
+            if let Some(successor) = self.successor() {
+                return self.send_owners(successor).await;
+            }
+            written.map_err(|error| {
                 tracing::error!(code = error.code(), %error, "failed to store task owners and chains");
                 Failure::new(FailureKind::Unavailable, "cannot store the owner of the task")
                     .hint("check the mesh's data folder or database")

@@ -11,6 +11,7 @@
 mod calls;
 mod effects;
 mod failures;
+mod handover;
 mod sidecars;
 mod standbys;
 mod state;
@@ -29,7 +30,7 @@ use kgents_budget as ledger;
 use kgents_budget::{Account, Budget, Entry, Ledger, Shares};
 use kgents_ports::Reservation;
 use kgents_ports::clock::Clock;
-use kgents_ports::delegation::OpenCalls;
+use kgents_ports::delegation::{ChainEffects, OpenCalls};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Audit as _, LogPosition};
 use kgents_types::{Failure, FailureKind};
@@ -92,6 +93,9 @@ pub struct Journal {
     owner_writes: AtomicU64,
     /// Held during such a write. The number of the last one that succeeded.
     owners_written: tokio::sync::Mutex<u64>,
+    /// Held during a checkpoint, so that an older one cannot overwrite a newer one.
+    checkpointing: tokio::sync::Mutex<()>,
+    handover: handover::Handover,
 }
 
 /// A ledger change whose record is appended but not yet durable. Pass it to [`Journal::keep`].
@@ -146,16 +150,24 @@ impl Journal {
             open: checkpoint.open.into_iter().collect(),
             sidecars: checkpoint.sidecars,
             standbys: standbys::Standbys::restore(checkpoint.standbys, now_ms),
-            last: None,
+            ..JournalState::default()
         };
         state.ledger.configure(budgets, now_ms);
         let mut restorer = chains.load()?;
+        let follows_handover = checkpoint.handover.is_some() && position == log.records();
+        for accounts in checkpoint.handover.into_iter().flatten() {
+            let effects = ChainEffects {
+                accounts,
+                ..ChainEffects::default()
+            };
+            restorer.apply(effects, now_ms);
+        }
         for record in log.replay(LogPosition::at(position)) {
             let (log_position, record) = record?;
             state.replay(log_position.index(), &record, &tasks, &mut restorer)?;
             state.last = Some(log_position);
         }
-        drop(restorer);
+        state.caps = restorer.into();
         let is_interrupted = state.interrupt(now_ms);
         // Remove obsolete accounts that the replay recreated.
         state.ledger.configure(budgets, now_ms);
@@ -177,6 +189,8 @@ impl Journal {
             changes: Arc::default(),
             owner_writes: AtomicU64::new(0),
             owners_written: Default::default(),
+            checkpointing: Default::default(),
+            handover: handover::Handover::new(follows_handover),
         })
     }
 
@@ -311,6 +325,14 @@ impl Journal {
     /// # Errors
     /// If the log or the store fails. The changes stay in memory for the next attempt.
     pub async fn write_checkpoint(&self) -> Result<u64, Error> {
+        let _one_at_a_time = self.checkpointing.lock().await;
+        match self.successor() {
+            Some(_) => Ok(0),
+            None => self.checkpoint().await,
+        }
+    }
+
+    async fn checkpoint(&self) -> Result<u64, Error> {
         let checkpointed = self.checkpointed.load(Ordering::Relaxed);
         let (mut checkpoint, last, of_standbys) = {
             let _settled = self.undoable.write().await;
@@ -320,9 +342,10 @@ impl Journal {
             }
             // Needs no record: after a crash, the first checkpoint repeats it.
             state.ledger.rewind(self.clock.now_ms());
-            let Some(last) = state.last.filter(|last| last.index() >= checkpointed) else {
+            let last = state.last.filter(|last| last.index() >= checkpointed);
+            if last.is_none() && state.handover.is_none() {
                 return Ok(0);
-            };
+            }
             (
                 state.snapshot(checkpointed),
                 last,
@@ -330,7 +353,9 @@ impl Journal {
             )
         };
         // The checkpoint must never be ahead of the durable log.
-        if let Err(error) = self.log.durable(last).await {
+        if let Some(last) = last
+            && let Err(error) = self.log.durable(last).await
+        {
             // The record is lost, so stop treating it as the newest.
             self.state.lock().last.take_if(|newest| *newest == last);
             return Err(error.into());

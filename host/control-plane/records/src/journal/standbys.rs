@@ -82,6 +82,7 @@ impl Standbys {
             account.open.insert(record.event.to_owned());
         } else {
             account.open.remove(record.event);
+            account.model_tokens.remove(record.event);
         }
     }
 

@@ -10,7 +10,7 @@ use kgents_audit::{AgentAuditEvent, DecisionOutcome, Log, Record};
 use kgents_budget::{Entry, Ledger, ModelUsage};
 use kgents_ports::LogPosition;
 use kgents_ports::Reservation;
-use kgents_ports::delegation::Restorer;
+use kgents_ports::delegation::{AccountRecord, InheritedCaps, Restorer};
 use kgents_types::Failure;
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
@@ -25,10 +25,17 @@ pub(super) struct JournalState {
     pub standbys: Standbys,
     /// The newest record; none while nothing was appended.
     pub last: Option<LogPosition>,
+    /// The caps under which a former leader's calls may still run.
+    pub caps: InheritedCaps,
+    /// Set once this process has handed over. It then appends nothing.
+    pub handover: Option<Vec<Vec<AccountRecord>>>,
 }
 
 impl JournalState {
     pub fn append(&mut self, log: &Log, record: Record) -> Result<LogPosition, Failure> {
+        if self.handover.is_some() {
+            return Err(kgents_ports::stopping());
+        }
         let place = log.append(record).map_err(|error| unavailable(&error))?;
         self.last = Some(place);
         Ok(place)
@@ -57,6 +64,7 @@ impl JournalState {
             open: self.open.clone().into_iter().collect(),
             sidecars: self.sidecars.clone(),
             standbys: self.standbys.accounts.clone(),
+            handover: self.handover.clone(),
         }
     }
 

@@ -42,6 +42,13 @@ pub struct Leader {
     pub records: Option<SocketAddr>,
     /// The secret with which they send them; `None` if they must forward all calls.
     pub standby_key: Option<[u8; 32]>,
+    /// Whether its release can hand over, and so takes calls at `records` also while it stops.
+    pub can_hand_over: bool,
+    /// Whether it is stopping, and hands over once a replica offers to lead.
+    pub seeks_successor: bool,
+    /// Whether it is late in renewing its lease. All other fields are then empty.
+    #[serde(skip)]
+    pub is_in_doubt: bool,
 }
 
 /// The lease as it was read.
@@ -184,7 +191,10 @@ impl Election {
             let since = self.watch.unchanged_since;
             let is_in_doubt = since.is_some_and(|since| since.elapsed() >= DOUBT_AFTER);
             return Ok(Poll::Led(if is_in_doubt {
-                Leader::default()
+                Leader {
+                    is_in_doubt,
+                    ..Leader::default()
+                }
             } else {
                 leader
             }));
@@ -331,14 +341,23 @@ impl Lease {
         Ok(())
     }
 
-    /// Tells the other replicas to hold the calls that they forward, since this one stops. Blocks.
+    /// Asks the other replicas whether one of them can lead, since this one stops. Blocks.
+    pub fn seek_successor(&self) -> io::Result<()> {
+        self.announce_stop(self.leader.clone())
+    }
+
+    /// Also tells replicas of releases without a handover to hold the calls that they forward. Blocks.
     pub fn withdraw(&self) -> io::Result<()> {
-        let pool = &self.shared.pool;
-        let leader = Leader {
+        self.announce_stop(Leader {
             listen: None,
             federation: None,
             ..self.leader.clone()
-        };
+        })
+    }
+
+    fn announce_stop(&self, mut leader: Leader) -> io::Result<()> {
+        leader.seeks_successor = true;
+        let pool = &self.shared.pool;
         let holder = pool.holder.get().map_or("", String::as_str);
         self.update(
             "leader = $2",

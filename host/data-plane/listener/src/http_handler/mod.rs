@@ -18,6 +18,7 @@ pub use readiness::ReflexStatus;
 
 use crate::heartbeat::{with_heartbeats, with_keep_alives};
 use crate::serve::{close_after, serve_with};
+use crate::shutdown::Shutdown;
 use crate::tls::{Connection, Tls};
 use crate::when_woken::WhenWoken;
 use body::BodyError::{Broken, TooLong};
@@ -42,7 +43,6 @@ use kgents_types::{Call, Failure, FailureKind, ReplyHead, Target};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 
 /// A buffered or streamed response body.
 pub type Body =
@@ -100,8 +100,18 @@ pub type Select = Arc<dyn Fn(&mut Request<Incoming>) -> Arc<HttpHandler> + Send 
 #[derive(Clone, Copy, Debug)]
 pub struct LastRequest;
 
+impl LastRequest {
+    /// Marks a request, unless it is from a standby or sidecar. Those repeat a request that crosses
+    /// the close of their connection.
+    pub fn mark(request: &mut Request<Incoming>) {
+        if !request.uri().path().starts_with(peers::SIDECAR_PREFIX) {
+            request.extensions_mut().insert(Self);
+        }
+    }
+}
+
 impl HttpHandler {
-    /// Serves `listener` until `stop` turns true and the requests in flight have ended.
+    /// Serves `listener` until its `shutdown`, and until the requests in flight have ended.
     ///
     /// The future is boxed so that the request path is compiled in this crate, fully optimised,
     /// and not again in each binary.
@@ -109,19 +119,22 @@ impl HttpHandler {
         select: Select,
         listener: TcpListener,
         tls: Option<Arc<dyn Tls>>,
-        stop: watch::Receiver<bool>,
+        shutdown: Shutdown,
     ) -> BoxFuture<'static, ()> {
+        let dismissed = shutdown.dismissed.clone();
         Box::pin(serve_with(
             listener,
             tls,
-            stop,
+            shutdown,
             move |mut request, remote| {
                 if kgents_a2a::head::contains(request.headers(), &passthrough::DIGEST) {
                     request.extensions_mut().insert(remote.ip());
                 }
+                if dismissed.as_ref().is_some_and(|it| it.contains(remote)) {
+                    LastRequest::mark(&mut request);
+                }
                 let handler = select(&mut request);
-                let is_last = request.extensions().get::<LastRequest>().is_some()
-                    && request.uri().path() != peers::STANDBY_PATH;
+                let is_last = request.extensions().get::<LastRequest>().is_some();
                 let version = request.version();
                 // Boxed, since a connection would keep room for it while it is idle or streams.
                 WhenWoken::new(pin_in_place(|| async move {

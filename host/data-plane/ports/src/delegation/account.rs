@@ -44,7 +44,7 @@ struct State {
 pub struct AccountRecord {
     pub(super) id: u64,
     cap: Amount,
-    spent: Amount,
+    pub(super) spent: Amount,
     /// Of two records of one account, the one with the higher version is the later.
     pub(super) version: u64,
 }
@@ -82,6 +82,14 @@ impl Account {
         if record.version > state.version {
             (state.used, state.version) = (record.spent, record.version);
         }
+    }
+
+    /// Applies what another replica has spent or released between two of its records.
+    pub(super) fn adjust(&self, before: &AccountRecord, after: &AccountRecord) {
+        let mut state = self.state.lock();
+        let added = state.used.zip(after.spent, u64::saturating_add);
+        state.used = added.zip(before.spent, u64::saturating_sub);
+        state.version += 1;
     }
 
     /// The records of its parents and its own, the outermost first.

@@ -17,6 +17,9 @@ pub struct ChainEffects {
     /// The caps that the call counts under, the outermost first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accounts: Vec<AccountRecord>,
+    /// From a former leader: the same caps as it last reported them. Never stored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accounts_before: Vec<AccountRecord>,
     /// The agent and the id of a task whose chains have ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_task: Option<(String, String)>,
@@ -35,7 +38,7 @@ impl ChainEffects {
 /// Rebuilds the open calls and their shared accounts from stored rows and audit records.
 pub struct Restorer<'a> {
     calls: &'a Arc<OpenCalls>,
-    accounts: HashMap<u64, Arc<Account>>,
+    pub(super) accounts: HashMap<u64, Arc<Account>>,
 }
 
 impl<'a> Restorer<'a> {

@@ -215,9 +215,14 @@ impl OpenCall {
         self.model_tokens.fetch_add(tokens, Ordering::Relaxed);
     }
 
+    /// The tokens that its agent has used through this process's model gateway.
+    pub fn model_tokens(&self) -> u64 {
+        self.model_tokens.load(Ordering::Relaxed)
+    }
+
     /// The part of the agent's reported usage that its model calls have not counted already.
     pub fn beyond_model_tokens(&self, reported: u64) -> u64 {
-        reported.saturating_sub(self.model_tokens.load(Ordering::Relaxed))
+        reported.saturating_sub(self.model_tokens())
     }
 }
 

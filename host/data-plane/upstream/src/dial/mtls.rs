@@ -83,6 +83,11 @@ impl MtlsResponse {
         self.0.status
     }
 
+    /// Whether the server closes the connection after this response.
+    pub fn is_last(&self) -> bool {
+        (self.0.headers.get(http::header::CONNECTION)).is_some_and(|it| it == "close")
+    }
+
     /// The next bytes of the body; `None` at its end, or when the connection breaks.
     pub async fn data(&mut self) -> Option<Bytes> {
         self.0.data().await?.ok()

@@ -2,9 +2,10 @@
 //! the client. When a [`Service`] requires input, this module asks the client and repeats the
 //! request with the answers.
 //!
-//! Reading order: this file, `table`, `session`, `request`, `resumable_stream`, `batch`.
+//! Reading order: this file, `table`, `session`, `request`, `resumable_stream`, `batch`, `handover`.
 
 mod batch;
+mod handover;
 mod request;
 mod resumable_stream;
 mod session;
@@ -26,6 +27,7 @@ use crate::session_files::SessionFiles;
 use crate::session_state::SessionState;
 use crate::version;
 
+pub use handover::Awaited;
 use resumable_stream::ResumableStreams;
 use session::{Handler, Session};
 use table::Table;
@@ -39,7 +41,7 @@ const CLIENT_BYTES_MAX: usize = 64 * 1024;
 
 /// The sessions of an endpoint. Clones share them. By default they live only in memory.
 #[derive(Clone, Default)]
-pub struct Sessions(Arc<Table>);
+pub struct Sessions(Arc<Table>, Arc<handover::Offers>);
 
 /// A caller and the service that handles its requests. A session is private to its caller, and
 /// valid only at the path where it was opened.
@@ -57,7 +59,7 @@ impl Sessions {
     /// Creates sessions that persist in `files` across restarts. Requires a Tokio runtime.
     #[must_use]
     pub fn saved_in(files: SessionFiles) -> Self {
-        Self(Table::saved_in(files))
+        Self(Table::saved_in(files), Arc::default())
     }
 
     /// Handles one client message.
@@ -93,13 +95,19 @@ impl Sessions {
                 }
             }
             Message::Notification { method, params } => {
-                if method == "notifications/cancelled" {
-                    session.cancel(&params);
+                if method == "notifications/cancelled"
+                    && let Some(id) = params.get("requestId")
+                    && !session.cancel(id.get())
+                {
+                    self.offer_cancellation(&session, id.get()).await;
                 }
                 Reply::empty(StatusCode::ACCEPTED)
             }
             Message::Response { id, outcome } => {
-                if id.is_some_and(|id| session.answered(&id, outcome)) {
+                if let Some(id) = id
+                    && (session.answered(&id, outcome.clone())
+                        || self.offer_response(&session, &id, &outcome).await)
+                {
                     Reply::empty(StatusCode::ACCEPTED)
                 } else {
                     let message = "no pending request matches this response";
@@ -155,6 +163,7 @@ impl Sessions {
     }
 
     async fn begin(&self, id: &Id, params: &Object, serving: Serving) -> Reply {
+        let _opening = Arc::clone(&self.0.opening);
         let client = match client(params) {
             Ok(client) => client,
             Err(fault) => return Reply::fault(Some(id), fault),

@@ -229,11 +229,18 @@ impl Session {
         cancelled
     }
 
-    /// Cancels the request that `params` names.
-    pub fn cancel(&self, params: &Object) {
-        if let Some(id) = params.get("requestId") {
-            self.running.lock().remove(id.get());
+    /// Cancels the request with this id, in JSON. Returns false if there is none.
+    pub fn cancel(&self, id: &str) -> bool {
+        self.running.lock().remove(id).is_some()
+    }
+
+    /// The ids of the requests that wait for the client's response, and of those that it can cancel.
+    pub fn open_requests(&self) -> [Vec<String>; 2] {
+        fn open<T>(all: &HashMap<String, oneshot::Sender<T>>) -> Vec<String> {
+            let open = all.iter().filter(|(_, sender)| !sender.is_closed());
+            open.map(|(id, _)| id.clone()).collect()
         }
+        [open(&self.pending.lock()), open(&self.running.lock())]
     }
 
     pub fn touch(&self) {

@@ -21,14 +21,16 @@ type Live = HashMap<String, Arc<Session>>;
 pub(super) struct Table {
     live: Mutex<Live>,
     files: Option<SessionFiles>,
+    /// Each `initialize` in flight holds a clone.
+    pub opening: Arc<()>,
 }
 
 impl Table {
     /// A table that saves its sessions, and expires them in a task of the current runtime.
     pub fn saved_in(files: SessionFiles) -> Arc<Self> {
         let table = Arc::new(Self {
-            live: Mutex::default(),
             files: Some(files.clone()),
+            ..Self::default()
         });
         tokio::spawn(keep_expiring(Arc::downgrade(&table), files));
         table

@@ -44,7 +44,7 @@ use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
 use kgents_routing::routing::Routing;
-use kgents_types::{Call, Failure, Message, Payload};
+use kgents_types::{Call, Failure, Message, Operation, Payload};
 use std::sync::Arc;
 
 /// The subsystems that admin operations work on. Cheap to clone.
@@ -116,6 +116,15 @@ impl Services {
     }
 }
 
+/// Whether an operation of the control plane may write more than a former leader can pass on.
+fn needs_lease(call: &Call) -> bool {
+    match &call.operation {
+        Operation::Infer(_) | Operation::SendMessage(_) | Operation::StreamMessage(_) => false,
+        Operation::Admin(admin) => admin.operation.route().method != "GET",
+        _ => true,
+    }
+}
+
 impl ControlPlane for Services {
     fn public(&self, call: &Call, base_url: &Address) -> Option<Payload> {
         self.public_document(call, base_url)
@@ -148,6 +157,8 @@ impl ControlPlane for Services {
         base_url: &'a Address,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         Box::pin(async move {
+            let journal = &self.builtin_agents.journal;
+            let _lease = needs_lease(call).then(|| journal.delay_handover());
             self.with(exchange)
                 .operation(interaction, principal, call, base_url)
                 .await
@@ -164,6 +175,7 @@ impl ControlPlane for Services {
         _call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         Box::pin(async move {
+            let _lease = self.builtin_agents.journal.delay_handover();
             self.with(exchange)
                 .handle_builtin(interaction, principal, agent, message)
                 .await

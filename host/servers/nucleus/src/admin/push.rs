@@ -10,6 +10,7 @@ use kgents_exchange::{PushRequest, unknown_webhook};
 use kgents_ports::blocking;
 use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
+use kgents_ports::successor::Subscription;
 use kgents_ports::task_page::{TaskProgress, task_progress};
 use kgents_ports::{Action, CallContext};
 use kgents_push::push::{Key, identified};
@@ -165,6 +166,18 @@ impl Admin {
         let (Some(task), Some(_)) = (metadata.task_id, metadata.state) else {
             return Ok(false);
         };
+        let journal = &self.services.builtin_agents.journal;
+        let _lease = journal.delay_handover();
+        if let Some(successor) = journal.successor() {
+            let subscription = Subscription {
+                principal: request.who.clone(),
+                agent: request.agent.name.clone(),
+                config: request.config.clone(),
+                traceparent: request.trace.traceparent(),
+                response: answer.clone(),
+            };
+            return successor.subscribe(subscription).await.map(|()| true);
+        }
         let key = Key {
             caller: caller(request.who),
             task,

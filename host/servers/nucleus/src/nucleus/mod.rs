@@ -4,6 +4,7 @@
 
 mod background;
 mod error;
+mod life_cycle;
 mod renewals;
 mod servers;
 mod sessions;
@@ -394,27 +395,6 @@ impl Nucleus {
         let control = Arc::new(self.services.clone());
         self.exchange = self.exchange.with_ports(|ports| ports.control = control);
         self
-    }
-
-    /// Flushes all state and stops the MCP servers. Call it after the last request has ended.
-    pub async fn close(&self) {
-        if let Some(history) = self.history.clone() {
-            // A panic in the task has already been logged.
-            let _ = tokio::task::spawn_blocking(move || history.close()).await;
-        }
-        self.checkpoint().await;
-        self.maintain_api_keys().await;
-        if let Err(error) = self.reflexes.save() {
-            tracing::error!(code = error.code(), %error, "failed to store reflex state");
-        }
-        if let Err(error) = self.log.close().await {
-            tracing::error!(code = error.code(), %error, "failed to close the audit log cleanly");
-        }
-        // Late, since the servers may be slow to exit. It can end sessions.
-        self.exchange.upstream.close_servers().await;
-        if let Some(sessions) = &self.sessions {
-            sessions.flush().await;
-        }
     }
 }
 

@@ -76,7 +76,7 @@ impl State {
             builtin_agents::cards()?,
         )?);
         let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
-        let (log, interrupted) = open_log(&settings.state, &settings.cluster, clock)?;
+        let (log, open_intents) = open_log(&settings.state, &settings.cluster, clock)?;
         let journal = Arc::new(Journal::open(
             log.clone(),
             Arc::clone(&store),
@@ -96,6 +96,7 @@ impl State {
             Arc::clone(&tasks),
             settings.fallback.take(),
         ));
+        let interrupted = count_interrupted(&open_intents, &journal);
         let state = Self {
             store,
             authority: Arc::new(authority),
@@ -191,7 +192,7 @@ fn open_log(
     state: &kgents_storage_backend::State,
     cluster: &str,
     clock: &Arc<dyn Clock>,
-) -> Result<(Log, usize), kgents_audit::Error> {
+) -> Result<(Log, Vec<kgents_audit::Intent>), kgents_audit::Error> {
     let keys = Keys::load_or_create(state.documents().folder("identity"))?;
     let now = Arc::clone(clock);
     let config = kgents_audit::Config::new(cluster, Arc::new(move || now.now_ms()));
@@ -203,12 +204,18 @@ fn open_log(
              lost"
         );
     }
-    if !recovery.open_intents.is_empty() {
-        let count = recovery.open_intents.len();
+    Ok((log, recovery.open_intents))
+}
+
+/// Counts the intents without an outcome whose calls no other replica serves.
+fn count_interrupted(open_intents: &[kgents_audit::Intent], journal: &Journal) -> usize {
+    let events = open_intents.iter().map(|intent| &intent.event);
+    let count = events.filter(|it| !journal.may_be_running(it)).count();
+    if count > 0 {
         tracing::warn!(
             count,
             "found interrupted interactions; the audit trail shows their outcome as unknown"
         );
     }
-    Ok((log, recovery.open_intents.len()))
+    count
 }

@@ -94,6 +94,8 @@ impl Held {
             self.approvals.message(&self.id).unwrap_or_default(),
             self.ticket()?.approval,
         );
+        let is_running = message.is_running
+            || message.runs_elsewhere_until_ms > Some(self.exchange.clock.now_ms());
         let context = message.context.unwrap_or_else(|| self.task_id());
         let task = |state, text: &str| self.own_task(&context, state, text);
         Ok(match (message.result, approval.status) {
@@ -105,7 +107,7 @@ impl Held {
                 None => self.completed(&context, &response),
             },
             (Some(Err(failure)), _) => task("FAILED", &failure.message),
-            (None, _) if message.is_running => task("WORKING", "approved and sent"),
+            (None, _) if is_running => task("WORKING", "approved and sent"),
             (None, Status::Pending) => self.with_wait(&task("WORKING", &waiting(&approval))),
             (None, Status::Approved) if message.call.is_some() => task("WORKING", "approved"),
             (None, Status::Approved) => task(

@@ -4,12 +4,15 @@
 //! that has died or hangs gets no further call, and a standby can stop between two requests.
 //! TLS is copied as bytes, since it must end at the leader.
 
+mod leaders;
+
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use http::uri::{Authority, Scheme};
@@ -27,11 +30,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::http_handler::{self, Body, RequestBody};
 use crate::{serve, tls};
+pub use leaders::Destination;
+use leaders::{Leaders, Work};
 
 /// The time for a connection and a probe, after which they are repeated.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// The local addresses of the connections that are copied as bytes.
+type Copied = watch::Sender<HashSet<SocketAddr>>;
 type Sender = SendRequest<RequestBody>;
 
 /// Serves the calls that need not go to the leader.
@@ -46,14 +53,11 @@ pub trait Local: Send + Sync {
     ) -> BoxFuture<'_, Result<Response<Body>, Request<RequestBody>>>;
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Default)]
 struct Shared {
-    /// `None` while calls are held.
-    leader: Option<SocketAddr>,
-    /// The last leader that took calls. Connections to an earlier one are closed, since a paused
-    /// process would keep them open for ever.
-    last_leader: Option<SocketAddr>,
+    leaders: Leaders,
     closes_after_response: bool,
+    is_stopping: bool,
     is_draining: bool,
     problem: Option<&'static str>,
 }
@@ -61,6 +65,7 @@ struct Shared {
 /// Forwards the connections of one listener. Dropping it closes them.
 pub struct Forwarder {
     shared: watch::Sender<Shared>,
+    copied: Copied,
     hold_max: Duration,
 }
 
@@ -69,16 +74,26 @@ impl Forwarder {
     pub fn new(hold_max: Duration) -> Self {
         Self {
             shared: watch::Sender::default(),
+            copied: Copied::default(),
             hold_max,
         }
     }
 
-    /// Sets the leader's address, or holds new calls for `None`.
-    pub fn set_leader(&self, leader: Option<SocketAddr>) {
-        self.shared.send_if_modified(|shared| {
-            shared.last_leader = leader.or(shared.last_leader);
-            std::mem::replace(&mut shared.leader, leader) != leader
-        });
+    /// Sets where new calls go.
+    pub fn set_leader(&self, leader: Destination) {
+        self.shared
+            .send_if_modified(|shared| shared.leaders.set(leader, Instant::now()));
+    }
+
+    /// Like [`Self::close_after_responses`], and fails `/readyz`.
+    pub fn begin_stop(&self) {
+        self.close_after_responses();
+        self.shared.send_modify(|shared| shared.is_stopping = true);
+    }
+
+    /// The addresses from which the leader sees the TLS connections that this forwarder copies.
+    pub fn copied_connections(&self) -> Vec<SocketAddr> {
+        self.copied.borrow().iter().copied().collect()
     }
 
     /// Sets the reason for which `/readyz` fails, or clears it.
@@ -121,6 +136,7 @@ impl Forwarder {
                 local: local.clone(),
                 hold_max: self.hold_max,
                 shared: self.shared.subscribe(),
+                copied: self.copied.clone(),
                 upstream: Mutex::default(),
             });
             tokio::spawn(async move {
@@ -140,6 +156,7 @@ struct Client {
     local: Option<Arc<dyn Local>>,
     hold_max: Duration,
     shared: watch::Receiver<Shared>,
+    copied: Copied,
     upstream: Mutex<Option<(SocketAddr, Sender)>>,
 }
 
@@ -170,14 +187,14 @@ impl Client {
     }
 
     /// Repeats `attempt` with the current leader until it succeeds, or the call has waited too long.
-    async fn hold<T, F>(&self, attempt: impl Fn(SocketAddr) -> F) -> Option<T>
+    async fn hold<T, F>(&self, work: Work, attempt: impl Fn(SocketAddr) -> F) -> Option<T>
     where
         F: Future<Output = io::Result<T>>,
     {
         let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
         let attempts = async {
             loop {
-                let leader = self.shared.borrow().leader;
+                let leader = self.shared.borrow().leaders.address_for(work);
                 if let Some(leader) = leader {
                     // The leader trusts loopback connections to be local.
                     if is_loopback(leader) && !is_loopback(self.from) {
@@ -199,12 +216,17 @@ impl Client {
 
     async fn copy(&self, mut socket: TcpStream) {
         let reach = |leader| async move { Ok((connect(leader).await?, leader)) };
-        let Some((mut upstream, leader)) = self.hold(reach).await else {
+        let Some((mut upstream, leader)) = self.hold(Work::Continued, reach).await else {
             return;
         };
+        let local = upstream.local_addr().ok();
+        self.copied.send_modify(|all| all.extend(local));
         tokio::select! {
             _ = tokio::io::copy_bidirectional(&mut socket, &mut upstream) => {}
-            () = self.until(|shared| shared.last_leader != Some(leader)) => {}
+            () = self.while_running(leader).ended() => {}
+        }
+        if let Some(local) = local {
+            self.copied.send_if_modified(|all| all.remove(&local));
         }
     }
 
@@ -217,7 +239,9 @@ impl Client {
         let mut response = match request.uri().path() {
             HEALTH_PATH => http_handler::text(StatusCode::OK, "ok\n").map(Either::Right),
             READY_PATH => {
-                readiness(self.local.as_deref(), self.shared.borrow().problem).map(Either::Right)
+                let shared = self.shared.borrow();
+                let stopping = shared.is_stopping.then_some("this replica is stopping\n");
+                readiness(self.local.as_deref(), stopping.or(shared.problem)).map(Either::Right)
             }
             _ => self.serve_call(request).await?,
         };
@@ -232,18 +256,25 @@ impl Client {
         &self,
         request: Request<Incoming>,
     ) -> io::Result<Response<Either<Incoming, Body>>> {
-        let request = match &self.local {
+        let work = Work::of(&request);
+        let may_serve = self.shared.borrow().leaders.may_serve(work, Instant::now());
+        let mut request = match self.local.as_ref().filter(|_| may_serve) {
             Some(local) => match local.answer(request).await {
                 Ok(response) => return Ok(response.map(Either::Right)),
                 Err(request) => request,
             },
             None => request.map(Either::Left),
         };
-        let Some((leader, mut sender)) = self.hold(|leader| self.probe(leader)).await else {
-            return Ok(http_handler::refused(&no_leader()).map(Either::Right));
-        };
-        let response = sender.send_request(as_http2(request, leader)?).await;
-        Ok(response.map_err(io::Error::other)?.map(Either::Left))
+        while let Some((leader, mut sender)) = self.hold(work, |it| self.probe(it)).await {
+            request = match sender.try_send_request(as_http2(request, leader)?).await {
+                Ok(response) => return Ok(response.map(Either::Left)),
+                // A leader that hands over may close the connection just after the probe.
+                Err(mut error) => error
+                    .take_message()
+                    .ok_or_else(|| io::Error::other(error.into_error()))?,
+            };
+        }
+        Ok(http_handler::refused(&no_leader()).map(Either::Right))
     }
 
     /// Returns a connection on which the leader has just answered.
@@ -264,11 +295,16 @@ impl Client {
         Ok(upstream.insert((leader, sender)).clone())
     }
 
-    async fn handshake(&self, leader: SocketAddr) -> io::Result<Sender> {
-        let executor = WhileLeading {
+    fn while_running(&self, leader: SocketAddr) -> WhileRunning {
+        WhileRunning {
             leader,
             shared: self.shared.clone(),
-        };
+            drain_max: self.hold_max,
+        }
+    }
+
+    async fn handshake(&self, leader: SocketAddr) -> io::Result<Sender> {
+        let executor = self.while_running(leader);
         let handshake = http2::handshake(executor, TokioIo::new(connect(leader).await?));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection);
@@ -276,20 +312,36 @@ impl Client {
     }
 }
 
-/// Runs the tasks of a connection until its leader is replaced.
+/// Runs the tasks of a connection while its leader may have calls. A paused process would keep the
+/// connection open for ever.
 #[derive(Clone)]
-struct WhileLeading {
+struct WhileRunning {
     leader: SocketAddr,
     shared: watch::Receiver<Shared>,
+    drain_max: Duration,
 }
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for WhileLeading {
+impl WhileRunning {
+    async fn ended(mut self) {
+        let replaced = self
+            .shared
+            .wait_for(|it| it.leaders.is_replaced(self.leader));
+        let has_handed_over = replaced
+            .await
+            .is_ok_and(|it| !it.leaders.has_failed(self.leader));
+        if has_handed_over {
+            let _ = timeout(self.drain_max, self.shared.wait_for(|_| false)).await;
+        }
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for WhileRunning {
     fn execute(&self, task: F) {
-        let Self { leader, mut shared } = self.clone();
+        let ended = self.clone().ended();
         tokio::spawn(async move {
             tokio::select! {
                 () = task => {}
-                _ = shared.wait_for(|shared| shared.last_leader != Some(leader)) => {}
+                () = ended => {}
             }
         });
     }

@@ -1,7 +1,10 @@
 //! The life cycle of approvals: requested, decided, used once, and removed after a day.
 
+pub mod handover;
+
 use std::collections::HashMap;
 use std::io;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use kgents_storage_api::Documents;
@@ -75,6 +78,9 @@ pub struct HeldMessage {
     /// Whether this process waits for the response.
     #[serde(skip)]
     pub is_running: bool,
+    /// Until this time, another replica may be waiting for the response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs_elsewhere_until_ms: Option<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -136,6 +142,8 @@ pub struct Approvals {
     /// Held for a whole change, so that readers do not wait for the disk.
     writing: Mutex<()>,
     changes: watch::Sender<()>,
+    /// Set once this replica has handed over. `records` is then a copy of the leader's.
+    leader: OnceLock<handover::Leader>,
 }
 
 impl Approvals {
@@ -154,6 +162,7 @@ impl Approvals {
             wait: ttl,
             writing: Mutex::default(),
             changes: watch::Sender::default(),
+            leader: OnceLock::new(),
         })
     }
 
@@ -329,7 +338,7 @@ impl Approvals {
             ((record.is_open(now_ms) || is_denied_tool) && !is_repeated).then(|| {
                 record.set_status(status, now_ms);
                 let approval = &mut record.approval;
-                (approval.decided_by, approval.comment) = (by.map(str::to_owned), comment);
+                (approval.decided_by, approval.comment) = (by.map(str::to_owned), comment.clone());
                 approval.expires_ms = approval
                     .expires_ms
                     .map(|_| now_ms.saturating_add(self.ttl_ms));
@@ -352,7 +361,7 @@ impl Approvals {
         self.update(id, |record| {
             (record.approval.status == Status::Used).then(|| {
                 record.set_status(Status::Approved, now_ms);
-                record.key = key;
+                record.key.clone_from(&key);
             })
         })
         .map(drop)
@@ -378,7 +387,7 @@ impl Approvals {
         if let Some(message) = &mut record.message {
             (message.result, message.is_running) = (Some(result), false);
         }
-        let _ = self.files.write(id, &record).map_err(cannot_store);
+        let _ = self.write(&record);
         self.publish(record);
     }
 
@@ -451,23 +460,31 @@ impl Approvals {
     fn update<T>(
         &self,
         id: &str,
-        change: impl FnOnce(&mut Record) -> Option<T>,
+        change: impl Fn(&mut Record) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
         let _writing = self.writing.lock();
-        let Some(mut record) = self.records.read().get(id).cloned() else {
-            return Ok(None);
-        };
-        change(&mut record)
-            .map(|result| self.save(record).map(|()| result))
-            .transpose()
+        loop {
+            let Some(mut record) = self.records.read().get(id).cloned() else {
+                return Ok(None);
+            };
+            let version = self.version(id);
+            let saved = change(&mut record).map(|result| self.save(record).map(|()| result));
+            // A write at the leader has failed because the copy was outdated, and has renewed it.
+            if !matches!(saved, Some(Err(_))) || self.version(id) == version {
+                return saved.transpose();
+            }
+        }
     }
 
     fn save(&self, record: Record) -> Result<(), Failure> {
-        self.files
-            .write(&record.approval.id, &record)
-            .map_err(cannot_store)?;
-        self.publish(record);
-        Ok(())
+        self.write(&record).map(|()| self.publish(record))
+    }
+
+    fn write(&self, record: &Record) -> Result<(), Failure> {
+        match self.leader.get() {
+            Some(leader) => self.write_at(leader, record),
+            None => (self.files.write(&record.approval.id, record)).map_err(cannot_store),
+        }
     }
 
     fn publish(&self, record: Record) {

@@ -1,0 +1,159 @@
+//! Keeps one cap per request while its calls run on a former leader and on the next one.
+//!
+//! The former leader stores all caps, with its reservations counted as spent. Each of its later
+//! records has a cap's state before and after, and the leader applies the difference.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::{Account, AccountRecord, Amount, ChainEffects, OpenCalls, Restorer};
+
+/// Raises the versions of the handed-over caps above those of rows that are written just after them.
+/// A difference would count twice if it were applied to such a row.
+const VERSION_LEAD: u64 = 1 << 32;
+
+/// The caps as a former leader has last reported them, by id.
+#[derive(Default)]
+pub struct ReportedCaps(HashMap<u64, AccountRecord>);
+
+impl ReportedCaps {
+    /// Returns the caps of each open call, to be stored for the next leader.
+    pub fn hand_over(&mut self, calls: &OpenCalls) -> Vec<Vec<AccountRecord>> {
+        let calls = calls.all();
+        let accounts = calls
+            .iter()
+            .filter_map(|it| it.current_hop().account.clone());
+        let mut caps: Vec<_> = accounts.map(|account| account.records()).collect();
+        for record in caps.iter_mut().flatten() {
+            *record = *self.0.entry(record.id).or_insert(*record);
+            record.version += VERSION_LEAD;
+        }
+        caps
+    }
+
+    /// The last reports of these caps. A cap without one has version 0 and has spent nothing.
+    pub fn last(&self, records: &[AccountRecord]) -> Vec<AccountRecord> {
+        let last = |mut record: AccountRecord| {
+            (record.spent, record.version) = (Amount::default(), 0);
+            self.0.get(&record.id).copied().unwrap_or(record)
+        };
+        records.iter().copied().map(last).collect()
+    }
+
+    /// Adds the last reports to a record's effects, which become the next report.
+    pub fn report(&mut self, effects: &mut ChainEffects) {
+        effects.accounts_before = self.last(&effects.accounts);
+        for (record, before) in effects.accounts.iter_mut().zip(&effects.accounts_before) {
+            // Concurrent calls can report out of order.
+            *record = std::cmp::max_by_key(*record, *before, |it| it.version);
+            self.0.insert(record.id, *record);
+        }
+    }
+}
+
+/// The caps that a leader has restored or has been told of, by id.
+#[derive(Default)]
+pub struct InheritedCaps(HashMap<u64, Arc<Account>>);
+
+impl From<Restorer<'_>> for InheritedCaps {
+    fn from(restorer: Restorer<'_>) -> Self {
+        Self(restorer.accounts)
+    }
+}
+
+impl InheritedCaps {
+    /// The innermost account of these reported caps. `None` if a killed leader took the spending
+    /// of one of them with it.
+    pub fn find(&mut self, reported: &[AccountRecord]) -> Option<Arc<Account>> {
+        let mut account = None;
+        for record in reported {
+            if record.version == 0 {
+                let entry = self.0.entry(record.id);
+                entry.or_insert_with(|| Account::restore(record, account));
+            }
+            account = Some(Arc::clone(self.0.get(&record.id)?));
+        }
+        account
+    }
+
+    /// Applies the effects of another replica's record, and rewrites them with this leader's totals.
+    pub fn apply(&mut self, effects: &mut ChainEffects, calls: &Arc<OpenCalls>, at_ms: u64) {
+        let before = std::mem::take(&mut effects.accounts_before);
+        let mut restorer = Restorer::new(calls);
+        if let Some(innermost) = self.find(&before) {
+            for (before, after) in before.iter().zip(&effects.accounts) {
+                if let Some(account) = self.0.get(&before.id) {
+                    account.adjust(before, after);
+                    restorer.accounts.insert(before.id, Arc::clone(account));
+                }
+            }
+            effects.accounts = innermost.records();
+        } else if !before.is_empty() {
+            // Without its cap, the chain must not go on.
+            (effects.call, effects.accounts) = (None, Vec::new());
+        }
+        restorer.apply(effects.clone(), at_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Callee, Flags, Hop};
+    use super::*;
+
+    fn tokens(tokens: u64) -> Amount {
+        Amount {
+            tokens,
+            ..Amount::default()
+        }
+    }
+
+    fn effects(accounts: Vec<AccountRecord>) -> ChainEffects {
+        ChainEffects {
+            accounts,
+            ..ChainEffects::default()
+        }
+    }
+
+    #[test]
+    fn a_cap_counts_the_spending_of_both_leaders_once() {
+        let [former, next] = [(); 2].map(|()| Arc::new(OpenCalls::new().unwrap()));
+        let account = Account::new(tokens(100), None);
+        let hop = Hop {
+            account: Some(Arc::clone(&account)),
+            ..Hop::default()
+        };
+        let callee = Callee {
+            name: "planner".into(),
+            namespace: None,
+            is_remote: false,
+        };
+        let _call = former.open(former.issue(Flags::default()), Arc::new(hop), callee, 0);
+        let reserved = account.reserve(tokens(60)).unwrap();
+        let (mut reported, outdated) = (ReportedCaps::default(), account.records());
+        let stored = reported.hand_over(&former).remove(0);
+        reserved.settle(tokens(10));
+
+        let mut restorer = Restorer::new(&next);
+        // A task's row, written after the handover.
+        restorer.apply(effects(account.records()), 0);
+        restorer.apply(effects(stored), 0);
+        let mut inherited = InheritedCaps::from(restorer);
+        let shared = inherited.find(&reported.last(&outdated)).unwrap();
+        shared.reserve(tokens(41)).unwrap_err();
+        drop(shared.reserve(tokens(25)).unwrap());
+
+        for records in [account.records(), outdated.clone()] {
+            let mut effects = effects(records);
+            reported.report(&mut effects);
+            inherited.apply(&mut effects, &next, 0);
+            assert_eq!(shared.used(), tokens(35));
+            assert_eq!(effects.accounts, shared.records());
+        }
+        assert!(
+            InheritedCaps::default()
+                .find(&reported.last(&outdated))
+                .is_none()
+        );
+    }
+}

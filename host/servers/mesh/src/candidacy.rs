@@ -1,0 +1,101 @@
+//! Follows the lease on a replica that does not lead, and tells the leader what this replica can do.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_storage_backend::postgres::{Database, Election, Leader, Lease, POLL_EVERY, Poll};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::front::Front;
+
+/// How long after its last offer a replica stays a candidate, since the leader may rely on the offer.
+const OFFER_BINDS_FOR: Duration = Duration::from_secs(2);
+
+pub(crate) struct Candidacy {
+    pub election: Election,
+    pub database: Database,
+    own: Leader,
+    is_stopping: bool,
+    offered: Option<Instant>,
+    /// At most one request to the leader, which must not delay the polls.
+    telling: JoinSet<()>,
+}
+
+impl Candidacy {
+    pub fn new(database: &Database, own: Leader) -> std::io::Result<Self> {
+        Ok(Self {
+            election: database.election(own.clone())?,
+            database: database.clone(),
+            own,
+            is_stopping: false,
+            offered: None,
+            telling: JoinSet::new(),
+        })
+    }
+
+    /// Offers to lead no more. Returns until when the last offer binds this replica, if it still does.
+    pub fn end_offers(&mut self) -> Option<Instant> {
+        self.is_stopping = true;
+        Some(self.offered? + OFFER_BINDS_FOR).filter(|until| *until > Instant::now())
+    }
+
+    /// From now on, this replica only follows the leader.
+    pub const fn withdraw(&mut self) {
+        self.is_stopping = true;
+        self.election.withdraw();
+    }
+
+    /// Follows the leader until it is this replica.
+    pub async fn run(&mut self, front: &Front) -> Arc<Lease> {
+        loop {
+            // The connection logs an outage.
+            if let Ok(polled) = self.election.poll_async().await {
+                if let Poll::Led(leader) = &polled {
+                    self.tell(leader, front);
+                }
+                if let Some(lease) = self.follow(polled, front) {
+                    return lease;
+                }
+            }
+            front.set_problem(self.database.problem());
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    fn tell(&mut self, leader: &Leader, front: &Front) {
+        self.telling.try_join_next();
+        if !leader.can_hand_over || !self.telling.is_empty() {
+            return;
+        }
+        let link = Arc::clone(&front.link);
+        if self.is_stopping {
+            let copied = front.copied_connections();
+            self.telling
+                .spawn(async move { link.report_stop(copied).await });
+        } else if leader.seeks_successor {
+            self.offered = Some(Instant::now());
+            self.telling
+                .spawn(async move { link.offer_to_lead().await });
+        } else {
+            self.offered = None;
+        }
+    }
+
+    /// Points the front at the leader, and returns the lease if that is this replica.
+    pub fn follow(&self, polled: Poll, front: &Front) -> Option<Arc<Lease>> {
+        let (leader, lease) = match polled {
+            Poll::Elected(lease) => {
+                tracing::info!(epoch = lease.epoch(), "elected as the leader");
+                // Its callers then connect again, and are served directly.
+                front.close_after_responses();
+                (self.own.clone(), Some(Arc::new(lease)))
+            }
+            // Its address is that of an earlier process here, or a loopback address elsewhere.
+            Poll::Led(leader) if leader.records == self.own.records => (Leader::default(), None),
+            Poll::Led(leader) => (leader, None),
+        };
+        front.set_leader(&leader);
+        lease
+    }
+}
