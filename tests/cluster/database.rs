@@ -1,5 +1,5 @@
 //! The mesh moves from its volume to PostgreSQL. With three replicas, a rolling upgrade and deleted
-//! pods then fail no call.
+//! pods then fail no call of mixed traffic, with and without sidecars.
 
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Mutex;
@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, kubectl};
 use crate::durability::Stop;
 use crate::manifests::budget;
+use crate::mixed::{self, PROVIDER};
 use crate::process::{assert_has, eventually, has, run as try_run};
 use crate::sidecars::{job, output};
 
@@ -34,14 +35,21 @@ pub fn run(cluster: &Cluster) {
     eventually(|| has(try_run(&mut kubectl(&probe), "")?, "kgents-sidecar"));
     let address = cluster.kubectl("-n kgents get service kgents -o jsonpath={.spec.clusterIP}");
     let token = cluster.pod_token(NAMESPACE, "default");
-    let client = Client::new(&format!("http://{address}:8420"), Some(&token));
+    let url = format!("http://{address}:8420");
+    let client = Client::new(&url, Some(&token));
     let first = eventually(|| call(&client));
 
     import(cluster, &postgres);
     eventually(|| call(&client));
+    let mut traffic = mixed::start(cluster, &url);
     let mut events = under_load(&client, || {
         println!("database: a rolling upgrade");
-        cluster.helm(&[REPLICAS, DONE, "nucleus.podAnnotations.round=second"]);
+        cluster.helm(&[
+            REPLICAS,
+            DONE,
+            PROVIDER,
+            "nucleus.podAnnotations.round=second",
+        ]);
         for (name, is_leader) in [("leader", true), ("standby", false)] {
             let pod = settled_pod(cluster, is_leader);
             println!("database: deleting the {name} {pod}");
@@ -52,13 +60,17 @@ pub fn run(cluster: &Cluster) {
             assert_has(output(cluster, NAMESPACE, name), "42");
         }
         settled_pod(cluster, true);
+        traffic.wait_for_round();
     });
+    let flows = mixed::finish(cluster, traffic);
 
     events.push(first);
     let trail =
         cluster.kubectl("-n kgents exec svc/kgents -- kgents audit tail -n 1000000 -o json");
     events.retain(|event| !trail.contains(event));
     assert!(events.is_empty(), "lost {events:?}");
+    let trail: Value = serde_json::from_str(&trail).unwrap();
+    flows.assert_recorded_once(trail["events"].as_array().unwrap());
     cluster.kubectl("-n kgents exec svc/kgents -- kgents audit verify");
     // The controller has found the new leader.
     cluster.apply(NAMESPACE, &budget("later", 1));
@@ -85,7 +97,7 @@ fn import(cluster: &Cluster, postgres: &Postgres) {
     );
     cluster.helm(&[REPLICAS, "state.migration=import"]);
     cluster.kubectl("-n kgents wait --for condition=Complete --timeout 2m job/kgents-import");
-    cluster.helm(&[REPLICAS, DONE]);
+    cluster.helm(&[REPLICAS, DONE, PROVIDER]);
     assert_has(cluster.kubectl("-n kgents get pvc data-kgents-0"), "Bound");
 }
 

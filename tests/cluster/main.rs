@@ -18,6 +18,7 @@ mod controller;
 mod database;
 mod durability;
 mod manifests;
+mod mixed;
 mod process;
 mod proposals;
 mod readiness;

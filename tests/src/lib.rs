@@ -15,6 +15,7 @@ pub mod app;
 pub mod generated_trail;
 pub mod http;
 pub mod mesh;
+pub mod mixed;
 pub mod node;
 pub mod output;
 pub mod poll;

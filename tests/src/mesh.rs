@@ -39,6 +39,8 @@ pub struct Setup {
     pub listen: Option<String>,
     /// A wrapper command for the binary, such as `nsenter …`.
     pub launcher: Vec<String>,
+    /// The binary of another release, until [`Mesh::upgrade`].
+    pub binary: Option<PathBuf>,
 }
 
 /// A mesh and its folders. Dropping it kills it.
@@ -403,6 +405,12 @@ impl Mesh {
         self.up();
     }
 
+    /// Restarts the mesh with the binary under test.
+    pub fn upgrade(&mut self) {
+        self.setup.binary = None;
+        self.restart();
+    }
+
     /// The file that holds the mesh's log.
     pub fn log_path(&self) -> PathBuf {
         self.folder.path().join("log")
@@ -410,10 +418,11 @@ impl Mesh {
 
     /// The `kgents` command for this mesh, without a subcommand.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(binary());
+        let program = self.setup.binary.clone().unwrap_or_else(binary);
+        let mut command = Command::new(&program);
         if let Some((launcher, arguments)) = self.setup.launcher.split_first() {
             command = Command::new(launcher);
-            command.args(arguments).arg(binary());
+            command.args(arguments).arg(program);
         }
         command
             .current_dir(self.folder.path())

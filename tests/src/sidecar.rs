@@ -23,10 +23,23 @@ pub struct Sidecar {
 impl Sidecar {
     /// Joins `mesh` as `agent`. With an upstream, it waits until the agent is registered.
     pub fn join(mesh: &Mesh, agent: &str, upstream: Option<&str>) -> Self {
+        Self::join_with(mesh, agent, upstream, &[])
+    }
+
+    /// Like [`Sidecar::join`], with other values of flags such as `--server`.
+    pub fn join_with(
+        mesh: &Mesh,
+        agent: &str,
+        upstream: Option<&str>,
+        flags: &[(&str, &str)],
+    ) -> Self {
         let token = mesh.cli(&["identity", "join", agent]).ended(0).stdout;
         let mut arguments = vec!["--join", token.trim()];
         arguments.extend(upstream.iter().flat_map(|url| ["--upstream", url]));
         let mut sidecar = Self::new(mesh, &arguments);
+        for (flag, value) in flags {
+            sidecar.set_argument(flag, value);
+        }
         sidecar.up();
         if upstream.is_some() {
             until("the agent's registration", || {

@@ -15,10 +15,11 @@ use crate::{cluster, dist, model, postgres};
 
 /// Prefixes of the skips that CI allows: tests that need special privileges or a program that no
 /// package manager has, and those that cannot apply to the Spin suite.
-const MAY_SKIP: [&str; 8] = [
+const MAY_SKIP: [&str; 9] = [
     "full-disk:",
     "network-namespaces:",
     "open-files:",
+    "previous-release:",
     "spin:",
     "cluster:",
     "spin-suite:",

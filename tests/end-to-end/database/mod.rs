@@ -9,6 +9,7 @@ mod outages;
 mod owners;
 mod protection;
 mod roles;
+mod rolling;
 pub mod standbys;
 mod storage;
 

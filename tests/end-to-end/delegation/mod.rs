@@ -10,7 +10,7 @@ mod frameworks;
 mod loops;
 mod reports;
 mod requests;
-mod sessions;
+pub mod sessions;
 pub mod sidecars;
 mod standbys;
 mod tasks;

@@ -12,10 +12,10 @@ use crate::database::{TOKENS, arrivals, call, leads, occurrences};
 use crate::governance::assert_has;
 
 /// What a held call uses, which is less than it reserves.
-const HELD_TOKENS: u64 = 7;
+pub(super) const HELD_TOKENS: u64 = 7;
 
 /// Starts a call that the agent holds until it is released. The thread ends with the result.
-fn hold(client: &Client, agent: &Agent) -> JoinHandle<Result<String, String>> {
+pub(super) fn hold(client: &Client, agent: &Agent) -> JoinHandle<Result<String, String>> {
     let (client, before) = (client.clone(), arrivals(agent, "hold"));
     let waiting = thread::spawn(move || call(&client, &format!("hold {HELD_TOKENS}")));
     until("the call to arrive", || {
@@ -25,7 +25,7 @@ fn hold(client: &Client, agent: &Agent) -> JoinHandle<Result<String, String>> {
 }
 
 /// Opens a stream from the agent `teller` and one from the model, and reads their first events.
-fn open_streams(client: &Client) -> [Stream; 2] {
+pub(super) fn open_streams(client: &Client) -> [Stream; 2] {
     let params = message("count 2 part");
     let requests = [
         client.rpc_request("/agents/teller", "SendStreamingMessage", &params),
@@ -41,7 +41,7 @@ fn open_streams(client: &Client) -> [Stream; 2] {
 
 /// Reads a stream to its end, and returns its event.
 #[track_caller]
-fn finish(mut stream: Stream, last_text: &str) -> String {
+pub(super) fn finish(mut stream: Stream, last_text: &str) -> String {
     let last = iter::from_fn(|| stream.event()).last().unwrap();
     assert_has(last.to_string(), last_text);
     stream.header("kgents-event").unwrap().to_owned()

@@ -3,6 +3,7 @@
 mod forwarded;
 mod in_flight;
 mod served;
+mod stopping;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -40,7 +41,7 @@ struct Replicas {
     standbys: [Mesh; 2],
     agent: Agent,
     provider: Provider,
-    _shop: Scripted,
+    shop: Scripted,
     _database: Postgres,
     /// The token of the user `ada`.
     ada: String,
@@ -52,18 +53,26 @@ type Check = (&'static str, fn(&Replicas));
 impl Replicas {
     /// Returns once both standbys serve calls, or `None` without PostgreSQL.
     fn start() -> Option<Self> {
+        Self::with("drain_timeout: 60s\n", "")
+    }
+
+    /// Like [`Self::start`], with more lines of mesh.yaml and more policies.
+    fn with(settings: &str, policies: &str) -> Option<Self> {
         let database = Postgres::start()?;
         let (agent, provider) = (Agent::start(), Provider::start());
         let shop = Scripted::start(serve_tools);
         let yaml = format!(
-            "notifications: {{ allow: [loopback] }}\ndrain_timeout: 60s\n\
+            "notifications: {{ allow: [loopback] }}\n{settings}\
              limits: {{ body: {BODY_BYTES_MAX} }}\n\
              providers: {{ p: {{ url: '{}', models: ['*'] }} }}\n\
              mcp: {{ shop: {{ url: '{}/mcp' }} }}\n",
             provider.http.url, shop.url
         );
         let files = [
-            ("policies/standbys.cedar".to_owned(), POLICIES.to_owned()),
+            (
+                "policies/standbys.cedar".to_owned(),
+                POLICIES.to_owned() + policies,
+            ),
             (
                 "budgets/eve.yaml".to_owned(),
                 budget("eve", &format!("tokens: {CEILING}, window: total")),
@@ -85,7 +94,7 @@ impl Replicas {
             standbys: [first, second],
             agent,
             provider,
-            _shop: shop,
+            shop,
             _database: database,
         };
         replicas.wait_until_settled();

@@ -13,7 +13,7 @@ use super::{CART, Session, add_server, request, setup};
 
 /// A server whose tool asks on the session's `GET` stream, as the TypeScript SDK's `elicitInput`
 /// does, and returns the answer.
-fn asking_server() -> Scripted {
+pub fn asking_server() -> Scripted {
     let next = AtomicU32::new(0);
     // By session: null once its tool has been called, and then the client's answer.
     let answers = Arc::new(Mutex::new(HashMap::<String, Value>::new()));

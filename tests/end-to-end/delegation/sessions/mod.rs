@@ -1,7 +1,7 @@
 //! MCP sessions of an agent that serves several users, and the `baggage` that names them.
 
 mod baggage;
-mod elicitation;
+pub mod elicitation;
 mod stale;
 
 use std::sync::atomic::{AtomicU32, Ordering};

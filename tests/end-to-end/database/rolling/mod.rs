@@ -1,0 +1,154 @@
+//! Rolling restarts and upgrades of three replicas behind a load balancer, under mixed traffic.
+
+mod balancer;
+
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::{array, env};
+
+use kgents_tests::mixed::{POLICY, Traffic, UPSTREAMS, assert_nothing_lost, script};
+use kgents_tests::process::{Killed, free_address, has};
+use kgents_tests::{Mesh, Postgres, Setup, Sidecar, until};
+
+use super::leads;
+use super::standbys::settled_use;
+use crate::governance::{budget, setup};
+use balancer::Balancer;
+
+struct Deployment {
+    /// The first one leads at the start.
+    replicas: [Mesh; 3],
+    balancer: Balancer,
+    /// The addresses of [`UPSTREAMS`].
+    addresses: [String; 4],
+    upstreams: Vec<Killed>,
+    sidecars: Vec<Sidecar>,
+    _database: Postgres,
+}
+
+impl Deployment {
+    /// Starts the replicas, with another binary if given. The balancer has none of them yet.
+    fn start(binary: Option<PathBuf>) -> Option<Self> {
+        let database = Postgres::start().filter(|_| has("python3"))?;
+        let addresses = UPSTREAMS.map(|_| free_address());
+        let yaml = format!(
+            "drain_timeout: 30s\nproviders: {{ p: {{ url: 'http://{}/v1', models: [m] }} }}\n",
+            addresses[0]
+        );
+        let account = budget("mesh", "tokens: 100000000, window: total");
+        let files = [
+            ("policies/mixed.cedar", POLICY),
+            ("budgets/mesh.yaml", account.as_str()),
+        ];
+        let replicas = array::from_fn(|_| {
+            Mesh::with(Setup {
+                args: database.arguments(&database.url()),
+                listen: Some(free_address()),
+                binary: binary.clone(),
+                ..setup(&yaml, &files)
+            })
+        });
+        Some(Self {
+            replicas,
+            balancer: Balancer::start(),
+            addresses,
+            upstreams: Vec::new(),
+            sidecars: Vec::new(),
+            _database: database,
+        })
+    }
+
+    /// Starts the upstreams, the sidecars and the callers. All reach the mesh through the balancer.
+    fn start_traffic(&mut self) -> Traffic {
+        let (leader, url) = (&self.replicas[0], self.balancer.url.as_str());
+        for (name, address) in UPSTREAMS.into_iter().zip(&self.addresses) {
+            let (has_sidecar, is_mcp) = (name.starts_with("injected"), name.ends_with("tools"));
+            let (mut serve, listen) = (script("serve.py"), free_address());
+            serve.args([name, address.as_str(), "--mesh"]);
+            match has_sidecar {
+                true => serve.arg(format!("http://{listen}")),
+                false => serve.args([url, "--token", &leader.token(&["--agent", name])]),
+            };
+            self.upstreams.push(Killed(serve.spawn().unwrap()));
+            until("an upstream to listen", || TcpStream::connect(address).ok());
+            let upstream = format!("http://{address}{}", if is_mcp { "/mcp" } else { "" });
+            if has_sidecar {
+                let flags = [("--server", url), ("--listen", listen.as_str())];
+                self.sidecars
+                    .push(Sidecar::join_with(leader, name, Some(&upstream), &flags));
+            } else if is_mcp {
+                leader.json(&["agents", "add", "--mcp", &upstream, "--name", name]);
+            } else {
+                leader.json(&["agents", "add", &upstream]);
+            }
+        }
+        let caller = Sidecar::join_with(leader, "caller", None, &[("--server", url)]);
+        let (mut direct, mut injected) = (script("load.py"), script("load.py"));
+        direct.args([url, "--token", &leader.token(&["--user", "ada"])]);
+        injected.arg(caller.url());
+        self.sidecars.push(caller);
+        Traffic::start([&mut direct, &mut injected], [url, &leader.token(&[])])
+    }
+
+    fn leader(&self) -> usize {
+        until("a leader", || self.replicas.iter().position(leads))
+    }
+
+    /// Restarts a replica with the binary under test.
+    fn restart(&mut self, index: usize) {
+        println!("restarting replica {index} while {} leads", self.leader());
+        let replica = &mut self.replicas[index];
+        replica.upgrade();
+        self.balancer.admit(replica);
+    }
+
+    fn judge(mut self, traffic: Traffic) {
+        let flows = traffic.finish();
+        // A stopping sidecar ships its records and returns its lease.
+        self.sidecars.iter_mut().for_each(Sidecar::stop);
+        let leader = &self.replicas[self.leader()];
+        let (used, trail) = (settled_use(leader, "mesh"), leader.trail());
+        flows.assert_recorded_once(&trail);
+        assert_nothing_lost(&trail);
+        assert_eq!(used, flows.tokens());
+        leader.verified();
+    }
+}
+
+#[test]
+#[ignore = "replicas"]
+fn a_rolling_restart_fails_no_call_of_mixed_traffic() {
+    let Some(mut deployment) = Deployment::start(None) else {
+        return;
+    };
+    for replica in &deployment.replicas {
+        deployment.balancer.admit(replica);
+    }
+    let mut traffic = deployment.start_traffic();
+    // Whichever replicas are elected, this stops a standby and at least two leaders.
+    for index in [1, 0, 2, 1, 0] {
+        deployment.restart(index);
+        traffic.wait_for_round();
+    }
+    deployment.judge(traffic);
+}
+
+#[test]
+#[ignore = "replicas"]
+fn a_rolling_upgrade_fails_no_call_on_the_upgraded_replicas() {
+    let Some(previous) = env::var_os("KGENTS_PREVIOUS") else {
+        println!("skipped: previous-release: set KGENTS_PREVIOUS to a `kgents` of commit 7ddb2367");
+        return;
+    };
+    let Some(mut deployment) = Deployment::start(Some(previous.into())) else {
+        return;
+    };
+    deployment.restart(1);
+    let mut traffic = deployment.start_traffic();
+    for index in [2, 0] {
+        assert_eq!(deployment.leader(), 0);
+        deployment.restart(index);
+        traffic.wait_for_round();
+    }
+    deployment.judge(traffic);
+}
