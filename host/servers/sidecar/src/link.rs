@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The timeout for response headers. It exceeds the nucleus's long-poll time.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,9 +51,10 @@ impl Link {
                 "timed out waiting for the nucleus",
             )
         };
+        let sent = Instant::now();
         let asking = tokio::time::timeout(HEAD_TIMEOUT, self.deliver(path, &body));
         let response = asking.await.map_err(timed_out).flatten();
-        self.reachability.note(response.is_ok());
+        self.reachability.note(response.is_ok(), sent);
         let response = response.flatten();
         tokio::time::timeout(BODY_TIMEOUT, read_body(response?))
             .await
@@ -62,9 +64,10 @@ impl Link {
     /// Sends a call for the nucleus to perform. It waits through an election, and is sent at most once.
     pub async fn post_call(&self, body: Bytes) -> Result<MtlsResponse, Failure> {
         let attempt = || async {
+            let sent = Instant::now();
             match self.deliver(kgents_peer::call::CALL, &body).await {
                 Err(failure) if may_repeat(&failure) => {
-                    self.reachability.note(false);
+                    self.reachability.note(false, sent);
                     None
                 }
                 result => Some(result.flatten()),

@@ -1,11 +1,17 @@
 //! Tracks whether the nucleus answers, and lets a call wait through an election.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How long after the start of an outage calls still wait: an election and the next leader's start.
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
+/// The same while requests time out, as they do at a standby that holds them. Other callers of a
+/// standby wait at least as long.
+const HELD_TIME: Duration = Duration::from_secs(30);
+/// A request that fails later than this was not refused.
+const HELD_AFTER: Duration = Duration::from_secs(1);
 
 /// How often a request is tried, each time after waiting for the nucleus.
 const ATTEMPTS_MAX: usize = 3;
@@ -20,6 +26,8 @@ const DRAIN_TIME: Duration = Duration::from_secs(25);
 pub struct Reachability {
     /// The time of the first failed request since the last answer.
     down_since: watch::Sender<Option<Instant>>,
+    /// Whether the last request has failed by a timeout.
+    is_held: AtomicBool,
     /// Since when each response has ended its connection.
     closing_since: watch::Sender<Option<Instant>>,
 }
@@ -29,8 +37,10 @@ impl Reachability {
         self.down_since.borrow().is_none()
     }
 
-    /// Notes whether a request got a response.
-    pub fn note(&self, is_answered: bool) {
+    /// Notes whether a request that was `sent` at this time got a response.
+    pub fn note(&self, is_answered: bool, sent: Instant) {
+        self.is_held
+            .store(sent.elapsed() > HELD_AFTER, Ordering::Relaxed);
         track(&self.down_since, !is_answered);
         if !is_answered {
             self.note_closing(false);
@@ -76,10 +86,16 @@ impl Reachability {
             return true;
         };
         let mut changes = self.down_since.subscribe();
-        let answered = changes.wait_for(Option::is_none);
-        tokio::time::timeout_at(since + FAILOVER_TIME, answered)
-            .await
-            .is_ok()
+        for limit in [FAILOVER_TIME, HELD_TIME] {
+            let answered = changes.wait_for(Option::is_none);
+            let is_up = tokio::time::timeout_at(since + limit, answered)
+                .await
+                .is_ok();
+            if is_up || !self.is_held.load(Ordering::Relaxed) {
+                return is_up;
+            }
+        }
+        false
     }
 }
 
@@ -105,11 +121,11 @@ mod tests {
     async fn a_call_waits_for_the_next_leader() {
         let (nucleus, began) = (Reachability::default(), Instant::now());
         assert!(nucleus.wait_through_failover().await);
-        nucleus.note(false);
+        nucleus.note(false, Instant::now());
         assert!(!nucleus.is_up());
         let (is_up, ()) = tokio::join!(nucleus.wait_through_failover(), async {
             sleep(4 * SECOND).await;
-            nucleus.note(true);
+            nucleus.note(true, Instant::now());
         });
         assert!(is_up);
         assert_eq!(began.elapsed(), 4 * SECOND);
@@ -120,14 +136,24 @@ mod tests {
         let nucleus = Reachability::default();
         for _ in 0..2 {
             let began = Instant::now();
-            nucleus.note(false);
+            nucleus.note(false, Instant::now());
             sleep(3 * SECOND).await;
             for _ in 0..2 {
-                nucleus.note(false);
+                nucleus.note(false, Instant::now());
                 assert!(!nucleus.wait_through_failover().await);
                 assert_eq!(began.elapsed(), FAILOVER_TIME);
             }
-            nucleus.note(true);
+            nucleus.note(true, Instant::now());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_waits_longer_while_a_standby_holds_requests() {
+        let (nucleus, sent) = (Reachability::default(), Instant::now());
+        tokio::time::sleep(HELD_AFTER * 2).await;
+        nucleus.note(false, sent);
+        let lost = Instant::now();
+        assert!(!nucleus.wait_through_failover().await);
+        assert_eq!(lost.elapsed(), HELD_TIME);
     }
 }

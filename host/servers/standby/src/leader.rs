@@ -28,9 +28,9 @@ use crate::messages::{
 };
 use crate::publisher::{Publisher, Sources};
 
-/// How often a waiting standby's view is checked for changes, and how many times.
+/// How often a waiting standby's view is checked for changes, and for how long.
 const SYNC_INTERVAL: Duration = Duration::from_millis(50);
-const SYNC_CHECKS: usize = 20;
+const SYNC_WAIT: Duration = Duration::from_secs(1);
 
 /// The leader's routes for standbys. It passes other requests on to those for sidecars.
 pub struct Leader {
@@ -145,7 +145,8 @@ impl Leader {
     }
 
     async fn sync(self: Arc<Self>, cursor: Cursor) -> Result<Vec<u8>, Failure> {
-        for checks_left in (0..SYNC_CHECKS).rev() {
+        let started = std::time::Instant::now();
+        loop {
             let leader = Arc::clone(&self);
             let checking = blocking(move || {
                 let mut publisher = leader.publisher.lock();
@@ -153,7 +154,7 @@ impl Leader {
                 publisher.refresh_addresses(&leader.sources);
                 publisher.refresh_stopped(&leader.sources);
                 let update = publisher.since(cursor);
-                let is_due = update.cursor != cursor || checks_left == 0;
+                let is_due = update.cursor != cursor || started.elapsed() >= SYNC_WAIT;
                 let response = (update, &leader.sources.settings_digest);
                 let encoded = is_due.then(|| postcard::to_allocvec(&response));
                 encoded.transpose().map_err(|_| bug())
@@ -163,7 +164,6 @@ impl Leader {
             }
             tokio::time::sleep(SYNC_INTERVAL).await;
         }
-        Err(bug())
     }
 
     /// Answers with nothing in a federation, where a failed call moves on to another cluster.
