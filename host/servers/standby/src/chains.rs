@@ -74,13 +74,9 @@ impl Chains {
                         known.set_task(call.task);
                         continue;
                     }
-                    // Its task may have kept it open while the standby was silent.
-                    self.calls.close(call.token);
                     call.hop.user_token = user_token.map(|token| UserToken(token.into()));
                     let event = call.hop.event.clone();
-                    standby
-                        .guards
-                        .insert(event.into(), self.calls.restore(*call));
+                    standby.guards.insert(event.into(), self.calls.adopt(*call));
                 }
                 ChainChange::Returned(event) => drop(standby.guards.remove(&event)),
                 ChainChange::TaskEnded {
@@ -110,7 +106,13 @@ impl Chains {
     /// The part of a call's usage that its agent's model calls have not been charged for.
     pub fn beyond_model_tokens(&self, id: &str, event: &str, used: u64) -> u64 {
         let guard = self.standbys.get(id).and_then(|it| it.guards.get(event));
-        guard.map_or(used, |guard| guard.call.beyond_model_tokens(used))
+        // A call can end before it is announced again, while its task keeps it open.
+        let of_task = || {
+            let calls = self.awaited.contains(id).then(|| self.calls.all())?;
+            calls.into_iter().find(|call| call.hop.event == event)
+        };
+        let call = guard.map(|it| Arc::clone(&it.call)).or_else(of_task);
+        call.map_or(used, |call| call.beyond_model_tokens(used))
     }
 
     /// Whether a standby serves the call of this event.
@@ -187,6 +189,19 @@ mod tests {
         leader.apply("s", 2, announcer.take_changes());
         leader.apply("s", 1, first);
         assert!(leader.calls.get(token).is_none());
+    }
+
+    #[test]
+    fn model_calls_under_a_stored_task_count_before_and_after_its_call_is_announced() {
+        let (mut leader, (token, guard, mut announcer)) = (leader(&["s"]), begin(&standby(), "a"));
+        guard.set_task(Some("t".to_owned()));
+        leader.calls.keep(guard.call.record());
+        let stored = leader.calls.get(token).unwrap();
+        stored.add_model_tokens(20);
+        assert_eq!(leader.beyond_model_tokens("s", "a", 100), 80);
+        leader.apply("s", 1, over_the_wire(&announcer.take_changes()));
+        stored.add_model_tokens(30);
+        assert_eq!(leader.beyond_model_tokens("s", "a", 100), 50);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Keeps one cap per request while its calls run on a former leader and on the next one.
+//! Keeps one entry per call and one cap per request while calls run on a former leader and the next.
 //!
 //! The former leader stores all caps, with its reservations counted as spent. Each of its later
 //! records has a cap's state before and after, and the leader applies the difference.
@@ -6,11 +6,28 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::{Account, AccountRecord, Amount, ChainEffects, OpenCalls, Restorer};
+use super::{
+    Account, AccountRecord, Amount, CallGuard, CallRecord, ChainEffects, OpenCalls, Restorer,
+};
 
 /// Raises the versions of the handed-over caps above those of rows that are written just after them.
 /// A difference would count twice if it were applied to such a row.
 const VERSION_LEAD: u64 = 1 << 32;
+
+impl OpenCalls {
+    /// Opens a call that another replica serves. If its task has kept the call open here, that entry
+    /// stays, with the tokens of the model calls that it has counted.
+    pub fn adopt(self: &Arc<Self>, record: CallRecord) -> CallGuard {
+        let Some(call) = self.get(record.token) else {
+            return self.restore(record);
+        };
+        call.set_in_flight();
+        record.hop.user_token.iter().for_each(|it| call.renew(it));
+        self.set_task(&call, record.task);
+        let calls = Arc::clone(self);
+        CallGuard { calls, call }
+    }
+}
 
 /// The caps as a former leader has last reported them, by id.
 #[derive(Default)]

@@ -199,6 +199,10 @@ impl OpenCall {
         self.state.lock().has_returned
     }
 
+    pub(super) fn set_in_flight(&self) {
+        self.state.lock().has_returned = false;
+    }
+
     /// Returns the task if the agent should be asked for its state now. Nothing else tells the mesh
     /// that a task has finished while no caller watches it.
     pub fn task_to_check(&self, now_ms: u64) -> Option<String> {
