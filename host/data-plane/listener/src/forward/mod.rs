@@ -5,6 +5,7 @@
 //! TLS is copied as bytes, since it must end at the leader.
 
 mod leaders;
+mod subscriptions;
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -265,8 +266,13 @@ impl Client {
             },
             None => request.map(Either::Left),
         };
+        let is_subscription = subscriptions::is_endless(&request);
         while let Some((leader, mut sender)) = self.hold(work, |it| self.probe(it)).await {
             request = match sender.try_send_request(as_http2(request, leader)?).await {
+                Ok(response) if is_subscription && response.status().is_success() => {
+                    let relay = |body| subscriptions::until_drain(body, self.shared.clone());
+                    return Ok(response.map(relay).map(Either::Right));
+                }
                 Ok(response) => return Ok(response.map(Either::Left)),
                 // A leader that hands over may close the connection just after the probe.
                 Err(mut error) => error

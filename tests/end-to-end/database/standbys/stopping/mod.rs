@@ -138,6 +138,16 @@ fn sidecars_do_not_delay_a_stopping_standby_and_wait_through_an_election() {
         });
     };
     wait_until_served(&client);
+    let user = standby.client().with("accept", "*/*");
+    let params = json!({ "protocolVersion": "2025-06-18", "capabilities": {} });
+    let hello = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": params });
+    let opened = user.post("/mcp", &hello);
+    let user = user.with("mcp-session-id", opened.header("mcp-session-id").unwrap());
+    let notifications = user.request("GET", "/mcp").open();
+    assert_eq!(
+        notifications.header("content-type"),
+        Some("text/event-stream")
+    );
     standby.terminate();
     assert_exits(standby);
     standby.up();

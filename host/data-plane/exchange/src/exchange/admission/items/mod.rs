@@ -102,7 +102,12 @@ impl Exchange {
         if is_known && !self.0.tools.may_refresh(&server.name, Instant::now()) {
             return Ok(());
         }
-        match tokio::time::timeout(REFRESH_TIMEOUT, self.upstream.read_offer(server)).await {
+        // Each new leader starts the program again, which can take long.
+        let timeout = match !is_known && server.card.program.is_some() {
+            true => self.limits.answer,
+            false => REFRESH_TIMEOUT,
+        };
+        match tokio::time::timeout(timeout, self.upstream.read_offer(server)).await {
             Ok(Err(failure)) if !is_known && failure.kind == FailureKind::Unreachable => {
                 Err(failure.undelivered())
             }
