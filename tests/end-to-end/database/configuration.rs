@@ -170,7 +170,11 @@ fn a_replica_that_starts_alone_applies_a_changed_folder_but_not_a_stale_one() {
         "CONFIG_INVALID",
     );
 
+    // A mesh that has only ever had one replica at a time takes any new folder.
+    started(&server, &[], &[(BAN, &forbid("kim"))]).stop();
     let [mut first, mut second] = [(); 2].map(|()| started(&server, &[], &[]));
+    assert!(allows(&first, "kim"));
+    ban(&first, "bob");
     second.stop();
     first.stop();
     first.write(BAN, &forbid("eve"));
@@ -182,7 +186,46 @@ fn a_replica_that_starts_alone_applies_a_changed_folder_but_not_a_stale_one() {
         stale_or_changed.stop();
     }
     let new = started(&server, &[], &[(BAN, &forbid("sam"))]);
-    assert_eq!(["eve", "sam"].map(|user| allows(&new, user)), [true, false]);
+    assert_eq!(["eve", "sam"].map(|user| allows(&new, user)), [false, true]);
+    until_named(&new, "differs");
+}
+
+#[test]
+#[ignore = "replicas"]
+fn a_forbid_stays_when_it_moves_into_a_stale_file_or_a_folder_is_reset() {
+    const MOVED: &str = "policies/eve.cedar";
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let eve = forbid("eve");
+    let files = [(BAN, "// nobody"), (MOVED, &eve)];
+    let [mut first, mut second] = [(); 2].map(|()| started(&server, &[], &files));
+    first.write(BAN, &forbid("kim"));
+    until("the forbid", || (!allows(&first, "kim")).then_some(()));
+    hand_over(&mut first, &second);
+    first.up();
+    for replica in [&second, &first] {
+        replica.write(BAN, &["kim", "eve", "sam"].map(forbid).concat());
+        fs::remove_file(replica.dir().join(MOVED)).unwrap();
+        ban(replica, "bob");
+        assert!(!allows(&second, "eve"));
+    }
+    until("the edit", || (!allows(&second, "sam")).then_some(()));
+    until("the alert to end", || {
+        alert(&second).is_none().then_some(())
+    });
+
+    first.stop();
+    second.stop();
+    files
+        .iter()
+        .for_each(|(path, text)| first.write(path, text));
+    fs::remove_file(first.dir().join("policies/bob.cedar")).unwrap();
+    first.up();
+    assert_eq!(
+        ["kim", "sam", "bob"].map(|user| allows(&first, user)),
+        [false; 3]
+    );
 }
 
 #[test]

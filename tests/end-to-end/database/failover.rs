@@ -84,7 +84,7 @@ fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop(
     // The standby holds this call until it leads.
     events.push(call(&planner(&second), SPEND).unwrap());
     assert!(leads(&second));
-    call(&eve, "use 1").expect_err("the new leader has read its folder again");
+    call(&eve, "use 1").expect("a failover applies no file that only the standby has");
     let admin = Client::new(second.admin_url(), None);
     assert_eq!(admin.get("/readyz").status, 200);
     let refused = call(&planner(&second), SPEND).unwrap_err();

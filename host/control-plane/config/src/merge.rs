@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::MESH_FILE;
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Snapshot, part_of};
 
 /// The two sides of a merge.
 #[derive(Clone, Copy)]
@@ -53,8 +53,37 @@ impl Base {
         self.versions.get(path) == snapshot.version(path)
     }
 
-    /// The paths of the folder's edits that count.
-    pub fn edits(&self, Sides { folder, stored }: Sides<'_>) -> Vec<String> {
+    /// The paths of the files that were edited from a stale version.
+    pub fn conflicts(&self, Sides { folder, stored }: Sides<'_>) -> Vec<String> {
+        let differences = folder.differences(stored).into_iter();
+        differences
+            .filter(|path| !self.matches(path, stored) && !self.matches(path, folder))
+            .collect()
+    }
+
+    /// Lets the edits of stale files count.
+    pub fn accept_conflicts(&mut self, sides: Sides<'_>) {
+        for path in self.conflicts(sides) {
+            match sides.stored.version(&path) {
+                Some(version) => self.versions.insert(path, version.clone()),
+                None => self.versions.remove(&path),
+            };
+        }
+    }
+
+    /// The paths of the folder's edits that count. Beside a conflict only new files do, since a rule
+    /// may have moved into the conflicting file.
+    pub fn edits(&self, sides: Sides<'_>) -> Vec<String> {
+        let conflicts = self.conflicts(sides);
+        let is_blocked = |path: &String| {
+            sides.stored.version(path).is_some()
+                && conflicts.iter().any(|it| part_of(it) == part_of(path))
+        };
+        let edits = self.unheld_edits(sides).into_iter();
+        edits.filter(|path| !is_blocked(path)).collect()
+    }
+
+    fn unheld_edits(&self, Sides { folder, stored }: Sides<'_>) -> Vec<String> {
         let counts = |path: &String| self.matches(path, stored) && !self.held.contains_key(path);
         let differences = folder.differences(stored).into_iter();
         differences.filter(counts).collect()
@@ -72,7 +101,11 @@ impl Base {
     /// Ignores each current edit until its file changes again, or until [`Self::release`]. An edit
     /// of mesh.yaml waits for a restart anyway.
     pub fn hold(&mut self, sides: Sides<'_>) {
-        for path in self.edits(sides).iter().filter(|path| *path != MESH_FILE) {
+        for path in self
+            .unheld_edits(sides)
+            .iter()
+            .filter(|path| *path != MESH_FILE)
+        {
             (self.held).insert(path.clone(), sides.folder.version(path).cloned());
         }
     }
@@ -112,6 +145,7 @@ mod tests {
             ("a1 b1", &["a1", "a2"], "a2 b1"),
             ("a2", &["a1", "a3"], "a2"),
             ("a2", &["a1", ""], "a2"),
+            ("a2 b1", &["a1 b1", "a3"], "a2 b1"),
             ("", &["a1", "a2 b1"], "b1"),
             ("a2", &["a1", "a2", "a3"], "a3"),
             ("a1", &["b1", "b1 c1"], "a1 c1"),

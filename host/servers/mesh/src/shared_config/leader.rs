@@ -10,7 +10,7 @@ use kgents_config::merge::Base;
 use kgents_config::snapshot::{Snapshot, part_of};
 use kgents_config::{Config, MESH_FILE};
 
-use super::replica::Replica;
+use super::replica::{Replica, is_alone};
 use super::store::Stored;
 use crate::deciders;
 use crate::reflexes::ReflexLoader;
@@ -35,7 +35,7 @@ impl Replica {
         // Whether the folder's edits so far were meant for the mesh. A gap in the epochs was a
         // leader of an earlier release, which applied edits without storing them.
         let are_edits_meant = self.is_source()
-            || self.alone_at == Some(head.epoch)
+            || (self.alone_at == Some(head.epoch) && !self.is_outdated())
             || head.author.0 == self.id
             || head.author.1 == self.folder().digest()
             || head.epoch + 1 != epoch;
@@ -127,8 +127,16 @@ impl Replica {
                 is_behind = true;
             }
         }
+        if !self.base.conflicts(self.sides()).is_empty() && self.is_folder_everywhere()? {
+            let mut base = self.base.clone();
+            base.accept_conflicts(self.sides());
+            (self.base, is_behind) = (base, true);
+        }
         if !is_behind {
-            if self.has_all_guards() != self.stored.head.has_all_guards {
+            let head = &self.stored.head;
+            if self.has_all_guards() != head.has_all_guards
+                || self.has_had_standbys()? != head.has_had_standbys
+            {
                 self.save(self.stored.files.clone())?;
             }
             return Ok(false);
@@ -136,6 +144,22 @@ impl Replica {
         self.database.prune_folder_reports()?;
         let before = self.copied.clone();
         self.merge().map(|()| self.copied != before)
+    }
+
+    /// Whether there are other replicas, and all have the same files as this one.
+    fn is_folder_everywhere(&self) -> anyhow::Result<bool> {
+        let (replicas, digest) = (self.database.replicas()?, self.folder().digest());
+        let mut reports = replicas.iter().map(|it| it.folder.as_ref());
+        Ok(
+            replicas.len() > 1
+                && reports.all(|report| report.is_some_and(|it| it.digest == digest)),
+        )
+    }
+
+    fn has_had_standbys(&self) -> anyhow::Result<bool> {
+        Ok(self.stored.head.has_had_standbys
+            || self.alone_at.is_none()
+            || !is_alone(&self.database, self.address)?)
     }
 
     fn has_all_guards(&self) -> bool {
@@ -174,6 +198,7 @@ impl Replica {
         let (mut head, digest) = (self.stored.head.clone(), self.folder().digest());
         head.epoch = self.term.as_ref().map_or(head.epoch, |term| term.epoch);
         head.has_all_guards = self.has_all_guards();
+        head.has_had_standbys = self.has_had_standbys()?;
         if self.new_settings.is_some() {
             head.settings_ms = self.started_ms;
         }
@@ -198,6 +223,14 @@ impl Replica {
     pub fn refresh(&mut self, path: &str) -> anyhow::Result<()> {
         self.scan();
         self.advance()?;
+        let mut conflicts = self.base.conflicts(self.sides()).into_iter();
+        if let Some(conflict) = conflicts.find(|it| part_of(it) == part_of(path)) {
+            let copy = self.copy();
+            anyhow::bail!(
+                "{conflict} has an edit that is not in force; restore it from `{}`",
+                copy.display()
+            );
+        }
         if self.base.merge(self.sides()).version(path) == self.folder().version(path) {
             return Ok(());
         }

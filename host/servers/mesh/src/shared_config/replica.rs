@@ -46,7 +46,7 @@ impl Memory {
 pub(crate) struct Replica {
     pub(super) database: Database,
     clock: Arc<dyn Clock>,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     /// The data folder's id.
     pub(super) id: String,
     /// The configuration as last loaded, with the settings that the replica runs on.
@@ -88,14 +88,7 @@ impl Replica {
         if !stored.fetch(database)? && config.mesh_dir.is_none() {
             return Ok(None);
         }
-        // The list still has the replicas that stopped in the last seconds.
-        let is_gone = |other: SocketAddr| {
-            other == address
-                || TcpStream::connect_timeout(&other, PROBE_TIMEOUT)
-                    .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
-        };
-        let mut others = database.replicas()?.into_iter();
-        let is_alone = others.all(|other| other.address.parse().is_ok_and(is_gone));
+        let is_alone = is_alone(database, address)?;
         Ok(Some(Self {
             database: database.clone(),
             clock: Arc::clone(&options.clock),
@@ -140,7 +133,12 @@ impl Replica {
             _ if self.is_source() => Base::of(&self.stored.files),
             Some(memory) => memory.base,
             None if self.folder.is_none() => Base::default(),
-            None if self.alone_at.is_some() && !self.is_outdated() => Base::of(&self.stored.files),
+            None if self.alone_at.is_some()
+                && !self.is_outdated()
+                && !self.stored.head.has_had_standbys =>
+            {
+                Base::of(&self.stored.files)
+            }
             None => Base::of(self.folder()),
         };
         self.advance()?;
@@ -296,7 +294,13 @@ impl Replica {
             paths.push(format!("and {more} more"));
         }
         let paths = paths.join(", ");
-        Some(format!("differs from the stored configuration in {paths}"))
+        let conflict = self.base.conflicts(self.sides()).into_iter().next();
+        let hint = conflict.map_or(String::new(), |path| {
+            format!("; {path} was edited from a stale version, so make all replicas' folders equal")
+        });
+        Some(format!(
+            "differs from the stored configuration in {paths}{hint}"
+        ))
     }
 
     /// Returns the first error. Of a file that does not parse it gives only the name, since the
@@ -320,6 +324,18 @@ impl Replica {
         };
         settings::validate(&config, self.address).map_err(|error| error.to_string())
     }
+}
+
+/// Whether no replica runs but the one at `address`.
+pub(super) fn is_alone(database: &Database, address: SocketAddr) -> std::io::Result<bool> {
+    // The list still has the replicas that stopped in the last seconds.
+    let is_gone = |other: SocketAddr| {
+        other == address
+            || TcpStream::connect_timeout(&other, PROBE_TIMEOUT)
+                .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    };
+    let mut others = database.replicas()?.into_iter();
+    Ok(others.all(|other| other.address.parse().is_ok_and(is_gone)))
 }
 
 fn invalid(problems: Problems) -> Failure {
