@@ -90,7 +90,8 @@ fn up(args: &UpArgs, global: &Global, context: &Context) -> ExitCode {
         mesh_dir: args.mesh_dir.clone(),
         verbosity: global.verbose,
     };
-    let read = |dir: &_| up::read_folder(dir, args, &context.data_dir);
+    let has_database = args.state.state.is_some() && args.state.state_key.is_some();
+    let read = |dir: &_| kgents_mesh::read_folder(dir, &context.data_dir, has_database);
     let mut config = match Config::load_with(&context.environment, start, read) {
         Ok(config) => config,
         Err(problems) => return context.output.fail(&commands::failure_of(&problems)).into(),

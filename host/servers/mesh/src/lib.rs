@@ -50,5 +50,5 @@ pub use problems::{Problem, Subject};
 pub use remote_reflexes::probe_application;
 pub use server::{Mesh, start};
 pub use settings::encoder::EncoderStatus;
-pub use shared_config::last_settings;
+pub use shared_config::read_folder;
 pub use standby::Standby;

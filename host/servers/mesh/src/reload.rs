@@ -3,9 +3,9 @@
 
 use crate::agents::CardLoader;
 use crate::deciders::sources;
+use crate::settings::budgets;
 use crate::shared_config::SharedConfig;
 use kgents_authorization::PolicyStore;
-use kgents_budget::Budget;
 use kgents_config::values::CardSource;
 use kgents_config::{Card, FileError, MeshFile, folder};
 use kgents_learning::learning::Trainer;
@@ -140,14 +140,6 @@ pub fn card_urls(mesh: &MeshFile) -> Vec<String> {
         CardSource::File(_) => None,
     };
     mesh.agents.iter().filter_map(url).collect()
-}
-
-/// Converts budget files to the ledger's type.
-pub fn budgets(files: &[kgents_config::Budget]) -> Vec<Budget> {
-    files
-        .iter()
-        .map(kgents_config::Budget::for_ledger)
-        .collect()
 }
 
 fn join(errors: &[FileError]) -> String {

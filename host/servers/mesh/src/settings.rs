@@ -7,8 +7,8 @@ pub mod federation;
 pub mod oauth;
 pub mod sidecars;
 
+use crate::deciders;
 use crate::listener::Addresses;
-use crate::{deciders, reload};
 use kgents_config::{Config, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
 use kgents_nucleus::nucleus::{HistorySettings, Settings};
 use kgents_upstream::dial::{Allow, Timeouts};
@@ -21,6 +21,14 @@ fn decisions(config: &Config) -> kgents_routing::route_cache::Settings {
         entries: usize::try_from(decisions.entries).unwrap_or(usize::MAX),
         shared: decisions.shared.as_ref().map(|server| server.get().clone()),
     }
+}
+
+/// Converts budget files to the ledger's type.
+pub(crate) fn budgets(files: &[kgents_config::Budget]) -> Vec<kgents_budget::Budget> {
+    files
+        .iter()
+        .map(kgents_config::Budget::for_ledger)
+        .collect()
 }
 
 /// Returns the retention of owners, which do not outlast their audit events.
@@ -74,7 +82,7 @@ pub(crate) fn nucleus(
         probe_every: config.mesh.health.every.get(),
         cards: cards::settings(config, addresses.public)?,
         policies: deciders::sources(&config.policies),
-        budgets: reload::budgets(&config.budgets),
+        budgets: budgets(&config.budgets),
         shares: config
             .mesh
             .kubernetes

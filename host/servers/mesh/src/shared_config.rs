@@ -15,8 +15,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_config::{Config, MeshFile};
-use kgents_storage_backend::State;
+use kgents_config::folder::{self, Content};
+use kgents_config::{Config, Problems};
+use kgents_storage_backend::{LINK_FILE, State};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -28,9 +29,25 @@ const COPY: &str = ".configuration";
 /// How often a replica compares its folder with the stored configuration.
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
-/// Returns the settings of a replica's last start on a database, if the data folder has had one.
-pub fn last_settings(data_dir: &Path) -> Option<MeshFile> {
-    Memory::read(data_dir).map(|memory| memory.settings)
+/// Reads the mesh folder. A replica on a database can serve the stored configuration instead, so
+/// from an invalid folder it needs only its own settings, such as `listen`.
+///
+/// # Errors
+/// If the folder is invalid, and there is no database or no such settings.
+pub fn read_folder(
+    dir: &Path,
+    data_dir: &Path,
+    is_database_given: bool,
+) -> Result<Content, Problems> {
+    folder::read(dir).or_else(|problems| {
+        let has_database = is_database_given || data_dir.join(LINK_FILE).exists();
+        let mesh = folder::read_mesh(dir).ok();
+        let mesh = mesh.or_else(|| Memory::read(data_dir).map(|memory| memory.settings));
+        Ok(Content {
+            mesh: mesh.filter(|_| has_database).ok_or(problems)?,
+            ..Content::default()
+        })
+    })
 }
 
 /// A replica's handle of the stored configuration.

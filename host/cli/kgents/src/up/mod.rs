@@ -17,10 +17,9 @@ pub use kgents_mesh::{Problem, Subject};
 pub use suite::files::write_suite;
 
 use crate::cli::UpArgs;
-use crate::config::folder::{self, Content};
+use crate::config::Config;
 use crate::config::mesh_file::Cards;
 use crate::config::run::LISTEN_ERROR_FILE;
-use crate::config::{Config, Problems};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use announce::Announcer;
@@ -37,21 +36,6 @@ use tokio::net::TcpListener;
 
 /// The variable that Kubernetes sets in every pod.
 pub const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
-
-/// Reads the mesh folder. A replica on a database can serve the stored configuration instead, so
-/// from an invalid folder it needs only its own settings, such as `listen`.
-pub fn read_folder(dir: &Path, args: &UpArgs, data_dir: &Path) -> Result<Content, Problems> {
-    folder::read(dir).or_else(|problems| {
-        let link = data_dir.join(kgents_storage_backend::LINK_FILE);
-        let has_database = options(args, None).database.is_some() || link.exists();
-        let mesh = folder::read_mesh(dir).ok();
-        let mesh = mesh.or_else(|| kgents_mesh::last_settings(data_dir));
-        Ok(Content {
-            mesh: mesh.filter(|_| has_database).ok_or(problems)?,
-            ..Content::default()
-        })
-    })
-}
 
 /// Runs a mesh on a runtime of its own.
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {
