@@ -20,13 +20,12 @@
 //! implementation of the trail and the ledger, and they would queue for the same lock there.
 //!
 //! Reading order: `key`, `messages`, `link`; `publisher`, `chains`, `leader`; `rules`, `transport`,
-//! `view`, `announcer`, `queue`, `attempt`, `ports` and `server`; `handover` and `former_leader`.
+//! `view`, `announcer`, `queue`, `attempt`, `ports` and `server`; `former_leader`.
 
 mod announcer;
 mod attempt;
 mod chains;
 mod former_leader;
-mod handover;
 mod key;
 mod leader;
 mod link;

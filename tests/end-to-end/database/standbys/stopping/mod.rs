@@ -40,7 +40,6 @@ fn assert_recorded_once(leader: &Mesh, events: &[String]) {
     for event in events {
         assert_eq!(occurrences(&trail, event), 1, "{event}");
     }
-    assert_nothing_lost(&trail);
 }
 
 #[test]
@@ -117,6 +116,7 @@ fn calls_outlast_two_handovers_and_the_stop_of_all_replicas() {
     assert_eq!(settled_use(first, "planner"), 5 * HELD_TOKENS);
     assert_eq!(arrivals(agent, "hold"), 5);
     assert_recorded_once(first, &events);
+    assert_nothing_lost(&first.trail());
     first.verified();
 }
 

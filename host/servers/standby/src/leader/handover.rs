@@ -14,7 +14,7 @@ use kgents_ports::{blocking, bug};
 use kgents_types::Failure;
 use parking_lot::Mutex;
 
-use crate::leader::{Leader, encode};
+use super::{Leader, encode};
 use crate::messages::{ChainChange, HandoverRequest};
 
 /// How long an offer to lead is valid. Replicas repeat theirs with each poll of the lease.

@@ -1,5 +1,7 @@
 //! Answers the requests of standbys.
 
+mod handover;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +23,12 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
 use crate::chains::{CHECK_INTERVAL, Chains};
-use crate::handover::Neighbours;
 use crate::key::{Key, random};
 use crate::messages::{
     self, Basis, ChainChange, Entry, Note, Question, Record, Request, Routed, Verdict,
 };
 use crate::publisher::{Publisher, Sources};
+use handover::Neighbours;
 
 /// How often a waiting standby's view is checked for changes, and for how long.
 const SYNC_INTERVAL: Duration = Duration::from_millis(50);
@@ -36,7 +38,7 @@ const SYNC_WAIT: Duration = Duration::from_secs(1);
 pub struct Leader {
     key: Key,
     pub(crate) sources: Sources,
-    pub(crate) neighbours: Neighbours,
+    neighbours: Neighbours,
     publisher: Mutex<Publisher>,
     /// Held while a batch is appended, since a standby may send one twice.
     appending: Mutex<()>,
@@ -344,7 +346,7 @@ impl Leader {
     }
 }
 
-pub(crate) fn encode<T: Serialize>(result: &Result<T, Failure>) -> Result<Vec<u8>, Failure> {
+fn encode<T: Serialize>(result: &Result<T, Failure>) -> Result<Vec<u8>, Failure> {
     serde_json::to_vec(result)
         .map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))
 }
