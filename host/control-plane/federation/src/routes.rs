@@ -90,13 +90,22 @@ impl Federation {
             )
         };
         let (mut serving, is_replica) = (std::pin::pin!(serving), shutdown.dismissed.is_some());
-        tokio::select! {
-            () = &mut serving => return,
+        let has_drained = tokio::select! {
+            () = &mut serving => true,
             _ = background => return,
             // The next leader speaks for this cluster.
-            () = shutdown.stopped(), if is_replica => {}
+            () = shutdown.stopped(), if is_replica => false,
+        };
+        let saving = async {
+            // The next process would otherwise lack the peers' latest agents until it has gossiped.
+            if let Err(failure) = self.refresh_and_save().await {
+                tracing::warn!(failure.message, "cannot store the federation's table");
+            }
+        };
+        match has_drained {
+            true => saving.await,
+            false => _ = tokio::join!(saving, serving),
         }
-        serving.await;
         if let Err(failure) = self.refresh_and_save().await {
             tracing::warn!(failure.message, "cannot store the federation's state");
         }
