@@ -9,9 +9,14 @@ use kgents_listener::forward::{Destination, Forwarder, Local};
 use kgents_standby::{Key, Link, Server};
 use kgents_storage_backend::postgres::Leader;
 use tokio::net::TcpListener;
+use tokio::time::Instant;
 
 /// How long a call waits for a leader, beyond the last one's drain: as long as for the database.
 const HOLD_MAX: Duration = Duration::from_secs(30);
+/// How much longer a drain lasts at most, because no leader has answered.
+pub(crate) const DRAIN_EXTENSION_MAX: Duration = Duration::from_secs(15);
+/// A stopping replica asks the leader several times in this interval.
+const SILENCE_CHECK: Duration = Duration::from_millis(300);
 
 pub(crate) struct Front {
     callers: Forwarder,
@@ -87,6 +92,17 @@ impl Front {
         [&self.callers, &self.clusters]
             .map(Forwarder::copied_connections)
             .concat()
+    }
+
+    /// Resolves at `until`, plus the time in which no leader has answered. No call can end in that time.
+    pub async fn drain_expired(&self, mut until: Instant) {
+        let latest = until + DRAIN_EXTENSION_MAX;
+        while Instant::now() < until {
+            tokio::time::sleep(SILENCE_CHECK).await;
+            if self.link.silence() > SILENCE_CHECK {
+                until = latest.min(until + SILENCE_CHECK);
+            }
+        }
     }
 
     /// Waits for the connections to end, and for the records of their calls.

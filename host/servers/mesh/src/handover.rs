@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::candidacy::Candidacy;
-use crate::front::Front;
+use crate::front::{DRAIN_EXTENSION_MAX, Front};
 
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// The time for the last requests to begin, once the listeners are closed.
@@ -96,7 +96,7 @@ impl Leadership {
             Arc::clone(&self.front.link),
             self.handler.mcp.sessions.clone(),
         );
-        let drain = until.saturating_duration_since(Instant::now()) + CLOSING_TIME;
+        let drain = until.saturating_duration_since(Instant::now()) + DRAIN_EXTENSION_MAX;
         match FormerLeader::start(&self.routes, link, sessions, drain).await {
             Ok(former) => self.handed_over.former = Some(former),
             Err(error) => return tracing::error!(%error, "cannot hand over"),

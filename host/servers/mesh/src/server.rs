@@ -366,9 +366,16 @@ impl Mesh {
                 leadership.flushed().await;
             }
         };
+        let has_handed_over = self.nucleus.journal.successor().is_some();
+        let expired = async {
+            match front.as_ref().filter(|_| has_handed_over) {
+                Some(front) => front.drain_expired(until).await,
+                None => tokio::time::sleep_until(until).await,
+            }
+        };
         let deadline = async {
             tokio::select! {
-                () = tokio::time::sleep_until(until) => {
+                () = expired => {
                     tracing::warn!("shutdown grace period expired: aborting calls in flight");
                 }
                 () = abort => tracing::warn!("aborting calls in flight"),

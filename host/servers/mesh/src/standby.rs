@@ -233,7 +233,10 @@ impl Standby {
             let accepting = front.accept(&listeners.listen, listeners.federation.as_ref());
             let _ = tokio::time::timeout(CLOSING_TIME, accepting).await;
             drop(listeners);
-            let _ = tokio::time::timeout(self.drain_timeout, front.drain()).await;
+            tokio::select! {
+                () = front.drain() => {}
+                () = front.drain_expired(tokio::time::Instant::now() + self.drain_timeout) => {}
+            }
         };
         let stopped = async {
             tokio::select! {

@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A nucleus that ends each connection with its response for this long is a leader of a release that
 /// drains without handing over.
 const DRAINING_AFTER: Duration = Duration::from_secs(2);
-/// The default drain of such a leader.
+/// How long new calls wait for such a leader to end.
 const DRAIN_TIME: Duration = Duration::from_secs(25);
 
 #[derive(Default)]

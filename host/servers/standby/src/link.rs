@@ -67,7 +67,12 @@ impl Link {
     /// Whether there seems to be a leader, but it has long not answered. An election does not count.
     pub(crate) fn is_cut_off(&self) -> bool {
         let is_expected = self.leader.borrow().is_some_and(|it| it.key.is_some());
-        is_expected && self.heard.lock().elapsed() > CUT_OFF_AFTER
+        is_expected && self.silence() > CUT_OFF_AFTER
+    }
+
+    /// The time since the leader last answered or changed.
+    pub fn silence(&self) -> Duration {
+        self.heard.lock().elapsed()
     }
 
     /// Gets a page of the leader's admin listener; `None` if it has no such page.
