@@ -42,7 +42,7 @@ pub(crate) struct Leadership {
     pub handed_over: HandedOver,
 }
 
-/// What a replica needs to follow the next leader.
+/// The election and the sockets with which a former leader follows the next one.
 pub(crate) struct Spare {
     pub candidacy: Candidacy,
     /// Second handles of the listeners' sockets.

@@ -52,7 +52,7 @@ pub(super) struct Server {
 pub(super) struct Servers {
     pub list: Vec<Server>,
     pub conninfo: Conninfo,
-    /// What all hosts have in common.
+    /// The connection parameters shared by all hosts.
     pub config: Config,
     pub connect_timeout: Duration,
     /// The hosts and the database's name, for messages.

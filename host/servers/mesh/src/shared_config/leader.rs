@@ -1,4 +1,4 @@
-//! What only the leader does: merges the edits of its mesh folder into the stored configuration.
+//! Merges the edits of the leader's mesh folder into the stored configuration.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

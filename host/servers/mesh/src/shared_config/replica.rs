@@ -1,4 +1,4 @@
-//! What every replica does: follows the stored configuration, and reports how its folder differs.
+//! Follows the stored configuration, and reports how a replica's folder differs.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
@@ -27,7 +27,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How many differing files a report names.
 const NAMED_MAX: usize = 5;
 
-/// What a replica keeps in its data folder for its next start.
+/// A replica's merge base and settings, saved in its data folder for its next start.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Memory {
     base: Base,

@@ -22,7 +22,7 @@ const OFFER_TTL: Duration = Duration::from_millis(400);
 /// A stopping replica that is silent for this long has ended.
 const STOPPING_TTL: Duration = Duration::from_secs(1);
 
-/// What other replicas have said about leading and stopping.
+/// Other replicas' offers to lead and reports that they are stopping.
 #[derive(Default)]
 pub struct Neighbours {
     last_offer: Mutex<Option<Instant>>,
