@@ -170,13 +170,20 @@ fn check_and_show_name_a_configured_program_that_does_not_start_without_its_secr
 }
 
 #[test]
-fn a_program_that_starts_slowly_and_exits_on_an_unknown_method_is_added() {
+fn a_program_that_starts_slowly_and_exits_on_an_unknown_method_answers_also_after_a_restart() {
     if !has("python3") {
         return;
     }
     let tools = json!([tool("search", "query", true)]).to_string();
-    let mesh = Mesh::start();
+    let mut mesh = Mesh::start();
     add(&mesh, "slow", &["python3", &script(), &tools, "11"]).ended(0);
+    mesh.cli(&["call", "slow", "hi"]).ended(0);
+    mesh.restart();
+    let shown = mesh
+        .client()
+        .get("/agents/slow/.well-known/agent-card.json")
+        .json();
+    assert_eq!(shown["skills"][0]["id"], "search", "{shown}");
     mesh.cli(&["call", "slow", "hi"]).ended(0);
 }
 

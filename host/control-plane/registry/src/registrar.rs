@@ -48,14 +48,20 @@ impl Registrar {
 
     /// Adds the tools that an MCP server has already listed, which its configured card lacks.
     fn keep_listed_tools(&self, directory: &Directory, mut entry: Entry) -> Entry {
-        let offer = directory
-            .agent(&entry.name)
-            .filter(|agent| {
-                entry.card.is_server() && agent.card.interface() == entry.card.interface()
-            })
-            .and_then(|agent| self.upstream.offer(agent));
-        if let Some(Ok(card)) = offer.map(|offer| with_tools(&entry.card, &offer)) {
-            entry.card = card;
+        let known = directory.agent(&entry.name).filter(|agent| {
+            entry.card.is_server() && agent.card.interface() == entry.card.interface()
+        });
+        let Some(known) = known else { return entry };
+        let without_skills = |card: &Card| with_skills(card.raw(), &[]);
+        match self.upstream.offer(known) {
+            Some(offer) => entry.card = with_tools(&entry.card, &offer).unwrap_or(entry.card),
+            // Until the server answers this process, the stored card has its last list.
+            None if entry.card.skills.is_empty()
+                && without_skills(&entry.card) == without_skills(&known.card) =>
+            {
+                entry.card = known.card.clone();
+            }
+            None => {}
         }
         entry
     }

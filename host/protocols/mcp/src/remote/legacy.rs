@@ -62,7 +62,10 @@ async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault
     Ok(session)
 }
 
-async fn pooled_session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> {
+pub(super) async fn pooled_session(
+    server: &Server,
+    client: &Client,
+) -> Result<Arc<Session>, Fault> {
     let key = key(client);
     if key.len() > KEY_BYTES_MAX {
         return Err(Fault::params("the client's capabilities are too large"));

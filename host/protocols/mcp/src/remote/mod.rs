@@ -174,7 +174,7 @@ impl Service for Remote {
             && ["tools/call", crate::modern::LISTEN].contains(&ask.method.as_str());
         let server = Arc::clone(&self.0);
         let answering = async move {
-            let era = server.era().await;
+            let era = server.confirmed_era().await;
             // The server's transport is known only after era detection.
             let is_shared = server.wire.is_shared();
             match era {
@@ -216,6 +216,19 @@ impl Server {
     fn id(&self) -> Result<Id, Fault> {
         Id::number(self.next.fetch_add(1, Ordering::Relaxed))
             .ok_or_else(|| Fault::new(fault::INTERNAL, "cannot generate a request id"))
+    }
+
+    /// Like [`Self::era`], but tests an assumed era with a handshake, so that a program's slow start
+    /// fails no request.
+    async fn confirmed_era(&self) -> Result<Era, Fault> {
+        let era = self.era().await?;
+        if !self.is_slow.load(Ordering::SeqCst) {
+            return Ok(era);
+        }
+        match legacy::pooled_session(self, &Client::with_elicitation()).await {
+            Ok(_) => Ok(era),
+            Err(_) => self.era().await,
+        }
     }
 
     /// Detects the server's era once. Concurrent callers share the probe.
@@ -321,6 +334,45 @@ mod tests {
             self.0.fetch_add(1, Ordering::SeqCst);
             Box::pin(std::future::pending())
         }
+    }
+
+    /// A program of the modern revision that is still starting during the first request.
+    #[derive(Default)]
+    struct SlowProgram(AtomicBool);
+
+    impl Wire for SlowProgram {
+        fn send(&self, out: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
+            if !self.0.swap(true, Ordering::SeqCst) {
+                return Box::pin(std::future::pending());
+            }
+            let request: Object = serde_json::from_slice(&out.body.unwrap()).unwrap();
+            let outcome = match request.text("method").as_deref() {
+                Some("initialize") => Err(Fault::new(fault::UNSUPPORTED_VERSION, "too old")),
+                _ => Ok(Object::default()),
+            };
+            let response = Message::Response {
+                id: out.id,
+                outcome,
+            };
+            Box::pin(std::future::ready(Ok(Received {
+                status: StatusCode::OK,
+                session: None,
+                streams: false,
+                messages: stream::iter([Ok(response)]).boxed(),
+            })))
+        }
+
+        fn is_shared(&self) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn a_modern_program_that_starts_slowly_answers_the_first_request() {
+        let wire = Arc::new(SlowProgram::default());
+        let remote = Remote::with_timeout(wire, None, Duration::from_millis(1));
+        let ended = remote.answer(Ask::default()).next().await;
+        assert!(matches!(ended, Some(Event::End(Ok(_)))));
     }
 
     #[tokio::test]
