@@ -13,10 +13,11 @@ use tokio::time::Instant;
 
 /// How long a call waits for a leader, beyond the last one's drain: as long as for the database.
 const HOLD_MAX: Duration = Duration::from_secs(30);
-/// How much longer a drain lasts at most, because no leader has answered.
+/// How much longer a drain lasts at most, because calls have waited for a leader.
 pub(crate) const DRAIN_EXTENSION_MAX: Duration = Duration::from_secs(15);
 /// A stopping replica asks the leader several times in this interval.
-const SILENCE_CHECK: Duration = Duration::from_millis(300);
+const SILENCE_MAX: Duration = Duration::from_millis(300);
+const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 
 pub(crate) struct Front {
     callers: Forwarder,
@@ -94,13 +95,14 @@ impl Front {
             .concat()
     }
 
-    /// Resolves at `until`, plus the time in which no leader has answered. No call can end in that time.
+    /// Resolves at `until`, plus the time in which no leader has answered or records have waited for one.
     pub async fn drain_expired(&self, mut until: Instant) {
         let latest = until + DRAIN_EXTENSION_MAX;
         while Instant::now() < until {
-            tokio::time::sleep(SILENCE_CHECK).await;
-            if self.link.silence() > SILENCE_CHECK {
-                until = latest.min(until + SILENCE_CHECK);
+            let sampled = Instant::now();
+            tokio::time::sleep(SAMPLE_EVERY).await;
+            if self.link.silence() > SILENCE_MAX || self.link.is_appending() {
+                until = latest.min(until + sampled.elapsed());
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -37,6 +38,8 @@ pub struct Link {
     leader: watch::Sender<Option<Target>>,
     /// When the leader last answered or changed.
     heard: Mutex<Instant>,
+    /// Each batch of records holds a clone until a leader has stored it.
+    pub(crate) batches: Arc<()>,
     pub(crate) hold_max: Duration,
 }
 
@@ -51,6 +54,7 @@ impl Link {
             client: builder.build().map_err(io::Error::other)?,
             leader: watch::Sender::default(),
             heard: Mutex::new(Instant::now()),
+            batches: Arc::default(),
             hold_max,
         })
     }
@@ -73,6 +77,11 @@ impl Link {
     /// The time since the leader last answered or changed.
     pub fn silence(&self) -> Duration {
         self.heard.lock().elapsed()
+    }
+
+    /// Whether records wait for a leader to store them.
+    pub fn is_appending(&self) -> bool {
+        Arc::strong_count(&self.batches) > 1
     }
 
     /// Gets a page of the leader's admin listener; `None` if it has no such page.

@@ -235,6 +235,7 @@ async fn append(
         entries,
         chains,
     };
+    let _appending = Arc::clone(&link.batches);
     loop {
         // A leader that is stopping may have appended only some.
         match link.insist(&request).await {
