@@ -47,9 +47,9 @@ static AGENTS: Artifact<'static> = embedded!("agents");
 /// The deciders that can be remote.
 pub(crate) static OF_SUITE: [&Artifact<'static>; 4] = [&ROUTER, &POLICY, &PHEROMONE, &HEALTH];
 
-/// Loads the five embedded deciders, and sends the decisions of the remote ones there. It does not
-/// wait for those.
-pub(crate) fn load(
+/// Sends the decisions of the remote deciders there, without waiting for them.
+pub(crate) fn with_remotes(
+    embedded: &Deciders,
     remote: Option<&RemoteDeciders>,
 ) -> anyhow::Result<(Deciders, Vec<Arc<RemoteDecider>>)> {
     let mut remotes = Vec::new();
@@ -61,7 +61,7 @@ pub(crate) fn load(
         tracing::info!(decider = name, url, "using a remote decider");
         remotes.push(remote);
     }
-    let deciders = built_in()?.with_remotes(|name| {
+    let deciders = embedded.clone().with_remotes(|name| {
         let remote = remotes.iter().find(|remote| remote.name() == name)?;
         Some(Arc::clone(remote) as _)
     });
@@ -111,7 +111,8 @@ pub fn sidecar() -> anyhow::Result<kgents_sidecar::Deciders> {
     deciders
 }
 
-fn built_in() -> Result<Deciders, Error> {
+/// Loads the five embedded deciders.
+pub(crate) fn built_in() -> Result<Deciders, Error> {
     let artifacts = Artifacts {
         router: ROUTER,
         policy: POLICY,

@@ -3,6 +3,7 @@
 
 use crate::agents::CardLoader;
 use crate::listener::Addresses;
+use crate::preloaded::Preloaded;
 use crate::reflexes::ReflexLoader;
 use crate::reload::Reloader;
 use crate::shared_config::SharedConfig;
@@ -48,14 +49,17 @@ impl Layers {
         state: &kgents_storage_backend::State,
         options: &Options,
         addresses: Addresses,
+        preloaded: &Preloaded,
         metrics: &mut Metrics,
     ) -> anyhow::Result<Self> {
         let federation_settings = settings::federation::settings(config, addresses.federation)?;
-        let mut nucleus_settings = settings::nucleus(config, state, addresses)?;
+        let mut nucleus_settings =
+            settings::nucleus(config, state, addresses, preloaded.encoder(config)?)?;
         let sidecar_settings = settings::sidecars::settings(config, addresses.listen)?;
         let stored = block_in_place(|| kubernetes::open(config, &mut nucleus_settings))?;
         let remote = options.deciders(&config.mesh)?;
-        let (deciders, remotes) = block_in_place(|| deciders::load(remote.as_ref()))?;
+        let (deciders, remotes) =
+            block_in_place(|| deciders::with_remotes(&preloaded.deciders, remote.as_ref()))?;
         let clock = Arc::clone(&options.clock);
         let nucleus = block_in_place(|| Nucleus::open(nucleus_settings, &deciders, clock, metrics))
             .map_err(with_repair_hint)?;

@@ -30,6 +30,7 @@ mod listener;
 mod options;
 mod policy_changes;
 mod poll;
+mod preloaded;
 mod problems;
 pub mod reflexes;
 mod reload;

@@ -108,6 +108,7 @@ impl Mesh {
             lock,
             shared,
             candidacy,
+            preloaded,
             ..
         } = standby;
         let addresses = listeners.addresses()?;
@@ -119,8 +120,16 @@ impl Mesh {
             state.claim_caches().map_err(Failure::from)?;
             standby::register_role(&mut metrics, true);
         }
-        let layers =
-            Layers::open(config, shared, &state, &options, addresses, &mut metrics).await?;
+        let layers = Layers::open(
+            config,
+            shared,
+            &state,
+            &options,
+            addresses,
+            &preloaded,
+            &mut metrics,
+        )
+        .await?;
         if let Some((shared, lease)) = layers.reloader.shared.as_ref().zip(lease.as_ref()) {
             block_in_place(|| {
                 shared

@@ -57,6 +57,7 @@ pub(crate) fn nucleus(
     config: &Config,
     state: &kgents_storage_backend::State,
     addresses: Addresses,
+    encoder: Option<std::sync::Arc<dyn kgents_registry::registry::Encode>>,
 ) -> anyhow::Result<Settings> {
     Ok(Settings {
         state: state.clone(),
@@ -90,7 +91,7 @@ pub(crate) fn nucleus(
             .map(Kubernetes::shares_for_ledger),
         claim_tokens_max: config.mesh.limits.claim_tokens,
         delegation: config.mesh.delegation.settings(),
-        encoder: encoder::open(config)?,
+        encoder,
         decisions: decisions(config),
         history: history(config),
     })

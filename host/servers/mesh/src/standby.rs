@@ -25,6 +25,7 @@ use tokio::task::block_in_place;
 use crate::candidacy::Candidacy;
 use crate::front::Front;
 use crate::listener::Listeners;
+use crate::preloaded::Preloaded;
 use crate::shared_config::SharedConfig;
 use crate::{Error, Failure, GatewayKeySource, Options, data_dir, handler, standby_calls};
 
@@ -50,6 +51,7 @@ pub struct Standby {
     pub(crate) shared: Option<Arc<SharedConfig>>,
     pub(crate) lock: std::fs::File,
     pub(crate) candidacy: Option<Candidacy>,
+    pub(crate) preloaded: Preloaded,
     drain_timeout: Duration,
 }
 
@@ -112,6 +114,7 @@ impl Standby {
                 shared,
                 lock,
                 candidacy,
+                preloaded: block_in_place(Preloaded::load)?,
                 drain_timeout,
             })
         };
@@ -160,6 +163,7 @@ impl Standby {
         }
         block_in_place(|| self.state.clear_caches())
             .map_err(|error| Error::Failure(error.into()))?;
+        block_in_place(|| self.preloaded.load_model(config));
         let mut metrics = Metrics::default();
         register_role(&mut metrics, false);
         if standby_calls::are_served(config, &self.options) {
@@ -170,6 +174,7 @@ impl Standby {
                     run: &self.run,
                     addresses: self.listeners.addresses()?,
                     link: &front.link,
+                    deciders: &self.preloaded.deciders,
                 };
                 standby_calls::server(config, &replica, &mut metrics)
             };

@@ -32,6 +32,7 @@ pub struct Replica<'a> {
     pub run: &'a Run,
     pub addresses: Addresses,
     pub link: &'a Arc<Link>,
+    pub deciders: &'a kgents_engine::Deciders,
 }
 
 /// Starts a standby's server. Blocks.
@@ -43,7 +44,7 @@ pub fn server(
     let (mesh, clock) = (&config.mesh, &replica.options.clock);
     let (trust_domain, cluster) = (mesh.trust_domain.get(), mesh.cluster.get());
     let region = mesh.region.as_ref().map(|region| region.get().to_owned());
-    let (deciders, _) = deciders::load(mesh.deciders.as_ref())?;
+    let (deciders, _) = deciders::with_remotes(replica.deciders, mesh.deciders.as_ref())?;
     let policies = PolicyStore::open(deciders.policy, &[], cluster, trust_domain)?;
     let policies = Arc::new(policies.in_region(region.clone()));
     let identity = replica.state.documents().folder("identity");

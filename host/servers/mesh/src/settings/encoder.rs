@@ -46,7 +46,7 @@ fn refused(error: &EndpointError) -> Failure {
     }
 }
 
-fn installed(config: &Config) -> Option<Arc<dyn Encode>> {
+pub(crate) fn installed(config: &Config) -> Option<Arc<dyn Encode>> {
     let path = config.model_path.as_ref().filter(|path| path.is_file());
     let Some(path) = path else {
         tracing::warn!(
