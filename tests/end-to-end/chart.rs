@@ -90,6 +90,27 @@ fn replicas_on_a_database_have_no_volume_and_roll_one_at_a_time() {
 }
 
 #[test]
+fn the_grace_period_of_the_nucleus_outlasts_its_drain() {
+    let Some(helm) = Helm::find() else { return };
+    for (values, kind, seconds) in [
+        (DATABASE.to_owned(), "Deployment", 40),
+        (
+            format!("{DATABASE},mesh.drain_timeout=2m 30s"),
+            "Deployment",
+            180,
+        ),
+        (
+            "mesh.drain_timeout=1hour 1500ms".to_owned(),
+            "StatefulSet",
+            3632,
+        ),
+    ] {
+        let pod = &spec(&helm.render(&values).unwrap(), kind)["template"]["spec"];
+        assert_eq!(pod["terminationGracePeriodSeconds"], seconds, "{values}");
+    }
+}
+
+#[test]
 fn values_that_would_split_or_lose_a_mesh_are_refused() {
     let Some(helm) = Helm::find() else { return };
     let with_claim = format!("{DATABASE},persistence.existingClaim=old");

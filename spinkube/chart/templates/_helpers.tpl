@@ -147,3 +147,17 @@ capabilities: { drop: [ALL] }
 - name: state
   secret: { secretName: {{ include "kgents.stateSecret" . | quote }}, defaultMode: 288 }
 {{- end }}
+
+{{/* A duration of mesh.yaml, such as `2m 30s`, in whole seconds. */}}
+{{- define "kgents.seconds" -}}
+{{- $units := dict "^(ms|milli)" 0.001 "^s" 1 "^m($|in)" 60 "^h" 3600 "^d" 86400 -}}
+{{- $seconds := 0 -}}
+{{- range $part := regexFindAll "[0-9.]+ *[a-z]+" (lower .) -1 -}}
+{{- range $pattern, $factor := $units -}}
+{{- if regexMatch $pattern (regexFind "[a-z]+" $part) -}}
+{{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" $part) $factor) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{ ceil $seconds | int }}
+{{- end }}

@@ -95,9 +95,11 @@ spec:
     spec:
       serviceAccountName: kgents
       {{- include "kgents.pod" (list . .Values.nucleus) | nindent 6 }}
+      {{- if or $hasDatabase (.Values.mesh).drain_timeout }}
+      # Besides the drain: the `preStop` delay, up to 15 s of waiting for a leader, and the last writes.
+      terminationGracePeriodSeconds: {{ add 30 (include "kgents.seconds" ((.Values.mesh).drain_timeout | default "10s")) }}
+      {{- end }}
       {{- if $hasDatabase }}
-      # The `preStop` delay, and the default 30 s.
-      terminationGracePeriodSeconds: 35
       topologySpreadConstraints:
         {{- with .Values.nucleus.topologySpreadConstraints }}
         {{- toYaml . | nindent 8 }}
