@@ -216,6 +216,20 @@ fn an_mcp_session_survives_restarts_and_is_released_across_sidecars() {
 }
 
 #[test]
+fn an_mcp_session_keeps_the_servers_state_whichever_process_admits_a_call() {
+    let (mesh, cart) = (Mesh::with(setup("")), Cart::start());
+    mesh.json(&["agents", "add", "--mcp", &cart.url(), "--name", "cart"]);
+    let caller = Sidecar::join(&mesh, "planner", None);
+    let session = Session::begin(&caller.client(), CART);
+    assert_eq!(session.add(&caller.client()), "1");
+    // A sidecar leaves all checks of a capped call to the nucleus.
+    let capped = caller.client().with("x-kgents-cap", "calls=3");
+    assert_eq!(session.add(&capped), "2");
+    assert_eq!(session.delete(&caller.client()), 204);
+    cart.until_used_sessions(0);
+}
+
+#[test]
 fn a_resumed_mcp_session_continues_the_servers_state_or_gets_404() {
     let (mut mesh, cart) = (Mesh::with(setup("")), Cart::start());
     let added = ["agents", "add", "--mcp", "--name", "cart", &cart.url()];

@@ -55,6 +55,9 @@ impl UpstreamClient {
                 return Err(Failure::new(FailureKind::Unsupported, message));
             }
         };
+        if let Some(principal) = call_context.who {
+            keep_one_prefix(&mut ask.client.session, &session(principal, ""));
+        }
         let is_tool_call = ask.method == "tools/call";
         let refused = move |failure: Failure| without_http_error(failure, is_tool_call);
         let listing = self.servers.of(agent, backend);
@@ -186,6 +189,13 @@ fn is_listing(ask: &Ask) -> bool {
     };
     let wanted: Option<Map<String, Value>> = ask.params.read("notifications");
     wanted.is_some_and(|wanted| wanted.iter().all(is_about_lists))
+}
+
+/// Each hop prefixes a session's key with the caller. The server's session must not depend on their
+/// number, since a sidecar sends some calls directly and others through the nucleus.
+fn keep_one_prefix(key: &mut String, caller: &str) {
+    let prefix_bytes = key.len() - key.trim_start_matches(caller).len();
+    key.drain(..prefix_bytes.saturating_sub(caller.len()));
 }
 
 #[cfg(test)]

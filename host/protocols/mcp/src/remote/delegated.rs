@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::Wire;
 use super::session::Sessions;
@@ -14,6 +14,8 @@ use crate::session_files::{SessionFile, SessionFiles};
 
 /// Precedes the original caller in a key.
 const ORIGIN: &str = "/~";
+/// The caller's sidecar, the nucleus and the server's sidecar.
+const HOPS_MAX: usize = 3;
 
 /// Whether a key names an original caller.
 pub(super) fn is_delegated(key: &str) -> bool {
@@ -36,6 +38,19 @@ pub(super) fn ends_with(key: &str, ended: &str) -> bool {
     let rest = key.split_once(ORIGIN);
     let rest = rest.and_then(|(caller, _)| ended.strip_prefix(caller));
     key == ended || (id(key) == id(ended) && rest.is_some_and(|rest| rest.starts_with('/')))
+}
+
+/// Loads a key's file. Earlier releases saved it with the caller's prefix once for each hop.
+pub(super) fn find_saved<T: DeserializeOwned>(
+    files: &SessionFiles,
+    key: &str,
+) -> Option<(SessionFile, T)> {
+    let caller = key.strip_suffix(id(key))?;
+    (0..HOPS_MAX).find_map(|extra| {
+        let file = files.file(&(caller.repeat(extra) + key));
+        let record = file.load(SystemTime::now())?;
+        Some((file, record))
+    })
 }
 
 /// The saved keys of one client session, for the next process. It exists once a key is delegated.
@@ -73,12 +88,9 @@ impl Sessions {
         let Some(files) = &self.files else {
             return false;
         };
-        let is_saved = |caller: &str| {
-            let file = files.file(&format!("{caller}/{}", id(key)));
-            file.load::<IgnoredAny>(SystemTime::now()).is_some()
+        let has_own = |(caller, _)| {
+            find_saved::<IgnoredAny>(files, &format!("{caller}/{}", id(key))).is_some()
         };
-        // Behind a sidecar, the client's own key has its prefix twice.
-        let has_own = |(caller, _)| is_saved(caller) || is_saved(&format!("{caller}/{caller}"));
         let keys = Index::load(files, key).keys;
         let has_others = !keys.is_empty() || key.split_once(ORIGIN).is_some_and(has_own);
         has_others && !keys.iter().any(|known| known == key)
@@ -100,6 +112,19 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_session_that_was_saved_with_a_prefix_for_each_hop_is_found() {
+        let data = tempfile::tempdir().unwrap();
+        let files = SessionFiles::in_data_folder(data.path());
+        for hops in 1..=3 {
+            let key = format!("{}{hops}", "agent/a/".repeat(hops));
+            files.file(&key).save(&hops).unwrap();
+            let find = |caller| find_saved::<usize>(&files, &format!("agent/{caller}/{hops}"));
+            assert_eq!(find("a").unwrap().1, hops);
+            assert!(find("b").is_none());
+        }
+    }
 
     #[test]
     fn a_session_ends_only_the_keys_of_its_caller_and_id() {

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -211,8 +211,7 @@ impl Sessions {
     /// Loads the saved upstream session of a [`Client::session`].
     pub fn load(&self, wire: &Arc<dyn Wire>, client: &str) -> Option<Session> {
         let files = self.files.as_ref()?;
-        let file = files.file(client);
-        let record: Record = file.load(SystemTime::now())?;
+        let (file, record) = delegated::find_saved::<Record>(files, client)?;
         let session = Session::new(Arc::clone(wire), Some(record.id), record.initialize_result);
         file.touch();
         *session.file.lock() = Some(file);
