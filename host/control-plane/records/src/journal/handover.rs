@@ -95,8 +95,11 @@ impl Journal {
     }
 
     /// Whether a call that had no outcome when the journal was opened may still get one.
-    pub fn may_be_running(&self, event: &str) -> bool {
-        self.handover.is_received || self.is_open_at_standby(event)
+    pub fn may_be_running(&self, intent: &Intent) -> bool {
+        let carried = intent.carried.as_ref();
+        let effects = carried.and_then(|it| serde_json::from_str::<RecordEffects>(it.get()).ok());
+        let is_at_sidecar = effects.is_some_and(|it| it.sidecar.is_some());
+        self.handover.is_received || is_at_sidecar || self.is_open_at_standby(&intent.event)
     }
 
     /// The tokens that the agent of a standby's call has used in model calls at former leaders.

@@ -207,10 +207,12 @@ fn open_log(
     Ok((log, recovery.open_intents))
 }
 
-/// Counts the intents without an outcome whose calls no other replica serves.
+/// Counts the intents without an outcome whose calls no other replica or sidecar serves.
 fn count_interrupted(open_intents: &[kgents_audit::Intent], journal: &Journal) -> usize {
-    let events = open_intents.iter().map(|intent| &intent.event);
-    let count = events.filter(|it| !journal.may_be_running(it)).count();
+    let count = open_intents
+        .iter()
+        .filter(|it| !journal.may_be_running(it))
+        .count();
     if count > 0 {
         tracing::warn!(
             count,
