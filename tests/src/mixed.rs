@@ -117,10 +117,13 @@ fn action(event: &Value) -> &str {
 /// Whether one of the calls began a request, and all others were made on behalf of its caller.
 fn is_one_request(calls: &[&Value]) -> bool {
     calls.iter().any(|first| {
+        // A chain names an event as its caller was told, and a sidecar tells its own.
+        let metadata = &first["metadata"];
+        let request = metadata.get("callerEvent").unwrap_or(&metadata["name"]);
         calls.iter().filter(|call| *call != first).all(|call| {
             let chain = &call["metadata"]["chain"];
             chain["invalid"].is_null()
-                && chain["request"] == first["metadata"]["name"]
+                && chain["request"] == *request
                 && chain["onBehalfOf"]["name"] == first["spec"]["agent"]["name"]
         })
     })

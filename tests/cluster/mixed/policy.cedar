@@ -1,10 +1,11 @@
 @id("mixed-traffic")
 permit (principal, action in [Action::"use", Action::"infer"], resource);
 
+// Commit 7ddb2367 takes `@approval` only on a `permit`.
 @id("held-tools") @approval("a refund needs a person")
-forbid (principal, action == Action::"invoke", resource)
+permit (principal, action == Action::"invoke", resource)
 when { context has tool && context.tool == "refund" };
 
-@id("held-messages") @approval("a person reads along")
-forbid (principal, action == Action::"invoke", resource)
+@id("held-messages") @approval("a person reads along") @grant
+permit (principal, action == Action::"invoke", resource)
 when { context has data_class && context.data_class == "supervised" };
