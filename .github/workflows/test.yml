@@ -18,6 +18,10 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [.ci/run, .ci/run long]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -27,4 +31,4 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: .ci/run
+      - run: ${{ matrix.command }}

@@ -87,7 +87,8 @@ impl<'a> Nextest<'a> {
             Err(_) if !status.success() => TestReport::default(),
             xml => {
                 let xml = xml.with_context(|| format!("cannot read `{}`", junit.display()))?;
-                TestReport::from_junit(&xml, |test| format!("{line} -E 'test(={test})'"))?
+                // A second `-E` would add to a suite's own, whereas a name narrows it.
+                TestReport::from_junit(&xml, |test| format!("{line} -- --exact {test}"))?
             }
         };
         if !status.success() && !report.has_failed() {
@@ -145,7 +146,7 @@ mod tests {
             None,
         );
         assert_eq!(report.to_string(), "1 passed, 1 failed, 1 skipped");
-        assert!(report.failures()[0].ends_with("-E 'test(=broken)'"));
+        assert!(report.failures()[0].ends_with("-- --exact broken"));
         assert_eq!(report.causes()[1], "assertion failed: false");
         assert!(report.skips().eq(["kind: not installed"]));
     }
@@ -154,7 +155,7 @@ mod tests {
     fn a_test_binary_that_dies_is_a_failure_to_repeat() {
         let report = run("#[test] fn dies() { std::process::abort() }", None);
         assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
-        assert!(report.failures()[0].ends_with("-E 'test(=dies)'"));
+        assert!(report.failures()[0].ends_with("-- --exact dies"));
     }
 
     #[test]

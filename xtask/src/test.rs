@@ -52,7 +52,7 @@ pub enum Suite {
     Default,
     /// The tests whose name contains this, also long ones that are not ignored.
     Named(String),
-    /// Chaos, differential and large runs.
+    /// Chaos, differential and large runs, and the slow tests of each feature.
     Long,
     /// The long tests with PostgreSQL.
     Replicas,
@@ -126,7 +126,7 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
     let (profile, arguments): (&str, &[&str]) = match suite {
         Suite::Default => ("default", &[]),
         Suite::Named(name) => ("default", &["--ignore-default-filter", name]),
-        Suite::Long => ("long", &[]),
+        Suite::Long => ("long", &["--ignore-default-filter", "-E", "not default()"]),
         Suite::Replicas => ("replicas", &["--run-ignored=only", "--test-threads=1"]),
         Suite::OnPostgres => ("on-postgres", &[]),
         Suite::Spin => ("spin", &[]),
