@@ -8,5 +8,5 @@ spec:
   then: [ { route: { agent: weather-v2, share: 0.1 } } ]
   examples:
     - name: the canary gets its share
-      given: { request: { text: Will it rain? } }
+      given: { request: { text: "Will it rain?" } }
       expect: [ { route: { agent: weather-v2, share: 0.1 } } ]
