@@ -47,7 +47,7 @@ static AGENTS: Artifact<'static> = embedded!("agents");
 /// The deciders that can be remote.
 pub(crate) static OF_SUITE: [&Artifact<'static>; 4] = [&ROUTER, &POLICY, &PHEROMONE, &HEALTH];
 
-/// Sends the decisions of the remote deciders there, without waiting for them.
+/// Replaces embedded deciders with the configured remote ones, which need not be up yet.
 pub(crate) fn with_remotes(
     embedded: &Deciders,
     remote: Option<&RemoteDeciders>,

@@ -191,8 +191,8 @@ fn is_listing(ask: &Ask) -> bool {
     wanted.is_some_and(|wanted| wanted.iter().all(is_about_lists))
 }
 
-/// Each hop prefixes a session's key with the caller. The server's session must not depend on their
-/// number, since a sidecar sends some calls directly and others through the nucleus.
+/// Each hop prefixes a session's key with the caller. The server's session must not depend on the
+/// number of hops, since a sidecar sends some calls directly and others through the nucleus.
 fn keep_one_prefix(key: &mut String, caller: &str) {
     let prefix_bytes = key.len() - key.trim_start_matches(caller).len();
     key.drain(..prefix_bytes.saturating_sub(caller.len()));
