@@ -46,6 +46,9 @@ struct Arguments {
     /// Use profile-guided optimisation, as published Linux packages do; needs rustup's `llvm-tools`.
     #[arg(long, global = true)]
     pgo: bool,
+    /// Lint native code while compiling it, and keep no incremental state; faster in a new clone.
+    #[arg(long, global = true)]
+    ci: bool,
 }
 
 #[derive(Subcommand)]
@@ -153,6 +156,11 @@ impl Arguments {
                 | Command::Bench(_)
                 | Command::Install { .. }
         );
+        // Clippy turns off some of the compiler's optimisations.
+        anyhow::ensure!(
+            !(is_optimised && self.ci),
+            "`--ci` is for unoptimised builds, such as that of `test`; remove it"
+        );
         match (is_optimised, self.lto) {
             (true, true) => Ok(Profile::Dist),
             (true, false) => Ok(Profile::Release),
@@ -193,6 +201,7 @@ fn main() -> ExitCode {
 
 fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let mut workspace = Workspace::find(arguments.profile()?)?;
+    workspace.lints_in_build = arguments.ci;
     if arguments.pgo {
         pgo::profdata()?;
         workspace.uses_pgo = true;

@@ -60,6 +60,7 @@ impl<'a> Nextest<'a> {
         if self.workspace.root.join("Cargo.lock").exists() {
             command.arg("--locked");
         }
+        command.args(self.workspace.native_config());
         command.env("NEXTEST_SHOW_PROGRESS", "only");
         if std::env::var_os("NEXTEST_TEST_THREADS").is_none() {
             let threads = available_parallelism().map_or(1, usize::from) * TESTS_PER_CORE;
@@ -124,6 +125,7 @@ mod tests {
         let workspace = Workspace {
             profile: Profile::Dev,
             uses_pgo: false,
+            lints_in_build: false,
             target: root.join("built"),
             components: root.join("components"),
             root,

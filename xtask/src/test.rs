@@ -3,7 +3,7 @@
 //! that repeats each failure, and the counts.
 
 use std::path::Path;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use anyhow::{Result, bail};
 
@@ -228,18 +228,17 @@ fn forbidden_skips<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 pub fn lint(workspace: &Workspace) -> Result<()> {
     step("format", workspace.cargo("fmt").args(["--all", "--check"]))?;
     build::components(workspace, Scope::Tests)?;
-    let deciders = build::cargo_deciders(workspace, "clippy");
-    let spin = build::cargo_spin(workspace, "clippy", Scope::Tests);
-    let mut native = workspace.cargo_native("clippy");
-    native.arg("--all-targets");
-    for (title, mut clippy) in [
-        ("lints: deciders", deciders),
-        ("lints: spin components", spin),
-        ("lints: native code", native),
-    ] {
-        step(title, clippy.args(["--", "-D", "warnings"]))?;
+    let lint = |title, clippy: &mut Command| step(title, clippy.args(["--", "-D", "warnings"]));
+    let mut deciders = build::cargo_deciders(workspace, "clippy");
+    lint("lints: deciders", &mut deciders)?;
+    let mut spin = build::cargo_spin(workspace, "clippy", Scope::Tests);
+    lint("lints: spin components", &mut spin)?;
+    if workspace.lints_in_build {
+        let mut build = workspace.cargo_native("build");
+        return step("build and lints: native code", build.arg("--all-targets"));
     }
-    Ok(())
+    let mut native = workspace.cargo_native("clippy");
+    lint("lints: native code", native.arg("--all-targets"))
 }
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ pub struct Workspace {
     pub profile: Profile,
     /// Whether binaries are built with profile-guided optimisation.
     pub uses_pgo: bool,
+    /// Whether native code is built with `.ci/cargo.toml`, which lints each crate as it compiles.
+    pub lints_in_build: bool,
 }
 
 /// A Cargo profile for native code.
@@ -97,6 +99,7 @@ impl Workspace {
             components,
             profile,
             uses_pgo: false,
+            lints_in_build: false,
         })
     }
 
@@ -135,7 +138,14 @@ impl Workspace {
         if self.profile != Profile::Dev {
             command.args(["--profile", self.profile.folder()]);
         }
+        command.args(self.native_config());
         command
+    }
+
+    /// The argument that gives cargo or nextest the settings of CI. Unlike an environment
+    /// variable, it does not reach the builds that tests start.
+    pub fn native_config(&self) -> Option<&'static str> {
+        self.lints_in_build.then_some("--config=.ci/cargo.toml")
     }
 
     /// `cargo SUBCOMMAND` in the profile, for the caller to narrow by target. Every step selects the
