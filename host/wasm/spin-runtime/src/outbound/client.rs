@@ -318,7 +318,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let client = Client::new(false).unwrap();
-        let sent = client.send(request(&url), timeout(Duration::from_millis(50)));
+        let options = RequestOptions {
+            first_byte_timeout: Some(Duration::from_millis(50)),
+            ..timeout(Duration::from_secs(60))
+        };
+        let sent = client.send(request(&url), options);
         let error = sent.await.map(|_| ()).unwrap_err();
         assert!(matches!(error, Error::ConnectionReadTimeout), "{error:?}");
     }

@@ -139,9 +139,9 @@ async fn an_agent_error_has_the_same_code_in_the_audit_log_and_the_response() {
 
 #[tokio::test]
 async fn a_timed_out_call_is_charged_its_reservation() {
-    let world = World::with_short_timeout();
+    let world = World::new();
     world.agent.set_behavior(AgentBehavior::Hang);
-    let reply = world.ask("helper", send("hello")).await;
+    let reply = world.ask_until_timeout(send("hello")).await;
     assert_eq!(failure(reply).kind, FailureKind::TimedOut);
     world
         .ended(DecisionOutcome::Failed, Some(FailureKind::TimedOut.code()))

@@ -4,22 +4,15 @@ use super::cancelled::abandon;
 use super::world::*;
 use futures_util::FutureExt;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::Limits;
 use kgents_types::{FailureKind, Operation, Payload};
-use std::time::Duration;
 use tokio::sync::oneshot;
 
 const HOOK: &str = "https://ada.example/hook";
 
-/// A mesh with this response timeout that does not poll agents.
-fn watching(answer: Duration) -> World {
+/// A mesh that does not poll agents.
+fn watching() -> World {
     let world = World::with(Setup {
-        limits: Limits {
-            answer,
-            idle: LONG_TIMEOUT,
-            claim_tokens_max: 100_000,
-        },
-        ask: LONG_TIMEOUT,
+        ask: LONG_TIMEOUT * 2,
         ..Setup::default()
     });
     let admin = world.admin.clone();
@@ -68,7 +61,7 @@ async fn assert_task_survives(world: &World, answer: oneshot::Sender<Payload>) {
 
 #[tokio::test]
 async fn a_task_whose_caller_hung_up_is_not_lost() {
-    let world = watching(LONG_TIMEOUT);
+    let world = watching();
     let (answer, receiver) = oneshot::channel();
     world.agent.set_behavior(AgentBehavior::Later(receiver));
     abandon(&world, with_push(), || world.agent.calls() == 1).await;
@@ -80,10 +73,10 @@ async fn a_task_whose_caller_hung_up_is_not_lost() {
 
 #[tokio::test]
 async fn a_task_that_timed_out_is_not_lost() {
-    let world = watching(SHORT_TIMEOUT);
+    let world = watching();
     let (answer, receiver) = oneshot::channel();
     world.agent.set_behavior(AgentBehavior::Later(receiver));
-    let failed = failure(world.ask("helper", with_push()).await);
+    let failed = failure(world.ask_until_timeout(with_push()).await);
     assert_eq!(failed.kind, FailureKind::TimedOut);
     assert!(failed.hint.unwrap().contains("ListTasks"));
     let code = FailureKind::TimedOut.code();

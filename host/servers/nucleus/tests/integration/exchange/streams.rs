@@ -202,10 +202,11 @@ async fn a_stream_that_fails_at_once_or_is_empty_is_answered_like_a_call() {
 
 #[tokio::test]
 async fn an_idle_stream_times_out() {
-    let world = World::with_short_timeout();
+    let world = World::new();
     let mut events = open_stream(&world, vec![working(), Event::Hang]).await;
     events.next().await.unwrap().unwrap();
-    let failed = events.next().await.unwrap().unwrap_err();
+    let (next, ()) = tokio::join!(biased; events.next(), expire_timeouts());
+    let failed = next.unwrap().unwrap_err();
     assert_eq!(failed.kind, FailureKind::TimedOut);
     assert!(failed.message.contains("for the next event"), "{failed:?}");
     let code = FailureKind::TimedOut.code();

@@ -46,8 +46,6 @@ pub const NOW_MS: u64 = 1_795_500_000_000;
 pub const BUDGET: u64 = 1_000;
 /// For operations that should finish.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(60);
-/// For operations that are expected to stall.
-pub const SHORT_TIMEOUT: Duration = Duration::from_millis(30);
 const SOON: Duration = Duration::from_millis(1);
 
 struct Deciders {
@@ -138,19 +136,6 @@ pub struct World {
 impl World {
     pub fn new() -> Self {
         Self::with(Setup::default())
-    }
-
-    /// A mesh whose calls time out quickly.
-    pub fn with_short_timeout() -> Self {
-        let limits = Limits {
-            answer: SHORT_TIMEOUT,
-            idle: SHORT_TIMEOUT,
-            claim_tokens_max: 100_000,
-        };
-        Self::with(Setup {
-            limits,
-            ..Setup::default()
-        })
     }
 
     pub fn with(setup: Setup) -> Self {
@@ -289,6 +274,15 @@ impl World {
             .await
     }
 
+    /// Calls `helper`, and lets the call time out once the agent has received it.
+    pub async fn ask_until_timeout(&self, operation: Operation) -> Reply {
+        let expiring = async {
+            until(|| self.agent.calls() == 1).await;
+            expire_timeouts().await;
+        };
+        tokio::join!(self.ask("helper", operation), expiring).0
+    }
+
     /// The durable records of the audit log.
     pub fn records(&self) -> Vec<Record> {
         let replay = self.log.replay(Position::START);
@@ -416,6 +410,14 @@ pub async fn until(mut condition: impl FnMut() -> bool) {
     tokio::time::timeout(LONG_TIMEOUT, polling)
         .await
         .expect("timed out waiting for the condition");
+}
+
+/// Advances Tokio's clock by [`LONG_TIMEOUT`]. On a busy machine, a short timeout could expire
+/// before the step that a test is about.
+pub async fn expire_timeouts() {
+    tokio::time::pause();
+    tokio::time::advance(LONG_TIMEOUT).await;
+    tokio::time::resume();
 }
 
 pub fn arrival(principal: &str, target: &str, operation: Operation) -> InboundCall {
