@@ -6,7 +6,7 @@
 //! - [`engine`]: pooled wasmtime, with a cache of compiled code;
 //! - `check`, `bindings`, `link`: the allowed imports and exports, and the linker;
 //! - [`runner`], `headers`: loads an application and routes requests to components;
-//! - `component`, `low_priority_pool`: instances, their reuse and their scheduling;
+//! - `component`, `compute_pool`: instances, their reuse and their scheduling;
 //! - `permissions`, `state`, `files`, `guest_stdio`, `store`, `key_value`,
 //!   `variables`, `outbound`: the capabilities and limits of one guest;
 //! - [`body`]: response bodies.
@@ -17,7 +17,7 @@
 //! - see the files, variables, stores or environment of another component;
 //! - exceed its memory limit, 2,000 host resources, or 64 KiB in one header map; the host
 //!   memory behind those resources stays below about 200 MB in the worst case;
-//! - starve other guests: CPU-bound guests move to low-priority threads, and every request ends
+//! - starve other guests: CPU-bound guests move to threads of their own, and every request ends
 //!   at its timeout;
 //! - flood the log: the limits are 64 KiB per request and stream, and 256 KiB per second and
 //!   component.
@@ -40,6 +40,7 @@ mod bindings;
 mod body;
 mod check;
 mod component;
+mod compute_pool;
 pub mod engine;
 pub mod error;
 mod files;
@@ -47,7 +48,6 @@ mod guest_stdio;
 mod headers;
 mod key_value;
 mod link;
-mod low_priority_pool;
 mod outbound;
 mod permissions;
 pub mod runner;

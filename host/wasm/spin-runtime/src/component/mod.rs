@@ -15,9 +15,9 @@ use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{WasiBody, WasiHttpView as _};
 
 use crate::body::{RunnerBody, StreamProgress};
+use crate::compute_pool::{CpuUsage, Demotable};
 use crate::engine::Engine;
 use crate::guest_stdio::LogDecision;
-use crate::low_priority_pool::{CpuUsage, Demotable};
 use crate::outbound::{Dispatch, Outbound};
 use crate::permissions::Permissions;
 use crate::state::Guest;

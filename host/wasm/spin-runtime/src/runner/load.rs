@@ -13,12 +13,12 @@ use wasmtime_wasi_http::p2::bindings::ProxyPre;
 use super::{Handler, Inner};
 use crate::check;
 use crate::component::{InstancePool, LoadedComponent};
+use crate::compute_pool::{ComputePool, CpuUsage};
 use crate::engine::Engine;
 use crate::error::RunError;
 use crate::files;
 use crate::guest_stdio::{GuestLogger, LogBudget};
 use crate::link;
-use crate::low_priority_pool::{CpuUsage, LowPriorityPool};
 use crate::outbound::Client;
 use crate::permissions::Permissions;
 use crate::settings::RunnerSettings;
@@ -51,7 +51,7 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
     };
     let mut components = BTreeMap::new();
     let instances_max = engine.instances_per_component(app.components.len());
-    let pool = LowPriorityPool::new(app.components.len()).map_err(|error| RunError::Engine {
+    let pool = ComputePool::new(app.components.len()).map_err(|error| RunError::Engine {
         detail: error.to_string(),
     })?;
     let pool = Arc::new(pool);

@@ -1,15 +1,16 @@
-//! Moves CPU-bound guests to a pool of low-priority threads.
+//! Moves CPU-bound guests off the threads that serve requests: a multilevel feedback queue.
 //!
 //! A busy guest yields at each 10 ms tick, which is too slow for a neighbour that needs 50
-//! microseconds. A guest that runs for a while without waiting therefore continues on a
-//! low-priority thread, which the operating system preempts for all other work.
+//! microseconds. A guest that runs for a while without waiting therefore continues on a thread of
+//! this pool. If its request goes on computing, the guest moves to a low-priority thread.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
@@ -19,52 +20,63 @@ use tokio::task::{JoinError, JoinHandle};
 /// A guest counts as CPU-bound after two consecutive polls this long. It is half the epoch tick.
 const CPU_BOUND_POLL: Duration = Duration::from_millis(5);
 
+/// The CPU time that a request gets in the pool at normal priority. A low-priority thread has a few
+/// percent of a busy machine, where a content rule would time out over a long text.
+const NORMAL_PRIORITY_CPU: Duration = Duration::from_secs(1);
+
 /// How long a component stays demoted after it was last CPU-bound. Meanwhile its requests start
 /// in the pool, so a flood of them does not delay other components.
 const DEMOTION_PERIOD: Duration = Duration::from_secs(10);
 
-/// Nice value of the pool's threads. It is below the maximum of 19 to limit priority inversion:
-/// they share the locks of the memory allocator and the instance pool with other threads.
+/// Nice value of the low-priority threads. It is below the maximum of 19 to limit priority
+/// inversion: they share the locks of the memory allocator and the instance pool with other threads.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
-/// A Tokio runtime with low-priority threads.
-pub(crate) struct LowPriorityPool {
-    runtime: Option<Runtime>,
+type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The Tokio runtimes of CPU-bound guests.
+pub(crate) struct ComputePool {
+    normal_priority: Option<Runtime>,
+    low_priority: Option<Runtime>,
 }
 
-impl LowPriorityPool {
-    /// Starts the pool for an application of `components` components. The threads of a lone
-    /// component keep their priority, which it would lose only to other processes.
+impl ComputePool {
+    /// Starts the pool for an application of `components` components. A lone component keeps its
+    /// priority, which it would lose only to other processes.
     pub(crate) fn new(components: usize) -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(available_parallelism().map_or(1, usize::from))
-            .thread_name("kgents-compute")
-            .on_thread_start(move || {
-                if components > 1 {
-                    lower_priority();
-                }
-            })
-            // Demoted guests still need timers and I/O.
-            .enable_all()
-            .build()?;
-        Ok(Self {
-            runtime: Some(runtime),
-        })
+        let runtime = |on_thread_start: fn()| {
+            Builder::new_multi_thread()
+                .worker_threads(available_parallelism().map_or(1, usize::from))
+                .thread_name("kgents-compute")
+                .on_thread_start(on_thread_start)
+                // Demoted guests still need timers and I/O.
+                .enable_all()
+                .build()
+        };
+        let mut pool = Self {
+            normal_priority: Some(runtime(|| ())?),
+            low_priority: None,
+        };
+        if components > 1 {
+            pool.low_priority = Some(runtime(lower_priority)?);
+        }
+        Ok(pool)
     }
 
-    fn spawn<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Option<JoinHandle<T>> {
-        Some(self.runtime.as_ref()?.spawn(work))
+    /// The runtime for a request that has used this much CPU time in the pool.
+    fn runtime(&self, cpu_time: Duration) -> Option<&Runtime> {
+        (self.low_priority.as_ref())
+            .filter(|_| cpu_time >= NORMAL_PRIORITY_CPU)
+            .or(self.normal_priority.as_ref())
     }
 }
 
-impl Drop for LowPriorityPool {
+impl Drop for ComputePool {
     fn drop(&mut self) {
         // Do not block: the drop may happen in async code, even on one of the pool's threads.
-        if let Some(runtime) = self.runtime.take() {
+        let runtimes = [self.normal_priority.take(), self.low_priority.take()];
+        for runtime in runtimes.into_iter().flatten() {
             runtime.shutdown_background();
         }
     }
@@ -80,14 +92,14 @@ fn lower_priority() {
 
 /// Tracks whether a component was recently CPU-bound.
 pub(crate) struct CpuUsage {
-    pool: Arc<LowPriorityPool>,
+    pool: Arc<ComputePool>,
     started: Instant,
     /// When it was last CPU-bound, in milliseconds since `started`, plus 1. 0 means never.
     cpu_bound_at_ms: AtomicU64,
 }
 
 impl CpuUsage {
-    pub(crate) fn new(pool: Arc<LowPriorityPool>) -> Self {
+    pub(crate) fn new(pool: Arc<ComputePool>) -> Self {
         Self {
             pool,
             started: Instant::now(),
@@ -117,7 +129,7 @@ impl CpuUsage {
     }
 }
 
-/// A future that moves to the low-priority pool once it is CPU-bound. Dropping it cancels it.
+/// A future that moves to the pool once it is CPU-bound. Dropping it cancels it.
 pub(crate) struct Demotable<T> {
     cpu_usage: Arc<CpuUsage>,
     placement: Placement<T>,
@@ -127,17 +139,14 @@ pub(crate) struct Demotable<T> {
 }
 
 enum Placement<T> {
-    Inline(Pin<Box<dyn Future<Output = T> + Send>>),
-    Demoted(JoinHandle<T>),
+    Inline(Work<T>),
+    Demoted(JoinHandle<ControlFlow<T, Work<T>>>),
     /// The future has completed.
     Finished,
 }
 
 impl<T: Send + 'static> Demotable<T> {
-    pub(crate) fn new(
-        work: Pin<Box<dyn Future<Output = T> + Send>>,
-        cpu_usage: &Arc<CpuUsage>,
-    ) -> Self {
+    pub(crate) fn new(work: Work<T>, cpu_usage: &Arc<CpuUsage>) -> Self {
         let mut demotable = Self {
             cpu_usage: Arc::clone(cpu_usage),
             placement: Placement::Inline(work),
@@ -152,12 +161,16 @@ impl<T: Send + 'static> Demotable<T> {
     fn demote(&mut self) {
         if let Placement::Inline(work) = std::mem::replace(&mut self.placement, Placement::Finished)
         {
-            let cpu_usage = Arc::clone(&self.cpu_usage);
-            let work = Metered { cpu_usage, work };
-            if let Some(handle) = self.cpu_usage.pool.spawn(work) {
-                self.placement = Placement::Demoted(handle);
-            }
+            self.spawn(work, Duration::ZERO);
         }
+    }
+
+    fn spawn(&mut self, work: Work<T>, cpu_time: Duration) {
+        let metered = run_metered(work, cpu_time, Arc::clone(&self.cpu_usage));
+        self.placement = match self.cpu_usage.pool.runtime(cpu_time) {
+            Some(runtime) => Placement::Demoted(runtime.spawn(metered)),
+            None => Placement::Finished,
+        };
     }
 }
 
@@ -187,10 +200,13 @@ impl<T: Send + 'static> Future for Demotable<T> {
             this.cpu_usage.mark_cpu_bound();
             this.demote();
         }
-        match &mut this.placement {
-            Placement::Demoted(handle) => Pin::new(handle).poll(cx),
-            Placement::Inline(_) | Placement::Finished => Poll::Pending,
+        while let Placement::Demoted(handle) = &mut this.placement {
+            match ready!(Pin::new(handle).poll(cx))? {
+                ControlFlow::Break(done) => return Poll::Ready(Ok(done)),
+                ControlFlow::Continue(work) => this.spawn(work, NORMAL_PRIORITY_CPU),
+            }
         }
+        Poll::Pending
     }
 }
 
@@ -202,23 +218,29 @@ impl<T> Drop for Demotable<T> {
     }
 }
 
-/// A demoted future. It extends its component's demotion while it stays CPU-bound.
-struct Metered<T> {
+/// Runs demoted work, and extends its component's demotion while it stays CPU-bound. Hands the work
+/// back when its `cpu_time` reaches [`NORMAL_PRIORITY_CPU`].
+async fn run_metered<T>(
+    mut work: Work<T>,
+    mut cpu_time: Duration,
     cpu_usage: Arc<CpuUsage>,
-    work: Pin<Box<dyn Future<Output = T> + Send>>,
-}
-
-impl<T> Future for Metered<T> {
-    type Output = T;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+) -> ControlFlow<T, Work<T>> {
+    let has_normal_priority = cpu_time < NORMAL_PRIORITY_CPU;
+    let done = poll_fn(|cx| {
         let before = thread_cpu_time();
-        let polled = self.work.as_mut().poll(cx);
-        if thread_cpu_time().saturating_sub(before) >= CPU_BOUND_POLL {
-            self.cpu_usage.mark_cpu_bound();
+        let polled = work.as_mut().poll(cx);
+        let used = thread_cpu_time().saturating_sub(before);
+        if used >= CPU_BOUND_POLL {
+            cpu_usage.mark_cpu_bound();
         }
-        polled
-    }
+        cpu_time += used;
+        if polled.is_pending() && has_normal_priority && cpu_time >= NORMAL_PRIORITY_CPU {
+            return Poll::Ready(None);
+        }
+        polled.map(Some)
+    })
+    .await;
+    done.map_or(ControlFlow::Continue(work), ControlFlow::Break)
 }
 
 /// Returns the calling thread's CPU time.
@@ -249,7 +271,7 @@ mod tests {
     }
 
     fn cpu_usage() -> Arc<CpuUsage> {
-        Arc::new(CpuUsage::new(Arc::new(LowPriorityPool::new(2).unwrap())))
+        Arc::new(CpuUsage::new(Arc::new(ComputePool::new(2).unwrap())))
     }
 
     fn work(time: Duration) -> Pin<Box<dyn Future<Output = String> + Send>> {
@@ -302,13 +324,20 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_lone_component_keeps_its_priority() {
+    async fn only_a_long_computation_beside_other_components_loses_its_priority() {
         let niceness = || rustix::process::nice(0).unwrap();
         let usual = niceness();
-        for (components, expected) in [(1, usual), (2, (usual + NICENESS).min(19))] {
-            let pool = LowPriorityPool::new(components).unwrap();
-            let found = pool.spawn(async move { niceness() }).unwrap().await;
-            assert_eq!(found.unwrap(), expected);
+        for (components, lowered) in [(1, usual), (2, (usual + NICENESS).min(19))] {
+            let pool = Arc::new(ComputePool::new(components).unwrap());
+            let cpu_usage = Arc::new(CpuUsage::new(pool));
+            cpu_usage.mark_cpu_bound();
+            for (time, expected) in [(NORMAL_PRIORITY_CPU / 3, lowered), (CPU_BOUND_POLL, usual)] {
+                let request = Box::pin(async move {
+                    work(time).await;
+                    niceness()
+                });
+                assert_eq!(Demotable::new(request, &cpu_usage).await.unwrap(), expected);
+            }
         }
     }
 
