@@ -10,7 +10,6 @@
 
 mod approval;
 mod equivalence;
-mod files;
 mod pins;
 mod store;
 

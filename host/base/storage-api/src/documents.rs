@@ -5,6 +5,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::tables::Rows;
+
 /// Stores documents by path: names joined by `/`, as in the data folder.
 pub trait DocumentStore: Send + Sync {
     /// Reads a document; `None` if there is none.
@@ -17,6 +19,17 @@ pub trait DocumentStore: Send + Sync {
     fn remove(&self, path: &str) -> io::Result<bool>;
     /// The sorted names of the documents directly below `prefix`, which is empty or ends in `/`.
     fn list(&self, prefix: &str) -> io::Result<Vec<String>>;
+    /// The documents that [`Self::list`] names, with their contents.
+    fn read_all(&self, prefix: &str) -> io::Result<Rows> {
+        let mut all = Vec::new();
+        for name in self.list(prefix)? {
+            all.extend(
+                self.read(&format!("{prefix}{name}"))?
+                    .map(|bytes| (name, bytes)),
+            );
+        }
+        Ok(all)
+    }
     /// Describes where a path is, for messages.
     fn place(&self, path: &str) -> String;
     /// The document's file, if this store is a folder.
@@ -81,6 +94,11 @@ impl Documents {
     /// The sorted names of the documents directly in this folder.
     pub fn list(&self) -> io::Result<Vec<String>> {
         self.store.list(&self.prefix)
+    }
+
+    /// The documents directly in this folder, by name. A database reads them in one query.
+    pub fn read_all(&self) -> io::Result<Rows> {
+        self.store.read_all(&self.prefix)
     }
 
     /// Describes where a document is, for messages.

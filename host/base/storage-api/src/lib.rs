@@ -9,10 +9,12 @@
 //! - Every function blocks. With PostgreSQL that can last as long as the database's failover.
 
 mod documents;
+mod encrypted;
 mod folder;
 mod memory;
 mod tables;
 
 pub use documents::{DocumentStore, Documents};
+pub use encrypted::{EncryptedRecords, random};
 pub use memory::MemoryStore;
 pub use tables::{Change, Rows, Table, Tables};

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use kgents_storage_api::Documents;
+use kgents_storage_api::{Documents, EncryptedRecords, random};
 use kgents_types::{Call, Failure, FailureKind, Payload};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,6 @@ use tokio::sync::watch;
 
 use crate::approval::{Approval, Chain, Kind, REPEATED, Status};
 use crate::cannot_store;
-use crate::files::{Files, random};
 
 /// The largest arguments or message that can wait. They stay in memory, and a person reads them.
 pub const REQUEST_BYTES_MAX: usize = 256 * 1024;
@@ -135,7 +134,7 @@ impl Record {
 
 /// All approvals of a mesh.
 pub struct Approvals {
-    files: Files,
+    files: EncryptedRecords,
     ttl_ms: u64,
     wait: Duration,
     records: RwLock<HashMap<String, Record>>,
@@ -149,7 +148,7 @@ pub struct Approvals {
 impl Approvals {
     /// Reads the stored approvals. A call may wait for `ttl`, and its approval is valid as long again.
     pub fn open(root: impl Into<Documents>, ttl: Duration) -> io::Result<Self> {
-        let files = Files::open(&root.into())?;
+        let files = EncryptedRecords::open(&root.into(), "approvals")?;
         let records = files.read_all::<Record>()?.into_iter();
         Ok(Self {
             records: RwLock::new(

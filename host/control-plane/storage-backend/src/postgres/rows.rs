@@ -171,6 +171,18 @@ impl DocumentStore for RowStore {
             .collect())
     }
 
+    fn read_all(&self, prefix: &str) -> io::Result<Rows> {
+        let named = |(path, bytes): (String, _)| {
+            let name = path.strip_prefix(prefix).filter(|name| !name.contains('/'));
+            Some((name?.to_owned(), bytes))
+        };
+        Ok(self
+            .scan(DOCUMENTS, prefix)?
+            .into_iter()
+            .filter_map(named)
+            .collect())
+    }
+
     fn place(&self, path: &str) -> String {
         format!("{}/{path}", self.0.hosts.place)
     }
