@@ -1,0 +1,57 @@
+//! The errors of OAuth requests.
+
+/// A step of an OAuth flow has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The caller's allowlist forbids an address.
+    #[error("{0}")]
+    Forbidden(String),
+    /// A server did not respond, or has a temporary problem.
+    #[error("`{url:.256}` {why}")]
+    Unreachable {
+        /// The request's URL.
+        url: String,
+        /// The rest of the sentence.
+        why: String,
+    },
+    /// The MCP server names no authorization server.
+    #[error("the server publishes no OAuth metadata")]
+    NoMetadata,
+    /// Metadata or a response cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    /// The authorization server returned this error code.
+    #[error("the authorization server refused the request ({0})")]
+    Refused(String),
+}
+
+impl Error {
+    /// Keeps a code only if it looks like one, since a server may put a secret into any field.
+    pub(crate) fn refused(code: &str) -> Self {
+        let is_word = |byte: u8| byte.is_ascii_lowercase() || byte == b'_';
+        match (1..=64).contains(&code.len()) && code.bytes().all(is_word) {
+            true => Self::Refused(code.to_owned()),
+            false => Self::Refused("unknown_error".to_owned()),
+        }
+    }
+
+    /// Whether a refresh token has expired or was revoked. GitHub and Slack have codes of their own.
+    pub fn is_invalid_grant(&self) -> bool {
+        self.is_one_of(&[
+            "invalid_grant",
+            "interaction_required",
+            "bad_refresh_token",
+            "invalid_refresh_token",
+            "token_revoked",
+        ])
+    }
+
+    /// Whether the authorization server does not accept the client.
+    pub fn is_invalid_client(&self) -> bool {
+        self.is_one_of(&["invalid_client", "unauthorized_client"])
+    }
+
+    fn is_one_of(&self, codes: &[&str]) -> bool {
+        matches!(self, Self::Refused(code) if codes.contains(&code.as_str()))
+    }
+}
