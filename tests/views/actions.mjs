@@ -153,7 +153,14 @@ async function lackRights() {
   await choose("echo");
   await say("hello");
   await shows("Find the denial");
-  for (const [title, message] of [["Policies", "may not explain"], ["Budgets", "No budget is visible"], ["API keys", "Only an administrator"], ["Overview", "may not observe"]]) {
+  assert.doesNotMatch(await page.$eval("nav", (nav) => nav.innerText), /Overview|Policies/);
+  for (const [hash, message] of [["#/policies", "may not explain"], ["#/", "Your agents and tools"]]) {
+    await page.evaluate((to) => location.assign(to), hash);
+    await shows(message);
+  }
+  await shows("YOUR_API_KEY");
+  await inspect("home");
+  for (const [title, message] of [["Budgets", "No budget is visible"], ["API keys", "Only an administrator"]]) {
     await open(title);
     await shows(message);
   }

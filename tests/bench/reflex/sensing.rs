@@ -77,6 +77,7 @@ impl Mesh {
             notify: Allow::new(Vec::new()),
             reached_at: None,
             issuer: None,
+            sign_on: None,
             cards: kgents_registry::cards::Settings::default(),
             timeouts: Timeouts {
                 connect: second,

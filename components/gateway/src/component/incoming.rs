@@ -41,7 +41,9 @@ impl Head {
     /// length of an absent body, which no runtime accepts from a component.
     pub fn is_passed(&self) -> bool {
         let is_console = self.method == Method::GET && passthrough::is_console(self.path());
-        is_console || (self.method != Method::HEAD && passthrough::is_passed(self.path()))
+        let is_login = self.path().starts_with(passthrough::LOGIN_PREFIX);
+        is_console
+            || (self.method != Method::HEAD && (is_login || passthrough::is_passed(self.path())))
     }
 
     pub fn borrow(&self) -> RequestHead<'_> {

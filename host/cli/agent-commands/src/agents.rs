@@ -29,6 +29,9 @@ pub struct Registered {
     /// Why calls to it may fail.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Whether each user must log in at it.
+    #[serde(default)]
+    pub needs_login: bool,
 }
 
 /// The result of `agents add`: the registration and the state of its policy.
@@ -38,6 +41,8 @@ pub struct Added {
     pub name: String,
     revision: Value,
     created: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    needs_login: bool,
     /// The file of the policy that lets everyone use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
@@ -55,6 +60,7 @@ impl From<Registered> for Added {
             name: registered.name,
             revision: registered.revision,
             created: registered.created,
+            needs_login: registered.needs_login,
             policy: None,
             in_force: None,
             warnings: registered.warnings,
@@ -98,6 +104,12 @@ pub fn added_text(added: &Added, style: &Style) -> String {
         (None, _) => text.push_str(&style.dim(
             "\ncallers need a policy that permits them to use it (kgents access grant writes one)",
         )),
+    }
+    if added.needs_login {
+        text.push_str(&format!(
+            "\neach user logs in with `kgents connect {}`; its tools are listed after the first login",
+            safe(&added.name)
+        ));
     }
     text
 }

@@ -43,6 +43,9 @@ pub struct AddArgs {
     /// Send this header; ${NAME} expands from the environment of `kgents up`. Can be repeated
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header)]
     pub headers: Vec<HeaderCredential>,
+    /// Each user's own login at the server.
+    #[command(flatten)]
+    pub login: UserLoginArgs,
     /// Set an environment variable for the program; NAME alone passes it through from `kgents
     /// up`. Can be repeated
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, requires = "mcp")]
@@ -58,7 +61,38 @@ pub struct AddArgs {
 impl AddArgs {
     /// Whether any credential is given.
     pub fn has_credentials(&self) -> bool {
-        self.bearer_file.is_some() || self.bearer_env.is_some() || !self.headers.is_empty()
+        self.bearer_file.is_some()
+            || self.bearer_env.is_some()
+            || !self.headers.is_empty()
+            || self.login.is_given()
+    }
+}
+
+/// The options of an MCP server at which each user logs in.
+#[derive(Debug, Args)]
+#[group(requires = "mcp", conflicts_with = "bearer")]
+pub struct UserLoginArgs {
+    /// Use each user's own OAuth login, even if the server lists its tools without one
+    #[arg(long)]
+    pub oauth: bool,
+    /// For users' logins, use this registered OAuth client
+    #[arg(long, value_name = "ID")]
+    pub client_id: Option<String>,
+    /// A file with that client's secret
+    #[arg(long, value_name = "FILE", requires_all = ["client_id", "issuer"])]
+    pub client_secret_file: Option<PathBuf>,
+    /// For users' logins, use this authorization server [default: the one that the server names]
+    #[arg(long, value_name = "URL")]
+    pub issuer: Option<HttpUrl>,
+    /// For users' logins, request these space-separated scopes [default: those that the server asks for]
+    #[arg(long, value_name = "SCOPES")]
+    pub scope: Option<String>,
+}
+
+impl UserLoginArgs {
+    /// Whether any of the options is given.
+    pub fn is_given(&self) -> bool {
+        self.oauth || self.client_id.is_some() || self.issuer.is_some() || self.scope.is_some()
     }
 }
 

@@ -4,10 +4,14 @@ use clap::Command;
 
 /// Each heading with its commands, in the order of the help. clap appends `help` to the last.
 // INVARIANT: every heading ends in "commands". The man pages find the commands by that.
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 9] = [
     (
         "Setup commands",
         &["demo", "init", "up", "check", "encoder"],
+    ),
+    (
+        "Login commands",
+        &["login", "logout", "connect", "disconnect"],
     ),
     (
         "Agent commands",

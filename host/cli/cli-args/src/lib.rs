@@ -14,6 +14,7 @@ mod federation;
 mod governance;
 mod help;
 mod keys;
+mod login;
 mod reflex;
 mod router;
 mod sidecar;
@@ -38,6 +39,7 @@ pub use compliance::*;
 pub use federation::FederationCommand;
 pub use governance::*;
 pub use keys::*;
+pub use login::*;
 pub use reflex::*;
 pub use router::*;
 pub use sidecar::*;
@@ -324,6 +326,21 @@ pub enum Command {
         after_help = "Examples:\n  curl -H \"Authorization: Bearer $(kgents token)\" http://127.0.0.1:8420/v1/agents\n  kgents token --agent planner --ttl 10m"
     )]
     Token(TokenArgs),
+    /// Log in to a mesh with single sign-on
+    ///
+    /// The login is saved in the data folder. Later commands use that mesh, unless the folder has a
+    /// mesh of its own; then select it with --server.
+    #[command(after_help = "Examples:\n  kgents login https://mesh.example")]
+    Login(LoginArgs),
+    /// Delete the saved login, and have the issuer revoke it
+    #[command(after_help = "Examples:\n  kgents logout")]
+    Logout,
+    /// Log in at an MCP server that needs your own account, or list those servers
+    #[command(after_help = "Examples:\n  kgents connect\n  kgents connect tickets")]
+    Connect(ConnectArgs),
+    /// Delete your login at an MCP server
+    #[command(after_help = "Examples:\n  kgents disconnect tickets")]
+    Disconnect(NameArgs),
     /// Create, list and revoke API keys (long-lived bearer tokens)
     #[command(
         subcommand,

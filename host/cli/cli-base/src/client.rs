@@ -75,6 +75,9 @@ pub enum ConnectError {
     /// The mesh's database cannot be used.
     #[error(transparent)]
     State(Failure),
+    /// The saved login has ended, or cannot be refreshed.
+    #[error(transparent)]
+    Login(Failure),
     /// Signing a token with the mesh's key failed.
     #[error("cannot issue a token")]
     Token(#[source] kgents_identity::Error),
@@ -278,7 +281,7 @@ impl From<ConnectError> for Failure {
             }
             ConnectError::DataDir { .. } => Self::new(Exit::Failed, "DATA_DIR", message)
                 .hint("choose another folder with --data or KGENTS_DATA"),
-            ConnectError::State(failure) => failure,
+            ConnectError::State(failure) | ConnectError::Login(failure) => failure,
             ConnectError::Token(_) => Self::new(Exit::Failed, "TOKEN", message).hint(CHECK),
             ConnectError::Client(error) => error.into(),
         }

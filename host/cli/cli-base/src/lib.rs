@@ -5,6 +5,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod audit;
+pub mod browser;
 pub mod client;
 pub mod clock;
 mod context;
@@ -12,6 +13,7 @@ pub mod exit;
 pub mod input;
 pub mod output;
 pub mod remote;
+pub mod saved_login;
 pub mod signal;
 pub mod state;
 

@@ -1,7 +1,7 @@
 //! Connects commands to a mesh that is not the local one: by URL and token, or through the
 //! Kubernetes API server with the user's kubeconfig.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use kgents_client::Client;
@@ -10,6 +10,7 @@ use kgents_kubernetes_api::{ADMIN_PORT, Error, MESH_PORT, forward, login};
 
 use crate::client::{ConnectError, Mesh};
 use crate::exit::{Exit, Failure};
+use crate::saved_login::{self, SavedLogin};
 use kgents_config::run::Run;
 
 /// The namespace that the documentation installs the chart in.
@@ -46,6 +47,13 @@ pub enum Target {
         token_file: Option<PathBuf>,
         /// The token, if there is no file.
         token: Option<String>,
+    },
+    /// The mesh of `kgents login`.
+    LoggedIn {
+        /// Without a trailing slash.
+        url: String,
+        /// The folder with the login.
+        data_dir: PathBuf,
     },
     /// A mesh in a Kubernetes cluster.
     Cluster {
@@ -104,13 +112,35 @@ impl Target {
         }
     }
 
+    /// Applies the saved login if no mesh is `selected`, or its own mesh is, without a token.
+    ///
+    /// # Errors
+    /// When the login cannot be read.
+    pub fn or_logged_in(selected: Option<Self>, data_dir: &Path) -> Result<Option<Self>, Failure> {
+        let wanted = match &selected {
+            None if saved_login::is_default(data_dir) => None,
+            Some(Self::Server {
+                url,
+                token_file: None,
+                token: None,
+            }) => Some(url),
+            _ => return Ok(selected),
+        };
+        let url = SavedLogin::read(data_dir)?.map(|login| login.server);
+        let url = url.filter(|url| wanted.is_none_or(|wanted| wanted == url));
+        let data_dir = data_dir.to_owned();
+        Ok(url.map(|url| Self::LoggedIn { url, data_dir }).or(selected))
+    }
+
     /// For a cluster, forwards the nucleus's ports and logs in.
     ///
     /// # Errors
     /// When the cluster or the nucleus refuses, or cannot be reached.
     pub async fn connect(self) -> Result<Remote, Failure> {
         let (listen, admin, login) = match &self {
-            Self::Server { url, .. } => (url.clone(), String::new(), None),
+            Self::Server { url, .. } | Self::LoggedIn { url, .. } => {
+                (url.clone(), String::new(), None)
+            }
             Self::Cluster { context, namespace } => {
                 let client = kgents_kubernetes_api::connect(Some(context)).await?;
                 let (listen, admin) = tokio::try_join!(
@@ -136,6 +166,11 @@ impl Target {
     pub fn arguments(&self) -> Vec<String> {
         let pair = |flag: &str, value: &str| [flag.to_owned(), value.to_owned()];
         match self {
+            Self::LoggedIn { url, data_dir } => [
+                pair("--server", url),
+                pair("--data", &data_dir.to_string_lossy()),
+            ]
+            .concat(),
             Self::Cluster { context, namespace } => {
                 [pair("--context", context), pair("--namespace", namespace)].concat()
             }
@@ -154,7 +189,7 @@ impl Remote {
     /// Returns the bearer token for the mesh.
     ///
     /// # Errors
-    /// When the token file cannot be read.
+    /// When the token file cannot be read, or the saved login has ended.
     pub fn token(&self) -> Result<Option<String>, ConnectError> {
         let login = self.login.as_ref();
         let token = match &self.target {
@@ -169,6 +204,9 @@ impl Remote {
                 })?)
             }
             Target::Server { token, .. } => token.clone(),
+            Target::LoggedIn { url, data_dir } => {
+                Some(SavedLogin::token(data_dir, url).map_err(ConnectError::Login)?)
+            }
             Target::Cluster { .. } => login.map(|login| login.user.token.clone()),
         };
         Ok(token.map(|token| token.trim().to_owned()))

@@ -16,9 +16,15 @@ use crate::{snapshots, swap};
 const AUDIT: &str = "audit";
 /// Folders with keys. They are read after the audit trail, so that every event's key is included.
 const KEYS: [&str; 2] = ["identity", "subjects"];
-/// Files that are not backed up: caches, state that only the running process needs, and approvals,
-/// which a restore would make usable again.
-const LEFT_OUT: [&str; 4] = ["vectors.redb", "report.cache", RUN_FILE, "approvals"];
+/// Files that are not backed up: caches, state that only the running process needs, and approvals
+/// and users' tokens, which a restore would make usable again.
+const LEFT_OUT: [&str; 5] = [
+    "vectors.redb",
+    "report.cache",
+    RUN_FILE,
+    "approvals",
+    "connections",
+];
 
 /// Writes an archive to `file`, atomically and readable only by its owner.
 ///

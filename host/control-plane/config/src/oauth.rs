@@ -1,5 +1,7 @@
 //! `oauth` in mesh.yaml: an external authorization server.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +50,28 @@ pub struct OAuth {
     #[serde(default = "prefix")]
     #[schemars(length(max = 64))]
     pub prefix: String,
+    /// Single sign-on for the console and `kgents login`; off by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<Login>,
+}
+
+/// The mesh's OpenID Connect client at the issuer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Login {
+    /// The client's id.
+    #[schemars(length(min = 1))]
+    pub client_id: String,
+    /// A file with the client's secret, relative to this folder; none for a public client.
+    #[serde(default)]
+    pub secret_file: Option<String>,
+    /// The scopes to request besides `openid`. By default `oauth.scopes`, and those of `profile`,
+    /// `email`, `groups` and, for `kgents login`, `offline_access` that the issuer lists.
+    #[serde(default)]
+    pub scopes: Option<Vec<String>>,
+    /// Further parameters of the authorization request, such as Auth0's `audience`.
+    #[serde(default)]
+    pub parameters: BTreeMap<String, String>,
 }
 
 fn subject() -> String {

@@ -62,6 +62,7 @@ fn credential_files(all: Option<&mut CredentialList>) -> impl Iterator<Item = &m
         Credentials::Header(header) => header.file.as_mut(),
         Credentials::ClientCredentials(client) => client.secret_file.as_mut(),
         Credentials::TokenExchange(exchange) => exchange.secret_file.as_mut(),
+        Credentials::AuthorizationCode(login) => login.secret_file.as_mut(),
         Credentials::Svid | Credentials::BearerEnv(_) => None,
     })
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Callers beyond the tracking limit are counted together under this name.
-const OTHERS: &str = "(others)";
+pub const OTHERS: &str = "(others)";
 
 /// One account's balance in its current window. A transfer changes the limit of every later
 /// window too, like a grant.

@@ -18,7 +18,7 @@ mod models;
 mod shares;
 mod window;
 
-pub use account::Account;
+pub use account::{Account, OTHERS};
 pub use entry::Entry;
 pub use error::Error;
 pub use hierarchy::{DEPTH_MAX, Terms};

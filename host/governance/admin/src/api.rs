@@ -5,6 +5,9 @@ use kgents_approvals::{Approval, ApprovalList, Decision as ApprovalDecision};
 use kgents_compliance::Report;
 use kgents_compliance::tree::Tree as RequestTree;
 use kgents_config::policy_tests::Question as PolicyQuestion;
+use kgents_login::connections::{
+    Connection, ConnectionList, ConnectionRequest, Disconnected, LoginPage, LoginRedirect,
+};
 use kgents_ports::{Action, bug};
 use kgents_proposals::{Draft as ProposalDraft, Proposal, ProposalList};
 use kgents_status::Status as MeshStatus;
@@ -16,7 +19,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::monitor::{
-    BudgetList, CallRecords, Found as EventList, StoppedRequest, TrailChunk, TrailFileList,
+    BudgetList, CallRecords, Found as EventList, Member, StoppedRequest, TrailChunk, TrailFileList,
 };
 use crate::retention::{ErasureRequest, ErasureResponse, HoldList, NewHold};
 use crate::review::access::{AccessQuestion, AccessReport, GrantChange, NewGrant};

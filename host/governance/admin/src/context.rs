@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kgents_audit::DecisionOutcome;
+use kgents_directory::Agent;
 use kgents_exchange::{Exchange, Interaction, Notice};
 use kgents_ports::affinity::Affinity;
 use kgents_ports::bug;
@@ -14,6 +15,7 @@ use kgents_ports::principal::{Principal, PrincipalKind};
 use kgents_ports::{Action, Answer, CallContext, Effects, PolicyDecision, PolicyRequest, Resource};
 use kgents_storage_backend::State;
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
+use kgents_upstream::dial::LoginServer;
 
 pub use kgents_status::Peer;
 
@@ -93,6 +95,34 @@ impl AdminContext {
     /// Returns the mesh's SPIFFE trust domain.
     pub fn trust_domain(&self) -> &str {
         &self.trust_domain
+    }
+
+    /// Returns the agent of this name, if it is an MCP server that needs each user's own login.
+    pub(crate) fn login_server(&self, name: &str) -> Option<LoginServer> {
+        LoginServer::of(self.exchange.catalog.directory().agent(name)?)
+    }
+
+    /// Returns those of the wanted agents that the caller may both see and call.
+    pub(crate) fn usable_agents(
+        &self,
+        principal: &Principal,
+        is_wanted: impl Fn(&Agent) -> bool,
+    ) -> Result<Vec<Arc<Agent>>, Failure> {
+        let directory = self.exchange.catalog.directory();
+        let agents: Vec<_> = directory
+            .agents()
+            .filter(|agent| is_wanted(agent))
+            .collect();
+        let requests = agents.iter().flat_map(|agent| {
+            [Action::List, Action::Invoke]
+                .map(|action| PolicyRequest::new(action, Resource::Agent(agent)))
+        });
+        let decisions = self
+            .exchange
+            .evaluate_all(principal, &Vec::from_iter(requests))?;
+        let usable = (agents.iter().zip(decisions.chunks(2)))
+            .filter(|(_, both)| both.iter().all(|decision| decision.allowed));
+        Ok(usable.map(|(agent, _)| Arc::clone(agent)).collect())
     }
 
     /// Requires `action` on the mesh, and notes the decision in the interaction.

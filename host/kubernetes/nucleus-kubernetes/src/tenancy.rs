@@ -63,10 +63,12 @@ impl Tenancy<'_> {
             return Ok(());
         }
         let mesh = self.settings.namespace.get();
-        if card.credentials.iter().any(|one| *one != Credentials::Svid) {
+        let is_allowed = |one: &Credentials| *one == Credentials::Svid || one.is_automatic_login();
+        if !card.credentials.iter().all(is_allowed) {
             return refuse(format!(
-                "spec.credentials: only `svid` is allowed outside the namespace `{mesh}`, since \
-                 the others read the mesh's secrets"
+                "spec.credentials: only `svid` is allowed outside the namespace `{mesh}`, and \
+                 `authorizationCode` with at most `scope` and `listAs`; the others use the mesh's \
+                 secrets or clients"
             ));
         }
         match card.interfaces.iter().find(|one| !self.may_call(&one.url)) {

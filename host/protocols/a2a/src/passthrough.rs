@@ -22,6 +22,8 @@ pub const CALLED: HeaderName = HeaderName::from_static("kgents-host");
 pub const DIGEST: HeaderName = HeaderName::from_static("kgents-gateway-digest");
 /// The web console's path.
 pub const CONSOLE_PATH: &str = "/ui";
+/// The path prefix of single sign-on and of OAuth redirects. These requests have no token.
+pub const LOGIN_PREFIX: &str = "/login/";
 
 /// The MCP server that a client addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

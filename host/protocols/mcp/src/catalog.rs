@@ -48,18 +48,22 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// Fetches a server's lists. Fails if discovery or a declared list fails.
-    pub async fn read(service: &dyn Service) -> Result<Self, Fault> {
-        let about = ask(service, "server/discover", Object::default()).await?;
-        let has = about.object("capabilities");
+    /// Fetches a server's description and its tools.
+    pub async fn read_tools(service: &dyn Service) -> Result<Self, Fault> {
         let mut offer = Self {
-            about,
+            about: ask(service, "server/discover", Object::default()).await?,
             ..Self::default()
         };
-        let left_out = &mut offer.left_out;
-        if has.has("tools") {
-            offer.tools = list_all(service, "tools/list", "tools", left_out).await?;
+        if offer.about.object("capabilities").has("tools") {
+            offer.tools = list_all(service, "tools/list", "tools", &mut offer.left_out).await?;
         }
+        Ok(offer)
+    }
+
+    /// Fetches a server's lists. Fails if discovery or a declared list fails.
+    pub async fn read(service: &dyn Service) -> Result<Self, Fault> {
+        let mut offer = Self::read_tools(service).await?;
+        let (has, left_out) = (offer.about.object("capabilities"), &mut offer.left_out);
         if has.has("prompts") {
             offer.prompts = list_all(service, "prompts/list", "prompts", left_out).await?;
         }

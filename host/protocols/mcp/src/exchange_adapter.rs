@@ -205,7 +205,7 @@ pub(crate) fn tool_event(piece: Result<Payload, Failure>) -> Event {
 }
 
 /// Formats a failure for a model, with its hint and its retry time.
-pub(crate) fn failure_text(failure: &Failure) -> String {
+pub fn failure_text(failure: &Failure) -> String {
     let mut facts = failure.metadata.iter();
     let seconds = facts.find(|(name, _)| name == RETRY_AFTER_FACT);
     let retry = seconds.map(|(_, seconds)| format!("try again in {seconds} s"));

@@ -11,7 +11,7 @@
 //! - HTTP: [`origin_check`], [`header_params`], [`header_annotations`], [`reply`];
 //! - server: [`modern`], [`legacy`], [`endpoint`];
 //! - sessions across restarts: `session_files`, `session_state`;
-//! - client: [`remote`], [`catalog`], [`item`], `backoff`;
+//! - client: [`remote`], [`catalog`], [`item`], [`unconnected`], `backoff`;
 //! - the mesh: [`message_to_tool_call`], [`exchange_adapter`], [`mesh`].
 //!
 //! Design:
@@ -44,6 +44,7 @@ mod schema;
 mod session_files;
 mod session_state;
 pub mod trace;
+pub mod unconnected;
 pub mod version;
 
 pub use ask::{Ask, Client, Event, Events, Service};

@@ -13,6 +13,7 @@ mod feedback;
 mod forwarding;
 mod inference;
 pub mod json;
+pub mod login;
 mod mcp;
 mod payload;
 mod protocol;

@@ -169,6 +169,7 @@ pub async fn start(
         subjects: nucleus.subjects.clone(),
         trainer: Arc::clone(&nucleus.trainer),
         pheromones: Arc::clone(&nucleus.pheromones),
+        connections: Arc::clone(&nucleus.connections),
         push: Arc::clone(&nucleus.push),
         reflexes: Arc::clone(&nucleus.reflexes),
         routing: Arc::clone(&nucleus.routing),

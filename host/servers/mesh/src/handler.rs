@@ -39,6 +39,7 @@ pub fn build(config: &Config, run: &Run, layers: &Layers) -> HttpHandler {
     handler.mcp.sessions = Sessions::saved_in(layers.nucleus.session_files.clone());
     handler.sidecars = Some(Arc::clone(&layers.sidecars) as _);
     handler.gateways = Arc::clone(&layers.gateways);
+    handler.login = Some(Arc::clone(&layers.nucleus.login) as _);
     handler.console = Some(kgents_listener::console::file);
     let (reflexes, loader) = (
         Arc::clone(&layers.nucleus.reflexes),
@@ -84,6 +85,7 @@ pub fn for_calls(
         sidecars: None,
         agent: None,
         console: None,
+        login: None,
         reflex_status: None,
         database_problem: None,
     }

@@ -242,32 +242,36 @@ impl Inspector {
                 ..problem
             });
         }
-        let (message, fix) =
-            if agent.card.is_server() && !agent.is_remote() && status.tools.is_none() {
-                (
-                    with_lines(
-                        format!("`{name}` has not listed its tools yet"),
-                        status.output,
-                    ),
-                    "wait for it to start",
-                )
-            } else if matches!(agent.status(), Status::Failed | Status::Degraded) {
-                let (status, reason) = (agent.status().name(), self.health.reason(agent));
-                (
-                    format!("`{name}` is {status}: {reason}"),
-                    "start it, or remove it from the mesh",
-                )
-            } else if !status.left_out.is_empty() {
-                (
-                    with_lines(
-                        format!("`{name}` lists items that were skipped:"),
-                        status.left_out,
-                    ),
-                    "correct them in the server",
-                )
-            } else {
-                return None;
-            };
+        let (message, fix) = if status.awaits_login && status.tools.is_none() {
+            (
+                format!("`{name}` lists its tools once a user has connected"),
+                "run `kgents connect NAME`",
+            )
+        } else if agent.card.is_server() && !agent.is_remote() && status.tools.is_none() {
+            (
+                with_lines(
+                    format!("`{name}` has not listed its tools yet"),
+                    status.output,
+                ),
+                "wait for it to start",
+            )
+        } else if matches!(agent.status(), Status::Failed | Status::Degraded) {
+            let (status, reason) = (agent.status().name(), self.health.reason(agent));
+            (
+                format!("`{name}` is {status}: {reason}"),
+                "start it, or remove it from the mesh",
+            )
+        } else if !status.left_out.is_empty() {
+            (
+                with_lines(
+                    format!("`{name}` lists items that were skipped:"),
+                    status.left_out,
+                ),
+                "correct them in the server",
+            )
+        } else {
+            return None;
+        };
         Some(warning(Subject::Agents, message, fix))
     }
 }
@@ -280,6 +284,7 @@ fn unset_variable(credentials: &Credentials) -> Option<String> {
         Credentials::Header(header) => header.env.as_ref().map(reference).or(header.value.clone()),
         Credentials::ClientCredentials(client) => client.secret_env.as_ref().map(reference),
         Credentials::TokenExchange(exchange) => exchange.secret_env.as_ref().map(reference),
+        Credentials::AuthorizationCode(login) => login.secret_env.as_ref().map(reference),
         Credentials::Svid | Credentials::BearerFile(_) => None,
     };
     expand(&text?, |name| {

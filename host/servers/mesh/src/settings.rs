@@ -65,6 +65,7 @@ pub(crate) fn nucleus(
         cluster: config.mesh.cluster.get().to_owned(),
         anonymous: config.mesh.anonymous == Anonymous::Allow,
         issuer: oauth::settings(config, addresses.public)?,
+        sign_on: oauth::sign_on(config)?,
         reached_at: reached_at(config, addresses.public),
         notify: allow(&config.mesh.notifications.allow, addresses),
         allow: allow(&config.mesh.upstreams.allow, addresses),

@@ -196,6 +196,7 @@ impl Wiring {
             sidecars: None,
             agent: None,
             console: None,
+            login: None,
             reflex_status: None,
             database_problem: None,
         })

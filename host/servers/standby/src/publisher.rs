@@ -175,7 +175,11 @@ impl Publisher {
             let item = WholeAgent {
                 is_for_leader: is_for_leader(agent, offer.as_ref()),
                 interfaces: agent.card.interfaces.clone(),
-                credentials: agent.card.credentials.clone(),
+                // Only the leader uses a login, and a standby of an earlier release cannot read one.
+                credentials: match agent.card.user_login() {
+                    Some(_) => Vec::new(),
+                    None => agent.card.credentials.clone(),
+                },
                 item: AgentItem::of(agent, std::iter::empty(), offer),
             };
             let key = format!("{}{}", messages::AGENT, agent.name);
@@ -204,11 +208,13 @@ impl Publisher {
     }
 }
 
-/// Whether an agent's calls need the leader's programs, sessions, subject keys or other clusters.
+/// Whether an agent's calls need the leader's programs, sessions, users' tokens, subject keys or
+/// other clusters.
 fn is_for_leader(agent: &Agent, offer: Option<&Payload>) -> bool {
     agent.is_builtin()
         || agent.is_remote()
         || agent.card.program.is_some()
+        || agent.card.user_login().is_some()
         || agent.card.labels.contains_key(SUBJECT_LABEL)
         || (agent.card.is_server() && offer.is_none_or(Offer::needs_session))
 }

@@ -338,6 +338,9 @@ fn may_serve(head: &http::request::Parts) -> bool {
     if grpc::is_grpc(headers) {
         return path.starts_with(grpc::PATH);
     }
+    if path.starts_with(passthrough::LOGIN_PREFIX) {
+        return false;
+    }
     if passthrough::is_passed(path) {
         return matches!(
             passthrough::server(path),

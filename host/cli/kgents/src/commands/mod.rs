@@ -22,7 +22,6 @@ mod proposals;
 mod requests;
 mod state;
 mod status;
-mod ui;
 
 mod progress;
 mod reflex;
@@ -34,7 +33,9 @@ mod token;
 
 use std::path::Path;
 
-use kgents_agent_commands::{access, agents, ask, language_model, model, route, tasks};
+use kgents_agent_commands::{
+    access, agents, ask, connect, language_model, login, model, route, tasks, ui,
+};
 pub use kgents_cli_base::Context;
 pub use kgents_cli_base::exit::failure_of;
 
@@ -89,6 +90,8 @@ pub const fn mesh_access(command: &Command) -> MeshAccess {
         | Command::Sidecars(_)
         | Command::Token(_)
         | Command::Keys(_)
+        | Command::Connect(_)
+        | Command::Disconnect(_)
         | Command::Access(_)
         | Command::Pheromones(_)
         | Command::Reflex(Reflex::Explain(_) | Reflex::Forget(_))
@@ -104,8 +107,10 @@ pub async fn run(
     target: Option<Target>,
 ) -> Result<Exit, Failure> {
     match (mesh_access(&command), target.clone()) {
-        (MeshAccess::Remote, Some(target)) => {
-            context.remote = Some(Box::pin(target.connect()).await?)
+        (MeshAccess::Remote, selected) => {
+            if let Some(target) = Target::or_logged_in(selected, &context.data_dir)? {
+                context.remote = Some(Box::pin(target.connect()).await?);
+            }
         }
         (MeshAccess::DataFolder, Some(_)) => {
             let message = "this command reads the data folder, so it cannot use a remote mesh";
@@ -157,6 +162,10 @@ pub async fn run(
         Command::Approvals(command) => approvals::run(command, context).await,
         Command::Inject(args) => inject::run(&args, context, target).await,
         Command::Token(args) => token::run(&args, context),
+        Command::Login(args) => login::login(&args, context, target).await,
+        Command::Logout => login::logout(context).await,
+        Command::Connect(args) => connect::connect(&args, context).await,
+        Command::Disconnect(args) => connect::disconnect(&args, context).await,
         Command::Keys(command) => keys::run(command, context).await,
         Command::Access(command) => access::run(command, context).await,
         Command::Pheromones(command) => pheromones::run(command, context).await,

@@ -14,7 +14,7 @@ use crate::clock;
 use crate::config::run::{self, Found};
 use crate::config::{self, MeshFile, folder};
 use crate::exit::{Exit, Failure};
-use crate::remote::Remote;
+use crate::remote::{Remote, Target};
 
 #[derive(Serialize)]
 struct Token {
@@ -86,8 +86,16 @@ fn print_login_token(
 ) -> Result<Exit, Failure> {
     let chosen = [&args.user, &args.agent, &args.gateway, &args.audience];
     let is_own = chosen.iter().all(|one| one.is_none()) && args.groups.is_empty();
+    if is_own && matches!(remote.target, Target::LoggedIn { .. }) {
+        let token = remote.token()?.unwrap_or_default();
+        context
+            .output
+            .show(&serde_json::json!({ "token": token }), |_| token.clone());
+        return Ok(Exit::Done);
+    }
     let Some(login) = remote.login.as_ref().filter(|_| is_own) else {
-        let message = "a remote mesh issues only your own token, and only with --context";
+        let message =
+            "a remote mesh issues only your own token, and only with --context or a login";
         return Err(Failure::new(Exit::Usage, "TOKEN", message)
             .hint("for others: kubectl -n kgents exec svc/kgents -- kgents token --user NAME"));
     };

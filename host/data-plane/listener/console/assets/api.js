@@ -22,10 +22,13 @@ function parse(text) {
 /** Moves a token from the URL's fragment to this tab's storage. @returns {string | null} */
 export function token() {
   if (location.hash.startsWith("#token=")) {
-    const [own, gateway] = location.hash.slice("#token=".length).split("&gateway=");
+    const [tokens, page = "/"] = location.hash.slice("#token=".length).split("&page=");
+    const [own, gateway] = tokens.split("&gateway=");
+    sessionStorage.removeItem("refresh");
+    sessionStorage.setItem("from-link", "yes");
     sessionStorage.setItem("token", own ?? "");
     sessionStorage.setItem("gateway", gateway ?? "");
-    history.replaceState(null, "", "#/");
+    history.replaceState(null, "", `#/${page.slice(1)}`);
   }
   return sessionStorage.getItem("token");
 }
@@ -38,10 +41,38 @@ function asGateway() {
 
 /** Stores or removes the token, and shows the matching page. @param {string | null} value */
 export function setToken(value) {
+  for (const name of ["refresh", "from-link"]) sessionStorage.removeItem(name);
   if (value) sessionStorage.setItem("token", value);
   else sessionStorage.removeItem("token");
   dispatchEvent(new Event("hashchange"));
 }
+
+/** Stores the tokens of single sign-on. @param {Json} session */
+export function setSession({ token: value, refresh_token, refresh_in_ms }) {
+  sessionStorage.setItem("token", value);
+  if (refresh_token) sessionStorage.setItem("refresh", JSON.stringify({ refresh_token, due_ms: Date.now() + refresh_in_ms }));
+}
+
+/** @type {Promise<void> | undefined} */
+let refreshing;
+
+/** Refreshes the token of single sign-on if that is due. Concurrent requests share one refresh. */
+function refreshIfDue() {
+  const stored = sessionStorage.getItem("refresh");
+  const { refresh_token, due_ms } = JSON.parse(stored ?? "{}");
+  if (Date.now() >= due_ms) {
+    refreshing ??= signOn("refresh", { refresh_token })
+      // The user may have logged out meanwhile.
+      .then((session) => void (sessionStorage.getItem("refresh") === stored && setSession(session)))
+      // During an outage the old token may still be valid.
+      .catch((error) => (error.cause === 401 ? Promise.reject(error) : undefined))
+      .finally(() => (refreshing = undefined));
+  }
+  return refreshing;
+}
+
+/** @param {string} path below `/login/` @param {Json} [body] @returns {Promise<Json>} */
+export const signOn = async (path, body) => (await request(`login/${path}`, { body })).json();
 
 /** The message and hint of an error of the REST API, A2A or MCP. @param {Json} error */
 export const describe = (error) => [error.message, error.hint ?? error.details?.[0]?.metadata?.hint].filter(Boolean).join("; ");
@@ -52,6 +83,7 @@ export const describe = (error) => [error.message, error.hint ?? error.details?.
  * @param {{method?: string, body?: Json, headers?: Record<string, string>, signal?: AbortSignal}} options
  */
 export async function request(path, { body, method = body ? "POST" : "GET", headers, signal = AbortSignal.timeout(TIMEOUT_MS) }) {
+  if (!path.startsWith("login/")) await refreshIfDue();
   const response = await fetch(`../${path}`, {
     method,
     headers: { Authorization: `Bearer ${token()}`, "Content-Type": "application/json", ...asGateway(), ...headers },

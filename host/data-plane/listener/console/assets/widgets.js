@@ -33,7 +33,7 @@ export const submitted = (handle) => (/** @type {SubmitEvent} */ event) => {
 };
 
 const TONES = {
-  good: ["healthy", "live", "merged", "allowed", "running", "low", "passed", "decided", "approved", "used", "completed", "active"],
+  good: ["healthy", "live", "merged", "allowed", "running", "low", "passed", "decided", "approved", "used", "completed", "active", "connected"],
   bad: ["failed", "denied", "rejected", "unavailable", "rollingback", "stopped", "high", "critical", "used up", "revoked"],
   dim: ["unknown", "expired", "superseded", "undecided", "cancelled", "canceled"],
 };

@@ -5,6 +5,7 @@ mod body;
 pub mod console;
 mod gateways;
 mod grpc;
+pub mod login;
 mod mcp;
 mod mcp_context;
 mod metrics;
@@ -91,6 +92,8 @@ pub struct HttpHandler {
     pub agent: Option<String>,
     /// The files of the web console.
     pub console: Option<console::Files>,
+    /// Serves single sign-on and OAuth redirects.
+    pub login: Option<Arc<dyn login::Routes>>,
 }
 
 /// Selects the handler for a request, and may modify the request.
@@ -157,6 +160,11 @@ impl HttpHandler {
             && request.uri().path().starts_with(peers::SIDECAR_PREFIX)
         {
             return Arc::clone(routes).answer(self, request).await;
+        }
+        if let Some(routes) = &self.login
+            && request.uri().path().starts_with(passthrough::LOGIN_PREFIX)
+        {
+            return pin_in_place(|| login::answer(self, &**routes, request)).await;
         }
         if let Some(page) = self
             .console

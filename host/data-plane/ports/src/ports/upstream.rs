@@ -65,6 +65,9 @@ pub struct ServerStatus {
     pub output: Vec<String>,
     /// Tools and other items that were left out of its lists, each with the reason.
     pub left_out: Vec<String>,
+    /// Whether the server needs a user's own login, and no connection can list its tools.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_login: bool,
 }
 
 /// Calls agents.
@@ -80,6 +83,19 @@ pub trait Upstream: Send + Sync {
         operation: &'a Operation,
         call_context: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>>;
+
+    /// Checks that the original caller has logged in at `agent`, if the operation needs that.
+    ///
+    /// # Errors
+    /// `Denied`, with the link at which she connects.
+    fn check_connection(
+        &self,
+        _agent: &Agent,
+        _operation: &Operation,
+        _trace: &TraceContext,
+    ) -> Result<(), Failure> {
+        Ok(())
+    }
 
     /// The replicas that could get this operation; empty unless there are several.
     fn replicas(&self, _agent: &Agent, _operation: &Operation) -> Vec<ReplicaId> {

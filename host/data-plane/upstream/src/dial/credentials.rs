@@ -157,7 +157,9 @@ impl CredentialProvider {
         }
         for credentials in callee.credentials {
             let made = match credentials {
-                Credentials::ClientCredentials(_) | Credentials::TokenExchange(_) => continue,
+                Credentials::ClientCredentials(_)
+                | Credentials::TokenExchange(_)
+                | Credentials::AuthorizationCode(_) => continue,
                 Credentials::Svid => self.svid(callee, now_ms),
                 stored => stored_header(stored),
             };
@@ -238,7 +240,10 @@ pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
             };
             Ok((name, sensitive(&secret)?))
         }
-        Credentials::Svid | Credentials::ClientCredentials(_) | Credentials::TokenExchange(_) => {
+        Credentials::Svid
+        | Credentials::ClientCredentials(_)
+        | Credentials::TokenExchange(_)
+        | Credentials::AuthorizationCode(_) => {
             Err("its credentials need an issued token".to_owned())
         }
     }
@@ -295,7 +300,7 @@ fn non_empty(secret: &str) -> Result<String, String> {
 }
 
 /// Reads a secret from `file`, or else from the variable `env`.
-pub(super) fn secret(file: Option<&str>, env: Option<&str>) -> Result<String, String> {
+pub fn secret(file: Option<&str>, env: Option<&str>) -> Result<String, String> {
     match (file, env) {
         (Some(path), _) => read_secret(path),
         (None, Some(name)) => env_secret(name),

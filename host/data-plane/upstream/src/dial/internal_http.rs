@@ -1,11 +1,12 @@
 //! HTTP client for services whose URL the operator configured. `upstreams.allow` does not
-//! apply: it restricts the URLs in untrusted agent cards.
+//! apply: it restricts the URLs in untrusted agent cards. For other URLs, pass an allowlist.
 
 use super::connect::HttpVersion;
 use super::pool::{Error, Outgoing, Pool, PoolLimits};
+use super::webhook::is_forbidden;
 use super::{Allow, Rule, connect, default_headers};
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, Method, Response, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use kgents_http_client::{Roots, client_config};
 use rustls::ClientConfig;
@@ -19,6 +20,9 @@ pub enum PostError {
     /// The URL is invalid, or the connection could not be established.
     #[error("{0}")]
     Unreachable(String),
+    /// The client's allowlist forbids the address.
+    #[error("{0}")]
+    Forbidden(String),
     /// The connection closed mid-response, or the response is not HTTP.
     #[error("the connection was lost")]
     Broken,
@@ -56,7 +60,23 @@ impl InternalHttpClient {
             Rule::Net(IpNet::V4(Ipv4Net::default())),
             Rule::Net(IpNet::V6(Ipv6Net::default())),
         ];
-        let allow = Arc::new(Allow::new(all_addresses));
+        Self::build(Allow::new(all_addresses), connect, roots)
+    }
+
+    /// A client that reaches only the addresses in `allow`.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up at all.
+    pub fn within(allow: Allow, connect: Duration) -> std::io::Result<Self> {
+        Self::build(allow, connect, None)
+    }
+
+    fn build(
+        allow: Allow,
+        connect: Duration,
+        roots: Option<ClientConfig>,
+    ) -> std::io::Result<Self> {
+        let allow = Arc::new(allow);
         let connector = connect::connector_with_roots(
             Arc::clone(&allow),
             connect,
@@ -66,6 +86,23 @@ impl InternalHttpClient {
         Ok(Self {
             pool: Pool::new(connector, allow, PoolLimits::default()),
         })
+    }
+
+    /// Sends a request and reads a response of at most `bytes_max`. Has no timeout.
+    pub async fn send(
+        &self,
+        request: Request<Bytes>,
+        bytes_max: usize,
+    ) -> Result<Response<Bytes>, PostError> {
+        let (head, body) = request.into_parts();
+        let outgoing = Outgoing {
+            method: head.method,
+            headers: head.headers,
+            body,
+            pod: None,
+        };
+        self.request(head.uri.to_string(), outgoing, bytes_max)
+            .await
     }
 
     /// Posts `body` and reads a response of at most `bytes_max`. Has no timeout.
@@ -128,6 +165,7 @@ impl InternalHttpClient {
         };
         let mut reply = result.map_err(|error| match error {
             Error::Broken(_) => PostError::Broken,
+            error if is_forbidden(&error) => PostError::Forbidden(chain(&error)),
             error => PostError::Unreachable(chain(&error)),
         })?;
         let mut body = BytesMut::new();

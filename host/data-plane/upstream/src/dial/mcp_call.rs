@@ -4,6 +4,7 @@ use super::UpstreamClient;
 use super::backends::Backend;
 use super::credentials::Callee;
 use super::failures::timed_out;
+use super::user_login::LoginServer;
 use futures_util::stream::StreamExt;
 use http::HeaderMap;
 use kgents_directory::Agent;
@@ -11,13 +12,18 @@ use kgents_mcp::catalog::Offer;
 use kgents_mcp::exchange_adapter::{self, REFUSED_ITEM, REFUSED_TOOL, USER_TOKEN};
 use kgents_mcp::modern::LISTEN;
 use kgents_mcp::remote::Remote;
-use kgents_mcp::{Ask, Object, Service as _, message_to_tool_call, trace};
+use kgents_mcp::{Ask, Object, Service as _, message_to_tool_call, trace, unconnected};
 use kgents_ports::ownership::session;
-use kgents_ports::{Answer, CallContext};
+use kgents_ports::trace::TraceContext;
+use kgents_ports::{Answer, CallContext, Upstream as _};
 use kgents_types::resources::Credentials;
 use kgents_types::{Failure, FailureKind, Message, Operation, Payload};
 use serde_json::{Map, Value};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The time that the nucleus needs to record a new list. A pinned server's is hidden until then.
+const RECORDING_TIME: Duration = Duration::from_secs(2);
 
 const LISTING_METHODS: [&str; 6] = [
     "server/discover",
@@ -73,9 +79,13 @@ impl UpstreamClient {
                     .fact(USER_TOKEN, "UNAVAILABLE")
                     .undelivered()
             })?;
+            if client.is_err() && is_listing(&ask) && agent.card.user_login().is_some() {
+                return Ok(self.list_unconnected(agent, &ask));
+            }
             client.map_err(refused)?
         };
-        if let Some(offer) = self.servers.offer_for(agent, &listing, &ask).await {
+        let refresh = async { Box::pin(self.read_offer_at(agent, backend)).await };
+        if let Some(offer) = self.servers.offer_for(agent, &ask, refresh).await {
             let is_changed = matches!(operation, Operation::Mcp(call) if call.is_changed);
             if ask.client.is_legacy || is_changed {
                 // Clients of earlier revisions do not know of such headers, and a reflex outdates them.
@@ -102,6 +112,47 @@ impl UpstreamClient {
         Ok(Answer::Events(events.boxed()))
     }
 
+    /// Refuses a call whose user has not logged in at a server that needs that. Lists pass.
+    pub(super) fn admit_user(
+        &self,
+        agent: &Agent,
+        operation: &Operation,
+        trace: &TraceContext,
+    ) -> Result<(), Failure> {
+        match (self.check_user(agent, trace), operation) {
+            (Err(_), Operation::Mcp(call)) if is_listing(&exchange_adapter::ask(call)) => Ok(()),
+            (Err(failure), Operation::Mcp(call)) => Err(without_http_error(failure, call.acts())),
+            (checked, _) => checked,
+        }
+    }
+
+    fn check_user(&self, agent: &Agent, trace: &TraceContext) -> Result<(), Failure> {
+        let Some(server) = LoginServer::of(agent) else {
+            return Ok(());
+        };
+        let tokens = self.servers.user_tokens.as_ref();
+        let user = trace.hop.as_ref().and_then(|hop| hop.origin());
+        let Some((tokens, user)) = tokens.zip(user).filter(|_| !self.is_proxied(agent)) else {
+            let message = format!(
+                "`{}` needs each user's own login, whose tokens do not pass through sidecars",
+                agent.name
+            );
+            let failure = Failure::new(FailureKind::Denied, message).undelivered();
+            return Err(failure.hint("run the server without a sidecar"));
+        };
+        tokens.check(&server, user)
+    }
+
+    fn list_unconnected(&self, agent: &Agent, ask: &Ask) -> Answer {
+        let changes = self.servers.offer_changes(&agent.name);
+        let changes = changes.then(|()| tokio::time::sleep(RECORDING_TIME));
+        let offer = self.offer(agent);
+        let offer = offer.and_then(|offer| serde_json::from_slice(offer.as_bytes()).ok());
+        let offer = offer.unwrap_or_else(|| unconnected::placeholder(&agent.name));
+        let events = unconnected::answer(offer, ask, changes.boxed());
+        Answer::Events(events.map(exchange_adapter::piece).boxed())
+    }
+
     async fn call_tool(
         &self,
         agent: &Agent,
@@ -116,7 +167,7 @@ impl UpstreamClient {
         let offer = match self.servers.offer(agent) {
             Some(offer) => offer,
             None => {
-                let reading = self.servers.read(agent, &listing);
+                let reading = Box::pin(self.read_offer_at(agent, backend));
                 reading.await.map_err(Failure::undelivered)?
             }
         };
@@ -148,7 +199,13 @@ impl UpstreamClient {
             server: Some(&backend.interface.url),
             ..Callee::agent(agent, call_context)
         };
-        if callee.is_per_user() {
+        if let Some(server) = LoginServer::of(agent) {
+            // Here, so that an outage of the authorization server does not count against the replica.
+            let user = hop.and_then(|hop| hop.origin());
+            if let Some((tokens, user)) = self.servers.user_tokens.clone().zip(user) {
+                tokens.token(&server, user, None).await?;
+            }
+        } else if callee.is_per_user() {
             // An agent connects and lists tools before a user has called it.
             if is_listing && hop.is_none_or(|hop| hop.user_token.is_none()) {
                 return Ok(None);

@@ -1,21 +1,31 @@
 //! Sends HTTP requests to a remote MCP server, with the credentials configured for it.
 
 use super::chain_clients::LatestHop;
-use super::credentials::{Callee, CredentialProvider, Purpose};
+use super::credentials::{Callee, CredentialProvider, Purpose, bearer};
 use super::failures::user_rejected;
-use super::pool::{Error, Outgoing, Pool};
+use super::pool::{Error, Outgoing, Pool, Reply};
 use super::redirect;
+use super::token_mask::masked;
+use super::user_login::{LoginServer, UserTokens};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use kgents_mcp::remote::{Http, Sending};
 use kgents_mcp::{Fault, fault};
 use kgents_ports::clock::Clock;
+use kgents_ports::principal::Principal;
 use kgents_types::resources::Credentials;
 use kgents_types::{Failure, FailureKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+
+/// Hosted services often refuse a request without one.
+pub const USER_AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("kgents/", env!("CARGO_PKG_VERSION")));
+/// Part of the message for a server that has refused a request without credentials.
+pub const NEEDS_CREDENTIALS: &str =
+    "it requires credentials (--bearer-file, --bearer-env or --header of `kgents agents add`)";
 
 /// An HTTP client for one server.
 #[derive(Clone)]
@@ -32,6 +42,8 @@ pub(super) struct ServerClient {
     pub credentials: Vec<Credentials>,
     /// The chain of callers that all its requests are for, if it has one.
     pub chain: Option<LatestHop>,
+    /// Set if the server needs each user's own login.
+    pub login: Option<(Arc<LoginServer>, Arc<dyn UserTokens>)>,
 }
 
 impl ServerClient {
@@ -40,10 +52,6 @@ impl ServerClient {
         outgoing.pod = self.pod;
         // A GET only accompanies a request, and says nothing about it.
         let is_post = outgoing.method == Method::POST;
-        let not_sent = |why: &dyn std::fmt::Display| Fault {
-            is_undelivered: is_post,
-            ..unreachable(why)
-        };
         let hop = self.chain.as_ref().map(LatestHop::get);
         let callee = Callee {
             name: &self.name,
@@ -58,49 +66,112 @@ impl ServerClient {
             .secrets
             .add(&mut outgoing.headers, callee, now_ms)
             .await;
-        added.map_err(|failure| match failure.kind {
-            FailureKind::Denied => Fault {
-                is_undelivered: is_post,
-                ..forbidden(failure)
-            },
-            _ => not_sent(&failure),
-        })?;
+        added.map_err(|failure| no_credentials(failure, is_post))?;
+        if let Some((server, tokens)) = &self.login {
+            let user = hop.as_ref().and_then(|hop| hop.origin());
+            let user = user.ok_or_else(|| not_sent(&"it needs a user's login", is_post))?;
+            return Box::pin(self.send_as(user, server, tokens, url, outgoing)).await;
+        }
         let request = self.secrets.send(&self.pool, callee, now_ms, url, outgoing);
-        let reply = request.await.map_err(|error| match error {
-            Error::Broken(_) => unreachable(&error),
-            error => not_sent(&error),
-        })?;
-        let (status, headers) = (reply.status, reply.headers.clone());
-        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+        let reply = request.await.map_err(|error| failed(&error, is_post))?;
+        if is_refusal(reply.status) {
             if callee.is_per_user() {
                 return Err(forbidden(user_rejected(&self.name)));
             }
             return Err(unreachable(&match self.credentials.as_slice() {
-                [] => {
-                    "it requires credentials (--bearer-file, --bearer-env or --header of \
-                     `kgents agents add`)"
-                }
+                [] => NEEDS_CREDENTIALS,
                 all if all.iter().any(Credentials::is_per_user) => {
                     "it does not list its tools without a user (see `listAsClient` of `tokenExchange`)"
                 }
                 _ => "it rejected the mesh's credentials",
             }));
         }
-        if let Some(to) = redirect::target(&reply) {
-            return Err(unreachable(&format!(
-                "it redirects to `{to}`; register that URL"
-            )));
+        received(reply)
+    }
+
+    /// Sends a request with the user's token. A 401 has no effect, so it is repeated with a new one.
+    async fn send_as(
+        &self,
+        user: &Principal,
+        server: &LoginServer,
+        tokens: &Arc<dyn UserTokens>,
+        url: String,
+        outgoing: Outgoing,
+    ) -> Result<Sending, Fault> {
+        let is_post = outgoing.method == Method::POST;
+        let mut rejected: Option<String> = None;
+        loop {
+            let token = Arc::clone(tokens)
+                .token(server, user, rejected.as_deref())
+                .await;
+            let token = token.map_err(|failure| no_credentials(failure, is_post))?;
+            let mut request = outgoing.clone();
+            request.headers.extend(bearer(&token));
+            request
+                .headers
+                .entry(header::USER_AGENT)
+                .or_insert(USER_AGENT);
+            let reply = self.pool.follow(url.clone(), request).await;
+            let reply = reply.map_err(|error| failed(&error, is_post))?;
+            if !is_refusal(reply.status) {
+                let sending = received(reply)?;
+                let body = masked(sending.body, token);
+                return Ok(Sending { body, ..sending });
+            }
+            // Some servers refuse every GET or DELETE, which says nothing about the token.
+            if reply.status == StatusCode::FORBIDDEN || rejected.is_some() || !is_post {
+                let failure = tokens.refusal(server, user, reply.status, &reply.headers);
+                return Err(no_credentials(failure, is_post));
+            }
+            reply.discard();
+            rejected = Some(token);
         }
-        let body = stream::unfold(reply, |mut reply| async move {
-            let piece = reply.data().await?;
-            Some((piece.map_err(|error| unreachable(&error)), reply))
-        });
-        let body = body.boxed();
-        Ok(Sending {
-            status,
-            headers,
-            body,
-        })
+    }
+}
+
+fn is_refusal(status: StatusCode) -> bool {
+    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+}
+
+fn received(reply: Reply) -> Result<Sending, Fault> {
+    if let Some(to) = redirect::target(&reply) {
+        return Err(unreachable(&format!(
+            "it redirects to `{to}`; register that URL"
+        )));
+    }
+    let (status, headers) = (reply.status, reply.headers.clone());
+    let body = stream::unfold(reply, |mut reply| async move {
+        let piece = reply.data().await?;
+        Some((piece.map_err(|error| unreachable(&error)), reply))
+    });
+    Ok(Sending {
+        status,
+        headers,
+        body: body.boxed(),
+    })
+}
+
+fn not_sent(why: &dyn std::fmt::Display, is_post: bool) -> Fault {
+    Fault {
+        is_undelivered: is_post,
+        ..unreachable(why)
+    }
+}
+
+fn no_credentials(failure: Failure, is_post: bool) -> Fault {
+    match failure.kind {
+        FailureKind::Denied => Fault {
+            is_undelivered: is_post,
+            ..forbidden(failure)
+        },
+        _ => not_sent(&failure, is_post),
+    }
+}
+
+fn failed(error: &Error, is_post: bool) -> Fault {
+    match error {
+        Error::Broken(_) => unreachable(error),
+        _ => not_sent(error, is_post),
     }
 }
 

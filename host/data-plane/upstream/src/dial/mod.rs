@@ -20,6 +20,7 @@ mod json;
 mod launch;
 mod mcp_call;
 mod mcp_http;
+mod mcp_listing;
 mod mcp_sse;
 mod mtls;
 mod multiplexer;
@@ -30,16 +31,20 @@ mod process_group;
 mod redirect;
 mod servers;
 mod service_endpoints;
+mod token_mask;
 mod token_request;
+mod user_login;
 pub mod variables;
 mod webhook;
 
-pub use credentials::{secret_file, stored_header};
+pub use credentials::{secret, secret_file, stored_header};
 pub use detour::AgentTransport;
 pub use egress_allowlist::{Allow, Rule};
 pub use internal_http::{InternalHttpClient, PostError};
+pub use mcp_http::{NEEDS_CREDENTIALS, USER_AGENT};
 pub use mtls::{MtlsClient, MtlsError, MtlsResponse, SERVER_NAME};
 pub use service_endpoints::{ServiceEndpoints, ServicePods};
+pub use user_login::{LoginServer, UserTokens};
 pub use webhook::WebhookClient;
 
 use crate::balancer::{Balancer, Replicas, choose_only};
@@ -58,8 +63,9 @@ use kgents_a2a::{head, upstream};
 use kgents_approvals::Pins;
 use kgents_directory::{Agent, Freshness, RefetchResult};
 use kgents_ports::SvidIssuer;
-use kgents_ports::affinity::{Affinity, ReplicaId};
+use kgents_ports::affinity::ReplicaId;
 use kgents_ports::boxed::pin_in_place;
+use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use pool::{Outgoing, Pool, PoolLimits};
@@ -170,6 +176,13 @@ impl UpstreamClient {
             pins: Some(pins),
             ..self
         }
+    }
+
+    /// The same client, which can call the servers that need each user's own login.
+    #[must_use]
+    pub fn with_user_tokens(mut self, tokens: Arc<dyn UserTokens>) -> Self {
+        self.servers.user_tokens = Some(tokens);
+        self
     }
 
     /// A server's cached offer as it listed it, with unapproved tools.
@@ -307,38 +320,6 @@ impl UpstreamClient {
             }
         }
     }
-
-    /// Fetches an MCP server's offer from one of its replicas.
-    async fn read_any_offer(&self, agent: &Agent) -> Result<Payload, Failure> {
-        let backends = self.backends(agent, None);
-        let replicas = Replicas {
-            name: &agent.name,
-            list: &backends
-                .iter()
-                .map(|backend| backend.replica)
-                .collect::<Vec<_>>(),
-            probe: &|index| Some(self.responds(*backends.get(index)?)),
-        };
-        let read = |index: usize| -> BoxFuture<'_, _> {
-            let remote = backends
-                .get(index)
-                .map(|backend| self.servers.of(agent, *backend));
-            Box::pin(async move {
-                let remote = remote.ok_or_else(|| no_interface(agent))?;
-                self.servers.read(agent, &remote).await
-            })
-        };
-        if backends.len() < 2 {
-            return read(0).await;
-        }
-        // Always the same replica, so that the list does not alternate during a rollout.
-        let affinity = Affinity {
-            key: Some(0),
-            ..Affinity::default()
-        };
-        let (offer, _) = self.balancer.send(replicas, true, &affinity, read).await?;
-        Ok(offer)
-    }
 }
 
 impl Upstream for UpstreamClient {
@@ -368,6 +349,15 @@ impl Upstream for UpstreamClient {
                 }),
             }
         })
+    }
+
+    fn check_connection(
+        &self,
+        agent: &Agent,
+        operation: &Operation,
+        trace: &TraceContext,
+    ) -> Result<(), Failure> {
+        self.admit_user(agent, operation, trace)
     }
 
     fn replicas(&self, agent: &Agent, operation: &Operation) -> Vec<ReplicaId> {
@@ -476,7 +466,11 @@ impl Upstream for UpstreamClient {
             let remotes: Vec<_> = backends
                 .map(|backend| self.servers.of(agent, backend))
                 .collect();
-            let Some(first) = remotes.first() else {
+            // The mesh keeps no subscription in a user's name.
+            let Some(first) = remotes
+                .first()
+                .filter(|_| agent.card.user_login().is_none())
+            else {
                 return std::future::pending().await;
             };
             // The server may notify only a caller's session, not the mesh's own.

@@ -9,8 +9,9 @@ use super::launch::LastOutput;
 use super::mcp_http::ServerClient;
 use super::mcp_sse::HttpTransport;
 use super::pool::Pool;
+use super::user_login::{LoginServer, UserTokens};
 use futures_util::future::join_all;
-use futures_util::stream::StreamExt;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::modern::LISTEN;
@@ -45,6 +46,8 @@ pub(super) struct Servers {
     offers: AtomicU64,
     /// Where upstream sessions are saved, if they are.
     pub files: Option<SessionFiles>,
+    /// Only the nucleus has them.
+    pub user_tokens: Option<Arc<dyn UserTokens>>,
 }
 
 struct ServerState {
@@ -57,6 +60,8 @@ struct ServerState {
     last_refresh: Arc<LastRefresh>,
     /// Notified each time that the mesh starts its process.
     started: watch::Sender<()>,
+    /// Notified each time that `offer` changes.
+    listed: watch::Sender<()>,
     /// Without `output`.
     status: ServerStatus,
     output: Arc<LastOutput>,
@@ -83,6 +88,7 @@ struct ServerTarget {
     credentials: Vec<Credentials>,
     /// How the mesh starts it, if it does.
     program: Option<Program>,
+    login: Option<Arc<LoginServer>>,
 }
 
 impl Servers {
@@ -94,6 +100,7 @@ impl Servers {
             known: Mutex::default(),
             offers: AtomicU64::new(0),
             files: None,
+            user_tokens: None,
         }
     }
 
@@ -113,6 +120,7 @@ impl Servers {
             tools: HashSet::new(),
             last_refresh: Arc::default(),
             started: watch::Sender::default(),
+            listed: watch::Sender::default(),
             status: ServerStatus::default(),
             output: Arc::default(),
         };
@@ -181,7 +189,11 @@ impl Servers {
     /// Fetches and caches the server's offer.
     pub async fn read(&self, agent: &Agent, remote: &Remote) -> Result<Payload, Failure> {
         let start = Instant::now();
-        let mut read = Offer::read(remote).await;
+        let mut read = match agent.card.user_login() {
+            // The prompts and resources of one user are not for the others.
+            Some(_) => Offer::read_tools(remote).await,
+            None => Offer::read(remote).await,
+        };
         // A slow-starting program is mistaken for an earlier MCP revision, and so gets two
         // handshakes. It may refuse one or exit, so retry once.
         if read.is_err()
@@ -196,6 +208,7 @@ impl Servers {
             .get_mut(&agent.name)
             .filter(|known| known.target == target_of(agent));
         if let Some(known) = &mut known {
+            known.status.awaits_login = false;
             known.status.error = read.as_ref().err().map(|fault| fault.message.clone());
         }
         let mut read = read.map_err(|fault| failed(&agent.name, fault))?;
@@ -216,13 +229,41 @@ impl Servers {
             known.tools = tools.collect();
             known.offer = Some(offer.clone());
             self.offers.fetch_add(1, Ordering::Relaxed);
+            known.listed.send_replace(());
         }
         Ok(offer)
     }
 
+    /// Records that no user's connection can list the server's tools, and why none can be made.
+    pub fn note_no_user(&self, agent: &Agent, problem: Option<&Failure>) {
+        if let Some(known) = self.known.lock().get_mut(&agent.name) {
+            known.status.awaits_login = problem.is_none();
+            known.status.error = problem.map(exchange_adapter::failure_text);
+        }
+    }
+
+    /// Has an item for each later change of the server's cached offer.
+    pub fn offer_changes(&self, name: &str) -> BoxStream<'static, ()> {
+        let listed = self
+            .known
+            .lock()
+            .get(name)
+            .map(|known| known.listed.subscribe());
+        let next = |mut listed: Option<watch::Receiver<()>>| async move {
+            listed.as_mut()?.changed().await.ok()?;
+            Some(((), listed))
+        };
+        stream::unfold(listed, next).boxed()
+    }
+
     /// Returns the cached offer, refreshed first if it lacks the called tool. The tool may be new or
     /// renamed, and its schema says which headers to send.
-    pub async fn offer_for(&self, agent: &Agent, remote: &Remote, ask: &Ask) -> Option<Payload> {
+    pub async fn offer_for(
+        &self,
+        agent: &Agent,
+        ask: &Ask,
+        refresh: impl Future,
+    ) -> Option<Payload> {
         if let Some(last_refresh) = self.lacks_tool(agent, ask) {
             let mut last = last_refresh.lock().await;
             let is_due = last.is_none_or(|last| last.elapsed() >= REFRESH_INTERVAL_MIN);
@@ -230,7 +271,7 @@ impl Servers {
             if is_due && self.lacks_tool(agent, ask).is_some() {
                 *last = Some(Instant::now());
                 // If the refresh fails, the server itself rejects an unknown tool.
-                let _ = tokio::time::timeout(REFRESH_TIMEOUT, self.read(agent, remote)).await;
+                let _ = tokio::time::timeout(REFRESH_TIMEOUT, refresh).await;
             }
         }
         self.offer(agent)
@@ -298,6 +339,7 @@ impl Servers {
             url: url.to_owned(),
             credentials: Vec::new(),
             program: None,
+            login: None,
         };
         let remote = self.connect(target, None, &watch::Sender::default(), &Arc::default());
         let offer = Offer::read(&remote).await;
@@ -371,6 +413,7 @@ impl Servers {
             pod,
             credentials: target.credentials,
             chain,
+            login: target.login.zip(self.user_tokens.clone()),
         });
         Remote::saving(Arc::new(wire), files)
     }
@@ -386,6 +429,7 @@ fn target_of(agent: &Agent) -> ServerTarget {
         url: url.unwrap_or_default(),
         credentials: agent.card.credentials.clone(),
         program: agent.card.program.clone(),
+        login: LoginServer::of(agent).map(Arc::new),
     }
 }
 

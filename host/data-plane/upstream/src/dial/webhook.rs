@@ -118,7 +118,7 @@ fn secret(text: &str) -> Result<HeaderValue, http::Error> {
 }
 
 /// Whether the allowlist denied the URL, or the addresses that its host resolves to.
-fn is_forbidden(error: &Error) -> bool {
+pub(super) fn is_forbidden(error: &Error) -> bool {
     let mut cause: Option<&dyn std::error::Error> = Some(error);
     while let Some(error) = cause {
         let denied = error.downcast_ref::<io::Error>();

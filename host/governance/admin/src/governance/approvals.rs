@@ -92,6 +92,15 @@ impl ApprovalService {
         })
     }
 
+    /// The caller's own pending calls, without their arguments.
+    pub fn waiting(&self, principal: &Principal) -> Vec<Approval> {
+        let mut own = self.store.list(self.context.now_ms());
+        own.retain(|approval| approval.status == Status::Pending && is_own(approval, principal));
+        own.iter_mut()
+            .for_each(|approval| approval.arguments = None);
+        own
+    }
+
     pub fn find(
         &self,
         interaction: &mut Interaction,

@@ -6,6 +6,7 @@
 
 mod approval_webhook;
 mod approvals;
+mod connections;
 mod inquiries;
 mod keys;
 
@@ -19,6 +20,7 @@ use crate::retention::Retention;
 use crate::review::ReviewService;
 use approval_webhook::Webhook;
 use approvals::ApprovalService;
+use connections::ConnectionService;
 use keys::KeyService;
 use kgents_api_keys::ApiKeys;
 use kgents_approvals::Approvals;
@@ -52,6 +54,7 @@ pub struct Governance {
     review: Arc<ReviewService>,
     approvals: ApprovalService,
     keys: KeyService,
+    connections: ConnectionService,
     /// Formats the answers of n-gent.
     agents_decider: kgents_engine::Agents,
     webhook: Option<Arc<Webhook>>,
@@ -73,6 +76,10 @@ impl Governance {
         let context = monitor.context.clone();
         let agents_decider = review.risk_decider.clone();
         let review = Arc::new(ReviewService::open(review).await?);
+        let connections = ConnectionService {
+            context: context.clone(),
+            store: Arc::clone(&retention.connections),
+        };
         let retention = Arc::new(Retention::new(retention)?);
         let is_retention_failing = {
             let retention = Arc::clone(&retention);
@@ -89,6 +96,7 @@ impl Governance {
             },
             webhook: webhook_url.map(Webhook::new).transpose()?.map(Arc::new),
             agents_decider,
+            connections,
             context,
             monitor: Arc::new(Monitor::new(
                 monitor,
@@ -223,6 +231,11 @@ impl Governance {
             CreateKey => keys.create(interaction, principal, call).await,
             ListKeys => keys.list(interaction, principal),
             RevokeKey => keys.revoke(interaction, principal, id).await,
+            GetMember => monitor.member(interaction, principal, approvals.waiting(principal)),
+            ListConnections => self.connections.list(interaction, principal),
+            BeginConnection(request) => self.connections.begin(interaction, principal, id, request).await,
+            CompleteConnection(redirect) => self.connections.complete(interaction, principal, id, redirect).await,
+            DeleteConnection => self.connections.delete(interaction, principal, id).await,
         }
     }
 

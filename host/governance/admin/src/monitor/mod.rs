@@ -9,6 +9,7 @@ mod budgets;
 mod database;
 mod events;
 mod follower;
+mod member;
 mod requests;
 mod status;
 mod tool_changes;
@@ -38,6 +39,7 @@ pub use breakdown::{Breakdown, BreakdownRow};
 pub use budgets::{BudgetList, BudgetView};
 pub use events::{Found, TrailChunk, TrailFile, TrailFileList};
 pub use follower::time;
+pub use member::Member;
 pub use requests::{Found as CallRecords, StoppedRequest};
 
 use budgets::Budgets;

@@ -46,6 +46,8 @@ pub struct Handles {
     pub pheromones: Arc<Pheromones>,
     /// Holds push notification configs.
     pub push: Arc<Push>,
+    /// Holds users' tokens for MCP servers.
+    pub connections: Arc<kgents_login::Connections>,
     /// Holds reflex memory, which may contain request text.
     pub reflexes: Arc<Reflexes>,
     /// Holds the route caches.

@@ -5,7 +5,7 @@ use crate::card::fields::{ONE_LINE, check_text, refused};
 use crate::card::interface::check_url;
 use http::HeaderName;
 use kgents_types::json::clip;
-use kgents_types::resources::{Credentials, ExchangeGrant, TokenExchange};
+use kgents_types::resources::{AuthorizationCode, Credentials, ExchangeGrant, Spec, TokenExchange};
 use kgents_types::{Binding, Failure};
 
 /// The length limit of a header value in a card. It equals the limit of a token.
@@ -27,8 +27,15 @@ const OWN_PARAMETERS: [&str; 11] = [
 ];
 
 /// Checks `spec.credentials` of a resource.
-pub(crate) fn check_all(all: &[Credentials], is_program: bool) -> Result<(), Failure> {
-    if is_program && all.iter().any(Credentials::is_per_user) {
+pub(crate) fn check_all(all: &[Credentials], spec: &Spec) -> Result<(), Failure> {
+    let is_login = |one: &Credentials| matches!(one, Credentials::AuthorizationCode(_));
+    let is_one_server =
+        matches!(spec.interfaces.as_slice(), [only] if only.binding == Binding::Mcp);
+    if !is_one_server && all.iter().any(is_login) {
+        let problem = "needs an MCP server with exactly one URL";
+        return Err(refused("`spec.credentials.authorizationCode`", problem));
+    }
+    if spec.program.is_some() && all.iter().any(Credentials::is_per_user) {
         let problem = "cannot be used with a program, which all users share";
         return Err(refused("`spec.credentials.tokenExchange`", problem)
             .hint("run the server over HTTP, and give its URL"));
@@ -88,6 +95,36 @@ fn check(credentials: &Credentials) -> Result<(), Failure> {
             secret_env: client.secret_env.as_deref(),
         }),
         Credentials::TokenExchange(exchange) => check_exchange(exchange),
+        Credentials::AuthorizationCode(login) => check_login(login),
+    }
+}
+
+fn check_login(login: &AuthorizationCode) -> Result<(), Failure> {
+    let path_of = |name: &str| format!("`spec.credentials.authorizationCode.{name}`");
+    if let Some(issuer) = &login.issuer {
+        check_url(issuer, Binding::JsonRpc)
+            .map_err(|problem| refused(&path_of("issuer"), &problem))?;
+    }
+    if login.client_id.as_deref() == Some("") {
+        return Err(refused(&path_of("clientId"), "is empty"));
+    }
+    if let Some(name) = AuthorizationCode::reserved(&login.parameters) {
+        let problem = format!("cannot have `{name}`, which the mesh sets");
+        return Err(refused(&path_of("parameters"), &problem));
+    }
+    match (&login.secret_file, &login.secret_env) {
+        (None, None) => Ok(()),
+        _ if login.client_id.is_none() => {
+            Err(refused(&path_of("clientId"), "is needed with a secret"))
+        }
+        _ if login.issuer.is_none() => Err(refused(&path_of("issuer"), "is needed with a secret")
+            .hint("name the client's authorization server, so that no other gets the secret")),
+        (Some(file), None) => check_file(&path_of("secretFile"), file),
+        (None, Some(env)) => check_env(&path_of("secretEnv"), env),
+        (Some(_), Some(_)) => Err(refused(
+            &path_of("secretEnv"),
+            "cannot be combined with `secretFile`",
+        )),
     }
 }
 

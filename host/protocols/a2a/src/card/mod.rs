@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kgents_types::json::{self, ReadError, clip};
-use kgents_types::resources::{AgentCard, Credentials, Program};
+use kgents_types::resources::{AgentCard, AuthorizationCode, Credentials, Program};
 use kgents_types::{Binding, Dialect, Failure, FailureKind, Payload, slug};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -259,6 +259,15 @@ impl Card {
     pub fn is_server(&self) -> bool {
         let interface = self.interface();
         interface.is_some_and(|interface| interface.binding == Binding::Mcp)
+    }
+
+    /// The settings of users' own logins, if this MCP server needs them.
+    #[must_use]
+    pub fn user_login(&self) -> Option<&AuthorizationCode> {
+        self.credentials.iter().find_map(|one| match one {
+            Credentials::AuthorizationCode(login) => Some(&**login),
+            _ => None,
+        })
     }
 
     /// Chooses the interface for a request in `dialect`: the first one of that dialect, which needs

@@ -163,7 +163,5 @@ fn check(resource: &AgentCard) -> Result<(), Failure> {
         LINES,
     )?;
     let all = spec.credentials.as_ref();
-    all.map_or(Ok(()), |all| {
-        credentials::check_all(all.as_slice(), spec.program.is_some())
-    })
+    all.map_or(Ok(()), |all| credentials::check_all(all.as_slice(), spec))
 }

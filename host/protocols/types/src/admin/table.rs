@@ -97,6 +97,20 @@ macro_rules! admin_operations {
         CreateKey: "POST" "/v1/keys" body NewKey -> CreatedKey, "CREATE_KEY";
         /// Revoke an API key
         RevokeKey: "DELETE" "/v1/keys/{id}" ("The key's id") -> ApiKey, "REVOKE_KEY";
+        /// Get the caller's name, agents, tools, spending and waiting calls
+        GetMember: "GET" "/v1/me" -> Member, "OBSERVE";
+        /// List the MCP servers that need the caller's own login, and her connections to them
+        ListConnections: "GET" "/v1/connections" -> ConnectionList, "OBSERVE";
+        /// Begin the caller's login at an MCP server, and get the page for her browser
+        BeginConnection: "POST" "/v1/connections/{id}/begin" ("The server's name")
+            body ConnectionRequest -> LoginPage, "CONNECT_ACCOUNT"
+            fails [UnknownAgent, Refused, Unreachable];
+        /// Complete that login with the parameters of its redirect
+        CompleteConnection: "POST" "/v1/connections/{id}/complete" ("The server's name")
+            body LoginRedirect -> Connection, "CONNECT_ACCOUNT" fails [Refused, Unreachable];
+        /// Delete the caller's tokens for an MCP server, and have them revoked
+        DeleteConnection: "DELETE" "/v1/connections/{id}" ("The server's name")
+            -> Disconnected, "DISCONNECT_ACCOUNT" fails [Refused];
     } };
 }
 

@@ -24,13 +24,22 @@ pub enum Credentials {
     /// A bearer token for the user who began the request, which the mesh obtains from an
     /// authorization server in exchange for that user's own token.
     TokenExchange(Box<TokenExchange>),
+    /// A bearer token from the browser login of the user who began the request. Only for an MCP
+    /// server at one URL.
+    AuthorizationCode(Box<AuthorizationCode>),
 }
 
 impl Credentials {
     /// Whether it is a token of the calling user.
     #[must_use]
     pub const fn is_per_user(&self) -> bool {
-        matches!(self, Self::TokenExchange(_))
+        matches!(self, Self::TokenExchange(_) | Self::AuthorizationCode(_))
+    }
+
+    /// Whether it is a user's login that [`AuthorizationCode::is_automatic`].
+    #[must_use]
+    pub fn is_automatic_login(&self) -> bool {
+        matches!(self, Self::AuthorizationCode(login) if login.is_automatic())
     }
 }
 
@@ -162,6 +171,60 @@ pub struct TokenExchange {
     /// credentials grant. By default they are listed without a token.
     #[serde(default)]
     pub list_as_client: bool,
+}
+
+/// Each user's own login at an MCP server. All keys are optional: the mesh reads the server's
+/// metadata, and registers itself as a client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct AuthorizationCode {
+    /// The id of a client that is registered already.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    /// The file that contains that client's secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_file: Option<String>,
+    /// The environment variable that contains that client's secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_env: Option<String>,
+    /// The authorization server, in place of the one that the MCP server names. A secret needs it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    /// Space-separated scopes to request, in place of those that the server asks for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
+    /// The `resource` parameter, in place of the server's. An empty string omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resource: Option<String>,
+    /// Further parameters of the authorization request, such as Google's `access_type`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub parameters: BTreeMap<String, String>,
+    /// The user, as policies name her, whose connection lists the server's tools. By default the
+    /// oldest connection does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub list_as: Option<String>,
+}
+
+impl AuthorizationCode {
+    /// Whether it sets only `scope` and `listAs`. Such a card reads no secret, and cannot ask for
+    /// the tokens of another client or server, so it need not be the operator's.
+    #[must_use]
+    pub fn is_automatic(&self) -> bool {
+        let automatic = Self {
+            scope: self.scope.clone(),
+            list_as: self.list_as.clone(),
+            ..Self::default()
+        };
+        *self == automatic
+    }
+
+    /// The first of these parameters of an authorization request that the mesh sets itself.
+    #[must_use]
+    pub fn reserved(parameters: &BTreeMap<String, String>) -> Option<&'static str> {
+        let names = "response_type response_mode client_id redirect_uri scope state nonce resource \
+            code_challenge code_challenge_method";
+        names.split(' ').find(|name| parameters.contains_key(*name))
+    }
 }
 
 /// How an OAuth client sends its secret. Source: RFC 6749 §2.3.1.

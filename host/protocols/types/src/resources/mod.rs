@@ -12,7 +12,7 @@ pub use agent_card::{
     AgentCard, ApiVersion, Capability, Kind, Metadata, Spec, SpecInterface, SpecSkill,
 };
 pub use credentials::{
-    ClientAuth, ClientCredentials, CredentialList, Credentials, ExchangeGrant, HeaderCredential,
-    TokenExchange,
+    AuthorizationCode, ClientAuth, ClientCredentials, CredentialList, Credentials, ExchangeGrant,
+    HeaderCredential, TokenExchange,
 };
 pub use program::{EnvValue, Program};

@@ -6,7 +6,9 @@ use kgents_config::oauth::OAuth;
 use kgents_config::values::KeySource;
 use kgents_config::{Config, MESH_FILE};
 use kgents_identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
+use kgents_login::single_sign_on;
 use kgents_ports::principal::is_segment;
+use kgents_types::resources::AuthorizationCode;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -15,6 +17,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
     let Some(oauth) = &config.mesh.oauth else {
         return Ok(None);
     };
+    sign_on(config)?;
     let OAuth {
         issuer,
         groups,
@@ -38,6 +41,41 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
         addresses: base_urls(config, listen),
         subject,
         prefix,
+    }))
+}
+
+/// Builds the settings of single sign-on, if mesh.yaml has `oauth.login`.
+pub(crate) fn sign_on(config: &Config) -> Result<Option<single_sign_on::Settings>, Failure> {
+    let Some(
+        oauth @ OAuth {
+            login: Some(login), ..
+        },
+    ) = &config.mesh.oauth
+    else {
+        return Ok(None);
+    };
+    if let Some(name) = AuthorizationCode::reserved(&login.parameters) {
+        return Err(refused("login.parameters", format!("cannot have `{name}`")));
+    }
+    let mesh_dir = config.mesh_dir.as_deref().unwrap_or(Path::new("."));
+    let secret_file =
+        (login.secret_file.as_ref()).map(|file| mesh_dir.join(file).display().to_string());
+    if let Some(file) = &secret_file {
+        kgents_upstream::dial::secret_file(file).map_err(|error| {
+            refused(
+                "login.secret_file",
+                format!("cannot read `{file}`: {error}"),
+            )
+        })?;
+    }
+    Ok(Some(single_sign_on::Settings {
+        issuer: oauth.issuer.get().to_owned(),
+        ca_file: oauth.keys_ca_file.as_ref().map(|file| mesh_dir.join(file)),
+        client_id: login.client_id.clone(),
+        secret_file,
+        scopes: login.scopes.as_ref().unwrap_or(&oauth.scopes).clone(),
+        adds_standard_scopes: login.scopes.is_none(),
+        parameters: login.parameters.clone(),
     }))
 }
 

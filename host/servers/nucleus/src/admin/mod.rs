@@ -74,6 +74,8 @@ pub struct Services {
     pub subjects: Subjects,
     /// The calls and tool changes that wait for approval.
     pub approvals: Arc<Approvals>,
+    /// Users' own logins at MCP servers.
+    pub connections: Arc<kgents_login::Connections>,
     /// The layers above the nucleus.
     pub extensions: Extensions,
 }

@@ -3,12 +3,16 @@
 use super::views::{RegisteredAgent, RemovedAgent};
 use super::{Admin, fetch_card, parse_remote_card};
 use kgents_exchange::Interaction;
+use kgents_mcp::version::MODERN;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_registry::registry::Entry;
+use kgents_types::resources::{ApiVersion, Kind};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload, Registration, Target};
+use kgents_upstream::dial::{LoginServer, NEEDS_CREDENTIALS};
 use kgents_upstream::endpoint;
+use serde_json::json;
 use std::sync::Arc;
 
 impl Admin {
@@ -45,6 +49,7 @@ impl Admin {
         }
         interaction.set_target(&entry.name);
         self.services.registry.check_api_managed(&entry.name)?;
+        let needs_login = entry.card.user_login().is_some();
         let (registry, name) = (Arc::clone(&self.services.registry), entry.name.clone());
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
         self.metrics
@@ -59,6 +64,7 @@ impl Admin {
             revision,
             created,
             warnings,
+            needs_login,
         }))
     }
 
@@ -96,7 +102,7 @@ impl Admin {
                 url.clone(),
             ),
             (None, Some(card), None) => (card.clone(), "api".to_owned()),
-            (None, None, Some(url)) => (self.upstream.fetch_server(url).await?, url.clone()),
+            (None, None, Some(url)) => (self.server_card(url, registration).await?, url.clone()),
             _ => return Err(refused("set exactly one of `url`, `card` and `mcp`")),
         };
         let mut card = parse_remote_card(&*self.upstream, raw)?;
@@ -117,6 +123,39 @@ impl Admin {
             );
         }
         Ok(Entry { name, card, source })
+    }
+
+    /// Builds the card of an MCP server. One that requires OAuth gets each user's own login.
+    async fn server_card(
+        &self,
+        url: &str,
+        registration: &Registration,
+    ) -> Result<Payload, Failure> {
+        let refusal = match self.upstream.fetch_server(url).await {
+            Err(failure) if failure.message.contains(NEEDS_CREDENTIALS) => failure,
+            fetched => return fetched,
+        };
+        // The server does not tell its name before a login.
+        let from_host = || kgents_types::slug(url.parse::<http::Uri>().ok()?.host()?);
+        let server = LoginServer {
+            name: (registration.name.clone().or_else(from_host)).unwrap_or_default(),
+            url: url.to_owned(),
+            ..LoginServer::default()
+        };
+        if !self.services.connections.requires_login(&server).await? {
+            return Err(refusal);
+        }
+        Ok(Payload::of(&json!({
+            "apiVersion": ApiVersion::V1,
+            "kind": Kind::AgentCard,
+            "metadata": { "name": server.name },
+            "spec": {
+                "description": format!("Tools of {}", server.name),
+                "version": "1",
+                "interfaces": [{ "url": url, "binding": Binding::Mcp, "version": MODERN }],
+                "credentials": { "authorizationCode": {} },
+            },
+        })))
     }
 
     pub(super) async fn remove(

@@ -5,6 +5,7 @@ use kgents_a2a::card::Card;
 use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_directory::Freshness;
 use kgents_ports::Upstream;
+use kgents_types::resources::Credentials;
 use kgents_types::{Failure, FailureKind, Payload};
 use kgents_upstream::endpoint;
 
@@ -22,7 +23,7 @@ pub async fn fetch_card(
 /// Parses a card from outside the mesh folder.
 ///
 /// # Errors
-/// `Refused` if it names a program, credentials, or an address outside the allowlist.
+/// `Refused` if it names a program, the operator's credentials, or an address outside the allowlist.
 pub fn parse_remote_card(upstream: &dyn Upstream, raw: Payload) -> Result<Card, Failure> {
     let card = Card::parse(raw)?;
     for interface in &card.interfaces {
@@ -35,7 +36,7 @@ pub fn parse_remote_card(upstream: &dyn Upstream, raw: Payload) -> Result<Card, 
         )
         .hint("put the card in agents/ in the mesh folder"));
     }
-    if !card.credentials.is_empty() {
+    if !card.credentials.iter().all(Credentials::is_automatic_login) {
         return Err(refused(
             "`credentials` is not allowed through the API: it refers to secrets on the \
              mesh's machine",

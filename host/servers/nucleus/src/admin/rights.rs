@@ -6,6 +6,7 @@ use kgents_a2a::Skill;
 use kgents_directory::Agent;
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_exchange::Interaction;
+use kgents_mcp::unconnected::placeholder;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Failure, Payload};
@@ -138,6 +139,10 @@ impl Admin {
             true => self.visible_offer(principal, agent)?,
             false => None,
         };
+        let awaits_login =
+            || is_server && invoke && self.upstream.server_status(agent).awaits_login;
+        let offer =
+            offer.or_else(|| awaits_login().then(|| Payload::of(&placeholder(&agent.name))));
         let agent_summary = Payload::of(&json!({
             "name": agent.name,
             "description": agent.card.description,

@@ -86,6 +86,9 @@ pub struct RegisteredAgent<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(default)]
     pub warnings: Vec<String>,
+    /// Whether it is an MCP server at which each user must log in.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_login: bool,
 }
 
 /// An agent that was removed.

@@ -36,6 +36,9 @@ pub enum Error {
     /// The stored API keys or their revocations cannot be read.
     #[error("cannot read the API keys")]
     ApiKeys(#[source] std::io::Error),
+    /// The stored connections of users cannot be read.
+    #[error("cannot read the users' connections")]
+    Connections(#[source] std::io::Error),
     /// The MCP sessions in the database cannot be read.
     #[error("cannot read the MCP sessions")]
     Sessions(#[source] std::io::Error),
@@ -69,6 +72,7 @@ impl Error {
             Self::Keyring(_) => "signing-key",
             Self::Approvals(_) => "approvals",
             Self::ApiKeys(_) => "api-keys",
+            Self::Connections(_) => "connections",
             Self::Sessions(_) => "mcp-sessions",
             Self::Random(_) => "random",
             Self::Tls(_) => "tls",

@@ -12,7 +12,7 @@ impl Nucleus {
         let is_unlisted = |agent: &Arc<Agent>| {
             agent.card.is_server() && !agent.is_remote() && {
                 let status = self.exchange.upstream.server_status(agent);
-                status.tools.is_none() && status.error.is_none()
+                status.tools.is_none() && status.error.is_none() && !status.awaits_login
             }
         };
         self.issuer.as_ref().is_none_or(|issuer| issuer.has_keys())
@@ -21,6 +21,7 @@ impl Nucleus {
 
     /// Writes the state that the journal does not have, and closes the audit log.
     pub async fn flush(&self) {
+        self.connections.close().await;
         self.maintain_api_keys().await;
         if let Err(error) = self.reflexes.save() {
             tracing::error!(code = error.code(), %error, "failed to store reflex state");

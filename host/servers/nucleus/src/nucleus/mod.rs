@@ -5,13 +5,16 @@
 mod background;
 mod error;
 mod life_cycle;
+mod login;
 mod renewals;
 mod servers;
 mod sessions;
+mod settings;
 mod state;
 mod tool_changes;
 
 pub use error::Error;
+pub use settings::{HistorySettings, Settings};
 
 use crate::admin::{Extensions, Services};
 use crate::telemetry::{HistoryMetrics, RoutingMetrics};
@@ -20,20 +23,19 @@ use kgents_approvals::{Approvals, Pins};
 use kgents_audit::Log;
 use kgents_audit::subjects::Subjects;
 use kgents_authorization::PolicyStore;
-use kgents_budget::{Budget, Shares};
 use kgents_engine::Deciders;
-use kgents_engine::deciders::policy::Source;
 use kgents_exchange::{Exchange, Limits, Parts};
-use kgents_history::{History, Limits as HistoryLimits};
+use kgents_history::History;
 use kgents_identity::Authenticator;
 use kgents_identity::kubernetes::ServiceAccounts;
-use kgents_identity::{Authority, Issuer, IssuerSettings};
+use kgents_identity::{Authority, Issuer};
 use kgents_learning::learning::Trainer;
+use kgents_login::{Connections, LoginRoutes};
 use kgents_mcp::SessionFiles;
 use kgents_pheromone_store::Pheromones;
 use kgents_ports as ports;
 use kgents_ports::clock::Clock;
-use kgents_ports::delegation::{self, Delegation, Role};
+use kgents_ports::delegation::{Delegation, Role};
 use kgents_ports::metrics::Metrics;
 use kgents_ports::{Audit, Catalog, Policy};
 use kgents_push::metrics::PushMetrics;
@@ -45,89 +47,20 @@ use kgents_records::tasks::Tasks;
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_reflex_host::reflexes;
 use kgents_reflex_host::reflexes::Reflexes;
-use kgents_registry::cards;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registrar::Registrar;
-use kgents_registry::registry::{Encode, Registry};
-use kgents_routing::route_cache as decisions;
+use kgents_registry::registry::Registry;
 use kgents_routing::route_cache::RouteCache;
 use kgents_routing::routing;
 use kgents_routing::routing::{HistoryConfig, Routing};
-use kgents_upstream::dial::{Allow, Timeouts, UpstreamClient, WebhookClient};
+use kgents_upstream::dial::{UpstreamClient, WebhookClient};
 use sessions::Sessions;
 use state::State;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The history's subfolder in the data folder.
 pub const HISTORY: &str = "history";
-
-/// The configuration of the nucleus.
-pub struct Settings {
-    /// The mesh's state. The caller must hold the data folder's lock, and a database's lease.
-    pub state: kgents_storage_backend::State,
-    /// The trust domain.
-    pub trust_domain: String,
-    /// This cluster's name.
-    pub cluster: String,
-    /// Whether unauthenticated callers are admitted as `anonymous`.
-    pub anonymous: bool,
-    /// An OAuth server whose tokens are accepted in addition to the mesh's.
-    pub issuer: Option<IssuerSettings>,
-    /// The allowlist of agent addresses.
-    pub allow: Allow,
-    /// The allowlist of push notification addresses.
-    pub notify: Allow,
-    /// The base URL at which agents reach this mesh, if it is known.
-    pub reached_at: Option<String>,
-    /// How long to wait for agents.
-    pub timeouts: Timeouts,
-    /// The minimum probability at which routing accepts an agent.
-    pub accept: f32,
-    /// The region, and the preference for this cluster's agents.
-    pub locality: routing::Locality,
-    /// The agent for queries that match no other.
-    pub fallback: Option<String>,
-    /// Whether an intent must be durable in the audit log before the call proceeds. Always so
-    /// with a database.
-    pub strict: bool,
-    /// How long the owners of tasks and conversations are kept.
-    pub owner_retention: Retention,
-    /// How long a call may wait for approval, and how long its approval is valid.
-    pub approval_ttl: Duration,
-    /// How long an MCP request waits for its approval.
-    pub approval_wait: Duration,
-    /// How often agents are probed.
-    pub probe_every: Duration,
-    /// The trusted card signers, and the base URLs for which the mesh signs cards.
-    pub cards: cards::Settings,
-    /// The Cedar policy files.
-    pub policies: Vec<Source>,
-    /// The token and cost budgets.
-    pub budgets: Vec<Budget>,
-    /// The shares of tenant namespaces; none outside Kubernetes.
-    pub shares: Option<Shares>,
-    /// The most tokens that one call of an agent may claim.
-    pub claim_tokens_max: u64,
-    /// The rules for requests that pass through several agents.
-    pub delegation: delegation::Settings,
-    /// The size of the route cache, and its shared server.
-    pub decisions: decisions::Settings,
-    /// The query history for replays; `None` disables it.
-    pub history: Option<HistorySettings>,
-    /// The encoder, if there is one: the installed model, or an endpoint.
-    pub encoder: Option<Arc<dyn Encode>>,
-}
-
-/// The retention of the query history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistorySettings {
-    /// The maximum age and size.
-    pub limits: HistoryLimits,
-    /// Whether the text of queries is stored too, encrypted with a key for each caller.
-    pub has_text: bool,
-}
 
 /// The subsystems of a running nucleus. The server passes each upper layer the ones that it uses.
 pub struct Nucleus {
@@ -139,6 +72,10 @@ pub struct Nucleus {
     pub authority: Arc<Authority>,
     /// The API keys.
     pub api_keys: Arc<ApiKeys>,
+    /// Users' own logins at MCP servers.
+    pub connections: Arc<Connections>,
+    /// Serves single sign-on and OAuth redirects.
+    pub login: Arc<LoginRoutes>,
     /// Verifies the tokens of pods, once it is given a cluster's keys.
     pub service_accounts: Arc<ServiceAccounts>,
     /// The active policies.
@@ -232,6 +169,9 @@ impl Nucleus {
             Some(sessions) => SessionFiles::in_store(sessions),
             None => SessionFiles::in_data_folder(settings.state.data_dir()),
         };
+        let issuer = settings.issuer.clone();
+        let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
+        let (connections, login) = login::open(&settings, issuer.as_ref(), &clock)?;
         let upstream = Arc::new(
             UpstreamClient::new(
                 settings.allow,
@@ -241,6 +181,7 @@ impl Nucleus {
             )
             .map_err(Error::Tls)?
             .saving_sessions(&session_files)
+            .with_user_tokens(Arc::clone(&connections) as _)
             .with_pins(Arc::clone(&pins)),
         );
         let keys = documents.folder("identity");
@@ -291,8 +232,6 @@ impl Nucleus {
             },
             push_metrics,
         )?;
-        let issuer = settings.issuer;
-        let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
         let service_accounts = Arc::new(ServiceAccounts::default());
         let services = Services {
             identity: Arc::new(KeyIdentity {
@@ -315,6 +254,7 @@ impl Nucleus {
             push: Arc::new(push),
             subjects: Subjects::of(documents),
             approvals: Arc::new(approvals.with_wait(settings.approval_wait)),
+            connections: Arc::clone(&connections),
             extensions: Extensions::default(),
         };
         let delegation = Delegation {
@@ -365,6 +305,8 @@ impl Nucleus {
             store: state.store(),
             authority: state.authority,
             api_keys,
+            connections,
+            login,
             service_accounts,
             policies: state.policies,
             registry: state.registry,

@@ -67,6 +67,9 @@ impl Nucleus {
             Ok(()) => {
                 self.exchange.clock.timeout(REFRESH_INTERVAL, changed).await;
             }
+            Err(_) if upstream.server_status(&server).awaits_login => {
+                self.exchange.clock.sleep(RETRY_DELAY).await;
+            }
             Err(failure) => {
                 tracing::warn!(
                     agent = server.name,
@@ -133,6 +136,7 @@ impl<F: Future<Output = String>> RefreshTasks<F> {
 /// Whether two agents name the same server, with the same credentials and command.
 fn is_same_server(one: &Agent, other: &Agent) -> bool {
     one.name == other.name
+        && one.origin.namespace() == other.origin.namespace()
         && one.card.interface() == other.card.interface()
         && one.card.credentials == other.card.credentials
         && one.card.program == other.card.program

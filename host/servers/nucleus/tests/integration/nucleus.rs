@@ -43,6 +43,7 @@ fn start(dir: &Path) -> Nucleus {
         cluster: "local".into(),
         anonymous: false,
         issuer: None,
+        sign_on: None,
         allow: Allow::new(vec![Rule::Loopback]),
         notify: Allow::new(vec![Rule::Loopback]),
         reached_at: None,

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use kgents_types::NucleusOperation::ListAgents;
 use kgents_types::Payload;
-use kgents_types::resources::AgentCard;
+use kgents_types::resources::{AgentCard, CredentialList, Credentials};
+use kgents_upstream::dial::NEEDS_CREDENTIALS;
 use serde_json::Value;
 
 use crate::agents::{Registered, server_status};
@@ -21,7 +22,8 @@ use kgents_config::templates;
 /// How long the mesh may take to notice a file.
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(RELOAD_TIMEOUT_MS);
 
-/// Writes the card and waits until the mesh has loaded the agent and any MCP tools.
+/// Writes the card and waits until the mesh has loaded the agent and any MCP tools. A server that
+/// refuses a card without credentials is tried with each user's own login.
 ///
 /// # Errors
 /// When the mesh has no folder, the name is taken, or the agent is not up within `timeout`.
@@ -30,12 +32,34 @@ pub async fn add(
     timeout: Duration,
     context: &Context,
 ) -> Result<Registered, Failure> {
+    let refusal = match add_as_given(card, timeout, context).await {
+        Err(failure)
+            if card.spec.program.is_none() && failure.message.contains(NEEDS_CREDENTIALS) =>
+        {
+            failure
+        }
+        result => return result,
+    };
+    let mut card = card.clone();
+    card.spec.credentials = Some(CredentialList::One(Credentials::AuthorizationCode(
+        Box::default(),
+    )));
+    let added = add_as_given(&card, timeout, context).await;
+    added.map_err(|failure| Failure {
+        message: format!("{}\n  with OAuth: {}", refusal.message, failure.message),
+        ..failure
+    })
+}
+
+async fn add_as_given(
+    card: &AgentCard,
+    timeout: Duration,
+    context: &Context,
+) -> Result<Registered, Failure> {
     let name = &card.metadata.name;
     let usage_error = |why: String| Failure::new(Exit::Usage, "MCP", why);
     let parsed = kgents_a2a::Card::parse(Payload::of(card));
-    let is_server = parsed
-        .map_err(|failure| usage_error(failure.message))?
-        .is_server();
+    let parsed = parsed.map_err(|failure| usage_error(failure.message))?;
     let folder = context.mesh()?.run().mesh_dir.clone().ok_or_else(|| {
         usage_error(
             "programs and credentials can only be configured in a mesh folder, and this mesh \
@@ -61,7 +85,7 @@ pub async fn add(
                      cards",
             )
         })?;
-        let warnings = match is_server {
+        let warnings = match parsed.is_server() {
             true => wait_for_tools(name, &path, timeout, context).await?,
             false => problems_of(name, context).await?,
         };
@@ -71,6 +95,7 @@ pub async fn add(
             revision,
             created: true,
             warnings,
+            needs_login: parsed.user_login().is_some(),
         })
     };
     let mut failure: Failure = match startup.await {
@@ -128,7 +153,7 @@ async fn wait_for_tools(
         if let Some(error) = status.error {
             break format!("`{name}` failed to start: {error}");
         }
-        if status.tools.is_some() {
+        if status.tools.is_some() || status.awaits_login {
             let left_out = status.left_out.iter();
             return Ok(left_out.map(|item| format!("left out {item}")).collect());
         }

@@ -1,14 +1,14 @@
 //! Adds an A2A agent that needs credentials: fetches its card with the credentials, and converts
 //! the card to an AgentCard resource that references them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use kgents_a2a::Card;
 use kgents_types::resources::{
-    AgentCard, ApiVersion, CredentialList, Credentials, Kind, Metadata, Spec, SpecInterface,
-    SpecSkill,
+    AgentCard, ApiVersion, AuthorizationCode, CredentialList, Credentials, Kind, Metadata, Spec,
+    SpecInterface, SpecSkill,
 };
 use kgents_types::{Binding, Payload};
 use kgents_upstream::dial::{InternalHttpClient, secret_file, stored_header};
@@ -35,10 +35,29 @@ pub fn from_args(args: &AddArgs, dir: &Path) -> Result<Vec<Credentials>, Failure
         .map(Credentials::Header)
         .collect();
     all.extend(args.bearer_env.clone().map(Credentials::BearerEnv));
-    if let Some(file) = args.bearer_file.as_ref().map(|file| dir.join(file)) {
-        let shown = file.display().to_string();
-        secret_file(&file).map_err(|error| failed(format!("cannot read `{shown}`: {error}")))?;
-        all.push(Credentials::BearerFile(shown));
+    let readable = |file: &PathBuf| {
+        let shown = dir.join(file).display().to_string();
+        let read =
+            secret_file(&shown).map_err(|error| failed(format!("cannot read `{shown}`: {error}")));
+        read.map(|_| shown)
+    };
+    let bearer_file = args.bearer_file.as_ref().map(readable).transpose()?;
+    all.extend(bearer_file.map(Credentials::BearerFile));
+    let login = &args.login;
+    if login.is_given() {
+        all.push(Credentials::AuthorizationCode(Box::new(
+            AuthorizationCode {
+                client_id: login.client_id.clone(),
+                secret_file: login
+                    .client_secret_file
+                    .as_ref()
+                    .map(readable)
+                    .transpose()?,
+                issuer: login.issuer.as_ref().map(|url| url.get().to_owned()),
+                scope: login.scope.clone(),
+                ..AuthorizationCode::default()
+            },
+        )));
     }
     Ok(all)
 }

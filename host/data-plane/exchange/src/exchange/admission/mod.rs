@@ -130,6 +130,10 @@ impl Exchange {
         if case.needs(Step::TaskOwner) {
             self.check_tasks(principal, the_agent()?, call)?;
         }
+        if let Some(server) = agent.filter(|agent| !agent.card.credentials.is_empty()) {
+            let connected = self.upstream.check_connection(server, &call.operation, &interaction.context.trace);
+            connected.map_err(|failure| Refusal::by_rule("not-connected", failure))?;
+        }
         let (mut checked, mut rewritten, mut grant) = (Checked::default(), None, None);
         if case.needs(Step::Items) {
             (checked, rewritten) = self.check_items(interaction, principal, the_agent()?, call).await?;

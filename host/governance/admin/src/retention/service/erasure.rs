@@ -87,6 +87,7 @@ pub struct ErasedCounts {
     feedback: usize,
     pheromones: usize,
     push_configs: usize,
+    connections: usize,
     keys: usize,
 }
 

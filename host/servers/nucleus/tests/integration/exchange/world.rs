@@ -204,6 +204,7 @@ impl World {
                     .unwrap(),
             ),
             extensions: Default::default(),
+            connections: connections(&dir),
             identity: identity.clone(),
             cards: cards(&dir, &agent),
             routing: routing(&catalog, &policy, &trainer),
@@ -380,6 +381,19 @@ fn routing(
 }
 
 /// A card service that signs for the address in [`arrival`] and trusts no key.
+fn connections(dir: &tempfile::TempDir) -> Arc<kgents_login::Connections> {
+    let settings = kgents_login::connections::Settings {
+        base_url: None,
+        trust_domain: "mesh.local".into(),
+        upstreams: Default::default(),
+        webhooks: Default::default(),
+        connect_timeout: std::time::Duration::from_secs(1),
+    };
+    let opened =
+        kgents_login::Connections::open(&dir.path().into(), settings, Arc::new(FixedClock));
+    Arc::new(opened.unwrap())
+}
+
 fn cards(dir: &tempfile::TempDir, agent: &Arc<FakeAgent>) -> Arc<Cards> {
     let settings = cards::Settings {
         addresses: vec!["http://mesh.example".into()],

@@ -61,6 +61,8 @@ pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<ErasedCounts, 
     (handles.journal.chains())
         .erase(subject, handles.context.now_ms())
         .map_err(unavailable)?;
+    let erasing = (handles.connections).erase(subject, |name| handles.context.login_server(name));
+    let connections = tokio::runtime::Handle::current().block_on(erasing)?;
     remove_copies(handles)?;
 
     let mut keys = 0;
@@ -77,6 +79,7 @@ pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<ErasedCounts, 
         feedback,
         pheromones,
         push_configs,
+        connections,
         keys,
     })
 }

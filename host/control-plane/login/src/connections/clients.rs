@@ -1,0 +1,242 @@
+//! Reads a server's metadata, and chooses the OAuth client for a login.
+//!
+//! The order is a preset client, dynamic registration, a metadata document. MCP prefers the last to
+//! registration, but an authorization server cannot fetch the document of a mesh in a private network.
+
+use kgents_a2a::passthrough::LOGIN_PREFIX;
+use kgents_oauth::{AuthorizationServer, Client, Error, ProtectedResource, client_metadata};
+use kgents_types::{Failure, FailureKind};
+use kgents_upstream::dial::{LoginServer, secret};
+use kgents_upstream::endpoint::is_same_origin;
+use serde_json::Value;
+
+use super::Connections;
+use super::record::{ATTEMPT_TTL_MS, BoundClient, Key, Target};
+use crate::http_client::{failure, forbidden};
+
+const OFFLINE_ACCESS: &str = "offline_access";
+/// A client whose secret expires sooner is not used for a new login.
+const SECRET_LIFETIME_MS_MIN: u64 = 7 * 24 * 3600 * 1000;
+/// The limit of a login's scopes, which a server could otherwise grow without end.
+const SCOPE_BYTES_MAX: usize = 4096;
+
+impl Connections {
+    /// Whether the server publishes OAuth metadata. Fails if it does, and no user could log in.
+    pub async fn requires_login(&self, server: &LoginServer) -> Result<bool, Failure> {
+        match self.read_metadata(server).await {
+            Err(Error::NoMetadata) => Ok(false),
+            read => self.checked(server, read).map(|_| true),
+        }
+    }
+
+    pub(super) async fn discover(
+        &self,
+        server: &LoginServer,
+    ) -> Result<ProtectedResource, Failure> {
+        self.checked(server, self.read_metadata(server).await)
+    }
+
+    async fn read_metadata(&self, server: &LoginServer) -> Result<ProtectedResource, Error> {
+        let issuer = server.settings.issuer.as_deref();
+        let found =
+            ProtectedResource::discover(&self.http(&server.url), &server.url, issuer).await?;
+        for endpoint in found.server.endpoints() {
+            let url = endpoint.as_str();
+            let is_allowed =
+                is_same_origin(url, &server.url) || self.settings.webhooks.check_url(url).is_ok();
+            if !is_allowed || endpoint.authority().contains('@') {
+                return Err(forbidden(url));
+            }
+        }
+        Ok(found)
+    }
+
+    fn checked(
+        &self,
+        server: &LoginServer,
+        read: Result<ProtectedResource, Error>,
+    ) -> Result<ProtectedResource, Failure> {
+        let found = read.map_err(|error| failure(&server.name, &error))?;
+        let (settings, redirect_uri) = (&server.settings, self.redirect_uri(&server.name)?);
+        let refused = |problem: &str| {
+            let (name, issuer) = (&server.name, &found.server.issuer);
+            let message =
+                format!("`{name}` needs each user's login, but `{issuer:.256}` {problem}");
+            Failure::new(FailureKind::Refused, message)
+        };
+        // Microsoft Entra and Amazon Cognito support PKCE, and do not say so.
+        if !found.server.has_pkce() && settings.issuer.is_none() {
+            return Err(refused("does not list PKCE with S256")
+                .hint("if it supports PKCE, confirm it with --issuer or `issuer`"));
+        }
+        if settings.client_id.is_none()
+            && found.server.registration_endpoint.is_none()
+            && self.document_id(server, &found.server).is_none()
+        {
+            return Err(refused("has no dynamic registration").hint(preset_hint(&redirect_uri)));
+        }
+        Ok(found)
+    }
+
+    /// Returns the client and the scopes for a user's next login.
+    pub(super) async fn client_for(
+        &self,
+        server: &LoginServer,
+        key: &Key,
+    ) -> Result<BoundClient, Failure> {
+        let found = self.discover(server).await?;
+        let (scopes, settings) = (self.scopes(server, key, &found)?, &server.settings);
+        let redirect_uri = self.redirect_uri(&server.name)?;
+        let with_id = |id: &str| Client::new(found.server.clone(), id, redirect_uri.clone());
+        let (mut oauth, registered_ms) = if let Some(id) = &settings.client_id {
+            (with_id(id), None)
+        } else if let Some(known) = self.registered(server, &found.server, &scopes) {
+            (known.oauth, known.registered_ms)
+        } else {
+            let (http, name) = (self.http(&server.url), client_name(&server.name));
+            let (issuer, uri) = (found.server.clone(), redirect_uri.clone());
+            let registered = Client::register(&http, issuer, &name, uri, &scopes).await;
+            match (registered, self.document_id(server, &found.server)) {
+                (Ok(client), _) => (client, Some(self.clock.now_ms())),
+                (Err(Error::Invalid(_)), Some(id)) => (with_id(&id), None),
+                (Err(error @ Error::Invalid(_)), None) => {
+                    return Err(failure(&server.name, &error).hint(preset_hint(&redirect_uri)));
+                }
+                (Err(error), _) => return Err(failure(&server.name, &error)),
+            }
+        };
+        let resource = settings.resource.clone().unwrap_or(found.resource);
+        oauth.resource = Some(resource).filter(|resource| !resource.is_empty());
+        Ok(BoundClient {
+            target: Target::of(server),
+            oauth,
+            scopes,
+            registered_ms,
+        })
+    }
+
+    fn scopes(
+        &self,
+        server: &LoginServer,
+        key: &Key,
+        found: &ProtectedResource,
+    ) -> Result<Vec<String>, Failure> {
+        if let Some(scope) = &server.settings.scope {
+            return Ok(scope.split_whitespace().map(str::to_owned).collect());
+        }
+        let mut scopes = found.scopes.clone();
+        let missing = self.store.notes(key, |notes| notes.missing_scopes.clone());
+        if let Some(grant) = self
+            .store
+            .get(key)
+            .grant_for(server)
+            .filter(|_| !missing.is_empty())
+        {
+            scopes.extend(grant.client.scopes.iter().cloned().chain(missing));
+        }
+        // Alone, it would replace the authorization server's default scopes.
+        if !scopes.is_empty() && found.server.has_scope(OFFLINE_ACCESS) {
+            scopes.push(OFFLINE_ACCESS.to_owned());
+        }
+        scopes.sort_unstable();
+        scopes.dedup();
+        if scopes.join(" ").len() > SCOPE_BYTES_MAX {
+            let error = Error::Invalid(format!("its scopes have over {SCOPE_BYTES_MAX} bytes"));
+            return Err(failure(&server.name, &error).hint("choose some with --scope or `scope`"));
+        }
+        Ok(scopes)
+    }
+
+    /// Finds a client that the mesh has registered and that is in use. A server may forget an unused
+    /// one, and would report that only to the user's browser.
+    fn registered(
+        &self,
+        server: &LoginServer,
+        issuer: &AuthorizationServer,
+        scopes: &[String],
+    ) -> Option<BoundClient> {
+        let records = self.store.records(|key| key.server == server.name);
+        let (now_ms, redirect_uri) = (self.clock.now_ms(), self.redirect_uri(&server.name).ok()?);
+        let lost = records.iter().filter_map(|record| {
+            self.store
+                .notes(&record.key, |notes| notes.lost_client.clone())
+        });
+        let lost: Vec<String> = lost.collect();
+        let grants = records.iter().flat_map(|record| &record.grant);
+        let in_use = grants.filter(|grant| !grant.has_expired(now_ms));
+        let attempts = records.iter().flat_map(|record| &record.attempts);
+        let is_new = |client: &&BoundClient| {
+            (client.registered_ms).is_some_and(|at_ms| now_ms.abs_diff(at_ms) < ATTEMPT_TTL_MS)
+        };
+        let new = attempts.map(|attempt| &attempt.client).filter(is_new);
+        let fits = |client: &&BoundClient| {
+            let oauth = &client.oauth;
+            client.registered_ms.is_some()
+                && client.target == Target::of(server)
+                && client.scopes == scopes
+                && oauth.redirect_uri == redirect_uri
+                && oauth.server.issuer == issuer.issuer
+                && oauth.server.endpoints().eq(issuer.endpoints())
+                && (oauth.secret_expires_ms)
+                    .is_none_or(|at_ms| at_ms > now_ms + SECRET_LIFETIME_MS_MIN)
+                && !lost.contains(&oauth.id)
+        };
+        in_use
+            .map(|grant| &grant.client)
+            .chain(new)
+            .find(fits)
+            .cloned()
+    }
+
+    /// The client ID metadata document for a server.
+    pub(crate) fn metadata_document(&self, server: &str) -> Result<Value, Failure> {
+        let mut document = client_metadata(&client_name(server), &self.redirect_uri(server)?);
+        document.insert("client_id".to_owned(), self.document_url(server)?.into());
+        Ok(document.into())
+    }
+
+    /// The URL of that document, if it can serve as a client id.
+    fn document_id(&self, server: &LoginServer, issuer: &AuthorizationServer) -> Option<String> {
+        let is_supported = issuer.client_id_metadata_document_supported == Some(true);
+        let url = self.document_url(&server.name).ok();
+        url.filter(|url| is_supported && url.starts_with("https://"))
+    }
+
+    fn document_url(&self, server: &str) -> Result<String, Failure> {
+        Ok(format!(
+            "{}{LOGIN_PREFIX}clients/{server}",
+            self.base_url()?
+        ))
+    }
+
+    fn redirect_uri(&self, server: &str) -> Result<String, Failure> {
+        Ok(format!(
+            "{}{LOGIN_PREFIX}callback/{server}",
+            self.base_url()?
+        ))
+    }
+}
+
+/// Adds the secret that the card names. The client's target must be this server.
+pub(super) fn with_secret(client: &BoundClient, server: &LoginServer) -> Result<Client, Error> {
+    let (file, env) = (
+        server.settings.secret_file.as_deref(),
+        server.settings.secret_env.as_deref(),
+    );
+    let mut oauth = client.oauth.clone();
+    if file.or(env).is_some() {
+        oauth.secret = Some(secret(file, env).map_err(Error::Invalid)?);
+    }
+    Ok(oauth)
+}
+
+fn client_name(server: &str) -> String {
+    format!("kgents {server}")
+}
+
+fn preset_hint(redirect_uri: &str) -> String {
+    format!(
+        "register a client there with the redirect URI {redirect_uri}, and give its id as \
+         --client-id or `clientId`"
+    )
+}

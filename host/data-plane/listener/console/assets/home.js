@@ -1,0 +1,71 @@
+// A member's own page: her connections, agents, spending, waiting calls and client settings.
+import { html, useState } from "./vendor/preact.js";
+import { useAction, useApi } from "./api.js";
+import { Connections } from "./connections.js";
+import { escapeInvisible } from "./display.js";
+import { useLoginSettings } from "./login.js";
+import { card, facts, headline, link, loaded, notice, number, table, utc } from "./widgets.js";
+
+/** @import { Json } from "./api.js" */
+
+export function Home() {
+  return loaded(useApi("me", 10_000), ({ name, groups, agents, spending, waiting }) => html`
+    <div class="grid two">
+      ${card("You", facts([["Name in policies", name], ["Groups", escapeInvisible(groups.join(", ")) || "none"]]))}
+      ${card("Your spending", spending ? spendingView(spending) : html`<p class="dim">No budget counts your calls yet.</p>`)}
+    </div>
+    <${Connections} />
+    ${card("Your waiting calls", table(["Target", "Since (UTC)", "Reason"], waiting.map(waitingRow), "None waits for approval."))}
+    ${card("Your agents and tools",
+      table(["Agent", "Description", "Skills or tools"], agents.map(agentRow), "None yet. Give an operator your name or one of your groups."))}
+    <${ClientSettings} />`);
+}
+
+/** @param {Json} spending */
+function spendingView({ account, window, tokens, cost, limit, cost_limit }) {
+  const limits = [limit !== null && `${number(limit)} tokens`, cost_limit !== null && `a cost of ${number(cost_limit)}`].filter(Boolean).join(" and ");
+  return html`${headline(number(tokens), window === "total" ? "tokens in all" : `tokens this ${window}`)}
+    ${facts([["Cost of model calls", cost.toFixed(4)], ["Paid by", limits ? `${account}, up to ${limits}` : account]])}`;
+}
+
+/** @param {Json} approval */
+const waitingRow = ({ id, agent, tool, createdMs, reason }) =>
+  [html`<a href=${link("approvals", { id })}>${escapeInvisible(tool ? `${agent}/${tool}` : agent)}</a>`, utc(createdMs), escapeInvisible(reason)];
+
+/** @param {Json} agent */
+const agentRow = ({ name, description, skills }) =>
+  [html`<a href=${link("call", { agent: name })}>${name}</a>`, escapeInvisible(description.split("\n")[0].slice(0, 200)), escapeInvisible(skills.join(", "))];
+
+/** The text to paste, by client. None has a secret. @param {Json} settings @returns {Record<string, string>} */
+function clientSettings({ url: base, issuer, public_client_id: clientId }) {
+  const url = `${base}/mcp`;
+  const file = (/** @type {string} */ key, /** @type {Json} */ kgents) => JSON.stringify({ [key]: { kgents } }, null, 2);
+  const withKey = { "Any client, with an API key": file("mcpServers", { type: "http", url, headers: { Authorization: "Bearer YOUR_API_KEY" } }) };
+  return {
+    ...(clientId && {
+      "Claude Code (.mcp.json)": file("mcpServers", { type: "http", url, oauth: { clientId, callbackPort: 8787 } }),
+      "VS Code (mcp.json)": file("servers", { type: "http", url, oauth: { clientId } }),
+      "Cursor (mcp.json)": file("mcpServers", { url, auth: { CLIENT_ID: clientId } }),
+    }),
+    ...(issuer && { [`Any client, after kgents login ${base}`]: file("mcpServers", { command: "kgents", args: ["--server", base, "mcp", "serve", "--stdio"] }) }),
+    ...withKey,
+  };
+}
+
+function ClientSettings() {
+  const settings = useLoginSettings();
+  const [chosen, setChosen] = useState("");
+  const [copied, setCopied] = useState("");
+  const action = useAction();
+  if (!settings.url) return notice(settings.error);
+  const all = clientSettings(settings);
+  const text = all[chosen] ?? Object.values(all)[0];
+  const copy = () => action.run(() => navigator.clipboard.writeText(text).then(() => setCopied(text)));
+  return card("Settings for your MCP client", html`<div class="row">
+      <select aria-label="Client" onChange=${(/** @type {{target: HTMLSelectElement}} */ event) => setChosen(event.target.value)}>
+        ${Object.keys(all).map((name) => html`<option value=${name}>${name}</option>`)}
+      </select>
+      ${navigator.clipboard && html`<button onClick=${copy}>${copied === text ? "Copied" : "Copy"}</button>`}
+    </div>
+    ${notice(action.error)}<pre>${text}</pre>`);
+}

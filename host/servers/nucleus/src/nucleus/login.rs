@@ -1,0 +1,29 @@
+//! Opens users' connections to MCP servers, and sets up single sign-on.
+
+use super::{Error, Settings};
+use kgents_identity::Issuer;
+use kgents_login::single_sign_on::SingleSignOn;
+use kgents_login::{Connections, LoginRoutes, connections};
+use kgents_ports::clock::Clock;
+use std::sync::Arc;
+
+pub(super) fn open(
+    settings: &Settings,
+    issuer: Option<&Arc<Issuer>>,
+    clock: &Arc<dyn Clock>,
+) -> Result<(Arc<Connections>, Arc<LoginRoutes>), Error> {
+    let own = connections::Settings {
+        base_url: settings.reached_at.clone(),
+        trust_domain: settings.trust_domain.clone(),
+        upstreams: settings.allow.clone(),
+        webhooks: settings.notify.clone(),
+        connect_timeout: settings.timeouts.connect,
+    };
+    let connections = Connections::open(&settings.state.documents(), own, Arc::clone(clock));
+    let connections = Arc::new(connections.map_err(Error::Connections)?);
+    let sign_on = (settings.sign_on.clone().zip(issuer.cloned()))
+        .map(|(sign_on, issuer)| SingleSignOn::new(sign_on, issuer, Arc::clone(clock)));
+    let sign_on = sign_on.transpose().map_err(Error::Tls)?;
+    let routes = LoginRoutes::new(sign_on, Arc::clone(&connections));
+    Ok((connections, Arc::new(routes)))
+}
