@@ -140,13 +140,15 @@ fn summary(event: &Event) -> String {
     )
 }
 
-/// Like [`cause`], if a rule of delegation refused the call, or a policy refused a delegated one.
+/// Like [`cause`], if a rule of the mesh refused the call, or a policy refused a delegated one.
 fn delegation_cause(event: &Event) -> Option<(String, String)> {
     let rule = match event.policy.as_str() {
         "invalid-chain" => "its chain of callers was changed, had ended or was not its own",
         "request-stopped" => "its request had been stopped",
         "loop-limit" => "its request reached a loop limit of `delegation` in mesh.yaml",
         "request-cap" => "its request had used up its cap",
+        "stale-chain" => "its MCP session may have carried another user's chain",
+        "not-connected" => "its user had not logged in at that server",
         _ => {
             let origin = plain(event.on_behalf_of.as_ref()?);
             let (text, command) = cause(event);

@@ -216,6 +216,12 @@ fn agent_text(agent: &Value, style: &Style) -> String {
     let error = text(server, "error");
     let lines_of = |name| items(server, name).filter_map(Value::as_str).map(one_line);
     let output = lines_of("output").filter(|_| !error.is_empty());
+    if server.get("awaits_login").is_some() {
+        fact(
+            "login",
+            "its tools are listed once a user runs `kgents connect NAME`".to_owned(),
+        );
+    }
     fact("error", error.clone());
     output.for_each(|line| fact("stderr", line));
     lines_of("left_out").for_each(|item| fact("left out", item));
@@ -354,6 +360,7 @@ mod tests {
     fn the_policy_state_is_shown_with_its_file() {
         let check = |in_force, expected: &str| {
             let added = Added {
+                needs_login: false,
                 warnings: Vec::new(),
                 name: "calc".into(),
                 revision: json!(3),

@@ -142,8 +142,8 @@ impl SingleSignOn {
                 tokens.refresh_token.get_or_insert(request.refresh_token);
                 Ok(self.session(tokens))
             }
-            Err(Error::Refused(code)) => {
-                let message = format!("the login has ended ({code})");
+            Err(error @ Error::Refused(_)) if !error.is_invalid_client() => {
+                let message = format!("the login has ended: {error}");
                 Err(Failure::new(FailureKind::Unauthenticated, message).hint("log in again"))
             }
             Err(error) => Err(self.failure(&error)),

@@ -32,6 +32,14 @@ pub fn client_metadata(name: &str, redirect_uri: &str) -> Map<String, Value> {
 }
 
 impl Client {
+    /// Whether the server has lost this client, as one that keeps clients in memory does in a restart.
+    /// A login would report that only to the user's browser.
+    pub async fn is_forgotten(&self, http: &dyn Fetch) -> bool {
+        // A server checks the client before the token.
+        let refreshed = self.refresh(http, "unknown").await;
+        refreshed.is_err_and(|error| error.is_invalid_client())
+    }
+
     /// Registers a client that may request these scopes.
     pub async fn register(
         http: &dyn Fetch,

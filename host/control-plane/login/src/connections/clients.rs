@@ -90,7 +90,9 @@ impl Connections {
         let with_id = |id: &str| Client::new(found.server.clone(), id, redirect_uri.clone());
         let (mut oauth, registered_ms) = if let Some(id) = &settings.client_id {
             (with_id(id), None)
-        } else if let Some(known) = self.registered(server, &found.server, &scopes) {
+        } else if let Some(known) = self.registered(server, &found.server, &scopes)
+            && !known.oauth.is_forgotten(&self.http(&server.url)).await
+        {
             (known.oauth, known.registered_ms)
         } else {
             let (http, name) = (self.http(&server.url), client_name(&server.name));
@@ -147,8 +149,7 @@ impl Connections {
         Ok(scopes)
     }
 
-    /// Finds a client that the mesh has registered and that is in use. A server may forget an unused
-    /// one, and would report that only to the user's browser.
+    /// Finds the newest client that the mesh has registered and that is in use. Servers delete unused ones.
     fn registered(
         &self,
         server: &LoginServer,
@@ -157,11 +158,6 @@ impl Connections {
     ) -> Option<BoundClient> {
         let records = self.store.records(|key| key.server == server.name);
         let (now_ms, redirect_uri) = (self.clock.now_ms(), self.redirect_uri(&server.name).ok()?);
-        let lost = records.iter().filter_map(|record| {
-            self.store
-                .notes(&record.key, |notes| notes.lost_client.clone())
-        });
-        let lost: Vec<String> = lost.collect();
         let grants = records.iter().flat_map(|record| &record.grant);
         let in_use = grants.filter(|grant| !grant.has_expired(now_ms));
         let attempts = records.iter().flat_map(|record| &record.attempts);
@@ -179,12 +175,12 @@ impl Connections {
                 && oauth.server.endpoints().eq(issuer.endpoints())
                 && (oauth.secret_expires_ms)
                     .is_none_or(|at_ms| at_ms > now_ms + SECRET_LIFETIME_MS_MIN)
-                && !lost.contains(&oauth.id)
         };
         in_use
             .map(|grant| &grant.client)
             .chain(new)
-            .find(fits)
+            .filter(fits)
+            .max_by_key(|client| client.registered_ms)
             .cloned()
     }
 

@@ -87,7 +87,11 @@ impl Connections {
                     "give the server an audience of its own, or accept the risk by setting `issuer`",
                 ));
             }
-            writer.record.grant = Some(Grant::new(client, tokens, now_ms));
+            let mut grant = Grant::new(client, tokens, now_ms);
+            if let Some(earlier) = writer.record.grant_for(&server) {
+                grant.first_connected_ms = earlier.first_connected_ms;
+            }
+            writer.record.grant = Some(grant);
             writer.save().await?;
             self.store.notes(&key, |notes| {
                 (notes.failure, notes.rejected_ms) = (None, None);

@@ -124,7 +124,10 @@ impl Connections {
         if self.store.id(&self.key(server, user)?) == id {
             return Ok(());
         }
-        let message = format!("this link was made for another user than `{}`", user.name());
+        let message = format!(
+            "this link was made for another user than `{}`, or is incomplete",
+            user.name()
+        );
         Err(Failure::new(FailureKind::Denied, message)
             .hint("log in as the user of your MCP client, or connect from your own page"))
     }

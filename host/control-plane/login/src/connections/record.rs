@@ -61,6 +61,8 @@ pub(super) struct Attempt {
 pub(super) struct Grant {
     pub client: BoundClient,
     pub connected_ms: u64,
+    /// Stays when the user logs in again without disconnecting.
+    pub first_connected_ms: u64,
     pub access_token: String,
     pub refresh_token: Option<String>,
     issued_ms: u64,
@@ -127,6 +129,7 @@ impl Grant {
         Self {
             client,
             connected_ms: now_ms,
+            first_connected_ms: now_ms,
             access_token: tokens.access_token,
             refresh_token: tokens.refresh_token,
             issued_ms: now_ms,
@@ -138,6 +141,7 @@ impl Grant {
         tokens.refresh_token = tokens.refresh_token.or(self.refresh_token);
         Self {
             connected_ms: self.connected_ms,
+            first_connected_ms: self.first_connected_ms,
             ..Self::new(self.client, tokens, now_ms)
         }
     }

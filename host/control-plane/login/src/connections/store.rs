@@ -40,8 +40,6 @@ pub(super) struct Notes {
     pub rejected_ms: Option<u64>,
     /// The scopes that the server has missed, for the next login.
     pub missing_scopes: Vec<String>,
-    /// A registered client that the authorization server no longer knows.
-    pub lost_client: Option<String>,
 }
 
 /// The exclusive right to change one record, and a copy of it.

@@ -1,6 +1,8 @@
 //! Supplies the access tokens of calls, and refreshes each once (singleflight).
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
@@ -18,6 +20,8 @@ use crate::http_client::failure;
 
 /// How long a failed refresh is remembered, so that waiting calls share one attempt.
 const FAILURE_TTL_MS: u64 = 2000;
+/// How long a call whose token is still valid waits for a refresh.
+const EARLY_REFRESH_WAIT: Duration = Duration::from_secs(1);
 /// The shortest time between the refreshes that 401s cause. A server may reject every token.
 const REJECTED_INTERVAL_MS: u64 = 5000;
 /// The connections that one listing of tools tries.
@@ -25,10 +29,14 @@ const LISTING_USERS_MAX: usize = 8;
 const NEEDS_LOGIN: &str = "needs your own login";
 
 impl UserTokens for Connections {
-    fn check(&self, server: &LoginServer, user: &Principal) -> Result<(), Failure> {
+    fn check(&self, server: &LoginServer, user: &Principal) -> Result<u64, Failure> {
         let key = self.key(&server.name, user)?;
-        let is_connected = self.store.get(&key).grant_for(server).map(drop);
-        is_connected.ok_or_else(|| self.must_connect(&key, NEEDS_LOGIN))
+        let connected_ms = self
+            .store
+            .get(&key)
+            .grant_for(server)
+            .map(|grant| grant.connected_ms);
+        connected_ms.ok_or_else(|| self.must_connect(&key, NEEDS_LOGIN))
     }
 
     fn token<'a>(
@@ -48,17 +56,19 @@ impl UserTokens for Connections {
                 return Ok(grant.access_token.clone());
             }
             let (this, rejected) = (Arc::clone(&self), rejected.map(str::to_owned));
-            let renewed = detached(this.renew(key.clone(), server.clone(), rejected)).await;
-            // After an outage, the old token serves for as long as it is valid.
-            let is_valid = !is_rejected && !grant.has_expired(self.clock.now_ms());
-            match renewed {
-                Err(_) if is_valid && self.check(server, user).is_ok() => {
-                    Ok(grant.access_token.clone())
-                }
-                renewed => {
-                    renewed.map_err(|failure| failure.fact(USER_TOKEN, "UNAVAILABLE").undelivered())
-                }
-            }
+            let mut renewing = pin!(detached(this.renew(key.clone(), server.clone(), rejected)));
+            // During an outage, the old token serves for as long as it is valid.
+            let is_valid = || {
+                !is_rejected
+                    && !grant.has_expired(self.clock.now_ms())
+                    && self.check(server, user).is_ok()
+            };
+            let renewed = match tokio::time::timeout(EARLY_REFRESH_WAIT, &mut renewing).await {
+                Err(_) | Ok(Err(_)) if is_valid() => return Ok(grant.access_token.clone()),
+                Err(_) => renewing.await,
+                Ok(renewed) => renewed,
+            };
+            renewed.map_err(|failure| failure.fact(USER_TOKEN, "UNAVAILABLE").undelivered())
         })
     }
 
@@ -92,15 +102,19 @@ impl UserTokens for Connections {
     fn listing_users(&self, server: &LoginServer) -> Vec<Principal> {
         let mut records = self.store.records(|key| key.server == server.name);
         records.retain(|record| record.grant_for(server).is_some());
-        records.sort_by_key(|record| record.grant.as_ref().map(|grant| grant.connected_ms));
+        records.sort_by_key(|record| record.grant.as_ref().map(|grant| grant.first_connected_ms));
         let chosen = server.settings.list_as.as_deref();
-        (records.iter())
+        let mut users: Vec<Principal> = (records.iter())
             .filter_map(|record| {
                 Principal::parse(&record.key.user, &self.settings.trust_domain).ok()
             })
             .filter(|user| chosen.is_none_or(|name| name == user.entity()))
-            .take(LISTING_USERS_MAX)
-            .collect()
+            .collect();
+        // The newest too, since the oldest accounts may all be closed.
+        let newest = users.pop();
+        users.truncate(LISTING_USERS_MAX - 1);
+        users.extend(newest);
+        users
     }
 
     fn check_metadata<'a>(&'a self, server: &'a LoginServer) -> BoxFuture<'a, Result<(), Failure>> {
@@ -124,7 +138,9 @@ impl Connections {
             self.clock.now_ms(),
         );
         let is_recent = |at_ms: u64, span_ms| now_ms.abs_diff(at_ms) < span_ms;
+        // A 401 alone deletes nothing, since a faulty server would disconnect all its users.
         let is_rejected = rejected.as_ref() == Some(&grant.access_token)
+            && grant.refresh_token.is_some()
             && !(notes.rejected_ms).is_some_and(|at_ms| is_recent(at_ms, REJECTED_INTERVAL_MS));
         if !is_rejected && !grant.is_due(now_ms) {
             if notes.is_unsaved {
@@ -172,9 +188,6 @@ impl Connections {
                 }
                 Err(error) if error.is_invalid_grant() => {}
                 Err(error) if error.is_invalid_client() && grant.client.registered_ms.is_some() => {
-                    self.store.notes(&key, |notes| {
-                        notes.lost_client = Some(grant.client.oauth.id)
-                    });
                 }
                 // The grant may still be good, as after a wrong client secret.
                 Err(error) => {

@@ -14,12 +14,14 @@ const EVENT_ACTIONS = /** @type {Record<string, string>} */ ({
   GET_TASK: "read-task", LIST_TASKS: "read-task", SUBSCRIBE: "read-task", PUSH_CONFIG: "read-task", NOTIFY: "read-task",
 });
 
-/** The rules of delegation that an event names in place of a policy. */
+/** The mesh's own rules that an event names in place of a policy. */
 const RULES = new Map([
   ["invalid-chain", "its chain of callers was changed, had ended or was not its own"],
   ["request-stopped", "its request had been stopped"],
   ["loop-limit", "its request reached a loop limit"],
   ["request-cap", "its request had used up its cap"],
+  ["stale-chain", "its MCP session may have carried another user's chain"],
+  ["not-connected", "its user had not logged in at that server"],
 ]);
 
 /** The page that explains an audit event's request. @param {Json} event its `spec` @param {Json} [chain] its `metadata.chain` */

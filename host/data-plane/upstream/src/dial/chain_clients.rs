@@ -45,21 +45,36 @@ struct ChainClient {
     hop: LatestHop,
     /// The start of the keys of its last caller's sessions.
     session_prefix: String,
+    /// When its user logged in at the server, if that needs a login.
+    connected_ms: Option<u64>,
     used: Instant,
 }
 
 impl ChainClients {
     /// Returns the client of `hop`'s callers. `connect` makes a new one, given the chain's key.
-    pub fn of(&mut self, hop: &Hop, connect: impl FnOnce(&str, LatestHop) -> Remote) -> Remote {
+    pub fn of(
+        &mut self,
+        hop: &Hop,
+        connected_ms: Option<u64>,
+        connect: impl FnOnce(&str, LatestHop) -> Remote,
+    ) -> Remote {
         let key = caller_ids(hop).join(" ");
-        if !self.0.contains_key(&key) {
+        // A new login may be another account, which must not continue the sessions.
+        if self
+            .0
+            .get(&key)
+            .is_none_or(|client| client.connected_ms != connected_ms)
+        {
+            self.0.remove(&key);
             self.evict();
         }
         let client = self.0.entry(key).or_insert_with_key(|key| {
             let latest = LatestHop::default();
             let prefix = hop.callers.last().map(|caller| session(caller, ""));
+            let key = connected_ms.map_or_else(|| key.clone(), |at_ms| format!("{key} {at_ms}"));
             ChainClient {
-                remote: connect(key, latest.clone()),
+                remote: connect(&key, latest.clone()),
+                connected_ms,
                 hop: latest,
                 session_prefix: prefix.unwrap_or_default(),
                 used: Instant::now(),

@@ -140,7 +140,7 @@ impl UpstreamClient {
             let failure = Failure::new(FailureKind::Denied, message).undelivered();
             return Err(failure.hint("run the server without a sidecar"));
         };
-        tokens.check(&server, user)
+        tokens.check(&server, user).map(drop)
     }
 
     fn list_unconnected(&self, agent: &Agent, ask: &Ask) -> Answer {

@@ -24,8 +24,8 @@ use std::sync::Arc;
 pub const USER_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("kgents/", env!("CARGO_PKG_VERSION")));
 /// Part of the message for a server that has refused a request without credentials.
-pub const NEEDS_CREDENTIALS: &str =
-    "it requires credentials (--bearer-file, --bearer-env or --header of `kgents agents add`)";
+pub const NEEDS_CREDENTIALS: &str = "it requires credentials (--bearer-file, --bearer-env or --header of `kgents agents add`; \
+     for OAuth, `credentials: {authorizationCode: {}}`)";
 
 /// An HTTP client for one server.
 #[derive(Clone)]
@@ -99,6 +99,8 @@ impl ServerClient {
         outgoing: Outgoing,
     ) -> Result<Sending, Fault> {
         let is_post = outgoing.method == Method::POST;
+        // Some servers refuse each GET or DELETE of Streamable HTTP, whatever its token.
+        let is_optional = !is_post && outgoing.headers.contains_key("mcp-protocol-version");
         let mut rejected: Option<String> = None;
         loop {
             let token = Arc::clone(tokens)
@@ -118,8 +120,7 @@ impl ServerClient {
                 let body = masked(sending.body, token);
                 return Ok(Sending { body, ..sending });
             }
-            // Some servers refuse every GET or DELETE, which says nothing about the token.
-            if reply.status == StatusCode::FORBIDDEN || rejected.is_some() || !is_post {
+            if reply.status == StatusCode::FORBIDDEN || rejected.is_some() || is_optional {
                 let failure = tokens.refusal(server, user, reply.status, &reply.headers);
                 return Err(no_credentials(failure, is_post));
             }

@@ -54,6 +54,10 @@ impl UpstreamClient {
         else {
             return self.servers.read(agent, &shared).await;
         };
+        // A short outage must not replace the list by another user's.
+        let is_for_next_user = |failure: &Failure| {
+            failure.kind != FailureKind::Unreachable || self.servers.offer(agent).is_none()
+        };
         let mut refusal = None;
         for user in tokens.listing_users(&server) {
             let hop = Hop {
@@ -62,14 +66,18 @@ impl UpstreamClient {
             };
             let remote = self.servers.of_chain(agent, backend, Some(&hop));
             match self.servers.read(agent, &remote).await {
-                Err(failure) if failure.kind == FailureKind::Denied => refusal = Some(failure),
+                Err(failure) if is_for_next_user(&failure) => refusal = Some(failure),
                 result => return result,
             }
         }
-        if let Some(refusal) = refusal {
-            // The message has that user's link, and another caller may get this failure.
-            let message = format!("`{}` refuses to list its tools for its users", agent.name);
-            return Err(Failure { message, ..refusal });
+        if let Some(mut refusal) = refusal {
+            // The message can have that user's link or account, and others get this failure.
+            if refusal.kind != FailureKind::Unreachable {
+                let message = format!("`{}` refuses to list its tools for its users", agent.name);
+                refusal = Failure::new(FailureKind::Denied, message).fact(USER_TOKEN, "REJECTED");
+            }
+            self.servers.note_no_user(agent, Some(&refusal));
+            return Err(refusal);
         }
         if !self.servers.status(agent).awaits_login {
             let checked = tokens.check_metadata(&server).await;
@@ -77,7 +85,10 @@ impl UpstreamClient {
             checked?;
         }
         let user = server.settings.list_as.as_ref();
-        let user = user.map_or_else(|| "a user".to_owned(), |name| format!("`{name}`"));
+        let user = user.map_or_else(
+            || "a user".to_owned(),
+            |name| format!("`User::\"{name}\"` of `listAs`"),
+        );
         let message = format!("`{}` lists its tools once {user} has connected", agent.name);
         Err(Failure::new(FailureKind::Denied, message).fact(USER_TOKEN, "MISSING"))
     }

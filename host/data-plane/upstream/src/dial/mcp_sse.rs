@@ -101,7 +101,10 @@ impl State {
         };
         let mut session = self.session.lock().await;
         *session = match is_rejected {
-            true => self.connect().await?,
+            true => {
+                self.connect(received.status == StatusCode::METHOD_NOT_ALLOWED)
+                    .await?
+            }
             false => None,
         };
         self.is_sse.store(session.is_some(), Ordering::Relaxed);
@@ -124,7 +127,7 @@ impl State {
                     .as_deref()
                     .is_some_and(multiplexer::is_handshake)
             {
-                *session = self.connect().await?;
+                *session = self.connect(true).await?;
             }
             let session = session.as_ref().ok_or_else(closed)?;
             (session.outbox.clone(), Arc::clone(&session.pending))
@@ -132,8 +135,9 @@ impl State {
         pending.send(outgoing, outbox).await.ok_or_else(closed)
     }
 
-    /// Opens the event stream; `None` if the server does not speak this transport.
-    async fn connect(&self) -> Result<Option<Session>, Fault> {
+    /// Opens the event stream; `None` if the server does not speak this transport. If that is the only
+    /// one left, a failed request is an error, such as one that asks for a login.
+    async fn connect(&self, is_only_transport: bool) -> Result<Option<Session>, Fault> {
         let accept = (
             header::ACCEPT,
             HeaderValue::from_static("text/event-stream"),
@@ -142,11 +146,13 @@ impl State {
             headers: HeaderMap::from_iter([accept]),
             ..Request::default()
         };
+        let mut failure = None;
         let opening = async {
             let reply = self
                 .client
                 .send_to(self.client.url.clone(), request)
                 .await
+                .map_err(|fault| failure = Some(fault))
                 .ok();
             let mut events = events(reply.filter(|reply| reply.status.is_success())?.body);
             let first = events.next().await.filter(|data| !data.starts_with(b"{"))?;
@@ -154,7 +160,14 @@ impl State {
         };
         let Ok(Some((endpoint, events))) = tokio::time::timeout(ENDPOINT_TIMEOUT, opening).await
         else {
-            return Ok(None);
+            return failure
+                .filter(|_| is_only_transport)
+                .map_or(Ok(None), |fault| {
+                    Err(Fault {
+                        is_undelivered: true,
+                        ..fault
+                    })
+                });
         };
         let endpoint = within_origin(&self.client.url, endpoint.trim())
             .ok_or_else(|| unreachable(&"its `endpoint` event points to a different origin"))?;

@@ -113,6 +113,12 @@ impl Servers {
     /// Like [`Self::of`]. With `hop`, the client serves only that chain of callers.
     pub fn of_chain(&self, agent: &Agent, backend: Backend<'_>, hop: Option<&Hop>) -> Remote {
         let target = target_of(agent);
+        let connected_ms = target.login.as_ref().and_then(|server| {
+            self.user_tokens
+                .as_ref()?
+                .check(server, hop?.origin()?)
+                .ok()
+        });
         let new = || ServerState {
             target: target.clone(),
             replicas: Vec::new(),
@@ -142,7 +148,7 @@ impl Servers {
             let connect = |key: &str, latest: LatestHop| {
                 self.over_http(target.clone(), pod, Some((key, latest)))
             };
-            replica.chains.of(hop, connect)
+            replica.chains.of(hop, connected_ms, connect)
         };
         let mut replicas = server.replicas.iter_mut();
         if let Some(replica) = replicas.find(|replica| replica.pod == pod && replica.url == *url) {
@@ -234,7 +240,7 @@ impl Servers {
         Ok(offer)
     }
 
-    /// Records that no user's connection can list the server's tools, and why none can be made.
+    /// Records that no user's connection can list the server's tools, and any `problem`.
     pub fn note_no_user(&self, agent: &Agent, problem: Option<&Failure>) {
         if let Some(known) = self.known.lock().get_mut(&agent.name) {
             known.status.awaits_login = problem.is_none();

@@ -35,8 +35,8 @@ impl LoginServer {
 
 /// Keeps the tokens of users' logins. A `Denied` failure tells the user how to connect.
 pub trait UserTokens: Send + Sync {
-    /// Fails unless `user` has a connection. Does no I/O.
-    fn check(&self, server: &LoginServer, user: &Principal) -> Result<(), Failure>;
+    /// Returns when `user` last logged in, and fails if she has no connection. Does no I/O.
+    fn check(&self, server: &LoginServer, user: &Principal) -> Result<u64, Failure>;
 
     /// Returns the user's access token. Refreshes it first if it is due, or is the `rejected` one.
     fn token<'a>(

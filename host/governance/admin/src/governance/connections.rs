@@ -50,7 +50,7 @@ impl ConnectionService {
         request: ConnectionRequest,
     ) -> Result<LoginPage, Failure> {
         let exchange = &self.context.exchange;
-        interaction.set_target(&clip(name, 64));
+        interaction.set_target(clip(name, 64));
         match &request.link {
             // Her link is enough, since the policies may permit only the agent that acts for her.
             Some(link) => decided(interaction, self.store.check_link(name, user, link))?,
@@ -73,7 +73,7 @@ impl ConnectionService {
         redirect: LoginRedirect,
     ) -> Result<Connection, Failure> {
         let exchange = &self.context.exchange;
-        interaction.set_target(&clip(name, 64));
+        interaction.set_target(clip(name, 64));
         exchange.intend(interaction).await?;
         let (server, identity) = (
             self.context.login_server(name),
@@ -98,7 +98,7 @@ impl ConnectionService {
         user: &Principal,
         name: &str,
     ) -> Result<Disconnected, Failure> {
-        interaction.set_target(&clip(name, 64));
+        interaction.set_target(clip(name, 64));
         self.context.exchange.intend(interaction).await?;
         let deleting =
             Arc::clone(&self.store).disconnect(name, self.context.login_server(name), user);

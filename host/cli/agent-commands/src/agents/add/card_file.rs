@@ -34,7 +34,9 @@ pub async fn add(
 ) -> Result<Registered, Failure> {
     let refusal = match add_as_given(card, timeout, context).await {
         Err(failure)
-            if card.spec.program.is_none() && failure.message.contains(NEEDS_CREDENTIALS) =>
+            if card.spec.program.is_none()
+                && card.spec.credentials.is_none()
+                && failure.message.contains(NEEDS_CREDENTIALS) =>
         {
             failure
         }

@@ -162,12 +162,18 @@ impl Exchange {
     }
 }
 
-/// Whether a call does work or reads a user's data. Lists do neither.
+/// Whether a call does work or reads a user's data. Her prompts and resources are such data.
 fn acts_for_user(call: &Call) -> bool {
     match &call.operation {
         Operation::Mcp(call) => matches!(
             call.method.as_str(),
-            "tools/call" | "resources/read" | "prompts/get" | "completion/complete"
+            "tools/call"
+                | "resources/read"
+                | "prompts/get"
+                | "completion/complete"
+                | "prompts/list"
+                | "resources/list"
+                | "resources/templates/list"
         ),
         other => matches!(
             other,

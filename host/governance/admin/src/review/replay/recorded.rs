@@ -25,12 +25,14 @@ const NOTICES: [&str; 7] = [
     "ToolChange",
     "PolicyChange",
 ];
-/// The rules of delegation that an event names in place of a policy.
-const RULES: [&str; 4] = [
+/// The mesh's own rules that an event names in place of a policy.
+const RULES: [&str; 6] = [
     "invalid-chain",
     "request-stopped",
     "loop-limit",
     "request-cap",
+    "stale-chain",
+    "not-connected",
 ];
 
 /// A request, as far as its event shows it.
