@@ -40,6 +40,7 @@ mod in_process;
 mod keys;
 mod lifecycle;
 mod linked_folder;
+mod login;
 mod matrix;
 mod mesh_questions;
 mod models;

@@ -8,6 +8,7 @@ use kgents_tests::{Agent, AgentOptions, Answer, Client, Mesh, until};
 use serde_json::{Value, json};
 
 use crate::governance::setup;
+use crate::login::hosted::Hosted;
 
 const POLICIES: &str = r#"
 @id("everyone") permit (principal in Group::"everyone", action in [Action::"use", Action::"propose"], resource);
@@ -99,6 +100,7 @@ fn every_operation_succeeds_and_matches_the_openapi_document() {
     audit(&mut tour);
     administration(&mut tour);
     grants(&mut tour);
+    connections(&mut tour);
     for (path, method, operation) in openapi::operations() {
         let is_covered = tour.covered.contains(text(&operation["operationId"]));
         if method == "get" && !is_covered && !path.contains("{id}") {
@@ -226,6 +228,21 @@ fn administration(tour: &mut Tour) {
     );
     let key = tour.post("/v1/keys", json!({ "user": "ada" }));
     tour.delete(&format!("/v1/keys/{}", text(&key["id"])));
+}
+
+fn connections(tour: &mut Tour) {
+    let hosted = Hosted::start();
+    tour.post(
+        "/v1/agents",
+        json!({ "mcp": hosted.url(), "name": "tickets" }),
+    );
+    let page = tour.post("/v1/connections/tickets/begin", json!({}));
+    tour.post(
+        "/v1/connections/tickets/complete",
+        hosted.log_in(text(&page["url"]), "ada"),
+    );
+    tour.get("/v1/connections");
+    tour.delete("/v1/connections/tickets");
 }
 
 fn grants(tour: &mut Tour) {

@@ -23,6 +23,8 @@ const UP: &str = "kgents up my-mesh";
 const INSTALL: &str = "cargo install ";
 /// The guide that needs no checkout, and runs in a shell of its own.
 const SPIN_GUIDE: &str = "docs/guides/spin.md";
+/// The guide that needs Keycloak and a browser.
+pub const LOGIN_GUIDE: &str = "docs/guides/team-login.md";
 /// The variable in which `cargo xtask test spin` names a Debian package of this build.
 const PACKAGE: &str = "KGENTS_TEST_DEB";
 /// Stands in for Spin where that is not installed. It takes the same arguments.
@@ -102,7 +104,7 @@ fn pages() -> Vec<PathBuf> {
     let mut guides: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     // The third-party tests run these. Any other folder fails the test when it is read as a page.
     guides.retain(|guide| !guide.ends_with("frameworks") && !guide.ends_with("coding-agent.md"));
-    guides.retain(|guide| !guide.ends_with(SPIN_GUIDE));
+    guides.retain(|guide| !guide.ends_with(SPIN_GUIDE) && !guide.ends_with(LOGIN_GUIDE));
     guides.sort();
     let first = ["README.md", "docs/tutorial.md"].map(|page| root().join(page));
     first.into_iter().chain(guides).collect()
@@ -333,6 +335,18 @@ fn the_spin_guide_runs_outside_the_checkout() {
     let page = page.replace("spin up &", "spin up --listen 127.0.0.1:3000 &");
     // This page has no agent, so Spin's default port takes that place.
     let page = Ports::free().substitute(&page.replace("3000", PORTS[1]));
+    for step in steps(&page).iter().filter(|step| step.mode != Mode::Skip) {
+        shell.run(step);
+    }
+}
+
+/// Runs one page on free ports, in a shell of its own that first runs `prelude`.
+pub fn follow(page: &str, home: &Path, prelude: &str) {
+    let mut shell = Shell::start(home, home);
+    shell.send(prelude);
+    let page = Ports::free()
+        .substitute(page)
+        .replace(":8080", &format!(":{}", free_port()));
     for step in steps(&page).iter().filter(|step| step.mode != Mode::Skip) {
         shell.run(step);
     }

@@ -13,7 +13,7 @@ use crate::governance::inference::{chat, generate, serving};
 use crate::governance::{assert_has, budget, setup};
 
 /// Copies a script of tests/views next to its npm packages. Returns the script and that folder.
-fn install_script(script: &str) -> Option<(PathBuf, PathBuf)> {
+pub fn install_script(script: &str) -> Option<(PathBuf, PathBuf)> {
     let folder = node::installed("views")
         .inspect_err(|why| println!("skipped: npm: {why}"))
         .ok()?;

@@ -2,7 +2,7 @@
 
 mod mcp;
 pub mod servers;
-mod third_party;
+pub mod third_party;
 
 use std::thread;
 

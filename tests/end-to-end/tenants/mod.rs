@@ -6,6 +6,7 @@
 
 pub mod cluster;
 mod guards;
+mod logins;
 mod operations;
 mod pods;
 mod revocation;

@@ -1,12 +1,12 @@
 //! Token exchange with Keycloak: `cargo xtask test third-party`. It needs Java and Maven.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kgents_tests::process::{Killed, free_address, has, run};
 use kgents_tests::relay::Relay;
-use kgents_tests::{Answer, Client, Mesh, root, target, until};
+use kgents_tests::{Answer, Client, Mesh, lock, root, target, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -21,15 +21,16 @@ const SHA256: &str = "aca60ab72ae4d67adc6b8fe7fca5e08d16a6bb5e4a4f2ebb54050e3f55
 const REALM: &str = "/realms/company";
 const ENDPOINTS: &str = "/realms/company/protocol/openid-connect";
 
-/// Keycloak with the realm of `tests/third-party/company-realm.json`.
-struct Keycloak {
+/// A Keycloak whose administrator is `admin`, with the same password.
+pub struct Keycloak {
     process: Killed,
-    url: String,
+    pub url: String,
     _folder: TempDir,
 }
 
 /// Downloads Keycloak's archive once, and checks it.
 fn archive() -> PathBuf {
+    let _downloading = lock("keycloak");
     let folder = target().join("third-party");
     let archive = folder.join(format!("keycloak-quarkus-dist-{VERSION}.tar.gz"));
     if !archive.exists() {
@@ -56,15 +57,27 @@ fn archive() -> PathBuf {
 }
 
 impl Keycloak {
-    fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let (home, address) = (folder.path().to_owned(), free_address());
+    /// Unpacks Keycloak into this folder.
+    pub fn install(home: &Path) {
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(archive()).arg("--strip-components=1");
-        run(tar.current_dir(&home)).unwrap();
+        run(tar.current_dir(home)).unwrap();
+    }
+
+    /// Starts it with these files of `tests/third-party`, and the variables that they use.
+    pub fn start(realms: &[&str], variables: &[(&str, &str)]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let (home, address) = (folder.path().to_owned(), free_address());
+        Self::install(&home);
         fs::create_dir_all(home.join("data/import")).unwrap();
-        let realm = root().join("tests/third-party/company-realm.json");
-        fs::copy(realm, home.join("data/import/company-realm.json")).unwrap();
+        for realm in realms {
+            let file = root().join("tests/third-party").join(realm);
+            fs::copy(
+                &file,
+                home.join("data/import").join(file.file_name().unwrap()),
+            )
+            .unwrap();
+        }
 
         let (host, port) = address.split_once(':').unwrap();
         let mut command = Command::new(home.join("bin/kc.sh"));
@@ -75,6 +88,11 @@ impl Keycloak {
             host,
             "--http-port",
             port,
+        ]);
+        command.envs(variables.iter().copied());
+        command.args([
+            "--bootstrap-admin-username=admin",
+            "--bootstrap-admin-password=admin",
         ]);
         let log = home.join("log");
         let mut keycloak = Self {
@@ -135,7 +153,8 @@ fn keycloak_exchanges_each_users_token_for_what_an_agent_calls() {
     if !(has("java") && has("mvn")) {
         return;
     }
-    let (keycloak, files, drive) = (Keycloak::start(), Relay::start("files"), mcp_server());
+    let keycloak = Keycloak::start(&["company-realm.json"], &[]);
+    let (files, drive) = (Relay::start("files"), mcp_server());
     let at = |endpoint: &str| format!("{}{ENDPOINTS}/{endpoint}", keycloak.url);
     let credentials = |keys: Value| exchange(&at("token"), keys);
     let cards = vec![
