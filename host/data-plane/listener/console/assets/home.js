@@ -24,7 +24,7 @@ export function Home() {
 /** @param {Json} spending */
 function spendingView({ account, window, tokens, cost, limit, cost_limit }) {
   const limits = [limit !== null && `${number(limit)} tokens`, cost_limit !== null && `a cost of ${number(cost_limit)}`].filter(Boolean).join(" and ");
-  return html`${headline(number(tokens), window === "total" ? "tokens in all" : `tokens this ${window}`)}
+  return html`${headline(number(tokens), window === "total" ? "tokens in all" : window === "day" ? "tokens today" : `tokens this ${window}`)}
     ${facts([["Cost of model calls", cost.toFixed(4)], ["Paid by", limits ? `${account}, up to ${limits}` : account]])}`;
 }
 

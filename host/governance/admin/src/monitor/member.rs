@@ -27,7 +27,7 @@ pub struct Member {
     /// The agents and MCP servers that she may call.
     pub agents: Vec<UsableAgent>,
     /// Her usage; null if no account pays for her yet.
-    pub spending: Option<Spending>,
+    pub spending: Option<MemberSpending>,
     /// Her calls that wait for approval, and those made on her behalf.
     pub waiting: Vec<Approval>,
 }
@@ -45,7 +45,7 @@ pub struct UsableAgent {
 
 /// A caller's part of the account that pays for her, in its current window.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct Spending {
+pub struct MemberSpending {
     /// The account.
     pub account: String,
     /// When it resets.
@@ -104,7 +104,7 @@ impl Monitor {
         })
     }
 
-    fn spending(&self, principal: &Principal) -> Result<Option<Spending>, Failure> {
+    fn spending(&self, principal: &Principal) -> Result<Option<MemberSpending>, Failure> {
         let (context, caller) = (&self.handles.context, principal.entity());
         let found = self.handles.journal.ledger(|ledger| {
             let name = ledger.payer(principal);
@@ -123,7 +123,7 @@ impl Monitor {
             .filter(|row| row.caller == caller);
         let money = |micros: u64| micros as f64 / 1e6;
         let is_complete = !account.consumers.contains_key(OTHERS);
-        Ok(Some(Spending {
+        Ok(Some(MemberSpending {
             account: name.to_string(),
             window: account.window,
             tokens: account
