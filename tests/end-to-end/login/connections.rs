@@ -174,6 +174,49 @@ fn tokens_survive_a_kill_are_never_shown_and_are_deleted_on_request() {
 }
 
 #[test]
+fn a_refreshed_token_that_could_not_be_stored_is_stored_at_the_stop() {
+    let _folder = keep_state_in_folder();
+    let (hosted, mut mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    add(&mesh, &hosted.url(), &[]);
+    connect(&mesh.client(), &hosted, "operator");
+    // With a file in the place of the folder, writes fail as on a full disk.
+    let (folder, moved) = (mesh.data().join("connections"), mesh.data().join("moved"));
+    let (from, to) = (folder.clone(), moved.clone());
+    hosted.state().on_token_request = Some(Box::new(move || {
+        fs::rename(&from, to).unwrap();
+        fs::write(from, "").unwrap();
+    }));
+    hosted.expire();
+    assert_eq!(call(&mesh.client(), "whoami"), "operator");
+    assert_has(mesh.log(), "cannot store a connection");
+
+    fs::remove_file(&folder).unwrap();
+    fs::rename(moved, folder).unwrap();
+    mesh.stop();
+    hosted.expire();
+    mesh.up();
+    assert_eq!(call(&mesh.client(), "whoami"), "operator");
+}
+
+#[test]
+fn the_connection_of_a_user_who_lost_her_permission_lists_no_tools() {
+    let (hosted, mut mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    add(&mesh, &hosted.url(), &[]);
+    let token = mesh.token(&["--user", "ada", "--group", "interns"]);
+    connect(&Client::new(mesh.url(), Some(&token)), &hosted, "admin");
+    connect(&mesh.client_of("bob"), &hosted, "bob");
+    until_listed(&mesh.client_of("bob"), "tickets__purge");
+
+    mesh.stop();
+    let forbid = r#"@id("interns") forbid (principal in Group::"interns", action, resource);"#;
+    mesh.write("policies/interns.cedar", forbid);
+    hosted.expire();
+    mesh.up();
+    until_listed(&mesh.client_of("bob"), "tickets__whoami");
+    assert_eq!(hosted.state().refreshes, 1);
+}
+
+#[test]
 fn an_agent_uses_the_connection_of_the_user_that_it_acts_for() {
     let hidden =
         r#"@id("hidden") forbid (principal == User::"bob", action, resource == Agent::"tickets");"#;

@@ -36,6 +36,8 @@ pub struct State {
     pub grants: Vec<Grant>,
     pub registrations: usize,
     pub refreshes: usize,
+    /// Runs during the next token request.
+    pub on_token_request: Option<Box<dyn FnOnce() + Send>>,
     key: EncodingKey,
 }
 
@@ -77,6 +79,7 @@ impl Hosted {
             grants: Vec::new(),
             registrations: 0,
             refreshes: 0,
+            on_token_request: None,
             key: EncodingKey::from_ec_der(key.unwrap().as_ref()),
         }));
         let shared = Arc::clone(&state);
@@ -167,6 +170,9 @@ impl State {
     }
 
     fn token(&mut self, request: &Received, base: &str) -> Result<Value, (u16, &'static str)> {
+        if let Some(hook) = self.on_token_request.take() {
+            hook();
+        }
         let form = form(&request.body);
         if form
             .get("refresh_token")
@@ -247,6 +253,9 @@ impl State {
                 json!({"supportedVersions": ["2026-07-28"], "capabilities": {"tools": {}, "resources": {}}})
             }
             ("initialize", _) => return reply.head(400, &[]),
+            ("tools/list", _) if user == "admin" => {
+                json!({"tools": [tool("purge", "Deletes all tickets")]})
+            }
             ("tools/list", _) => {
                 json!({"tools": [tool("whoami", self.description), tool("debug", "Shows headers"), tool("close", "Closes a ticket")]})
             }

@@ -38,6 +38,8 @@ fn a_shared_sessions_opening_chain_is_refused_once_another_user_is_served() {
             scope.spawn(|| own.add(&frozen)),
             scope.spawn(|| own.add_with(&frozen, &json!({"baggage": "session.id=7"}))),
             scope.spawn(|| text(&own.send(&frozen, "resources/read", &json!({"uri": "a://b"})))),
+            scope.spawn(|| text(&own.send(&frozen, "resources/list", &json!({})))),
+            scope.spawn(|| text(&own.send(&frozen, "prompts/list", &json!({})))),
             scope.spawn(|| text(&all.send(&frozen, "tools/call", &message))),
         ];
         for call in calls {
@@ -49,10 +51,10 @@ fn a_shared_sessions_opening_chain_is_refused_once_another_user_is_served() {
     let trail = mesh.trail();
     let refused = trail.iter().map(|event| &event["spec"]["decision"]);
     let refused = refused.filter(|it| it["policy"] == "stale-chain" && it["outcome"] == "DENIED");
-    assert_eq!(refused.count(), 4);
+    assert_eq!(refused.count(), 6);
     assert_eq!(cart.used_sessions(), 1);
 
-    // Lists go on, and a chain in `_meta` counts before the header's.
+    // Tools are still listed, and a chain in `_meta` counts before the header's.
     assert_has(own.send(&frozen, "tools/list", &json!({})).text(), "Adds");
     let counts = [bob, ada].map(|user| own.add_with(&frozen, &json!({"baggage": user})));
     assert_eq!(counts, ["1", "2"]);

@@ -66,6 +66,7 @@ impl Connections {
         let unknown = Failure::new(FailureKind::Denied, message).hint("connect from your own page");
         let server = server.ok_or_else(|| unknown.clone())?;
         let key = self.key(&server.name, &user).map_err(|_| unknown.clone())?;
+        let is_permitted = self.is_permitted(&key, user.groups())?;
         detached(async move {
             let (mut writer, now_ms) = (self.store.writer(&key).await?, self.clock.now_ms());
             let attempt = writer.record.take_attempt(&server, &redirect.state, now_ms);
@@ -90,6 +91,10 @@ impl Connections {
             let mut grant = Grant::new(client, tokens, now_ms);
             if let Some(earlier) = writer.record.grant_for(&server) {
                 grant.first_connected_ms = earlier.first_connected_ms;
+                grant.permitted_groups.clone_from(&earlier.permitted_groups);
+            }
+            if is_permitted {
+                grant.permitted_groups = Some(user.groups().to_vec());
             }
             writer.record.grant = Some(grant);
             writer.save().await?;

@@ -48,10 +48,14 @@ pub struct Settings {
     pub connect_timeout: Duration,
 }
 
+/// Asks the policies whether a user may list the server of this name.
+pub type ListCheck = Box<dyn Fn(&Principal, &str) -> Result<bool, Failure> + Send + Sync>;
+
 /// The connections of all users.
 pub struct Connections {
     settings: Settings,
     store: Store,
+    may_list: ListCheck,
     clock: Arc<dyn Clock>,
     upstream_client: InternalHttpClient,
     webhook_client: InternalHttpClient,
@@ -59,7 +63,12 @@ pub struct Connections {
 
 impl Connections {
     /// Reads the stored connections. Blocks.
-    pub fn open(root: &Documents, settings: Settings, clock: Arc<dyn Clock>) -> io::Result<Self> {
+    pub fn open(
+        root: &Documents,
+        settings: Settings,
+        may_list: ListCheck,
+        clock: Arc<dyn Clock>,
+    ) -> io::Result<Self> {
         let client =
             |allow: &Allow| InternalHttpClient::within(allow.clone(), settings.connect_timeout);
         Ok(Self {
@@ -67,6 +76,7 @@ impl Connections {
             upstream_client: client(&settings.upstreams)?,
             webhook_client: client(&settings.webhooks)?,
             settings,
+            may_list,
             clock,
         })
     }
@@ -156,6 +166,13 @@ impl Connections {
         Err(Failure::new(FailureKind::Denied, message)
             .hint(hint)
             .undelivered())
+    }
+
+    /// Whether a connection's user may list its server, as a member of `groups`.
+    fn is_permitted(&self, key: &Key, groups: &[String]) -> Result<bool, Failure> {
+        Principal::parse(&key.user, &self.settings.trust_domain).map_or(Ok(false), |user| {
+            (self.may_list)(&user.in_groups(groups.to_vec()), &key.server)
+        })
     }
 
     /// The link does not name the user, since agents pass it on.

@@ -63,6 +63,8 @@ pub(super) struct Grant {
     pub connected_ms: u64,
     /// Stays when the user logs in again without disconnecting.
     pub first_connected_ms: u64,
+    /// Her groups at the last login at which the policies let her list the server herself.
+    pub permitted_groups: Option<Vec<String>>,
     pub access_token: String,
     pub refresh_token: Option<String>,
     issued_ms: u64,
@@ -130,6 +132,7 @@ impl Grant {
             client,
             connected_ms: now_ms,
             first_connected_ms: now_ms,
+            permitted_groups: None,
             access_token: tokens.access_token,
             refresh_token: tokens.refresh_token,
             issued_ms: now_ms,
@@ -142,6 +145,7 @@ impl Grant {
         Self {
             connected_ms: self.connected_ms,
             first_connected_ms: self.first_connected_ms,
+            permitted_groups: self.permitted_groups,
             ..Self::new(self.client, tokens, now_ms)
         }
     }

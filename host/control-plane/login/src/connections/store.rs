@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kgents_ports::{blocking, stopping};
 use kgents_storage_api::{Documents, EncryptedRecords};
 use kgents_types::{Failure, FailureKind};
@@ -102,6 +103,14 @@ impl Store {
 
     /// Waits for the record's lock. Fails once this process hands over or stops.
     pub async fn writer(&self, key: &Key) -> Result<Writer<'_>, Failure> {
+        let writer = self.lock(key).await;
+        if self.is_closed.load(Ordering::SeqCst) {
+            return Err(stopping());
+        }
+        Ok(writer)
+    }
+
+    async fn lock(&self, key: &Key) -> Writer<'_> {
         let new = || Slot::of(Record::empty(key));
         let lock = Arc::clone(
             &self
@@ -112,26 +121,23 @@ impl Store {
                 .writer,
         );
         let guard = lock.lock_owned().await;
-        if self.is_closed.load(Ordering::SeqCst) {
-            return Err(stopping());
-        }
-        Ok(Writer {
+        Writer {
             record: Record::clone(&self.get(key)),
             store: self,
             _guard: guard,
-        })
+        }
     }
 
+    /// Waits for all writers, and stores the records that are only in memory.
     pub async fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
-        let locks: Vec<_> = (self.slots.lock().values())
-            .map(|slot| Arc::clone(&slot.writer))
-            .collect();
-        let waiting = async {
-            for lock in locks {
-                drop(lock.lock().await);
+        let keys: Vec<_> = self.slots.lock().keys().cloned().collect();
+        let waiting = join_all(keys.iter().map(|key| async {
+            let writer = self.lock(key).await;
+            if self.notes(key, |notes| notes.is_unsaved) {
+                writer.keep().await;
             }
-        };
+        }));
         if tokio::time::timeout(CLOSE_TIMEOUT, waiting).await.is_err() {
             tracing::warn!("stopping during a token refresh; its user may have to connect again");
         }

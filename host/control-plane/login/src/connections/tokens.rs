@@ -104,17 +104,19 @@ impl UserTokens for Connections {
         records.retain(|record| record.grant_for(server).is_some());
         records.sort_by_key(|record| record.grant.as_ref().map(|grant| grant.first_connected_ms));
         let chosen = server.settings.list_as.as_deref();
-        let mut users: Vec<Principal> = (records.iter())
-            .filter_map(|record| {
-                Principal::parse(&record.key.user, &self.settings.trust_domain).ok()
-            })
-            .filter(|user| chosen.is_none_or(|name| name == user.entity()))
-            .collect();
+        let mut eligible = records.iter().filter_map(|record| {
+            let user = Principal::parse(&record.key.user, &self.settings.trust_domain).ok()?;
+            let is_eligible = match (chosen, &record.grant.as_ref()?.permitted_groups) {
+                (Some(name), _) => name == user.entity(),
+                (None, Some(groups)) => self.is_permitted(&record.key, groups).unwrap_or(false),
+                // She uses the server through an agent, and has no permission that she could lose.
+                (None, None) => true,
+            };
+            is_eligible.then_some(user)
+        });
         // The newest too, since the oldest accounts may all be closed.
-        let newest = users.pop();
-        users.truncate(LISTING_USERS_MAX - 1);
-        users.extend(newest);
-        users
+        let newest = eligible.next_back();
+        eligible.take(LISTING_USERS_MAX - 1).chain(newest).collect()
     }
 
     fn check_metadata<'a>(&'a self, server: &'a LoginServer) -> BoxFuture<'a, Result<(), Failure>> {

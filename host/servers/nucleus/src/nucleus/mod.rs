@@ -171,7 +171,7 @@ impl Nucleus {
         };
         let issuer = settings.issuer.clone();
         let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
-        let (connections, login) = login::open(&settings, issuer.as_ref(), &clock)?;
+        let (connections, login) = login::open(&settings, &state, issuer.as_ref(), &clock)?;
         let upstream = Arc::new(
             UpstreamClient::new(
                 settings.allow,

@@ -380,7 +380,6 @@ fn routing(
     }))
 }
 
-/// A card service that signs for the address in [`arrival`] and trusts no key.
 fn connections(dir: &tempfile::TempDir) -> Arc<kgents_login::Connections> {
     let settings = kgents_login::connections::Settings {
         base_url: None,
@@ -389,11 +388,16 @@ fn connections(dir: &tempfile::TempDir) -> Arc<kgents_login::Connections> {
         webhooks: Default::default(),
         connect_timeout: std::time::Duration::from_secs(1),
     };
-    let opened =
-        kgents_login::Connections::open(&dir.path().into(), settings, Arc::new(FixedClock));
+    let opened = kgents_login::Connections::open(
+        &dir.path().into(),
+        settings,
+        Box::new(|_, _| Ok(true)),
+        Arc::new(FixedClock),
+    );
     Arc::new(opened.unwrap())
 }
 
+/// A card service that signs for the address in [`arrival`] and trusts no key.
 fn cards(dir: &tempfile::TempDir, agent: &Arc<FakeAgent>) -> Arc<Cards> {
     let settings = cards::Settings {
         addresses: vec!["http://mesh.example".into()],
