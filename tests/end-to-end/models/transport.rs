@@ -156,8 +156,9 @@ fn a_standby_serves_model_clients_as_the_leader_does() {
     let [ada, bob] = ["ada", "bob"]
         .map(|user| Client::new(standby.url(), Some(&leader.token(&["--user", user]))));
     until("the standby to serve a call", || {
-        ada.post(CHAT, &chat("m", &json!({})));
-        (interactions(&standby) > 0).then_some(())
+        let status = ada.post(CHAT, &chat("m", &json!({}))).status;
+        // Behind a gateway, a standby forwards every call to the leader.
+        (status == 200 && (standby.has_suite() || interactions(&standby) > 0)).then_some(())
     });
     check(&ada, &server);
     issue(&leader.client_of("ada"), RESPONSES, "resp_1");

@@ -421,7 +421,9 @@ fn a_pod_id_is_an_agent_only_with_the_setting_and_until_it_is_revoked() {
             })
         };
         let pod = "mesh.local/ns/shop/sa/writer";
-        assert_eq!(answers(pod), [is_accepted; 2]);
+        // Behind a gateway, the nucleus takes no direct calls.
+        let at_nucleus = is_accepted && !pair.mesh.has_suite();
+        assert_eq!(answers(pod), [is_accepted, at_nucleus]);
         for id in [
             "other.example/ns/shop/sa/writer",
             "mesh.local/ns/a.shop/sa/writer",
