@@ -6,7 +6,7 @@ use std::process::Command;
 
 use kgents_tests::process::{Killed, free_address, has, run};
 use kgents_tests::relay::Relay;
-use kgents_tests::{Answer, Client, Mesh, lock, root, target, until};
+use kgents_tests::{Answer, Client, Mesh, lock, root, target, until, until_computed};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -100,14 +100,12 @@ impl Keycloak {
             url: format!("http://{address}"),
             _folder: folder,
         };
-        // In steps, since each can take a minute on a busy machine.
-        for line in ["augmentation completed", "master realm", "Listening on"] {
-            until(&format!("`{line}` in Keycloak's log"), || {
-                let text = fs::read_to_string(&log).unwrap();
-                assert_eq!(keycloak.process.0.try_wait().unwrap(), None, "{text}");
-                text.contains(line).then_some(())
-            });
-        }
+        // Keycloak builds itself at its first start.
+        until_computed("Keycloak to listen", || {
+            let text = fs::read_to_string(&log).unwrap();
+            assert_eq!(keycloak.process.0.try_wait().unwrap(), None, "{text}");
+            text.contains("Listening on").then_some(())
+        });
         keycloak
     }
 
