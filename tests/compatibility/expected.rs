@@ -16,7 +16,7 @@ pub struct Expected {
     pub peer_addresses: Vec<SocketAddr>,
     pub task: Option<Task>,
     /// Fields of b-gent's balance, for an account whose window never ends.
-    pub account: Value,
+    pub account: Option<Value>,
     pub token_key_id: String,
     pub audit: Audit,
     /// The path of an archive from `kgents backup`, with the same state as the data folder.
@@ -33,6 +33,7 @@ pub struct Expected {
     pub sidecar: Option<StoredSidecar>,
     pub proposal: Option<OpenProposal>,
     pub erasure: Option<OpenErasure>,
+    pub user: Option<User>,
     /// Fields that a GET of each path must return.
     pub resources: BTreeMap<String, Value>,
     /// Fields that each command must print as JSON.
@@ -58,6 +59,9 @@ pub struct Audit {
 pub struct Dump {
     pub sql: String,
     pub key: String,
+    /// Whether it also has the files of the mesh folder.
+    #[serde(default)]
+    pub has_configuration: bool,
 }
 
 /// An MCP server with `pin: true`.
@@ -100,4 +104,46 @@ pub struct OpenErasure {
     pub subject: String,
     pub request: String,
     pub hold: String,
+}
+
+/// A user with grants, a connection and an open task.
+#[derive(Deserialize)]
+pub struct User {
+    pub name: String,
+    /// The ids of her grants, by agent.
+    pub grants: BTreeMap<String, String>,
+    pub connection: Connection,
+    pub task: CappedTask,
+    pub redaction: Redaction,
+}
+
+/// Her login at an MCP server. Its access token has expired at the test's clock.
+#[derive(Deserialize)]
+pub struct Connection {
+    pub server: String,
+    pub address: SocketAddr,
+    /// Each tool's description is its name.
+    pub tools: Vec<String>,
+    pub connected_ms: u64,
+    pub issuer_address: SocketAddr,
+    /// `ID:SECRET` of the OAuth client that the mesh registered.
+    pub client: String,
+    pub refresh_token: String,
+}
+
+/// An open task and the rest of its cap. Its agent's card is `agents/AGENT.json`.
+#[derive(Deserialize)]
+pub struct CappedTask {
+    pub id: String,
+    pub agent: String,
+    pub address: SocketAddr,
+    pub calls_left: u64,
+    pub tokens_left: u64,
+}
+
+/// An agent's answer before and after the stored rule.
+#[derive(Deserialize)]
+pub struct Redaction {
+    pub text: String,
+    pub redacted: String,
 }

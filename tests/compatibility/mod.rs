@@ -5,6 +5,7 @@ mod stored;
 mod surface;
 mod tools;
 mod unpack;
+mod user;
 
 use std::fs;
 use std::path::PathBuf;

@@ -11,24 +11,13 @@ use kgents_tests::{Agent, Mesh, Postgres, Sidecar, until};
 use serde_json::{Value, json};
 
 use super::expected::{Denial, Expected, OpenErasure, OpenProposal, StoredSidecar, Task};
-use super::tools;
 use super::unpack::{Env, Source, clock, lock, unpack};
+use super::{tools, user};
 
 #[test]
 fn the_data_of_every_release_opens_and_can_be_written_to() {
     for (release, expected) in releases() {
         check_release(&release, &expected, Source::Folder);
-    }
-}
-
-#[test]
-#[ignore = "replicas"]
-fn the_data_of_every_release_imports_runs_on_postgres_and_exports_again() {
-    for (release, expected) in releases() {
-        let Some(server) = Postgres::start() else {
-            return;
-        };
-        check_release(&release, &expected, Source::Import(&server));
     }
 }
 
@@ -73,6 +62,7 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
         .iter()
         .chain(&expected.peer_addresses);
     let _peers: Vec<Scripted> = addresses.copied().map(stored_peer).collect();
+    let _user_peers = expected.user.as_ref().map(user::peers);
     let mut mesh = unpack(release, expected, source, &clock);
     let pinned = expected.pinned.as_ref();
     let _server = pinned.map(|pinned| Scripted::on(bind(pinned.address), tools::server(pinned)));
@@ -84,7 +74,7 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
     assert_eq!(old_events.len(), expected.audit.events);
 
     mesh.up();
-    check_state(&mesh, expected);
+    check_state(&mesh, expected, source);
     if let Some(denial) = &expected.denied_by_reflex {
         check_reflex(&mesh, denial);
     }
@@ -93,7 +83,7 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
     }
     // The second start reads what the current binary wrote over the old data.
     mesh.restart();
-    check_state(&mesh, expected);
+    check_state(&mesh, expected, source);
     if let Some(approval) = &expected.used_approval {
         check_approval(&mesh, approval, source);
     }
@@ -102,6 +92,9 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
     }
     if let Some(erasure) = &expected.erasure {
         resume_erasure(&mesh, erasure);
+    }
+    if let Some(stored) = &expected.user {
+        user::exhaust_cap(&mut mesh, stored);
     }
     mesh.terminate();
     assert!(mesh.ended().success());
@@ -136,10 +129,13 @@ fn export(mesh: &mut Mesh, expected: &Expected) {
     mesh.up();
     check_keys_and_task(mesh, expected);
     check_account(mesh, expected);
+    if let Some(stored) = &expected.user {
+        user::check(mesh, stored, Source::Folder);
+    }
 }
 
 /// Listens at a stored address, which the mesh calls.
-fn bind(address: SocketAddr) -> TcpListener {
+pub fn bind(address: SocketAddr) -> TcpListener {
     assert!(address.ip().is_loopback());
     until(&format!("{address} to be free"), || {
         TcpListener::bind(address).ok()
@@ -181,7 +177,7 @@ fn check_keys_and_task(mesh: &Mesh, expected: &Expected) {
     }
 }
 
-fn check_state(mesh: &Mesh, expected: &Expected) {
+fn check_state(mesh: &Mesh, expected: &Expected, source: Source) {
     check_keys_and_task(mesh, expected);
     let operator = mesh.client();
     for (path, fields) in &expected.resources {
@@ -198,13 +194,19 @@ fn check_state(mesh: &Mesh, expected: &Expected) {
     if let Some(pinned) = &expected.pinned {
         tools::check_pins(mesh, &caller.unwrap_or(operator), pinned);
     }
+    if let Some(stored) = &expected.user {
+        user::check(mesh, stored, source);
+    }
 }
 
 fn check_account(mesh: &Mesh, expected: &Expected) {
-    let question = format!("balance {}", expected.account["account"].as_str().unwrap());
+    let Some(account) = &expected.account else {
+        return;
+    };
+    let question = format!("balance {}", account["account"].as_str().unwrap());
     let balance = mesh.client().say("/agents/b-gent", &question).json();
     let parts = &balance["result"]["message"]["parts"];
-    let data = json!([{"data": expected.account}]);
+    let data = json!([{"data": account}]);
     assert!(contains(parts, &data), "{balance} lacks {data}");
 }
 
@@ -304,5 +306,20 @@ fn contains(actual: &Value, expected: &Value) -> bool {
             .iter()
             .all(|expected| actual.iter().any(|actual| contains(actual, expected))),
         _ => actual == expected,
+    }
+}
+
+mod replicas {
+    use super::*;
+
+    #[test]
+    #[ignore = "replicas"]
+    fn the_data_of_every_release_imports_runs_on_postgres_and_exports_again() {
+        for (release, expected) in releases() {
+            let Some(server) = Postgres::start() else {
+                return;
+            };
+            check_release(&release, &expected, Source::Import(&server));
+        }
     }
 }

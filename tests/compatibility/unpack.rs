@@ -18,9 +18,10 @@ const POLICIES: &str = r#"
 "#;
 
 /// The releases whose data expires, and a time shortly after it was written.
-const CLOCKS: [(&str, &str); 2] = [
+const CLOCKS: [(&str, &str); 3] = [
     ("release-2", "2026-12-27T11:00:00Z"),
     ("release-3", "2026-12-29T05:00:00Z"),
+    ("release-4", "2027-01-02T03:00:00Z"),
 ];
 
 /// Environment variables.
@@ -126,6 +127,11 @@ fn load(mesh: &mut Mesh, dump: &Dump, server: &Postgres) {
     fs::write(&script, lines.join("\n")).unwrap();
     fs::set_permissions(&script, Permissions::from_mode(0o644)).unwrap();
     server.sql(r"\include dump.sql");
+    if dump.has_configuration {
+        // An invalid file holds back its subfolder, so the policies can only be the stored ones.
+        fs::remove_dir_all(mesh.dir().join("policies")).unwrap();
+        mesh.write("policies/invalid.cedar", "forbid (");
+    }
     mesh.up();
     mesh.terminate();
     assert!(mesh.ended().success());
