@@ -162,7 +162,8 @@ fn build_server(work: &Path) -> Result<PathBuf> {
         .args(["build", "--locked", "--manifest-path"])
         .arg(root().join("tests/conformance/mcp-server/Cargo.toml"))
         .arg("--target-dir")
-        .arg(&target);
+        .arg(&target)
+        .env_remove("CARGO_BUILD_BUILD_DIR");
     let log = work.join("rmcp-build.log");
     let status = process::run(&mut cargo, &log, BUILD_TIMEOUT)?;
     ensure!(

@@ -9,6 +9,7 @@
 )]
 
 mod agents;
+mod ci_cache;
 mod decide;
 mod deciders;
 mod guarantees;

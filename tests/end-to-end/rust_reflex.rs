@@ -29,6 +29,7 @@ fn a_new_rust_reflex_passes_its_examples_and_only_its_component_is_deployed() {
         command.current_dir(&reflexes).env("PATH", path);
         // The shared folder keeps wit-bindgen compiled between runs of this test.
         command.env("CARGO_TARGET_DIR", root().join("target/rust-reflex"));
+        command.env_remove("CARGO_BUILD_BUILD_DIR");
         command.env("CARGO_NET_OFFLINE", "true").output().unwrap()
     };
     let path = std::env::var_os("PATH").unwrap();

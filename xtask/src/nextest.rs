@@ -135,7 +135,7 @@ mod tests {
             ..Nextest::install(&checkout).unwrap()
         };
         let mut command = nextest.command("default");
-        command.args(filter);
+        command.args(filter).env_remove("CARGO_BUILD_BUILD_DIR");
         nextest.run("default", command).unwrap()
     }
 

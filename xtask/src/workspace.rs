@@ -129,6 +129,10 @@ impl Workspace {
             command.env("CARGO_TARGET_DIR", &self.target);
             command.env("KGENTS_COMPONENTS", &self.components);
         }
+        // Set again, so that the command that repeats a failure shows the variable.
+        if let Some(folder) = env::var_os("CARGO_BUILD_BUILD_DIR") {
+            command.env("CARGO_BUILD_BUILD_DIR", folder);
+        }
         command
     }
 

@@ -23,7 +23,7 @@ fn demo(home: &Path, arguments: &[&str]) -> Command {
         // The folder in which the end-to-end tests compile the suite.
         .env(
             "KGENTS_COMPILE_CACHE",
-            concat!(env!("CARGO_TARGET_TMPDIR"), "/../compiled-apps"),
+            Path::new(env!("CARGO_BIN_EXE_kgents")).with_file_name("../compiled-apps"),
         )
         .env_remove("KGENTS_DATA")
         .current_dir(home);
