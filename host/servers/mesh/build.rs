@@ -6,9 +6,12 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use sha2::{Digest as _, Sha256};
 
 const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
 /// The built-in reflexes.
@@ -54,7 +57,7 @@ const OUTER_VARIABLES: [&str; 11] = [
 ];
 
 fn main() {
-    match components() {
+    match components().and_then(|folder| check_stamps(&folder).map(|()| folder)) {
         Ok(folder) => println!("cargo::rustc-env=KGENTS_COMPONENTS={}", folder.display()),
         Err(message) => println!("cargo::error={message}"),
     }
@@ -78,6 +81,27 @@ fn components() -> Result<PathBuf, String> {
         }
     }
     Ok(folder)
+}
+
+/// Checks each decider and its machine code against their stamp, which the binary then trusts.
+fn check_stamps(folder: &Path) -> Result<(), String> {
+    let read = |file: &str| {
+        let path = folder.join(file);
+        fs::read(&path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))
+    };
+    for name in DECIDERS {
+        let stamp = read(&format!("{name}.cwasm.sha256"))?;
+        for file in ["wasm", "cwasm"].map(|extension| format!("{name}.{extension}")) {
+            let line = format!("{:x}  {file}", Sha256::digest(read(&file)?));
+            if !String::from_utf8_lossy(&stamp).contains(&line) {
+                return Err(format!(
+                    "`{}` does not match its checksum; run `cargo xtask build --components`",
+                    folder.join(file).display()
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn embedded_files() -> impl Iterator<Item = String> {

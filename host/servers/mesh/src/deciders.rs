@@ -33,6 +33,8 @@ macro_rules! embedded {
                     ".cwasm.sha256"
                 )),
                 path: None,
+                // INVARIANT: build.rs has checked the stamp.
+                is_embedded: true,
             }),
         }
     };
@@ -125,14 +127,13 @@ pub(crate) fn built_in() -> Result<Deciders, Error> {
     deciders
 }
 
-/// Drops an embedded decider from the resident set. Loading has read all of it, and runs a copy.
+/// Drops an embedded decider from the resident set. Loading has read its machine code, and runs a copy.
 #[cfg(target_os = "linux")]
 fn release_pages(artifact: &Artifact<'static>) {
     use rustix::mm::{Advice, madvise};
     // A multiple of every page size. `rustix::param::page_size` crashes under valgrind.
     let page_bytes = 64 * 1024;
-    let cwasm = artifact.precompiled.map(|code| code.cwasm);
-    for bytes in cwasm.into_iter().chain([artifact.wasm]) {
+    if let Some(Precompiled { cwasm: bytes, .. }) = artifact.precompiled {
         let first_page = bytes.as_ptr().align_offset(page_bytes);
         let pages = bytes.get(first_page..).unwrap_or_default();
         let length = pages.len() - pages.len() % page_bytes;

@@ -34,6 +34,9 @@ pub struct Precompiled<'a> {
     /// only the code that runs is resident, and processes share it. It must be as trusted as the
     /// binary, and must not be modified while in use.
     pub path: Option<&'a Path>,
+    /// Whether the build checked the stamp's checksums and embedded these bytes in the binary.
+    /// Loading then skips the checksums.
+    pub is_embedded: bool,
 }
 
 /// Records the engine and the component that machine code was compiled for. The text format
@@ -185,9 +188,9 @@ fn compile(engine: &Engine, artifact: &Artifact<'_>, reason: Origin) -> Result<C
 }
 
 fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Origin> {
-    let Precompiled { cwasm, stamp, path } = artifact.precompiled.ok_or(Origin::Absent)?;
-    let stamp = Stamp::parse(stamp).ok_or(Origin::Unstamped)?;
-    if stamp.wasm != sha256(artifact.wasm) {
+    let code = artifact.precompiled.ok_or(Origin::Absent)?;
+    let stamp = Stamp::parse(code.stamp).ok_or(Origin::Unstamped)?;
+    if !code.is_embedded && stamp.wasm != sha256(artifact.wasm) {
         return Err(Origin::Unstamped);
     }
     // Computing the fingerprint needs the compiler. Without it, only `deserialize` checks compatibility.
@@ -195,10 +198,10 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     if stamp.engine != engine.compatibility() {
         return Err(Origin::Foreign);
     }
-    if stamp.cwasm != sha256(cwasm) {
+    if !code.is_embedded && stamp.cwasm != sha256(code.cwasm) {
         return Err(Origin::Corrupt);
     }
-    if let Some(path) = path {
+    if let Some(path) = code.path {
         // SAFETY: as below, and the file holds the checked bytes. It is installed with the binary,
         // and `precompile` replaces it instead of modifying it.
         #[expect(unsafe_code, reason = "the only way to map precompiled code")]
@@ -215,11 +218,11 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     }
     // SAFETY: `deserialize` trusts its input, which must be unmodified output of
     // `precompile_component`. Our build writes the stamp and embeds it in the same binary as the
-    // code, so an attacker who can replace both can replace the binary. The checks above matched
-    // the stamp to this component and these bytes. `deserialize` itself rejects intact code for
-    // another wasmtime version, target, CPU feature set or configuration.
+    // code, so an attacker who can replace both can replace the binary. The checks above, or the
+    // build's, matched the stamp to this component and these bytes. `deserialize` itself rejects
+    // intact code for another wasmtime version, target, CPU feature set or configuration.
     #[expect(unsafe_code, reason = "the only way to load precompiled code")]
-    unsafe { Component::deserialize(engine.wasmtime(), cwasm) }.map_err(|error| {
+    unsafe { Component::deserialize(engine.wasmtime(), code.cwasm) }.map_err(|error| {
         tracing::warn!(
             decider = artifact.name,
             error = format!("{error:#}"),

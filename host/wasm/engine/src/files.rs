@@ -43,6 +43,7 @@ impl ArtifactFiles {
                 cwasm,
                 stamp,
                 path: Some(&self.cwasm_path),
+                is_embedded: false,
             }),
         }
     }

@@ -60,6 +60,7 @@ fn origin(wasm: &[u8], cwasm: &[u8], stamp: &str) -> Origin {
             cwasm,
             stamp,
             path: None,
+            is_embedded: false,
         }),
     };
     let health = Health::load(&engine(), &artifact).unwrap();
