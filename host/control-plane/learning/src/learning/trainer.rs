@@ -2,7 +2,8 @@
 //!
 //! One training runs at a time, at low priority unless a request waits for it. Changes are
 //! debounced, and the current model keeps serving during training. It is replaced atomically,
-//! and only by a model that is not worse.
+//! and only by a model that is not worse. While the mesh has only its built-in agents, the first
+//! training waits until something reads the model.
 
 use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, FeedbackContext, Given};
@@ -21,7 +22,7 @@ use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_types::{Failure, FeedbackDraft};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -56,6 +57,8 @@ pub(super) struct Shared {
     /// [`Trainer::retrain`]. A repeated call therefore waits for the same training.
     retrain_requested: AtomicU64,
     retrain_done: AtomicU64,
+    /// Whether the first training still waits for a reader of the model, or for the operator's inputs.
+    is_deferred: AtomicBool,
 }
 
 impl Trainer {
@@ -70,6 +73,7 @@ impl Trainer {
     ) -> std::io::Result<Self> {
         let mut trainer = Self::idle(registry, feedback, router);
         let shared = Arc::clone(&trainer.shared);
+        shared.is_deferred.store(true, Ordering::Relaxed);
         let thread = std::thread::Builder::new()
             .name("trainer".to_owned())
             .spawn(move || run(&shared))?;
@@ -104,6 +108,7 @@ impl Trainer {
             given_changes: AtomicU64::new(0),
             retrain_requested: AtomicU64::new(0),
             retrain_done: AtomicU64::new(0),
+            is_deferred: AtomicBool::new(false),
         });
         Self {
             shared,
@@ -270,6 +275,12 @@ fn run(shared: &Shared) {
         let began = Instant::now();
         let requested = shared.retrain_requested.load(Ordering::Acquire);
         let is_retrain = requested > shared.retrain_done.load(Ordering::Acquire);
+        let is_deferred = shared.is_deferred.load(Ordering::Relaxed);
+        if is_deferred && !is_retrain && shared.has_only_built_in_cards() {
+            tracing::debug!("only built-in agents; training starts when the model is first needed");
+            continue;
+        }
+        shared.is_deferred.store(false, Ordering::Relaxed);
         let priority = if is_retrain {
             training.forget();
             Priority::Normal
@@ -302,6 +313,20 @@ impl Shared {
             self.refresh_overrides(&directory, &example_files);
         }
         (directory, Arc::clone(&example_files), self.feedback.all())
+    }
+
+    fn has_only_built_in_cards(&self) -> bool {
+        let (directory, example_files, feedback) = self.inputs();
+        let is_built_in = directory.agents().all(|agent| agent.is_builtin());
+        is_built_in && example_files.is_empty() && feedback.is_empty()
+    }
+
+    /// Schedules the first training, if it was deferred.
+    fn end_deferral(&self) {
+        if self.is_deferred.load(Ordering::Relaxed) {
+            self.is_deferred.store(false, Ordering::Relaxed);
+            self.debouncer.notify();
+        }
     }
 
     /// Applies changed files or feedback to the overrides at once, and schedules a training.
@@ -340,6 +365,7 @@ impl Progress for Shared {
 impl ModelSource for Trainer {
     /// `None` until the first training ends, and while there are too many routes.
     fn trained_model(&self) -> Option<Arc<TrainedModel>> {
+        self.shared.end_deferral();
         self.shared.trained_model.load_full()
     }
 
@@ -353,6 +379,7 @@ impl ModelSource for Trainer {
     }
 
     fn is_settled(&self) -> bool {
+        self.shared.end_deferral();
         self.shared.changes_seen.load(Ordering::Acquire) == self.shared.debouncer.changes()
     }
 }
