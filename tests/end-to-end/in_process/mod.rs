@@ -161,6 +161,7 @@ fn config(mesh: &Mesh, setup: &Setup) -> Config {
     assert!(is_plain && !setup.model, "needs a process: {setup:?}");
     let environment = Environment {
         cache_home: Some(mesh.scratch().join("cache").into()),
+        compile_cache: Some(kgents_tests::suite::compile_cache()),
         current_dir: mesh.dir(),
         ..Environment::default()
     };

@@ -63,6 +63,8 @@ pub struct Config {
     pub rules_dir: Option<PathBuf>,
     /// The expected path of the packed model; `None` without a home folder.
     pub model_path: Option<PathBuf>,
+    /// Where data folders share the reflex runtime library; `None` without a home folder.
+    pub reflex_runtime_dir: Option<PathBuf>,
     /// The command prefix that reaches this mesh from any shell.
     pub invocation: String,
     /// The number of `-v` flags.
@@ -120,6 +122,7 @@ impl Config {
             rules_dir: mesh_dir.clone(),
             mesh_dir,
             model_path: environment.model_path(),
+            reflex_runtime_dir: environment.reflex_runtime_dir(),
             verbosity: start.verbosity,
             mesh: content.mesh,
             policies: content.policies,

@@ -24,6 +24,8 @@ pub struct Environment {
     pub data_home: Option<PathBuf>,
     /// `XDG_CACHE_HOME`.
     pub cache_home: Option<OsString>,
+    /// `KGENTS_COMPILE_CACHE`: where processes share compiled code.
+    pub compile_cache: Option<PathBuf>,
     /// `HOME`.
     pub home: Option<OsString>,
     /// `USER`, else `LOGNAME`, else the output of `id -un`.
@@ -60,6 +62,9 @@ impl Environment {
                 .map(PathBuf::from),
             data_home: directories::BaseDirs::new().map(|dirs| dirs.data_dir().to_owned()),
             cache_home: std::env::var_os("XDG_CACHE_HOME"),
+            compile_cache: std::env::var_os("KGENTS_COMPILE_CACHE")
+                .filter(|dir| !dir.is_empty())
+                .map(PathBuf::from),
             home: std::env::var_os("HOME"),
             login: text("USER")
                 .or_else(|| text("LOGNAME"))
@@ -154,6 +159,16 @@ impl Environment {
     /// Returns where `kgents encoder install` writes the English sentence encoder.
     pub fn cached_model_path(&self) -> Option<PathBuf> {
         kgents_encoder::default_path(self.cache_home.as_deref(), self.home.as_deref())
+    }
+
+    /// Returns the folder in which all data folders share the reflex runtime library: below
+    /// `KGENTS_COMPILE_CACHE`, else beside the user's models.
+    pub fn reflex_runtime_dir(&self) -> Option<PathBuf> {
+        let cache = match &self.compile_cache {
+            Some(dir) => self.current_dir.join(dir),
+            None => self.cached_model_path()?.parent()?.parent()?.to_owned(),
+        };
+        Some(cache.join("reflex-runtime"))
     }
 
     /// Returns the English sentence encoder's place in `PREFIX/share`, if the program is in `PREFIX/bin`.

@@ -182,9 +182,8 @@ fn load_reflexes(
     state: &kgents_storage_backend::State,
     reflexes: &Arc<Reflexes>,
 ) -> anyhow::Result<(Arc<ReflexLoader>, remote_reflexes::Problems)> {
-    let built_in = config.mesh.reflexes.shipped.clone();
     let was_complete = shared.is_some_and(|shared| shared.replica.lock().had_all_guards());
-    let mut loader = ReflexLoader::open(state, Arc::clone(reflexes), built_in, was_complete)?;
+    let mut loader = ReflexLoader::open(config, state, Arc::clone(reflexes), was_complete)?;
     loader.deploy_all_built_in()?;
     if let Some(dir) = &config.rules_dir {
         loader.reload(dir);

@@ -15,6 +15,7 @@ use files::{
     ActiveVersion, FileState, Files, active_versions, holder, keep_unsplit_documents, known,
     problems, track_renames,
 };
+use kgents_config::Config;
 use kgents_config::folder::{self, RuleFile};
 use kgents_config::mesh_file::Shipped;
 use kgents_engine::checksummed::Digest;
@@ -68,9 +69,9 @@ impl ReflexLoader {
     /// Opens the engine and the component cache, without deploying anything. `was_complete` says
     /// that the last leader had every guard of the same files in force.
     pub fn open(
+        config: &Config,
         state: &State,
         reflexes: Arc<Reflexes>,
-        shipped: Vec<Shipped>,
         was_complete: bool,
     ) -> anyhow::Result<Self> {
         let engine = ReflexEngine::new(ReflexConfig::default())?;
@@ -82,8 +83,9 @@ impl ReflexLoader {
             reflexes,
             engine,
             component_cache,
-            builder: Builder::new(state.data_dir().join(FOLDER).join("built")),
-            shipped,
+            builder: Builder::new(state.data_dir().join(FOLDER).join("built"))
+                .share_runtime(config.reflex_runtime_dir.clone()),
+            shipped: config.mesh.reflexes.shipped.clone(),
             stored,
             is_unsaved: AtomicBool::new(false),
             is_complete: AtomicBool::new(was_complete),

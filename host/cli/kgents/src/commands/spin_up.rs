@@ -41,8 +41,6 @@ const NAME_BYTES_MAX: usize = 64;
 /// How long components get to stop after the listener has drained its requests.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// The variable that moves the cache of compiled components, so that processes can share it.
-const CACHE_VARIABLE: &str = "KGENTS_COMPILE_CACHE";
 /// How long a pod serves after SIGTERM, until every node has removed it from its Service. A SpinApp
 /// cannot have a `preStop` hook.
 const POD_STOP_DELAY: Duration = Duration::from_secs(5);
@@ -194,9 +192,9 @@ async fn start(
                 .hint("choose a writable folder with --data DIR")
         })?;
     }
-    let cache = std::env::var_os(CACHE_VARIABLE).filter(|path| !path.is_empty());
+    let cache = context.environment.compile_cache.clone();
     let engine = EngineSettings {
-        cache: Some(cache.map_or_else(|| folder.join(COMPILED_DIR), Into::into)),
+        cache: Some(cache.unwrap_or_else(|| folder.join(COMPILED_DIR))),
         ..EngineSettings::default()
     };
     let engine = Engine::new(&engine).map_err(|error| failure(&error))?;

@@ -2,12 +2,13 @@
 //! processes can share the directory.
 
 use std::fs;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use kgents_engine::cache::{touch, unused};
 use sha2::{Digest, Sha256};
+use tempfile::NamedTempFile;
 
 use super::error::{Error, at};
 
@@ -31,14 +32,26 @@ impl Key {
 #[derive(Clone, Debug)]
 pub(super) struct Cache(pub(super) PathBuf);
 
-/// The file extension of cached components.
+/// The file extension of checksummed build outputs.
 const EXTENSION: &str = ".reflex";
-/// Length of the checksum that precedes each cached component.
+/// Length of the checksum that precedes each cached output.
 const CHECKSUM_BYTES: usize = 32;
 
 impl Cache {
-    /// Returns a cached component, if it exists and its checksum matches.
-    pub(super) fn component(&self, key: &Key) -> Option<Vec<u8>> {
+    /// Opens and prunes a cache outside the data folder. `None` if it cannot be made private to this
+    /// user, because its contents become part of every reflex.
+    pub(super) fn open_shared(folder: &Path) -> Option<Self> {
+        if let Err(error) = create_private(folder) {
+            tracing::info!(folder = %folder.display(), %error, "cannot share the reflex runtime library");
+            return None;
+        }
+        let cache = Self(folder.to_owned());
+        cache.prune(SystemTime::now());
+        Some(cache)
+    }
+
+    /// Returns a cached build output, if it exists and its checksum matches.
+    pub(super) fn get(&self, key: &Key) -> Option<Vec<u8>> {
         let bytes = fs::read(self.path(key)).ok()?;
         let (sum, component) = bytes.split_at_checked(CHECKSUM_BYTES)?;
         let is_intact = Sha256::digest(component).as_slice() == sum;
@@ -67,10 +80,26 @@ impl Cache {
         }
     }
 
-    /// Stores a compiled component.
-    pub(super) fn keep(&self, key: &Key, component: &[u8]) -> Result<(), Error> {
-        let sum = Sha256::digest(component);
-        self.put(&self.path(key), &[&sum, component])
+    /// Stores a build output with its checksum.
+    pub(super) fn keep(&self, key: &Key, output: &[u8]) -> Result<(), Error> {
+        let path = self.path(key);
+        let file = self.write_temporary(&[&Sha256::digest(output), output])?;
+        file.persist(&path)
+            .map_err(|error| at(&path)(error.error))?;
+        Ok(())
+    }
+
+    /// Stores the runtime library as rustc reads it, and returns its path.
+    pub(super) fn keep_runtime(&self, key: &Key, library: &[u8]) -> Result<PathBuf, Error> {
+        let path = self.runtime(key);
+        // Two processes can race here. The first library must stay: a linker may be reading it, and a
+        // second build has different symbol names.
+        match self.write_temporary(&[library])?.persist_noclobber(&path) {
+            Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => {
+                Err(at(&path)(error.error))
+            }
+            _ => Ok(path),
+        }
     }
 
     fn path(&self, key: &Key) -> PathBuf {
@@ -88,14 +117,33 @@ impl Cache {
         tempfile::TempDir::with_prefix_in("work-", &self.0).map_err(at(&self.0))
     }
 
-    fn put(&self, path: &Path, parts: &[&[u8]]) -> Result<(), Error> {
-        let mut file = tempfile::NamedTempFile::new_in(&self.0).map_err(at(&self.0))?;
+    fn write_temporary(&self, parts: &[&[u8]]) -> Result<NamedTempFile, Error> {
+        let mut file = NamedTempFile::with_prefix_in("work-", &self.0).map_err(at(&self.0))?;
         for part in parts {
-            file.write_all(part).map_err(at(path))?;
+            file.write_all(part).map_err(at(&self.0))?;
         }
-        file.persist(path).map_err(|error| at(path)(error.error))?;
-        Ok(())
+        Ok(file)
     }
+}
+
+/// Creates a folder with mode 0700. Fails if it exists and another user can write to it.
+#[cfg(unix)]
+fn create_private(folder: &Path) -> io::Result<()> {
+    use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+    let mut builder = fs::DirBuilder::new();
+    builder.recursive(true).mode(0o700).create(folder)?;
+    // The owner of a new file is this user. The file also shows that the folder is writable.
+    let user = tempfile::tempfile_in(folder)?.metadata()?.uid();
+    let metadata = fs::metadata(folder)?;
+    if metadata.uid() != user || metadata.mode() & 0o022 != 0 {
+        return Err(io::Error::other("another user can write to the folder"));
+    }
+    Ok(())
+}
+
+#[cfg(not(unix))]
+fn create_private(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)
 }
 
 #[cfg(test)]
@@ -126,7 +174,7 @@ mod tests {
         };
         cache.prune(SystemTime::now());
         assert_eq!(names().len(), 5);
-        assert_eq!(cache.component(&key).as_deref(), Some(&b"component"[..]));
+        assert_eq!(cache.get(&key).as_deref(), Some(&b"component"[..]));
         cache.prune(SystemTime::now() + Duration::from_secs(31 * 24 * 3600));
         assert_eq!(names(), ["deployed"]);
     }

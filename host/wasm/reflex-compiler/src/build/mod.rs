@@ -13,7 +13,6 @@ mod tests;
 mod toolchain;
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
@@ -102,6 +101,8 @@ const RULE_FLAGS: &[&str] = &[
 #[derive(Debug)]
 pub struct Builder {
     cache: Cache,
+    /// Where builders with other caches find a copy of the runtime library.
+    runtime_dir: Option<PathBuf>,
     toolchain: Mutex<Option<Toolchain>>,
 }
 
@@ -122,8 +123,17 @@ impl Builder {
     pub fn new(folder: impl Into<PathBuf>) -> Self {
         Self {
             cache: Cache(folder.into()),
+            runtime_dir: None,
             toolchain: Mutex::default(),
         }
+    }
+
+    /// Shares the runtime library with other builders through `folder`. If the folder cannot be
+    /// used, this builder logs why and compiles its own library.
+    #[must_use]
+    pub fn share_runtime(mut self, folder: Option<PathBuf>) -> Self {
+        self.runtime_dir = folder;
+        self
     }
 
     /// Compiles a rule. Blocks for about 0.1 s of CPU time, plus 1 s for the runtime on first use.
@@ -151,7 +161,7 @@ impl Builder {
     ) -> Result<(Vec<u8>, bool), Error> {
         let runtime = runtime_digest();
         let key = Key::of(&[root, rule, &runtime]);
-        if let Some(component) = self.cache.component(&key) {
+        if let Some(component) = self.cache.get(&key) {
             return Ok((component, true));
         }
         let module = self.compile(&program.name, root, rule, &runtime)?;
@@ -196,13 +206,17 @@ impl Builder {
             touch(&library);
             return Ok(library);
         }
+        let shared = self.runtime_dir.as_deref().and_then(Cache::open_shared);
+        if let Some(bytes) = shared.as_ref().and_then(|shared| shared.get(&key)) {
+            return self.cache.keep_runtime(&key, &bytes);
+        }
         let folder = self.cache.folder()?;
         let mut command = Command::new(&toolchain.rustc);
         command.args(FLAGS);
         command.args(["--crate-type=rlib", "--crate-name=runtime"]);
         let readable = [toolchain.root.as_path()];
         let output = "libruntime.rlib";
-        self.rustc(
+        let bytes = self.rustc(
             command,
             folder.path(),
             RUNTIME,
@@ -210,17 +224,10 @@ impl Builder {
             "runtime",
             output,
         )?;
-        // Two processes can race here. The first library must stay: a linker may be reading it, and a
-        // second build has different symbol names.
-        let output = folder.path().join(output);
-        let output = tempfile::TempPath::try_from_path(&output).map_err(at(&output))?;
-        match output.persist_noclobber(&library) {
-            Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(at(&library)(error.error));
-            }
-            _ => {}
+        if let Some(Err(error)) = shared.map(|shared| shared.keep(&key, &bytes)) {
+            tracing::info!(%error, "cannot share the reflex runtime library");
         }
-        Ok(library)
+        self.cache.keep_runtime(&key, &bytes)
     }
 
     /// Writes `sources`, runs rustc on `lib.rs`, and returns the contents of the output file.

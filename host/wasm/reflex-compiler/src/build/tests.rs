@@ -205,6 +205,38 @@ fn a_rule_that_hits_a_resource_limit_is_too_large() {
     }
 }
 
+#[test]
+#[cfg(unix)]
+fn builders_share_an_intact_runtime_library_through_a_private_folder() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let folder = tempfile::tempdir().unwrap();
+    let shared = folder.path().join("shared");
+    let toolchain = Toolchain::find(folder.path()).unwrap();
+    let mut no_rustc = toolchain.clone();
+    no_rustc.rustc = "/no/rustc".into();
+    let library = |name: &str, toolchain: &Toolchain| {
+        let cache = folder.path().join(name);
+        fs::create_dir_all(&cache).unwrap();
+        let builder = Builder::new(cache).share_runtime(Some(shared.clone()));
+        let path = builder.runtime(toolchain, &runtime_digest()).ok()?;
+        fs::read(path).ok()
+    };
+    let compiled = library("first", &toolchain).unwrap();
+    assert!(library("second", &no_rustc) == Some(compiled));
+
+    let set_mode = |mode| fs::set_permissions(&shared, fs::Permissions::from_mode(mode)).unwrap();
+    set_mode(0o777);
+    assert!(library("others-can-write", &no_rustc).is_none());
+    set_mode(0o700);
+
+    let file = fs::read_dir(&shared).unwrap().next().unwrap().unwrap();
+    let bytes = fs::read(file.path()).unwrap();
+    fs::write(file.path(), &bytes[..bytes.len() / 2]).unwrap();
+    assert!(library("damaged", &no_rustc).is_none());
+    assert!(library("repairs", &toolchain).is_some());
+    assert!(library("repaired", &no_rustc).is_some());
+}
+
 /// On failure, the message explains how to update `shell.bin`.
 #[test]
 fn the_shell_matches_the_wit_package() {

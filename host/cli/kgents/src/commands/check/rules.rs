@@ -1,7 +1,7 @@
 //! Checks that valid reflexes can take effect: that they compile on this machine, pass their
 //! examples, can fire, and name agents and models that exist.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kgents_engine::reflexes::{Manifest, ReflexConfig, ReflexEngine};
 use kgents_mesh::reflexes::{KnownNames, UNKNOWN_NAME_FIX};
@@ -36,7 +36,8 @@ pub fn warnings(mesh_dir: &Path) -> Vec<Finding> {
 pub fn before_start(mesh_dir: &Path, data_dir: &Path, config: Option<&Config>) -> Vec<Finding> {
     let files = folder::read_rules(mesh_dir).unwrap_or_default();
     let rules = valid_rules(&files);
-    let mut found = build_all(&rules, data_dir).unwrap_or_else(|error| {
+    let runtime_dir = config.and_then(|config| config.reflex_runtime_dir.clone());
+    let mut found = build_all(&rules, data_dir, runtime_dir).unwrap_or_else(|error| {
         let message = format!("cannot compile reflexes: {error}");
         vec![Finding::fail(
             SUBJECT,
@@ -74,18 +75,18 @@ fn valid_rules(files: &[RuleFile]) -> Vec<(&RuleFile, Checked)> {
 }
 
 /// Compiles the rules and runs their examples. A cached build needs no rustc.
-fn build_all(rules: &[(&RuleFile, Checked)], data_dir: &Path) -> anyhow::Result<Vec<Finding>> {
+fn build_all(
+    rules: &[(&RuleFile, Checked)],
+    data_dir: &Path,
+    runtime_dir: Option<PathBuf>,
+) -> anyhow::Result<Vec<Finding>> {
     if rules.is_empty() {
         return Ok(Vec::new());
     }
     // A check does not create the data folder.
     let scratch = (!data_dir.is_dir()).then(tempfile::tempdir).transpose()?;
-    let builder = Builder::new(
-        scratch
-            .as_ref()
-            .map_or(data_dir, |it| it.path())
-            .join(CACHE),
-    );
+    let folder = scratch.as_ref().map_or(data_dir, |scratch| scratch.path());
+    let builder = Builder::new(folder.join(CACHE)).share_runtime(runtime_dir);
     let engine = ReflexEngine::new(ReflexConfig::default())?;
     let mut found = Vec::new();
     for (file, rule) in rules {

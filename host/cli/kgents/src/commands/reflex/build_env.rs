@@ -29,7 +29,8 @@ impl BuildEnv {
         make_data_dir(folder).map_err(|error| write_failure(folder, &error))?;
         Ok(Self {
             current_dir: context.environment.current_dir.clone(),
-            builder: Builder::new(folder.join(FOLDER)),
+            builder: Builder::new(folder.join(FOLDER))
+                .share_runtime(context.environment.reflex_runtime_dir()),
             engine: ReflexEngine::new(ReflexConfig::default())
                 .map_err(|error| failed(error.code(), &error))?,
         })
