@@ -146,7 +146,9 @@ impl Mesh {
             token: Some(token),
             base_url: "".into(),
         };
-        let reply = self.runtime.block_on(self.nucleus.exchange.run(arrival));
+        let reply = self
+            .runtime
+            .block_on(self.nucleus.exchange.handle_inbound(arrival));
         let is_done = matches!(reply.body, ReplyBody::Once(Ok(_)));
         ensure!(is_done, "the mesh rejected the warning");
         Ok(())

@@ -123,7 +123,7 @@ impl AgentTransport for ToClusters {
         agent.is_remote()
     }
 
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,

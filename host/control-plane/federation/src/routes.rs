@@ -14,7 +14,7 @@ use kgents_directory::unknown;
 use kgents_exchange::RevocationCheck;
 use kgents_listener::http_handler::peers::connection;
 use kgents_listener::http_handler::{Body, HttpHandler};
-use kgents_listener::serve::serve_with;
+use kgents_listener::serve::accept_connections;
 use kgents_listener::shutdown::Shutdown;
 use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_peer::call;
@@ -67,7 +67,7 @@ impl Federation {
         mut shutdown: Shutdown,
     ) {
         let federation = Arc::clone(&self);
-        let serving = serve_with(
+        let serving = accept_connections(
             listener,
             Some(Arc::clone(&self) as _),
             shutdown.clone(),

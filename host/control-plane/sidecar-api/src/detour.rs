@@ -71,7 +71,7 @@ impl AgentTransport for ToSidecars {
         agent.origin.is_sidecar() || self.endpoints.load().contains_key(&agent.name)
     }
 
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,

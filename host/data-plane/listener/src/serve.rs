@@ -59,13 +59,13 @@ where
         tokio::time::sleep(GRACE + FAREWELL).await;
     };
     tokio::select! {
-        () = serve_with(listener, None, stop.into(), answer) => {}
+        () = accept_connections(listener, None, stop.into(), answer) => {}
         () = deadline => tracing::warn!("some calls did not finish within the grace period and were aborted"),
     }
 }
 
 /// Like [`serve`], but also accepts TLS on the same port, and drains without a time limit.
-pub async fn serve_with<A, F, B>(
+pub async fn accept_connections<A, F, B>(
     listener: TcpListener,
     tls: Option<Arc<dyn Tls>>,
     mut shutdown: Shutdown,

@@ -336,7 +336,11 @@ pub async fn run(handler: &HttpHandler, peer: Peer, call: Result<Call, Failure>)
             .into(),
     };
     let exchange = handler.exchange.clone();
-    respond_in_lines(|| async move { exchange.run(arrival).await }, activity).await
+    respond_in_lines(
+        || async move { exchange.handle_inbound(arrival).await },
+        activity,
+    )
+    .await
 }
 
 /// Like [`send`], but the balancer chooses which of the agent's sidecars gets `operation`.

@@ -113,7 +113,7 @@ impl Inbound {
     ) -> Result<Answer, Failure> {
         let readiness = &self.readiness;
         let in_flight = readiness.drain.admit(is_follow_up(operation))?;
-        let events = match self.client.dial(agent, operation, about).await {
+        let events = match self.client.send_operation(agent, operation, about).await {
             Ok(Answer::Events(events)) => events,
             result => {
                 readiness.note_call(&result);
@@ -410,7 +410,7 @@ impl Interceptor for Inbound {
 }
 
 impl AgentTransport for Inbound {
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,

@@ -152,7 +152,7 @@ impl Interceptor for Outbound {
 }
 
 impl AgentTransport for Outbound {
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,

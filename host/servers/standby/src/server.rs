@@ -314,7 +314,7 @@ impl Server {
             ports.audit = attempt.clone();
             ports.delegation.settings = *self.shared.view.delegation.read();
         });
-        let response = handler.answer_call(request).await;
+        let response = handler.decode_and_respond(request).await;
         (attempt.finish().await, response)
     }
 }

@@ -35,7 +35,7 @@ impl AgentTransport for Transport {
             || self.sidecars_of(&agent.name).is_some()
     }
 
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
@@ -58,7 +58,7 @@ impl AgentTransport for Transport {
                 let reading = self.servers.read_offer(agent).await;
                 reading.map_err(Failure::undelivered)?;
             }
-            self.servers.dial(agent, operation, context).await
+            self.servers.send_operation(agent, operation, context).await
         })
     }
 

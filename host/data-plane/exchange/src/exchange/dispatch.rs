@@ -16,7 +16,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How far [`Exchange::with_deadline`] has taken a request.
+/// How far [`Exchange::enforce_deadline`] has taken a request.
 #[expect(
     clippy::large_enum_variant,
     reason = "a box would cost every call an allocation"
@@ -29,7 +29,7 @@ pub(super) enum Performed {
 }
 
 impl Exchange {
-    pub(super) async fn with_deadline(
+    pub(super) async fn enforce_deadline(
         &self,
         interaction: &mut Interaction,
         call: &Call,
@@ -41,7 +41,7 @@ impl Exchange {
             interaction.reauthorization.clone(),
         );
         // Boxed, since each wrapper below would hold and copy several kilobytes.
-        let dispatching = pin_in_place(|| self.dispatch(interaction, call, base_url));
+        let dispatching = pin_in_place(|| self.dispatch_by_operation(interaction, call, base_url));
         let performing = AssertUnwindSafe(dispatching).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
@@ -84,7 +84,7 @@ impl Exchange {
         self.limits.idle.max(timeout_min(&interaction.context))
     }
 
-    async fn dispatch(
+    async fn dispatch_by_operation(
         &self,
         interaction: &mut Interaction,
         call: &Call,
@@ -106,9 +106,13 @@ impl Exchange {
             Operation::SendMessage(message) | Operation::StreamMessage(message)
                 if message.push.is_none() =>
             {
-                self.invoke(interaction, &principal, call).await
+                self.forward_with_failover(interaction, &principal, call)
+                    .await
             }
-            Operation::Mcp(_) => self.invoke(interaction, &principal, call).await,
+            Operation::Mcp(_) => {
+                self.forward_with_failover(interaction, &principal, call)
+                    .await
+            }
             Operation::GetTask(task) | Operation::SubscribeToTask(task) => {
                 self.task(
                     interaction,

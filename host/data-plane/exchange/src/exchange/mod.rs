@@ -108,12 +108,12 @@ impl Exchange {
     }
 
     /// Serves one request. Dropping the future cancels it, unless it modifies the mesh.
-    pub async fn run(&self, inbound: InboundCall) -> Reply {
+    pub async fn handle_inbound(&self, inbound: InboundCall) -> Reply {
         if !inbound.call.as_ref().is_ok_and(changes_the_mesh) {
-            return self.serve(inbound).await;
+            return self.authenticate(inbound).await;
         }
         let exchange = self.clone();
-        let task = tokio::spawn(async move { exchange.serve(inbound).await });
+        let task = tokio::spawn(async move { exchange.authenticate(inbound).await });
         task.await.unwrap_or_else(|error| {
             tracing::error!(%error, "an admin operation was interrupted");
             Reply::plain(Err(stopping()))

@@ -61,7 +61,11 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
         base_url: decoded.base_url.into(),
     };
     let exchange = handler.exchange.clone();
-    respond_in_lines(|| async move { exchange.run(inbound).await }, None).await
+    respond_in_lines(
+        || async move { exchange.handle_inbound(inbound).await },
+        None,
+    )
+    .await
 }
 
 /// Restores the caller's original request if a gateway passed it through. A direct request is

@@ -67,7 +67,7 @@ async fn read(handler: &HttpHandler, body: RequestBody, max: usize) -> Result<By
 
 /// Runs the call through the exchange, up to the caller's `grpc-timeout`.
 async fn run(handler: &HttpHandler, inbound: InboundCall, deadline: Option<Instant>) -> Reply {
-    let running = handler.exchange.run(inbound);
+    let running = handler.exchange.handle_inbound(inbound);
     let Some(deadline) = deadline else {
         return running.await;
     };

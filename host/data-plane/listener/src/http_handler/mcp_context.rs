@@ -71,7 +71,7 @@ impl RequestContext {
         match session {
             // Boxed, so that it does not enlarge every call's future.
             Some(session) => Box::pin(exchange.run_in_session(inbound, session)).await,
-            None => exchange.run(inbound).await,
+            None => exchange.handle_inbound(inbound).await,
         }
     }
 

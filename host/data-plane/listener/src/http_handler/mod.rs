@@ -18,7 +18,7 @@ pub use metrics::metrics;
 pub use readiness::ReflexStatus;
 
 use crate::heartbeat::{with_heartbeats, with_keep_alives};
-use crate::serve::{close_after, serve_with};
+use crate::serve::{accept_connections, close_after};
 use crate::shutdown::Shutdown;
 use crate::tls::{Connection, Tls};
 use crate::when_woken::WhenWoken;
@@ -125,7 +125,7 @@ impl HttpHandler {
         shutdown: Shutdown,
     ) -> BoxFuture<'static, ()> {
         let dismissed = shutdown.dismissed.clone();
-        Box::pin(serve_with(
+        Box::pin(accept_connections(
             listener,
             tls,
             shutdown,
@@ -141,7 +141,7 @@ impl HttpHandler {
                 let version = request.version();
                 // Boxed, since a connection would keep room for it while it is idle or streams.
                 WhenWoken::new(pin_in_place(|| async move {
-                    let mut response = handler.answer(request).await;
+                    let mut response = handler.dispatch_by_path(request).await;
                     if is_last {
                         close_after(&mut response, version);
                     }
@@ -152,7 +152,7 @@ impl HttpHandler {
     }
 
     /// Answers one request.
-    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn dispatch_by_path(&self, request: Request<Incoming>) -> Response<Body> {
         if let Some(refusal) = peers::refusal(self, &request) {
             return refusal;
         }
@@ -188,12 +188,12 @@ impl HttpHandler {
             {
                 refused(&gateway_required())
             }
-            _ => self.answer_call(request.map(Either::Left)).await,
+            _ => self.decode_and_respond(request.map(Either::Left)).await,
         }
     }
 
     /// Answers a call in any protocol. It does not check the connection, or `gateway_only`.
-    pub async fn answer_call(&self, request: Request<RequestBody>) -> Response<Body> {
+    pub async fn decode_and_respond(&self, request: Request<RequestBody>) -> Response<Body> {
         if passthrough::is_passed(request.uri().path()) {
             return pin_in_place(|| mcp::answer(self, request)).await;
         }
@@ -224,7 +224,7 @@ impl HttpHandler {
         }
         let reply = self
             .exchange
-            .run(InboundCall {
+            .handle_inbound(InboundCall {
                 call,
                 token,
                 peer,

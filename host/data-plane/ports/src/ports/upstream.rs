@@ -77,7 +77,7 @@ pub trait Upstream: Send + Sync {
     ///
     /// # Errors
     /// The agent's own error, `Unreachable`, `TimedOut` or `InvalidAgentResponse`.
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,

@@ -15,7 +15,7 @@ pub trait AgentTransport: Send + Sync {
     }
 
     /// Sends an operation.
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,

@@ -49,7 +49,10 @@ impl Http1Connection {
 
     /// Sends a request and waits for the response head. If the future is dropped, the connection
     /// cannot be reused.
-    pub async fn send(&mut self, request: FullRequest) -> Result<Response<Incoming>, SendError> {
+    pub async fn round_trip(
+        &mut self,
+        request: FullRequest,
+    ) -> Result<Response<Incoming>, SendError> {
         let mut response = pin!(self.sender.try_send_request(request));
         let (connection, relay, waker) = (&mut self.connection, &self.relay, &self.waker);
         poll_fn(|cx| relay.step(waker, cx, connection, |cx| response.as_mut().poll(cx)))

@@ -161,7 +161,7 @@ impl InternalHttpClient {
     ) -> Result<Response<Bytes>, PostError> {
         let result = match outgoing.method {
             Method::GET => self.pool.follow(url, outgoing).await,
-            _ => self.pool.send(url, outgoing).await,
+            _ => self.pool.send_pooled(url, outgoing).await,
         };
         let mut reply = result.map_err(|error| match error {
             Error::Broken(_) => PostError::Broken,

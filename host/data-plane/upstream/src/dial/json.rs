@@ -25,7 +25,7 @@ const EVENT_STREAM: &str = "text/event-stream";
 impl UpstreamClient {
     /// Calls an agent. One whose card says A2A 1.0 but which does not know the method is called
     /// again in 0.3, and in 0.3 from then on if that works.
-    pub(super) async fn call_json(
+    pub(super) async fn negotiate_a2a_version(
         &self,
         agent: &Agent,
         backend: Backend<'_>,
@@ -48,7 +48,7 @@ impl UpstreamClient {
         };
         let remembered = is_old.then(old);
         let outcome = self
-            .call_once(
+            .call_json_interface(
                 agent,
                 remembered.as_ref().unwrap_or(interface),
                 pod,
@@ -61,7 +61,8 @@ impl UpstreamClient {
         }
         // The agent may have been upgraded since, so the retry goes both ways.
         let other = if is_old { interface.clone() } else { old() };
-        let retried = Box::pin(self.call_once(agent, &other, pod, operation, call_context)).await;
+        let retried =
+            Box::pin(self.call_json_interface(agent, &other, pod, operation, call_context)).await;
         let is_unsupported =
             matches!(&retried, Err(failure) if failure.kind == FailureKind::Unsupported);
         if is_unknown(&retried) || is_unsupported {
@@ -79,7 +80,7 @@ impl UpstreamClient {
         retried
     }
 
-    async fn call_once(
+    async fn call_json_interface(
         &self,
         agent: &Agent,
         interface: &Interface,
@@ -93,7 +94,9 @@ impl UpstreamClient {
         let expect = request.expect.clone();
         let streaming = operation.streams();
         let call = async {
-            let mut reply = self.send(agent, pod, request, call_context).await?;
+            let mut reply = self
+                .send_with_credentials(agent, pod, request, call_context)
+                .await?;
             if let Some(to) = redirect::target(&reply) {
                 let message = format!(
                     "the agent redirects to `{to}` (HTTP {}); only 307 and 308 within its origin are followed, at most three times",
@@ -121,7 +124,7 @@ impl UpstreamClient {
             .map_err(|_| timed_out(&agent.name))?
     }
 
-    async fn send(
+    async fn send_with_credentials(
         &self,
         agent: &Agent,
         pod: Option<SocketAddr>,
@@ -151,7 +154,9 @@ impl UpstreamClient {
         } else {
             let warn = |failure: &Failure| tracing::warn!(%failure, "cannot follow a redirect");
             let rebuild = || Box::pin(async { build().await.inspect_err(warn).ok() });
-            self.pool.follow_with(request.url, outgoing, rebuild).await
+            self.pool
+                .follow_redirects(request.url, outgoing, rebuild)
+                .await
         };
         let reply = reply.map_err(|error| request_failed(agent, &error))?;
         if callee.is_per_user() && matches!(reply.status.as_u16(), 401 | 403) {

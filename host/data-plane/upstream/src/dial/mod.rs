@@ -260,7 +260,7 @@ impl UpstreamClient {
         Ok(headers)
     }
 
-    async fn call(
+    async fn balance_replicas(
         &self,
         agent: &Agent,
         operation: &Operation,
@@ -272,7 +272,7 @@ impl UpstreamClient {
             [] => Err(no_interface(agent)),
             [only] => {
                 choose_only(only.replica.id, affinity)?;
-                self.call_backend(agent, *only, operation, call_context)
+                self.dispatch_by_binding(agent, *only, operation, call_context)
                     .await
             }
             _ => {
@@ -288,7 +288,7 @@ impl UpstreamClient {
                     let backend = backends.get(index).copied();
                     Box::pin(async move {
                         let backend = backend.ok_or_else(|| no_interface(agent))?;
-                        self.call_backend(agent, backend, operation, call_context)
+                        self.dispatch_by_binding(agent, backend, operation, call_context)
                             .await
                     })
                 };
@@ -299,7 +299,7 @@ impl UpstreamClient {
         }
     }
 
-    async fn call_backend(
+    async fn dispatch_by_binding(
         &self,
         agent: &Agent,
         backend: Backend<'_>,
@@ -315,7 +315,7 @@ impl UpstreamClient {
                 pin_in_place(|| self.call_mcp(agent, backend, operation, call_context)).await
             }
             Binding::JsonRpc | Binding::HttpJson => {
-                self.call_json(agent, backend, operation, call_context)
+                self.negotiate_a2a_version(agent, backend, operation, call_context)
                     .await
             }
         }
@@ -323,17 +323,17 @@ impl UpstreamClient {
 }
 
 impl Upstream for UpstreamClient {
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
         call_context: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         if let Some(detour) = self.detour(agent) {
-            return detour.dial(agent, operation, call_context);
+            return detour.send_operation(agent, operation, call_context);
         }
         pin_in_place(|| async move {
-            match self.call(agent, operation, call_context).await {
+            match self.balance_replicas(agent, operation, call_context).await {
                 Ok(Answer::Events(events)) => {
                     let name = agent.name.clone();
                     let events =

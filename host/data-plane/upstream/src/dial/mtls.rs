@@ -63,7 +63,7 @@ impl MtlsClient {
             ..Outgoing::default()
         };
         self.0
-            .send(url, outgoing)
+            .send_pooled(url, outgoing)
             .await
             .map(MtlsResponse)
             .map_err(MtlsError)

@@ -181,7 +181,7 @@ impl TokenCache {
     }
 
     async fn post(&self, url: &str, outgoing: Outgoing) -> Result<(StatusCode, Bytes), String> {
-        let result = self.pool.send(url.to_owned(), outgoing).await;
+        let result = self.pool.send_pooled(url.to_owned(), outgoing).await;
         let reply = result.map_err(|error| error.to_string())?;
         let status = reply.status;
         let body = read_body(reply, ANSWER_BYTES_MAX).await;

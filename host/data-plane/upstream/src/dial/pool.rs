@@ -129,7 +129,7 @@ impl Pool {
 
     /// Sends a request on a pooled or new connection, and waits for the response head. Retries
     /// only if a pooled connection was closed before anything was sent.
-    pub async fn send(&self, url: String, outgoing: Outgoing) -> Result<Reply, Error> {
+    pub async fn send_pooled(&self, url: String, outgoing: Outgoing) -> Result<Reply, Error> {
         self.start_sweeping();
         let (origin, path) = self.origin(&url, outgoing.pod)?;
         let mut request = request(&origin, target(url, path).ok_or(Error::Path)?, outgoing);
@@ -139,7 +139,7 @@ impl Pool {
                 // The future is boxed, so that it does not enlarge that of every call.
                 None => (Box::new(Box::pin(self.connect(&origin)).await?), true),
             };
-            match connection.send(request).await {
+            match connection.round_trip(request).await {
                 Ok(response) => return Ok(Reply::new(response, connection, origin)),
                 Err(SendError {
                     unsent: Some(unsent),
@@ -493,7 +493,7 @@ mod tests {
 
     impl Pool {
         async fn get(&self, url: &str) -> Result<Reply, Error> {
-            let request = self.send(url.to_owned(), Outgoing::default());
+            let request = self.send_pooled(url.to_owned(), Outgoing::default());
             tokio::time::timeout(TIMEOUT, request).await.unwrap()
         }
 
@@ -714,7 +714,7 @@ mod tests {
                 pod: Some(pod.parse().unwrap()),
                 ..Outgoing::default()
             };
-            pool.send("http://planner.invalid/".to_owned(), outgoing)
+            pool.send_pooled("http://planner.invalid/".to_owned(), outgoing)
         };
         let address = server.url.split('/').nth(2).unwrap();
         assert_eq!(read_text(send(address).await.unwrap()).await, "hi");

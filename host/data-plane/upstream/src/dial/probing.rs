@@ -108,7 +108,10 @@ impl UpstreamClient {
                 let reply = http2_pool.post(&url, pod, GRPC_HEALTH, headers, empty_message);
                 return Some(reply.await.ok()?.response.status());
             }
-            let reply = pool.send(url, Outgoing { pod, ..get() }).await.ok()?;
+            let reply = pool
+                .send_pooled(url, Outgoing { pod, ..get() })
+                .await
+                .ok()?;
             let status = reply.status;
             reply.discard();
             Some(status)

@@ -13,17 +13,17 @@ impl Pool {
     /// Sends a request and follows its redirects. A redirect that is not followed is returned as it is.
     ///
     /// # Errors
-    /// As [`Pool::send`].
+    /// As [`Pool::send_pooled`].
     pub(super) async fn follow(&self, url: String, outgoing: Outgoing) -> Result<Reply, Error> {
         // The original is sent, since it has room for the further headers and a clone has none.
         let copy = outgoing.clone();
         let rebuild = || std::future::ready(Some(copy.clone()));
-        self.follow_with(url, outgoing, rebuild).await
+        self.follow_redirects(url, outgoing, rebuild).await
     }
 
     /// Like [`Self::follow`], but keeps no copy of the request. `rebuild` makes the request for a
     /// redirect. If it returns `None`, the redirect is not followed.
-    pub(super) async fn follow_with<F: Future<Output = Option<Outgoing>>>(
+    pub(super) async fn follow_redirects<F: Future<Output = Option<Outgoing>>>(
         &self,
         mut url: String,
         mut outgoing: Outgoing,
@@ -31,7 +31,7 @@ impl Pool {
     ) -> Result<Reply, Error> {
         let is_get = outgoing.method == Method::GET;
         for _ in 0..REDIRECTS_MAX {
-            let reply = self.send(url.clone(), outgoing).await?;
+            let reply = self.send_pooled(url.clone(), outgoing).await?;
             let keeps_request = match reply.status {
                 StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
                 status => status.is_redirection() && is_get,
@@ -46,7 +46,7 @@ impl Pool {
             reply.discard();
             (url, outgoing) = (next, rebuilt);
         }
-        self.send(url, outgoing).await
+        self.send_pooled(url, outgoing).await
     }
 }
 

@@ -50,7 +50,7 @@ impl WebhookClient {
             body: event.as_bytes().clone(),
             pod: None,
         };
-        let request = self.pool.send(target.url.clone(), outgoing);
+        let request = self.pool.send_pooled(target.url.clone(), outgoing);
         let reply = match tokio::time::timeout(TIMEOUT, request).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(error)) if is_forbidden(&error) => return Err(DeliveryError::Forbidden),

@@ -106,7 +106,9 @@ impl Admin {
             operation,
             ..call.clone()
         };
-        let done = self.invoke(interaction, principal, &call).await?;
+        let done = self
+            .forward_with_failover(interaction, principal, &call)
+            .await?;
         let name = interaction.context().agent.as_deref().unwrap_or_default();
         let Some(agent) = self.catalog.directory().agent(name).cloned() else {
             return Ok(done);

@@ -176,7 +176,9 @@ impl World {
             origin: None,
             affinity: Affinity::default(),
         };
-        self.client.dial(&self.agent, operation, &context).await
+        self.client
+            .send_operation(&self.agent, operation, &context)
+            .await
     }
 
     async fn fails(&self, operation: &Operation, within: Duration) -> FailureKind {

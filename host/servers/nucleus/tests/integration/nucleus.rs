@@ -132,7 +132,7 @@ async fn send_message(
         token: Some(token.unwrap()),
         base_url: "http://mesh.example".into(),
     };
-    match nucleus.exchange.run(arrival).await.body {
+    match nucleus.exchange.handle_inbound(arrival).await.body {
         ReplyBody::Once(result) => result,
         ReplyBody::Events(_) => panic!("a unary reply is expected"),
     }

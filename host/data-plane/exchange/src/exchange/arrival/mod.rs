@@ -21,8 +21,8 @@ use std::sync::Arc;
 use tracing::Instrument;
 
 impl Exchange {
-    /// Runs a request, from its authentication to its response.
-    pub(super) async fn serve(&self, inbound: InboundCall) -> Reply {
+    /// Authenticates the caller, and then serves or refuses its request.
+    pub(super) async fn authenticate(&self, inbound: InboundCall) -> Reply {
         let InboundCall {
             call,
             token,
@@ -60,7 +60,7 @@ impl Exchange {
                     ..Credential::default()
                 };
                 let lineage = Lineage::default();
-                self.interact(
+                self.start_interaction(
                     principal,
                     credential,
                     call,
@@ -131,11 +131,11 @@ impl Exchange {
             // Boxed, so that it does not enlarge every call's future.
             return Box::pin(self.refuse_unauthenticated(call, failure, now_ms)).await;
         }
-        self.interact(principal, credential, call, lineage, None, base_url)
+        self.start_interaction(principal, credential, call, lineage, None, base_url)
             .await
     }
 
-    async fn interact(
+    async fn start_interaction(
         &self,
         principal: Principal,
         credential: Credential,
@@ -177,7 +177,7 @@ impl Exchange {
                 .instrument(span)
                 .await;
         }
-        let performing = self.with_deadline(&mut interaction, call, base_url);
+        let performing = self.enforce_deadline(&mut interaction, call, base_url);
         match performing.instrument(span).await {
             Performed::Reply(reply) => reply,
             Performed::Events(events) => self.relay(interaction, events, call),

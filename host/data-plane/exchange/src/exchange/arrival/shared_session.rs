@@ -97,11 +97,11 @@ impl Exchange {
         }
     }
 
-    /// Like [`Self::run`], for a call whose chain is only in the header of its HTTP request.
+    /// Like [`Self::handle_inbound`], for a call whose chain is only in the header of its HTTP request.
     pub async fn run_in_session(&self, inbound: InboundCall, session: &AgentSession) -> Reply {
         let call = match &inbound.call {
             Ok(call) if acts_for_user(call) && self.is_stale(session).await => call,
-            _ => return self.run(inbound).await,
+            _ => return self.handle_inbound(inbound).await,
         };
         let credential = Credential {
             is_stale: true,

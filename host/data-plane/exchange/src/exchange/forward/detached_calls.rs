@@ -55,7 +55,7 @@ impl Exchange {
     }
 
     /// Sends a message to an A2A agent. If the caller stops waiting, the call is detached.
-    pub(crate) async fn send(
+    pub(crate) async fn send_detachable(
         &self,
         interaction: &Interaction,
         principal: &Principal,
@@ -82,7 +82,9 @@ impl Exchange {
             principal,
             agent,
             bytes: input(&call.operation).len(),
-            pending: Some(pin_in_place(|| call_upstream(message).instrument(span))),
+            pending: Some(pin_in_place(|| {
+                send_owned_message(message).instrument(span)
+            })),
         };
         let response = timeout_at(deadline, sent.answer()).await;
         response.map_err(|_| timed_out(&agent.name))?
@@ -102,7 +104,7 @@ struct OwnedMessage {
     affinity: Affinity<'static>,
 }
 
-async fn call_upstream(message: OwnedMessage) -> Result<Response, Failure> {
+async fn send_owned_message(message: OwnedMessage) -> Result<Response, Failure> {
     let (activated, served_by) = (OnceLock::new(), OnceLock::new());
     let call_context = CallContext {
         trace: &message.trace,
@@ -123,7 +125,7 @@ async fn call_upstream(message: OwnedMessage) -> Result<Response, Failure> {
         },
     };
     let answer = (message.upstream)
-        .dial(&message.agent, &message.operation, &call_context)
+        .send_operation(&message.agent, &message.operation, &call_context)
         .await?;
     Ok(Response {
         answer,

@@ -62,7 +62,7 @@ impl Exchange {
             route.agent = Some(Arc::clone(&twin));
             self.decided(interaction, principal, &message.text, &route);
             let mut callee = AgentCall::new(self, principal, call, Some(twin));
-            match self.deliver(interaction, &mut callee).await {
+            match self.admit_and_forward(interaction, &mut callee).await {
                 Err(next) if is_outage(&next) => failure = next,
                 result => return result,
             }

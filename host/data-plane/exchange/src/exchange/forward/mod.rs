@@ -18,7 +18,7 @@ use tracing::Instrument;
 
 impl Exchange {
     /// Admits and forwards a message or an MCP request. A routed message may fail over.
-    pub async fn invoke(
+    pub async fn forward_with_failover(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
@@ -28,7 +28,7 @@ impl Exchange {
             Self::note_item(interaction, request);
         }
         let mut callee = AgentCall::new(self, principal, call, None);
-        let delivered = self.deliver(interaction, &mut callee).await;
+        let delivered = self.admit_and_forward(interaction, &mut callee).await;
         // A twin gets the message as the reflexes changed it for the first agent.
         let call = callee.changed.as_deref().unwrap_or(call);
         match (delivered, callee.route.take().zip(message_of(call))) {
@@ -44,7 +44,7 @@ impl Exchange {
     }
 
     /// Makes one attempt at a call. It uses up the call's approval, if there is one.
-    async fn deliver(
+    async fn admit_and_forward(
         &self,
         interaction: &mut Interaction,
         callee: &mut AgentCall<'_>,
@@ -77,7 +77,9 @@ impl Exchange {
             }
             return Ok(done);
         }
-        let result = self.forward(interaction, principal, call, agent).await;
+        let result = self
+            .forward_and_record(interaction, principal, call, agent)
+            .await;
         if let Some((grant, failure)) = grant.zip(result.as_ref().err().cloned()) {
             grant.settle(self, Err(&failure)).await;
         }
@@ -90,7 +92,7 @@ impl Exchange {
     }
 
     /// Forwards the call, and records the task and usage in the response or its first event.
-    pub(crate) async fn forward(
+    pub(crate) async fn forward_and_record(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
@@ -156,12 +158,12 @@ impl Exchange {
         let conversation = conversation.as_deref();
         let mut affinity = self.affinity(principal, agent, &call.operation, conversation);
         affinity.home = interaction.replica.or(affinity.home);
-        interaction.dial(span.clone());
+        interaction.note_upstream_call(span.clone());
         interaction
             .reauthorization
             .calls_agent(call, agent, &interaction.context.items);
         if matches!(call.operation, Operation::SendMessage(_)) && !agent.card.is_server() {
-            let sending = self.send(interaction, principal, agent, call, affinity, span);
+            let sending = self.send_detachable(interaction, principal, agent, call, affinity, span);
             let response = sending.await?;
             interaction.context.extensions = response.extensions;
             interaction.served_by(response.replica, conversation);
@@ -186,7 +188,9 @@ impl Exchange {
                 ..affinity
             },
         };
-        let request = self.upstream.dial(agent, &call.operation, &call_context);
+        let request = self
+            .upstream
+            .send_operation(agent, &call.operation, &call_context);
         let answer = request.instrument(span).await?;
         interaction.context.extensions = activated.into_inner();
         interaction.served_by(served_by.into_inner(), conversation);

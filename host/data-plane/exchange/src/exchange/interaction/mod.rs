@@ -130,7 +130,7 @@ impl Interaction {
     }
 
     /// Marks the start of the upstream call.
-    pub fn dial(&mut self, span: Span) {
+    pub fn note_upstream_call(&mut self, span: Span) {
         self.called_upstream = true;
         self.invoke_span = span;
     }

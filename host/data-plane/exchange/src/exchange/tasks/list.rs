@@ -304,7 +304,7 @@ impl Exchange {
             let message = format!("`{}` did not answer in time", agent.name);
             Failure::new(FailureKind::TimedOut, message)
         };
-        let request = self.upstream.dial(agent, operation, call_context);
+        let request = self.upstream.send_operation(agent, operation, call_context);
         let answer = tokio::time::timeout_at(call_context.deadline, request).await;
         match answer.map_err(|_| timed_out())?? {
             Answer::Once(payload) => Ok(payload),

@@ -44,7 +44,8 @@ impl Exchange {
             // The caller's wish ends the chain, even if the agent goes on.
             interaction.cancel_task(&agent.name, task_id);
         }
-        self.forward(interaction, principal, call, &agent).await
+        self.forward_and_record(interaction, principal, call, &agent)
+            .await
     }
 
     /// Returns the agent that runs `task`, if the caller owns the task and may perform `action`.

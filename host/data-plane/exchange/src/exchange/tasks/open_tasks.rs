@@ -171,7 +171,12 @@ impl Exchange {
         };
         let params = Payload::of(&json!({ "id": task_id }));
         let operation = operation(TaskCall { task_id, params });
-        match timeout(patience, upstream.dial(&agent, &operation, &context)).await {
+        match timeout(
+            patience,
+            upstream.send_operation(&agent, &operation, &context),
+        )
+        .await
+        {
             Ok(Ok(Answer::Once(task))) => Ok(task),
             Ok(Ok(Answer::Events(_))) => Err(bug()),
             Ok(Err(failure)) => Err(failure),

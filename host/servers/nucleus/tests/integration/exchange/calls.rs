@@ -199,7 +199,10 @@ async fn a_decode_error_is_shown_only_to_authenticated_callers_and_not_audited()
             token: token.map(str::to_owned),
             base_url: "".into(),
         };
-        assert_eq!(failure(world.exchange.run(arrival).await).kind, kind);
+        assert_eq!(
+            failure(world.exchange.handle_inbound(arrival).await).kind,
+            kind
+        );
     }
     assert!(world.records().is_empty());
 }
@@ -235,7 +238,7 @@ async fn served_cards_are_signed_for_the_meshs_own_address_alone() {
     assert_eq!(again, served[1], "signed once");
     let mut arrival = arrival("ada", "helper", Operation::Card);
     arrival.base_url = "http://evil.example".into();
-    let card = value(&once(world.exchange.run(arrival).await).unwrap());
+    let card = value(&once(world.exchange.handle_inbound(arrival).await).unwrap());
     assert!(card.get("signatures").is_none(), "{card}");
 }
 

@@ -100,7 +100,11 @@ async fn a_disconnect_during_the_outcome_write_keeps_the_outcome() {
 #[tokio::test]
 async fn a_call_dropped_before_it_starts_leaves_no_record() {
     let world = World::new();
-    drop(world.exchange.run(arrival("ada", "helper", send("hello"))));
+    drop(
+        world
+            .exchange
+            .handle_inbound(arrival("ada", "helper", send("hello"))),
+    );
     assert!(world.records().is_empty());
     world.is_quiet();
 }

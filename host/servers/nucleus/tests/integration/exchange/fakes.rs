@@ -201,7 +201,7 @@ fn refusal(code: i64) -> Failure {
 }
 
 impl Upstream for FakeAgent {
-    fn dial<'a>(
+    fn send_operation<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,

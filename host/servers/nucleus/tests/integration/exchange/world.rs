@@ -271,7 +271,7 @@ impl World {
 
     pub async fn ask_as(&self, principal: &str, target: &str, operation: Operation) -> Reply {
         self.exchange
-            .run(arrival(principal, target, operation))
+            .handle_inbound(arrival(principal, target, operation))
             .await
     }
 

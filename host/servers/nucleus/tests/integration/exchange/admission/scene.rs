@@ -166,7 +166,7 @@ impl Scene {
     async fn run(&self, exchange: &Exchange, inbound: InboundCall) -> Seen {
         let forwarded = || self.world.agent.calls() + self.model_calls.load(Ordering::SeqCst);
         let before = forwarded();
-        let result = match exchange.run(inbound).await.body {
+        let result = match exchange.handle_inbound(inbound).await.body {
             ReplyBody::Once(result) => result,
             ReplyBody::Events(mut events) => {
                 let mut last = events.next().await.unwrap();
