@@ -259,7 +259,7 @@ impl Sidecars {
         let mut progress = self.progress.subscribe();
         // Wait for a snapshot that was checked after this request arrived, so that its age is known.
         let checked = progress.wait_for(|(_, at)| *at >= arrived).await.is_ok();
-        checked.then_some(()).ok_or_else(bug)?;
+        checked.then_some(()).ok_or_else(|| bug())?;
         loop {
             peer.revocation.check()?;
             let (snapshot, at) = progress.borrow_and_update().clone();

@@ -23,7 +23,7 @@ pub(crate) struct ModelCall<'a> {
     pub principal: &'a Principal,
     pub request: &'a InferenceCall,
     /// The request as it arrived, parsed. Resolving the call takes it.
-    pub parsed: Result<Request, Failure>,
+    pub parsed: Option<Result<Request, Failure>>,
 }
 
 /// The models that may get a request.
@@ -77,7 +77,7 @@ impl Callee for ModelCall<'_> {
     }
 
     fn model(&self) -> Option<String> {
-        let request = self.parsed.as_ref().ok()?;
+        let request = self.parsed.as_ref()?.as_ref().ok()?;
         Some(self.catalog.canonical(&request.model).to_owned())
     }
 
@@ -86,7 +86,7 @@ impl Callee for ModelCall<'_> {
         interaction: &mut Interaction,
         verdict: &Verdict,
     ) -> Result<Models, Refusal> {
-        let mut request = std::mem::replace(&mut self.parsed, Err(bug()))?;
+        let mut request = self.parsed.take().ok_or_else(|| bug())??;
         if let Some(Operation::Infer(changed)) = verdict.changed.as_ref().map(|it| &it.operation) {
             let had_cap = request.cap().is_some();
             request = Request::parse(changed.clone(), self.catalog.mode)?;

@@ -92,7 +92,7 @@ impl Inference for Gateway {
                 services: &self.services,
                 principal: &principal,
                 request,
-                parsed: Request::parse(request.clone(), self.catalog.mode),
+                parsed: Some(Request::parse(request.clone(), self.catalog.mode)),
             };
             match callee.admit(&mut interaction, call).await {
                 Ok(call) => call.start(Arc::clone(&self.services), interaction).await,

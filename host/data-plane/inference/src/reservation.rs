@@ -89,7 +89,8 @@ impl Reservations {
                 let _ = timeout(POLL_EVERY, settled).await;
                 continue;
             }
-            let reservation = dearest(request, &candidates, plan.limit, empty).ok_or_else(bug)?;
+            let reservation =
+                dearest(request, &candidates, plan.limit, empty).ok_or_else(|| bug())?;
             exchange.reserve_under_cap(interaction, reservation.tokens, reservation.cost_micros)?;
             attempts += 1;
             let reserving = async {

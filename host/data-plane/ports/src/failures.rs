@@ -1,9 +1,14 @@
 //! Failures that every adapter reports alike.
 
 use kgents_types::{Failure, FailureKind};
+use std::panic::Location;
 
-/// The failure for a state that the code should never reach.
+/// The failure for a state that the code should never reach. Logs the caller's location, so call
+/// it only once that state is reached. Write `|| bug()`: passed by name, it logs a place in `core`.
+#[track_caller]
 pub fn bug() -> Failure {
+    let location = Location::caller();
+    tracing::error!(%location, "internal error; this is a bug in kgents");
     Failure::new(
         FailureKind::Internal,
         "internal error; see the mesh's log for details",
@@ -26,4 +31,29 @@ pub async fn blocking<T: Send + 'static>(
         tracing::error!(%error, "a blocking task was interrupted");
         stopping()
     })?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+
+    /// Returns the result of `work`, and what it has logged on this thread.
+    fn with_log<T>(work: impl FnOnce() -> T) -> (T, String) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt()
+            .with_ansi(false)
+            .with_writer(Arc::new(file.reopen().unwrap()))
+            .finish();
+        let result = tracing::subscriber::with_default(subscriber, work);
+        (result, std::fs::read_to_string(file.path()).unwrap())
+    }
+
+    #[test]
+    fn a_bug_logs_the_location_of_its_caller() {
+        let ((failure, line), log) = with_log(|| (bug(), line!()));
+        assert_eq!(failure.kind, FailureKind::Internal);
+        let location = format!("location={}:{line}:", file!());
+        assert!(log.contains(&location), "{log}");
+    }
 }

@@ -91,7 +91,7 @@ kgents_types::admin_operations!(types);
 /// Returns the action on the mesh that an operation needs, or `None` if its handler authorizes it.
 pub fn required_action(route: &AdminRoute) -> Result<Option<Action>, Failure> {
     let find = |name| Action::ALL.iter().copied().find(|one| one.name() == name);
-    let action = route.action.map(|name| find(name).ok_or_else(bug));
+    let action = route.action.map(|name| find(name).ok_or_else(|| bug()));
     action.transpose()
 }
 

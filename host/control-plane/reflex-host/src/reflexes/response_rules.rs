@@ -293,7 +293,7 @@ impl ResponseRules for Pipeline {
             let mut own = ResponseFilter::new(stage.protocol, Delivery::Incremental);
             let filter = |_: &mut _, document, scan: Scan<'_>| {
                 let filtered = own.push(document, true, scan)?.pop();
-                filtered.ok_or_else(kgents_ports::bug)
+                filtered.ok_or_else(|| kgents_ports::bug())
             };
             stage.pass(&self.context, (document, ending), |it| it, filter)
         })

@@ -126,7 +126,7 @@ impl ServerCall<'_> {
             Ok(item) => {
                 let request = PolicyRequest::for_item(self.server, &item);
                 let decision = self.policies.judge(self.principal, &[request])?.pop();
-                outcome.decision = decision.ok_or_else(bug)?;
+                outcome.decision = decision.ok_or_else(|| bug())?;
             }
             Err(failure) if failure.kind == FailureKind::Unavailable => return Err(failure),
             Err(failure) => {

@@ -117,7 +117,7 @@ impl<'a> Context<'a> {
             .iter()
             .find(|(_, decision)| !decision.allowed)
             .or(decided.first())
-            .ok_or_else(kgents_ports::bug)?;
+            .ok_or_else(|| kgents_ports::bug())?;
         let mut explanation = Explanation {
             principal: label(principal),
             on_behalf_of: principal.chain().map(|chain| label(&chain.origin)),

@@ -109,7 +109,7 @@ impl Admin {
                 self.forget_reflex(interaction, principal, name).await?
             }
             Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-                let config = message.push.as_ref().ok_or_else(bug)?;
+                let config = message.push.as_ref().ok_or_else(|| bug())?;
                 return self
                     .message_with_push(interaction, principal, call, message, config)
                     .await;

@@ -63,7 +63,7 @@ impl Leader {
                 encode(&Ok(()))
             }
             HandoverRequest::Approvals(request) => {
-                let approvals = exchange.control.approvals().ok_or_else(bug)?;
+                let approvals = exchange.control.approvals().ok_or_else(|| bug())?;
                 encode(&blocking(move || approvals.answer(request)).await)
             }
             HandoverRequest::Subscribe(subscription) => {

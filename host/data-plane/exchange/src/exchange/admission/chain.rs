@@ -43,7 +43,7 @@ impl Exchange {
     ) -> Result<(), Refusal> {
         let context = &interaction.context;
         let (hop, target) = (
-            context.trace.hop.as_deref().ok_or_else(bug)?,
+            context.trace.hop.as_deref().ok_or_else(|| bug())?,
             &context.target,
         );
         let (settings, calls) = (&self.delegation.settings, &self.delegation.calls);

@@ -115,7 +115,7 @@ impl Exchange {
         let agent = C::agent(&target);
         case.kind = Kind::of(&call.operation, agent.map(Arc::as_ref));
         // A step that needs an agent fails for a model that is not exempt from it.
-        let the_agent = || agent.ok_or_else(bug);
+        let the_agent = || agent.ok_or_else(|| bug());
         if case.needs(Step::TargetReflexes) {
             let call = changed.as_deref().unwrap_or(original);
             changed = self.check_target_reflexes(interaction, principal, call).await?.or(changed);

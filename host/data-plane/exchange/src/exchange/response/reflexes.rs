@@ -112,7 +112,7 @@ impl Interaction {
         }
         match self.flush_response_rules(Some(last)) {
             Ok(mut events) => {
-                let last = events.pop().ok_or_else(bug);
+                let last = events.pop().ok_or_else(|| bug());
                 (events, last)
             }
             Err(failure) => (Vec::new(), Err(failure)),

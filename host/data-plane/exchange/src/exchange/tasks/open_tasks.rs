@@ -142,7 +142,7 @@ impl Exchange {
         operation: fn(TaskCall) -> Operation,
         patience: Duration,
     ) -> Result<Payload, Failure> {
-        let caller = call.hop.callers.last().ok_or_else(bug)?;
+        let caller = call.hop.callers.last().ok_or_else(|| bug())?;
         let (upstream, agent, affinity) = match self.control.served() {
             Some((upstream, agent)) => (upstream, agent, Affinity::default()),
             None => {

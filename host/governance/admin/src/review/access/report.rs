@@ -190,7 +190,7 @@ impl Survey {
                 .map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
             let decisions = exchange.evaluate_all(principal, &requests)?;
             let denial = decisions.iter().find(|decision| !decision.allowed);
-            let whole = denial.or(decisions.last()).ok_or_else(bug)?;
+            let whole = denial.or(decisions.last()).ok_or_else(|| bug())?;
             let is_server = agent.card.is_server();
             if !is_server || !whole.allowed || whole.depends_on == DependsOn::Agent {
                 add(Some(agent), Kind::Agent, &agent.name, whole, false);

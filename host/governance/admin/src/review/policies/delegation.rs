@@ -86,7 +86,7 @@ impl Context<'_> {
         let resource = target.map_or(Resource::Mesh, Resource::Agent);
         let request = PolicyRequest::new(Action::ActAlone, resource);
         let decision = self.policies.judge(lone, &[request])?.pop();
-        let decision = decision.ok_or_else(bug)?;
+        let decision = decision.ok_or_else(|| bug())?;
         if !decision.allowed {
             *explanation = Explanation {
                 principal: lone.svid().to_owned(),

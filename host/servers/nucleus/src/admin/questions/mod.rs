@@ -115,7 +115,9 @@ impl Admin {
         };
         let decider = &self.services.builtin_agents.agents;
         let reply = decider.report(&question.reply_to.message.text, &lookup, &facts);
-        let reply = reply.map_err(|error| failed(&error))?.ok_or_else(bug)?;
+        let reply = reply
+            .map_err(|error| failed(&error))?
+            .ok_or_else(|| bug())?;
         data.extend(serde_json::from_str::<Map<_, _>>(&reply.data).map_err(|_| bug())?);
         interaction.set_operation(lookup.topic);
         Ok(reply_message(question.reply_to, &reply.text, data.into()))

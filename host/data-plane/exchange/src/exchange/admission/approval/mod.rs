@@ -192,7 +192,11 @@ fn describe(
         )
     })?;
     let digest = binding::digest(principal, agent, tool, &arguments);
-    let decision = interaction.context.judgement.as_ref().ok_or_else(bug)?;
+    let decision = interaction
+        .context
+        .judgement
+        .as_ref()
+        .ok_or_else(|| bug())?;
     let cluster = principal
         .home_cluster()
         .map(|home| format!("cluster/{}", home.name));
@@ -272,7 +276,7 @@ impl Grant {
                 true => Ok(()),
                 false => Err(approvals
                     .ticket(&id, now_ms)
-                    .map_or_else(bug, |ticket| refusal(&ticket.approval))),
+                    .map_or_else(|| bug(), |ticket| refusal(&ticket.approval))),
             }
         })
         .await
