@@ -23,13 +23,13 @@ pub fn stopping() -> Failure {
 /// Runs `work` on the blocking pool.
 ///
 /// # Errors
-/// Its own, or `Unavailable` when the runtime is shutting down.
+/// Its own, `Internal` if it panics, or `Unavailable` when the runtime is shutting down.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     tokio::task::spawn_blocking(work).await.map_err(|error| {
         tracing::error!(%error, "a blocking task was interrupted");
-        stopping()
+        if error.is_panic() { bug() } else { stopping() }
     })?
 }
 
@@ -37,6 +37,7 @@ pub async fn blocking<T: Send + 'static>(
 mod tests {
     use super::*;
     use std::sync::Arc;
+    use tokio::runtime::Builder;
 
     /// Returns the result of `work`, and what it has logged on this thread.
     fn with_log<T>(work: impl FnOnce() -> T) -> (T, String) {
@@ -55,5 +56,23 @@ mod tests {
         assert_eq!(failure.kind, FailureKind::Internal);
         let location = format!("location={}:{line}:", file!());
         assert!(log.contains(&location), "{log}");
+    }
+
+    #[test]
+    fn a_panic_in_blocking_work_is_an_internal_error() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let work = blocking::<()>(|| panic!("broken work"));
+        let (result, log) = with_log(|| runtime.block_on(work));
+        assert_eq!(result.unwrap_err().kind, FailureKind::Internal);
+        assert!(log.contains("broken work"), "{log}");
+    }
+
+    #[test]
+    fn blocking_work_is_unavailable_after_shutdown() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let handle = runtime.handle().clone();
+        drop(runtime);
+        let (result, _) = with_log(|| handle.block_on(blocking(|| Ok(()))));
+        assert_eq!(result.unwrap_err().kind, FailureKind::Unavailable);
     }
 }

@@ -50,7 +50,7 @@ pub use response::reflexes::DocumentRules;
 use arrival::unauthenticated_limit::UnauthenticatedLimit;
 use forward::detached_calls::DetachedCalls;
 use futures_util::stream::BoxStream;
-use kgents_ports::stopping;
+use kgents_ports::{bug, stopping};
 use kgents_types::{Call, Failure, Operation, Payload, ReplyHead};
 use operation_facts::input;
 use response::reauthorize::StreamChecks;
@@ -116,7 +116,7 @@ impl Exchange {
         let task = tokio::spawn(async move { exchange.authenticate(inbound).await });
         task.await.unwrap_or_else(|error| {
             tracing::error!(%error, "an admin operation was interrupted");
-            Reply::plain(Err(stopping()))
+            Reply::plain(Err(if error.is_panic() { bug() } else { stopping() }))
         })
     }
 }
