@@ -96,7 +96,7 @@ impl Shared {
         self.changed.send_replace(());
     }
 
-    /// Has the loop `pods` send them now, since a new leader holds its calls until it has them.
+    /// Resends pod addresses; a new leader needs them to serve.
     pub fn resend_pods(&self) {
         self.needs_pods.store(true, Ordering::Relaxed);
         self.slices_changed.notify_one();

@@ -85,7 +85,7 @@ impl Strand {
         size_of::<Self>() + self.channel.as_deref().map_or(0, bytes)
     }
 
-    /// Returns the run if the next scan must see it. Otherwise all of an open text stays held.
+    /// Returns the text to scan, or `None` to keep buffering.
     pub fn for_scan(&mut self) -> Option<&mut Run> {
         let held = self.held_bytes();
         if self.is(Kind::Messages) {

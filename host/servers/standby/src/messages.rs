@@ -100,7 +100,7 @@ pub struct Entry {
     pub record: Option<Record>,
 }
 
-/// What a standby has decided a call by.
+/// The view version and caller that authorized the call.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Basis {
     pub cursor: Cursor,
