@@ -1,6 +1,6 @@
 //! Publishes this cluster's head: its signed description and list of exported agents.
 
-use crate::federation::{Derived, Federation, Topic};
+use crate::federation::{Derived, ExportInputs, Federation, Topic};
 use crate::messages::{Details, Export};
 use crate::stored::unavailable;
 use base64::Engine as _;
@@ -43,16 +43,14 @@ impl Federation {
             stopped: derived.stops.own(&exchange.delegation.calls),
         })
         .to_vec();
-        let inputs = (
-            [
-                directory.revision,
-                exchange.policy.generation(),
-                exchange.upstream.offers(),
-                services.health.changes(),
-            ],
-            details.clone(),
-        );
-        if derived.is_leaving || derived.exported.as_ref() == Some(&inputs) {
+        let inputs = ExportInputs {
+            directory_revision: directory.revision,
+            policy_generation: exchange.policy.generation(),
+            offer_changes: exchange.upstream.offers(),
+            health_changes: services.health.changes(),
+            details: details.clone(),
+        };
+        if derived.is_leaving || derived.last_export.as_ref() == Some(&inputs) {
             return Ok(());
         }
         let exportable: Vec<&Agent> = directory
@@ -101,7 +99,7 @@ impl Federation {
             .lock()
             .publish(head, items)
             .map_err(|_| unavailable("cannot sign this cluster's head: it has too many CAs"))?;
-        derived.exported = Some(inputs);
+        derived.last_export = Some(inputs);
         Ok(())
     }
 }

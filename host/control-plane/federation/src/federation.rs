@@ -90,10 +90,20 @@ pub(crate) enum Topic {
     Witness(Id),
 }
 
+/// The inputs of this cluster's head. It is signed again when one of them changes.
+#[derive(PartialEq, Eq)]
+pub(crate) struct ExportInputs {
+    pub directory_revision: u64,
+    pub policy_generation: u64,
+    pub offer_changes: u64,
+    pub health_changes: u64,
+    pub details: Vec<u8>,
+}
+
 /// State that is derived from the gossip table, with the versions of its inputs.
 #[derive(Default)]
 pub(crate) struct Derived {
-    pub exported: Option<([u64; 4], Vec<u8>)>,
+    pub last_export: Option<ExportInputs>,
     pub imported: Option<([u64; 3], Vec<Id>)>,
     /// The parsed exports of each peer.
     pub candidates: HashMap<(Id, Digest), Result<Arc<Candidate>, String>>,

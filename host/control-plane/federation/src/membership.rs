@@ -171,7 +171,7 @@ impl Federation {
             let mut derived = self.derived.lock();
             (
                 derived.is_leaving,
-                derived.exported,
+                derived.last_export,
                 derived.imported,
                 derived.viewed,
             ) = (false, None, None, Some(u64::MAX));
