@@ -8,7 +8,7 @@ use kgents_engine::deciders::router::{
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_history::{History, Id, Limits};
-use kgents_learning::learning::Given;
+use kgents_learning::learning::FeedbackEntry;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Policy, PolicyDecision, PolicyRequest, Resource};
 use kgents_routing::routing::history_record::{
@@ -327,7 +327,7 @@ fn recent_feedback_is_trained_incrementally() {
         ..Labelled::default()
     };
     let agents = crate::fleet::of_examples(&EXAMPLES.map(line)).unwrap();
-    let given = Given {
+    let given = FeedbackEntry {
         id: "f1".to_owned(),
         decision: "d1".to_owned(),
         who: "spiffe://mesh.local/users/ada".to_owned(),

@@ -11,7 +11,7 @@ use kgents_classifier_training::{Model, Table};
 use kgents_engine::Router;
 use kgents_engine::deciders::router::Decision;
 use kgents_learning::learning::negative_feedback::rejections;
-use kgents_learning::learning::{ExampleFile, Feedback, Given, Trainer};
+use kgents_learning::learning::{ExampleFile, Feedback, FeedbackEntry, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
 use kgents_ports::ownership::{Holder, TaskOwner, caller};
 use kgents_ports::principal::Principal;
@@ -64,7 +64,7 @@ pub struct TrainingInput {
     /// Operators' examples and counter-examples.
     pub files: Vec<ExampleFile>,
     /// Feedback on routing decisions.
-    pub feedback: Vec<Given>,
+    pub feedback: Vec<FeedbackEntry>,
     /// Whether the feedback arrived after the last full training. A mesh applies such feedback
     /// incrementally until it restarts, and is less confident about it.
     pub is_recent: bool,

@@ -27,7 +27,7 @@ pub const FEEDBACK_OF_ONE_MAX: usize = 5_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(rename = "Feedback")]
-pub struct Given {
+pub struct FeedbackEntry {
     /// ID of the audit event that recorded the feedback. Use it to delete the feedback.
     pub id: String,
     /// ID of the decision's audit event.
@@ -55,10 +55,10 @@ pub struct Given {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct FeedbackList {
     /// Oldest first.
-    pub feedback: Vec<Given>,
+    pub feedback: Vec<FeedbackEntry>,
 }
 
-impl Given {
+impl FeedbackEntry {
     /// Returns the right agent for the request, if the feedback names one.
     pub fn correct_agent(&self) -> Option<&str> {
         match self.verdict {
@@ -95,7 +95,7 @@ pub struct Feedback {
     store: Arc<Store>,
     /// Entries by id. For each author, text and agent the last two are kept, and the latest applies.
     /// INVARIANT: changed only under this lock, and only after the store was updated.
-    given: Mutex<BTreeMap<String, Given>>,
+    given: Mutex<BTreeMap<String, FeedbackEntry>>,
     decisions: Mutex<RecentDecisions>,
 }
 
@@ -114,7 +114,7 @@ impl Feedback {
     pub fn open(store: Arc<Store>) -> Result<Self, store::Error> {
         let mut given = BTreeMap::new();
         for (id, bytes) in store.feedback()? {
-            match serde_json::from_slice::<Given>(&bytes) {
+            match serde_json::from_slice::<FeedbackEntry>(&bytes) {
                 Ok(row) => drop(given.insert(id, row)),
                 Err(error) => tracing::warn!(id, %error, "skipping unreadable stored feedback"),
             }
@@ -153,7 +153,7 @@ impl Feedback {
         context: &FeedbackContext<'_>,
         draft: FeedbackDraft,
         has_skill: impl Fn(&str, &str) -> bool,
-    ) -> Result<Given, Failure> {
+    ) -> Result<FeedbackEntry, Failure> {
         let fresh = self.complete(context, draft)?;
         if let Some((agent, skill)) = fresh.correct_agent().zip(fresh.skill.as_deref())
             && !has_skill(agent, skill)
@@ -163,10 +163,10 @@ impl Feedback {
         }
         let mut given = self.given.lock();
         let normalised = normalise(&fresh.text);
-        let same = |old: &&Given| {
+        let same = |old: &&FeedbackEntry| {
             old.who == fresh.who && old.agent == fresh.agent && normalise(&old.text) == normalised
         };
-        let mut replaced: Vec<&Given> = given.values().filter(same).collect();
+        let mut replaced: Vec<&FeedbackEntry> = given.values().filter(same).collect();
         if replaced.is_empty() {
             let by_author = given.values().filter(|old| old.who == fresh.who).count();
             if given.len() >= FEEDBACK_MAX || by_author >= FEEDBACK_OF_ONE_MAX {
@@ -192,7 +192,7 @@ impl Feedback {
     ///
     /// # Errors
     /// `InvalidParams` for an unknown id, `Unavailable` when the store fails.
-    pub fn undo(&self, id: &str) -> Result<Given, Failure> {
+    pub fn undo(&self, id: &str) -> Result<FeedbackEntry, Failure> {
         let mut given = self.given.lock();
         let Some(removed) = given.get(id).cloned() else {
             return Err(none(id));
@@ -217,7 +217,7 @@ impl Feedback {
                 .retain(|event, decided| !is_author(&decided.caller) && !events.contains(event));
             order.retain(|event| decisions.contains_key(event));
         }
-        let is_erased = |entry: &Given| {
+        let is_erased = |entry: &FeedbackEntry| {
             is_author(&entry.who) || events.contains(&entry.id) || events.contains(&entry.decision)
         };
         let mut given = self.given.lock();
@@ -233,8 +233,8 @@ impl Feedback {
     }
 
     /// Returns all feedback that is not superseded, oldest first.
-    pub fn all(&self) -> Vec<Given> {
-        let mut all: Vec<Given> = self.given.lock().values().cloned().collect();
+    pub fn all(&self) -> Vec<FeedbackEntry> {
+        let mut all: Vec<FeedbackEntry> = self.given.lock().values().cloned().collect();
         all.sort_by(|a, b| (b.when_ms, &b.id).cmp(&(a.when_ms, &a.id)));
         let mut seen = HashSet::new();
         all.retain(|given| {
@@ -250,7 +250,7 @@ impl Feedback {
         &self,
         context: &FeedbackContext<'_>,
         draft: FeedbackDraft,
-    ) -> Result<Given, Failure> {
+    ) -> Result<FeedbackEntry, Failure> {
         if draft.verdict == Verdict::Right && draft.should_be.is_some() {
             return Err(
                 invalid("`shouldBe` cannot be combined with the verdict `right`")
@@ -291,7 +291,7 @@ impl Feedback {
             }
             _ => {}
         }
-        Ok(Given {
+        Ok(FeedbackEntry {
             id: context.id.to_owned(),
             decision: draft.decision,
             who: context.who.to_owned(),
@@ -406,7 +406,7 @@ mod tests {
         }
     }
 
-    fn give(feedback: &Feedback, id: &str, draft: FeedbackDraft) -> Result<Given, Failure> {
+    fn give(feedback: &Feedback, id: &str, draft: FeedbackDraft) -> Result<FeedbackEntry, Failure> {
         let context = FeedbackContext {
             id,
             who: "ada",

@@ -1,12 +1,12 @@
 //! A digest of all feedback and example files. It is part of the route cache key, so any change
 //! to them invalidates cached decisions.
 
-use super::feedback::Given;
+use super::feedback::FeedbackEntry;
 use super::operator_examples::ExampleFile;
 use sha2::{Digest, Sha256};
 
 /// Hashes the operators' files and the feedback, in order.
-pub(super) fn feedback_digest(files: &[ExampleFile], given: &[Given]) -> [u8; 32] {
+pub(super) fn feedback_digest(files: &[ExampleFile], given: &[FeedbackEntry]) -> [u8; 32] {
     let mut digest = Sha256::new();
     let mut update = |text: &str| {
         digest.update(u64::try_from(text.len()).unwrap_or(u64::MAX).to_le_bytes());

@@ -21,7 +21,7 @@ pub mod trainer;
 mod training;
 pub mod training_set;
 
-pub use feedback::{Decided, Feedback, FeedbackContext, Given};
+pub use feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
 pub use kgents_classifier_training::{Calibrated, Report, RouteReport, TierReport};
 pub use operator_examples::ExampleFile;
 pub use status::{State, TrainingStatus};

@@ -5,7 +5,7 @@
 //! Each caller has one vote per text and agent. No single caller can exclude an agent from most
 //! of the examples on its own card.
 
-use super::feedback::Given;
+use super::feedback::FeedbackEntry;
 use super::operator_examples::ExampleFile;
 use kgents_directory::Directory;
 use kgents_routing::model::{ExcludedAgents, Overrides, Own};
@@ -34,7 +34,11 @@ struct LatestVerdict<'a> {
 
 /// Builds the overrides. Each caller's latest verdict on a text and agent is one vote, and an agent
 /// is excluded if more callers call it wrong than right. Operators' files outrank all feedback.
-pub fn rejections(directory: &Directory, files: &[ExampleFile], given: &[Given]) -> Overrides {
+pub fn rejections(
+    directory: &Directory,
+    files: &[ExampleFile],
+    given: &[FeedbackEntry],
+) -> Overrides {
     let mut verdicts: BTreeMap<(&str, &str), BTreeMap<String, LatestVerdict<'_>>> = BTreeMap::new();
     for given in given {
         let text = normalise(&given.text);
@@ -108,8 +112,8 @@ fn settled(files: &[ExampleFile]) -> HashMap<Box<str>, Box<str>> {
 
 /// Collects each caller's latest feedback per text. It applies only to that caller, so anonymous
 /// feedback, which has many authors, is skipped.
-fn own(given: &[Given]) -> HashMap<Box<str>, Vec<Own>> {
-    let mut latest: BTreeMap<(String, &str), &Given> = BTreeMap::new();
+fn own(given: &[FeedbackEntry]) -> HashMap<Box<str>, Vec<Own>> {
+    let mut latest: BTreeMap<(String, &str), &FeedbackEntry> = BTreeMap::new();
     for given in given.iter().filter(|given| !given.who.is_empty()) {
         let key = (normalise(&given.text), given.who.as_str());
         let last = latest.entry(key).or_insert(given);
@@ -158,8 +162,13 @@ fn effective_rejections(
 mod tests {
     use super::*;
 
-    fn given(when_ms: u64, verdict: Verdict, agent: &str, should_be: Option<&str>) -> Given {
-        Given {
+    fn given(
+        when_ms: u64,
+        verdict: Verdict,
+        agent: &str,
+        should_be: Option<&str>,
+    ) -> FeedbackEntry {
+        FeedbackEntry {
             id: format!("e{when_ms}"),
             decision: "d".into(),
             who: "ada".into(),
@@ -200,8 +209,8 @@ mod tests {
         }
     }
 
-    fn by(who: &str, when_ms: u64, verdict: Verdict, text: &str) -> Given {
-        Given {
+    fn by(who: &str, when_ms: u64, verdict: Verdict, text: &str) -> FeedbackEntry {
+        FeedbackEntry {
             who: who.into(),
             text: text.into(),
             ..given(when_ms, verdict, "a", None)
@@ -223,7 +232,7 @@ mod tests {
     #[test]
     fn only_a_callers_newest_rejections_count() {
         let flood = |n| by("eve", n, Verdict::Wrong, &format!("question {n}"));
-        let flood: Vec<Given> = (0..300).map(flood).collect();
+        let flood: Vec<FeedbackEntry> = (0..300).map(flood).collect();
         let overrides = rejections(&Directory::default(), &[], &flood);
         assert_eq!(overrides.len(), REFUTED_MAX);
         assert!(overrides.rejects("question 299", "a") && !overrides.rejects("question 279", "a"));

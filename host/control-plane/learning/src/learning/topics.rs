@@ -9,7 +9,7 @@ use kgents_classifier_training::Table;
 use kgents_directory::Directory;
 use kgents_routing::route_cache::QuantizedVector;
 
-use super::feedback::Given;
+use super::feedback::FeedbackEntry;
 use super::operator_examples::{ExampleFile, normalise_example};
 
 /// Maximum number of a file's examples that are trained on. The last ones are kept.
@@ -38,7 +38,7 @@ impl Topics {
         agent: &str,
         directory: &Directory,
         files: &[ExampleFile],
-        feedback: &[Given],
+        feedback: &[FeedbackEntry],
     ) -> Option<Self> {
         let cards = directory.agents().filter(|other| other.name != agent);
         let from_files = files.iter().flat_map(|file| match file.agent == agent {

@@ -6,7 +6,7 @@
 //! training waits until something reads the model.
 
 use super::debounce::Debouncer;
-use super::feedback::{Decided, Feedback, FeedbackContext, Given};
+use super::feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
 use super::feedback_version::feedback_digest;
 use super::negative_feedback::rejections;
 use super::operator_examples::ExampleFile;
@@ -173,7 +173,7 @@ impl Trainer {
         &self,
         context: &FeedbackContext<'_>,
         draft: FeedbackDraft,
-    ) -> Result<Given, Failure> {
+    ) -> Result<FeedbackEntry, Failure> {
         let directory = self.shared.registry.directory();
         let has_skill = |agent: &str, skill: &str| {
             let agent = directory.agent(agent);
@@ -189,7 +189,7 @@ impl Trainer {
     ///
     /// # Errors
     /// See [`Feedback::undo`].
-    pub fn undo(&self, id: &str) -> Result<Given, Failure> {
+    pub fn undo(&self, id: &str) -> Result<FeedbackEntry, Failure> {
         let example_files = self.shared.example_files.lock();
         let removed = self.shared.feedback.undo(id)?;
         self.shared.changed(&example_files);
@@ -241,7 +241,7 @@ impl Trainer {
     }
 
     /// All feedback, oldest first.
-    pub fn feedback(&self) -> Vec<Given> {
+    pub fn feedback(&self) -> Vec<FeedbackEntry> {
         self.shared.feedback.all()
     }
 }
@@ -306,7 +306,7 @@ fn run(shared: &Shared) {
 
 impl Shared {
     /// Returns a consistent snapshot of the training inputs.
-    pub(super) fn inputs(&self) -> (Arc<Directory>, Arc<[ExampleFile]>, Vec<Given>) {
+    pub(super) fn inputs(&self) -> (Arc<Directory>, Arc<[ExampleFile]>, Vec<FeedbackEntry>) {
         let example_files = self.example_files.lock();
         let directory = self.registry.directory();
         if self.overrides_revision.load(Ordering::Relaxed) != directory.revision {

@@ -8,7 +8,7 @@
 
 use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, bounded};
 use super::conflicting_examples::{AgentLines, RouteLines, find_conflicts};
-use super::feedback::Given;
+use super::feedback::FeedbackEntry;
 use super::operator_examples::{ExampleFile, Unknown};
 use kgents_a2a::card::Skill;
 use kgents_classifier_training::{LINES_MAX, Line, Route, TrainingSet};
@@ -36,7 +36,7 @@ pub struct BuiltTrainingSet {
 pub fn build_training_set(
     directory: &Directory,
     files: &[ExampleFile],
-    given: &[Given],
+    given: &[FeedbackEntry],
     rejections: &Overrides,
 ) -> BuiltTrainingSet {
     assemble_training_set(directory, files, given, rejections, None)
@@ -47,7 +47,7 @@ pub fn build_training_set(
 pub fn build_from_data_set(
     directory: &Directory,
     files: &[ExampleFile],
-    given: &[Given],
+    given: &[FeedbackEntry],
     rejections: &Overrides,
 ) -> BuiltTrainingSet {
     let skills = || directory.agents().flat_map(|agent| &agent.card.skills);
@@ -70,7 +70,7 @@ fn lines_per_route(routes: usize, examples: usize) -> usize {
 fn assemble_training_set(
     directory: &Directory,
     files: &[ExampleFile],
-    given: &[Given],
+    given: &[FeedbackEntry],
     rejections: &Overrides,
     set_lines_max: Option<usize>,
 ) -> BuiltTrainingSet {
@@ -81,7 +81,7 @@ fn assemble_training_set(
             result.unknown.push(unknown);
         }
     }
-    let mut given: Vec<&Given> = given.iter().collect();
+    let mut given: Vec<&FeedbackEntry> = given.iter().collect();
     given.sort_by_key(|given| (given.when_ms, given.id.as_str()));
     for given in given {
         builder.feedback(given);
@@ -147,7 +147,7 @@ impl<'a> TrainingSetBuilder<'a> {
         Ok(())
     }
 
-    fn feedback(&mut self, given: &Given) {
+    fn feedback(&mut self, given: &FeedbackEntry) {
         let Some(entry) = given.correct_agent().and_then(|name| self.entry(name)) else {
             return;
         };
@@ -403,7 +403,7 @@ mod tests {
     fn build_training_set(
         directory: &Directory,
         files: &[ExampleFile],
-        given: &[Given],
+        given: &[FeedbackEntry],
     ) -> BuiltTrainingSet {
         let rejections = rejections(directory, files, given);
         super::build_training_set(directory, files, given, &rejections)
@@ -450,8 +450,14 @@ mod tests {
         (0..count).map(|n| format!("{word} {n}")).collect()
     }
 
-    fn example(who: &str, when_ms: u64, verdict: Verdict, agent: &str, text: &str) -> Given {
-        Given {
+    fn example(
+        who: &str,
+        when_ms: u64,
+        verdict: Verdict,
+        agent: &str,
+        text: &str,
+    ) -> FeedbackEntry {
+        FeedbackEntry {
             id: format!("e{when_ms}"),
             decision: "d".into(),
             who: who.into(),
@@ -525,7 +531,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_one_caller_weighs_no_more_than_the_card_and_the_newest_count() {
-        let flood: Vec<Given> = (0..1_000)
+        let flood: Vec<FeedbackEntry> = (0..1_000)
             .map(|n| example("eve", n, Verdict::Right, "a", &format!("flood {n}")))
             .collect();
         for (examples, max) in [(0, 5.0), (5, 5.0), (12, 12.0), (50, 20.0)] {
@@ -578,7 +584,7 @@ mod tests {
             ("weather", &[skill("s", "tells the weather", &rain)]),
         ];
         let (_dir, directory) = directory(cards);
-        let flood = |who: &str, count: u64| -> Vec<Given> {
+        let flood = |who: &str, count: u64| -> Vec<FeedbackEntry> {
             let text = |n| format!("will it rain tomorrow at {n}");
             let given = |n| example(who, n, Verdict::Right, "bank", &text(n));
             (0..count).map(given).collect()
@@ -879,7 +885,7 @@ mod tests {
     #[test]
     fn rejecting_most_of_a_cards_examples_has_no_effect() {
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &texts(8, "greet"))])]);
-        let flood = |count| -> Vec<Given> {
+        let flood = |count| -> Vec<FeedbackEntry> {
             let wrong = |n| example("eve", n, Verdict::Wrong, "a", &format!("greet {n}"));
             (0..count).map(wrong).collect()
         };

@@ -146,10 +146,10 @@ macro_rules! nucleus_operations {
             -> FeedbackList, "TEACH" needs "teach" fails [Denied];
         /// Mark a routing decision as right or wrong, and name the correct agent
         GiveFeedback: "POST" "/v1/router/feedback"
-            body FeedbackDraft -> Given, "TEACH" needs "teach" fails [Denied, UnknownAgent, Refused];
+            body FeedbackDraft -> FeedbackEntry, "TEACH" needs "teach" fails [Denied, UnknownAgent, Refused];
         /// Delete routing feedback
         UndoFeedback: "DELETE" "/v1/router/feedback/{id}" ("The `id` of the feedback")
-            -> Given, "TEACH" needs "teach" fails [InvalidParams, Denied];
+            -> FeedbackEntry, "TEACH" needs "teach" fails [InvalidParams, Denied];
         /// List reflexes and their status
         ListReflexes: "GET" "/v1/reflexes" -> ReflexList, "OBSERVE" needs "observe" fails [Denied];
         /// Get a reflex, with its recent runs and why it is idle

@@ -7,7 +7,7 @@ use kgents_directory::successor;
 use kgents_directory::{Agent, unknown};
 use kgents_exchange::Interaction;
 use kgents_learning::learning::feedback::FeedbackList;
-use kgents_learning::learning::{FeedbackContext, Given};
+use kgents_learning::learning::{FeedbackContext, FeedbackEntry};
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -134,7 +134,7 @@ impl Admin {
     fn visible_feedback(
         &self,
         principal: &Principal,
-        entry: &[Given],
+        entry: &[FeedbackEntry],
     ) -> Result<Vec<bool>, Failure> {
         let directory = self.catalog.directory();
         let mut names: Vec<&str> = entry
@@ -150,7 +150,7 @@ impl Admin {
             let index = names.binary_search(&name).ok();
             index.and_then(|index| visible.get(index)) == Some(&false)
         };
-        let is_shown = |entry: &Given| {
+        let is_shown = |entry: &FeedbackEntry| {
             let named = [&entry.agent, &entry.should_be];
             !named.into_iter().filter_map(Option::as_deref).any(hidden)
         };

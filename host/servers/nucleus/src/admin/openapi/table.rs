@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use kgents_a2a::rest::{Question, SENSE_LIMIT_MAX};
 use kgents_admin::api::{self, Description};
 use kgents_admin::describe;
-use kgents_learning::learning::Given;
+use kgents_learning::learning::FeedbackEntry;
 use kgents_learning::learning::feedback::FeedbackList;
 use kgents_pheromone_store::{PheromoneList, ShownPheromone};
 use kgents_reflex_host::reflexes::{ForgottenReflex, ReflexDetail, ReflexList};
