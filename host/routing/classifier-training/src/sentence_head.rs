@@ -1,6 +1,6 @@
 //! Trains the linear head over sentence embeddings.
 
-use kgents_classifier::simd::{self, Work};
+use kgents_classifier::simd::{self, Kernel};
 use kgents_classifier::tables::Examples;
 
 use crate::head::{Head, Step, Targets, subtract_targets};
@@ -41,11 +41,11 @@ impl Epochs<'_> {
     }
 }
 
-impl Work for Epochs<'_> {
+impl Kernel for Epochs<'_> {
     type Output = ();
 
     #[inline(always)]
-    fn done(self) {
+    fn run(self) {
         let dimensions = self.head.dimensions;
         let mut order: Vec<usize> = (0..self.lines.len()).collect();
         let mut random = Random::seeded(self.seed);

@@ -1,7 +1,7 @@
 //! Fits the thresholds at which a paraphrase may reuse a cached route. The head must agree
 //! and both texts must be close, which was by far the best criterion measured.
 
-use kgents_classifier::simd::{self, Work, dot};
+use kgents_classifier::simd::{self, Kernel, dot};
 use kgents_classifier::tables::{Head, LOGIT_SCALE, WORDS_DIMENSIONS};
 
 /// Maximum error rate of reused routes on held-out lines. On a separate test file the rate
@@ -65,11 +65,11 @@ struct Pairs<'a> {
     lines: &'a [(Vec<f32>, usize)],
 }
 
-impl Work for Pairs<'_> {
+impl Kernel for Pairs<'_> {
     type Output = Vec<Pair>;
 
     #[inline(always)]
-    fn done(self) -> Vec<Pair> {
+    fn run(self) -> Vec<Pair> {
         let mut pairs = Vec::with_capacity(self.lines.len());
         let mut shares = Vec::new();
         for (at, (line, right)) in self.lines.iter().enumerate() {

@@ -6,7 +6,7 @@
 use kgents_classifier::Table;
 use kgents_classifier::Tuned;
 use kgents_classifier::bag::{Bag, PAIR_ROWS};
-use kgents_classifier::simd::{self, Work, dot};
+use kgents_classifier::simd::{self, Kernel, dot};
 use kgents_classifier::tables::{LOGIT_SCALE, WORDS_DIMENSIONS};
 
 use crate::head::{Head, Step, Targets, subtract_targets};
@@ -104,11 +104,11 @@ struct Scratch {
     shares: Vec<f32>,
 }
 
-impl Work for Epochs<'_> {
+impl Kernel for Epochs<'_> {
     type Output = ();
 
     #[inline(always)]
-    fn done(self) {
+    fn run(self) {
         let mut order: Vec<usize> = (0..self.lines.len()).collect();
         let mut random = Random::seeded(self.schedule.seed);
         let mut scratch = Scratch::default();

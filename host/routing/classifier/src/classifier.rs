@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::bag::Bag;
 use crate::report::Report;
-use crate::simd::{self, Work};
+use crate::simd::{self, Kernel};
 use crate::table::Table;
 use crate::tables::{Tables, Vectors};
 use crate::tuned::Tuned;
@@ -59,11 +59,11 @@ struct Embed<'a> {
     bag: &'a Bag,
 }
 
-impl Work for Embed<'_> {
+impl Kernel for Embed<'_> {
     type Output = (Vec<f32>, Vec<f32>);
 
     #[inline(always)]
-    fn done(self) -> Self::Output {
+    fn run(self) -> Self::Output {
         let Classifier { tuned, table, .. } = self.of;
         tuned.fetch(table, self.bag);
         (tuned.vector(self.bag), table.vector(self.bag))

@@ -9,27 +9,27 @@ const LANES: usize = 8;
 
 /// A computation that is compiled once per instruction set. It is a trait because a closure
 /// cannot be marked `#[inline(always)]`. Its callees need that attribute too.
-pub trait Work {
+pub trait Kernel {
     /// The result of the computation.
     type Output;
     /// Runs the computation. Implementations must be `#[inline(always)]`.
-    fn done(self) -> Self::Output;
+    fn run(self) -> Self::Output;
 }
 
 /// Runs the computation with the widest instruction set that this CPU supports.
-pub fn run<W: Work>(work: W) -> W::Output {
+pub fn run<K: Kernel>(kernel: K) -> K::Output {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
         // SAFETY: AVX2 support was detected above.
-        return unsafe { with_avx2(work) };
+        return unsafe { with_avx2(kernel) };
     }
-    work.done()
+    kernel.run()
 }
 
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
-fn with_avx2<W: Work>(work: W) -> W::Output {
-    work.done()
+fn with_avx2<K: Kernel>(kernel: K) -> K::Output {
+    kernel.run()
 }
 
 /// Dot product, over the length of the shorter slice.
@@ -118,10 +118,10 @@ mod tests {
     use proptest::prelude::*;
 
     struct Dots<'a>(&'a [f32], &'a [f32]);
-    impl Work for Dots<'_> {
+    impl Kernel for Dots<'_> {
         type Output = f32;
         #[inline(always)]
-        fn done(self) -> f32 {
+        fn run(self) -> f32 {
             dot(self.0, self.1)
         }
     }
