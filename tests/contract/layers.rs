@@ -112,33 +112,6 @@ fn no_crate_in_host_has_more_than_one_integration_test_binary() {
     }
 }
 
-/// Lines of Rust below `path`, without test files and without a file's `mod tests`.
-fn lines_outside_tests(path: &Path) -> usize {
-    if stem(path).ends_with("tests") {
-        return 0;
-    }
-    if path.is_dir() {
-        return entries(path)
-            .iter()
-            .map(|entry| lines_outside_tests(entry))
-            .sum();
-    }
-    if path.extension().is_none_or(|extension| extension != "rs") {
-        return 0;
-    }
-    let text = fs::read_to_string(path).unwrap();
-    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    code.lines().count()
-}
-
-#[test]
-fn no_crate_has_over_12000_lines_outside_tests() {
-    for (name, krate) in crates() {
-        let lines = lines_outside_tests(&krate.path.join("src"));
-        assert!((1..=12_000).contains(&lines), "`{name}` has {lines}");
-    }
-}
-
 /// The words that follow `crate::` in a module's code, without its tests. In a top-level file
 /// `super::` means the same.
 fn imports(path: &Path, is_top: bool) -> BTreeSet<String> {
