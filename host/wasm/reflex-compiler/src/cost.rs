@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use kgents_engine::reflexes::SENSED_MAX;
 
-use crate::cel::nfa::Nfa;
+use crate::pattern::nfa::Nfa;
 use crate::program::{
     Action, Change, Comprehension, Expr, Field, Function, Kind, Program, Step, Type,
 };

@@ -4,6 +4,7 @@
 //! In reading order:
 //! - [`spec`]: the YAML document;
 //! - [`rule`] and [`cel`]: parsing and type checking, with errors reported by [`diagnostic`];
+//! - [`pattern`]: regular expressions as DFA and NFA tables;
 //! - [`program`]: the checked, typed rule;
 //! - [`cost`], [`static_analysis`] and [`assumed`]: analyses of a program;
 //! - [`emit`] and [`build`]: code generation and compilation;
@@ -11,6 +12,9 @@
 //! - [`examples`]: a rule's tests;
 //! - [`words`]: a human-readable summary of a rule;
 //! - [`spin`]: compiled rules as a Spin application.
+//!
+//! INVARIANT: a reflex's version is a digest of its [`Program`]'s `Debug` output, so renaming a
+//! type, variant or field in it changes every version.
 //!
 //! Design:
 //! - The CEL parser and type checker are our own. The `cel` crate is slow to build and gives no
@@ -31,8 +35,11 @@ pub mod examples;
 mod external;
 pub mod formats;
 mod manifest;
+pub mod pattern;
+pub mod program;
 pub mod rule;
 pub mod source_map;
+pub mod spec;
 pub mod spin;
 pub mod static_analysis;
 pub mod time;
@@ -42,8 +49,6 @@ use std::sync::OnceLock;
 
 use kgents_config_yaml::{Node, Value, schema_of, shape};
 use kgents_engine::reflexes::{Manifest, ReflexAction};
-
-pub use kgents_reflex_language::{program, spec};
 
 use cel::scope::Scope;
 pub use diagnostic::{Mistake, MistakeKind};

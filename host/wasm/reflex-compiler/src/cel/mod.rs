@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`token`] and [`string_literal`] (lexer); [`parse`], `cursor` and [`ast`]
 //! (parser); [`check`], `calls`, [`search`], [`scope`], [`functions`] and [`types`] (type checker);
-//! [`value`] (`${…}` interpolation); [`pattern`] and [`nfa`] (regular expressions).
+//! [`value`] (`${…}` interpolation).
 
 pub mod ast;
 mod calls;
@@ -24,4 +24,3 @@ mod zone;
 mod tests;
 
 pub use crate::diagnostic::Problem;
-pub use kgents_reflex_language::pattern::{self, nfa};

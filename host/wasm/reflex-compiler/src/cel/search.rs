@@ -1,9 +1,10 @@
 //! Type-checks the functions that search a text: `matches` and `detects`.
 
+use super::Problem;
 use super::ast::{Kind as Node, Tree};
 use super::check::Checker;
-use super::{Problem, nfa, pattern};
 use crate::diagnostic::unknown;
+use crate::pattern::{self, nfa};
 use crate::program::{Expr, Kind, Literal, Type};
 use crate::spec::Detector;
 

@@ -9,7 +9,7 @@ use super::change::detector;
 use super::code::{Code, Level};
 use super::literal::literal;
 use super::{context_type, function, names};
-use crate::cel::nfa::Nfa;
+use crate::pattern::nfa::Nfa;
 use crate::program::{Automaton, Expr, Kind, Literal, Program, Type};
 
 /// Generates the expressions of one rule, and collects the functions and tables that they need.

@@ -3,7 +3,7 @@
 use proc_macro2::{Literal as Token, TokenStream};
 use quote::quote;
 
-use crate::cel::nfa::Nfa;
+use crate::pattern::nfa::Nfa;
 
 /// Generates a constant expression of the runtime's `Nfa`, to initialize a `static`.
 pub fn tokens(nfa: &Nfa) -> TokenStream {

@@ -5,12 +5,12 @@ use kgents_engine::reflexes::{CallKind, Trigger};
 
 use super::actions::Values;
 use super::part::Part;
-use crate::cel::nfa::{self, Nfa};
 use crate::cel::scope::Scope;
 use crate::cel::search::control_character;
 use crate::cel::types::of_literal;
 use crate::cel::value::{ExpectedType, is_code};
 use crate::diagnostic::Mistake;
+use crate::pattern::nfa::{self, Nfa};
 use crate::program::{Action, Change, Expr, Kind, Literal, Redact, Type};
 use crate::spec::{self, Detector, Role};
 
