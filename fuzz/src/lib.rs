@@ -14,12 +14,12 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use kgents_a2a::exchange_reader::ExchangeReader;
-use kgents_a2a::exchange_wire::ExchangeRequest;
-use kgents_a2a::{
+use kgents_card_signing::{Form, KeySet, PrivateKey, Trusted, read_json, signed, verify};
+use kgents_codecs::exchange_reader::ExchangeReader;
+use kgents_codecs::exchange_wire::ExchangeRequest;
+use kgents_codecs::{
     Card, Decoded, Interface, Refusal, RequestHead, decode, grpc, protobuf, upstream,
 };
-use kgents_card_signing::{Form, KeySet, PrivateKey, Trusted, read_json, signed, verify};
 use kgents_config_yaml::{Node, shape};
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::message::{self, Message};

@@ -6,8 +6,8 @@ use std::time::Instant;
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use kgents_a2a::upstream::{self, Events};
-use kgents_a2a::{Interface, RequestHead, decode};
+use kgents_codecs::upstream::{self, Events};
+use kgents_codecs::{Interface, RequestHead, decode};
 use kgents_types::{Binding, ResultMetadata};
 
 use crate::Settings;

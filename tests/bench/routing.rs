@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
-use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
+use kgents_codecs::Card;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Policy, Router};
 use kgents_evaluation::lines::Labelled;

@@ -1,7 +1,7 @@
 //! Invalid requests get their protocol's error with a hint, and do not affect the next
 //! request.
 
-use kgents_a2a::grpc;
+use kgents_codecs::grpc;
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Client, Mesh};
 use serde_json::json;

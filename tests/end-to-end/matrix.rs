@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::fs;
 
-use kgents_a2a::{grpc, protobuf};
+use kgents_codecs::{grpc, protobuf};
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, root};
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use kgents_a2a::sse::{Decoder, Event};
+use kgents_codecs::sse::{Decoder, Event};
 use kgents_tests::http::{Shared, message};
 use kgents_tests::process::raise_file_limit;
 use kgents_tests::{Agent, Client, Mesh, until};

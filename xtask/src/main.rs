@@ -141,7 +141,7 @@ enum Command {
     /// Fuzz a parser with libFuzzer, or run the property tests with
     /// many more cases than `test` does.
     #[command(
-        after_help = "Examples:\n  cargo xtask fuzz manifest --inputs 10000000\n  cargo xtask fuzz --package kgents-a2a --cases 1000000"
+        after_help = "Examples:\n  cargo xtask fuzz manifest --inputs 10000000\n  cargo xtask fuzz --package kgents-codecs --cases 1000000"
     )]
     Fuzz(fuzz::Arguments),
 }

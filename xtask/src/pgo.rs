@@ -156,8 +156,8 @@ mod tests {
 
     #[test]
     fn the_dependency_file_is_named_as_rustc_names_it() {
-        let line = "--crate-name kgents_a2a -C extra-filename=-1f --out-dir /deps";
-        let expected = PathBuf::from("/deps/kgents_a2a-1f.d");
+        let line = "--crate-name kgents_codecs -C extra-filename=-1f --out-dir /deps";
+        let expected = PathBuf::from("/deps/kgents_codecs-1f.d");
         assert_eq!(dependency_file(&words(line)), Some(expected));
     }
 }

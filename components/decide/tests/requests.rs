@@ -6,7 +6,7 @@ mod native;
 
 use std::path::Path;
 
-use kgents_a2a::reply::{ReplyBinding, ReplyShape};
+use kgents_codecs::reply::{ReplyBinding, ReplyShape};
 use kgents_decide::{Answer, Body, handle, has_body, schemas};
 use kgents_decide_wire::BODY_BYTES_MAX;
 use kgents_types::{Failure, FailureKind};

@@ -1,4 +1,4 @@
-//! The gateway as a Spin HTTP component: it decodes a request with `kgents-a2a`, makes at most
+//! The gateway as a Spin HTTP component: it decodes a request with `kgents-codecs`, makes at most
 //! one call to the nucleus, and encodes the response. `setup` reads its variables; `component`
 //! does the I/O and is built for WebAssembly only.
 

@@ -2,7 +2,7 @@
 
 use http::uri::{Authority, Scheme, Uri};
 use http::{HeaderValue, header};
-use kgents_a2a::ingress::NucleusError;
+use kgents_codecs::ingress::NucleusError;
 
 /// The URL of the nucleus: `http://host:port`.
 pub const NUCLEUS_URL: &str = "nucleus_url";

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use anyhow::Result;
-use kgents_a2a::Skill;
+use kgents_codecs::Skill;
 use kgents_encoder::Embedding;
 use kgents_evaluation::lines::Described;
 use kgents_evaluation::{Tier, fleet};

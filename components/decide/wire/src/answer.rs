@@ -1,4 +1,4 @@
-//! HTTP statuses and error bodies, in the format of the mesh's REST API. `kgents-a2a` is not
+//! HTTP statuses and error bodies, in the format of the mesh's REST API. `kgents-codecs` is not
 //! linked here; the tests of `components/decide` compare these with its encoder.
 
 use crate::{BODY_BYTES_MAX, Error, to_json};

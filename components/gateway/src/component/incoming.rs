@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use kgents_a2a::head::RequestHead;
-use kgents_a2a::{ingress, passthrough};
+use kgents_codecs::head::RequestHead;
+use kgents_codecs::{ingress, passthrough};
 use kgents_types::Failure;
 use spin_sdk::http::{Fields, IncomingRequest};
 

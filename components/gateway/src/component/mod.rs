@@ -1,4 +1,4 @@
-//! The Spin HTTP handler (WASI 0.2). It only does I/O; `kgents-a2a` makes the decisions.
+//! The Spin HTTP handler (WASI 0.2). It only does I/O; `kgents-codecs` makes the decisions.
 //!
 //! Reading order: this file, `incoming` (the request), `nucleus` (the call), `outgoing` (the
 //! response), `proxy` (MCP and the console), `wait` (WASI streams and timers).
@@ -22,11 +22,11 @@ use self::incoming::Head;
 use self::nucleus::Answer;
 use self::outgoing::Events;
 use crate::setup::Setup;
-use kgents_a2a::exchange_reader::Step;
-use kgents_a2a::exchange_wire::{ExchangeRequest, WireError};
-use kgents_a2a::ingress::{self, NucleusError, UnaryReply};
-use kgents_a2a::path::accepts;
-use kgents_a2a::reply::ReplyShape;
+use kgents_codecs::exchange_reader::Step;
+use kgents_codecs::exchange_wire::{ExchangeRequest, WireError};
+use kgents_codecs::ingress::{self, NucleusError, UnaryReply};
+use kgents_codecs::path::accepts;
+use kgents_codecs::reply::ReplyShape;
 use kgents_types::{Call, Failure, Operation, Payload, ReplyHead, Target};
 
 /// The base URL in cards if the request has no host.

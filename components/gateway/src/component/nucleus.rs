@@ -4,11 +4,11 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use kgents_a2a::exchange_reader::{ExchangeReader, Step};
-use kgents_a2a::exchange_wire::{self, ExchangeRequest, WireError};
-use kgents_a2a::ingress::{HEARTBEAT_AFTER, NucleusError};
-use kgents_a2a::passthrough;
-use kgents_a2a::reply::JSON;
+use kgents_codecs::exchange_reader::{ExchangeReader, Step};
+use kgents_codecs::exchange_wire::{self, ExchangeRequest, WireError};
+use kgents_codecs::ingress::{HEARTBEAT_AFTER, NucleusError};
+use kgents_codecs::passthrough;
+use kgents_codecs::reply::JSON;
 use spin_sdk::http::{ErrorCode, IncomingResponse, Method, OutgoingRequest, Scheme};
 use spin_sdk::wit::wasi::http0_2_0::outgoing_handler;
 use spin_sdk::wit::wasi::http0_2_0::types::{FutureIncomingResponse, RequestOptions};

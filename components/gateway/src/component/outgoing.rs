@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use kgents_a2a::ingress;
-use kgents_a2a::reply::{EVENT_STREAM, Encoded};
+use kgents_codecs::ingress;
+use kgents_codecs::reply::{EVENT_STREAM, Encoded};
 use kgents_types::ReplyHead;
 use spin_sdk::http::{Fields, OutgoingResponse, ResponseOutparam};
 

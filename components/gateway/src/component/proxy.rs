@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode, header};
-use kgents_a2a::headers::strip_hop;
-use kgents_a2a::ingress::{self, NucleusError};
-use kgents_a2a::passthrough;
-use kgents_a2a::reply::{ReplyBinding, ReplyShape};
+use kgents_codecs::headers::strip_hop;
+use kgents_codecs::ingress::{self, NucleusError};
+use kgents_codecs::passthrough;
+use kgents_codecs::reply::{ReplyBinding, ReplyShape};
 use kgents_types::{Failure, ReplyHead};
 use spin_sdk::http::{IncomingRequest, IncomingResponse, OutgoingRequest, ResponseOutparam};
 use spin_sdk::wit::wasi::http0_2_0::types::FutureIncomingResponse;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
+use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
 
 use kgents_config::values::Label;
 

@@ -1,8 +1,8 @@
 //! Finds the acceptance threshold that reaches a target precision, and reports its cost.
 
-use kgents_a2a::Card;
 use kgents_classifier_training::Table;
 use kgents_classifier_training::measures::wilson;
+use kgents_codecs::Card;
 use kgents_routing::routing::RoutingState;
 use serde::Serialize;
 

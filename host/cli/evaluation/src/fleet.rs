@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use kgents_a2a::{BuiltinAgentInfo, Card, Skill, builtin_card};
+use kgents_codecs::{BuiltinAgentInfo, Card, Skill, builtin_card};
 use kgents_directory::{Directory, all_texts};
 use kgents_records::store::Store;
 use kgents_registry::registry::{Embedder, Encode, Registry, Step as Caught};

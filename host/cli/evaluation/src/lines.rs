@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use kgents_a2a::Skill;
+use kgents_codecs::Skill;
 use serde::Deserialize as _;
 use serde_json::{Map, Value};
 

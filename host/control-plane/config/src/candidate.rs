@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use kgents_a2a::Card;
+use kgents_codecs::Card;
 use kgents_config_yaml::{Mistake, distance};
 use kgents_types::Payload;
 use schemars::JsonSchema;

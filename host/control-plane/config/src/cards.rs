@@ -1,6 +1,6 @@
 //! Parses card files: AgentCard resources and plain A2A cards.
 
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use kgents_config_yaml::{Mistake, Value};
 use kgents_types::Payload;
 use serde_json::value::RawValue;

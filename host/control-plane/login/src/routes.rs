@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use kgents_a2a::passthrough::LOGIN_PREFIX;
+use kgents_codecs::passthrough::LOGIN_PREFIX;
 use kgents_listener::http_handler::{Body, json, login, refused, text};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind, is_label};

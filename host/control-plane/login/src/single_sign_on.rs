@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kgents_a2a::passthrough::LOGIN_PREFIX;
+use kgents_codecs::passthrough::LOGIN_PREFIX;
 use kgents_identity::Issuer;
 use kgents_oauth::{AuthorizationServer, Callback, Client, Error, Tokens, random_token};
 use kgents_ports::clock::Clock;

@@ -11,8 +11,8 @@ use kgents_directory::SignatureStatus;
 
 use crate::registry::Registry;
 use bytes::Bytes;
-use kgents_a2a::card::{Card, is_forwarded_field};
 use kgents_card_signing::{NAMED_MAX, sign, with_signatures};
+use kgents_codecs::card::{Card, is_forwarded_field};
 use kgents_identity::keyring::{Error, Keyring};
 use kgents_ports::Upstream;
 use kgents_storage_api::Documents;
@@ -85,7 +85,7 @@ impl Cards {
     /// Signatures are cached by content. `status` is the signature status of the source card.
     pub fn served(&self, mut card: Payload, status: &SignatureStatus, base_url: &str) -> Payload {
         if self.omit_legacy {
-            card = kgents_a2a::without_legacy(&card);
+            card = kgents_codecs::without_legacy(&card);
         }
         let base_url = base_url.trim_end_matches('/');
         if !self.addresses.iter().any(|address| address == base_url) {

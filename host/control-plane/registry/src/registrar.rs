@@ -2,7 +2,7 @@
 //! sidecars.
 
 use crate::registry::{Entry, Registry};
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use kgents_directory::{Directory, Origin};
 use kgents_mcp::catalog::{Offer, with_skills};
 use kgents_ports::Upstream;

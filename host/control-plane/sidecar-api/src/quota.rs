@@ -2,8 +2,8 @@
 //! any number of identities, so a limit for each would not help. Outside Kubernetes, each agent has
 //! its own quota.
 
-use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_audit::Record;
+use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_ports::bug;
 use kgents_ports::principal::Principal;
 use kgents_ports::resilience::RateLimiter;

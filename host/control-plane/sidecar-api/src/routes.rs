@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use kgents_a2a::card::{CARD_BYTES_MAX, Card};
 use kgents_audit::AgentAuditEvent;
+use kgents_codecs::card::{CARD_BYTES_MAX, Card};
 use kgents_directory::SIDECAR_SOURCE;
 use kgents_exchange::Peer;
 use kgents_identity::kubernetes::issued_ms;
@@ -358,7 +358,7 @@ impl Sidecars {
 
     async fn embed(&self, principal: &Principal, text: String) -> Result<Bytes, Failure> {
         if text.len() > messages::EMBED_BYTES_MAX {
-            return Err(kgents_a2a::ingress::too_large(messages::EMBED_BYTES_MAX));
+            return Err(kgents_codecs::ingress::too_large(messages::EMBED_BYTES_MAX));
         }
         let quota = self.quotas.of(principal);
         quota.embed(principal.svid(), quota.now())?;

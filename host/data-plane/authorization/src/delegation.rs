@@ -1,7 +1,7 @@
 //! Decides a call that an agent makes for another caller. Each further decision can only take
 //! rights away.
 
-use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::{PolicyDecision, PolicyRequest, Resource};
 use kgents_types::Failure;

@@ -3,7 +3,7 @@
 use crate::content::{Content, content};
 use crate::renewal::Renewal;
 use crate::signature::SignatureStatus;
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use kgents_search::Availability;
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;

@@ -1,6 +1,6 @@
 //! The digest by which copies of a card are recognised.
 
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use sha2::{Digest, Sha256};
 
 /// The SHA-256 of the texts of a card that routing scores.

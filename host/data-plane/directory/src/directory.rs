@@ -8,7 +8,7 @@ use crate::embeddings::Embeddings;
 use crate::exact_names::{ExactName, Via, exact_names_of, short_examples};
 use crate::sorted::{Sorted, Text};
 use crate::texts;
-use kgents_a2a::card::Skill;
+use kgents_codecs::card::Skill;
 use kgents_encoder::Whitening;
 use kgents_search::{AgentDoc, AgentKey, Availability, Candidate, Hit, Index, SkillDoc};
 use std::collections::BTreeMap;

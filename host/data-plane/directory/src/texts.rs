@@ -1,6 +1,6 @@
 //! The texts of a card that the search reads.
 
-use kgents_a2a::card::{Card, Skill};
+use kgents_codecs::card::{Card, Skill};
 
 /// The most of a card's description that is repeated in each of its skills' texts. More would
 /// outweigh the skill, or fill the encoder's window.

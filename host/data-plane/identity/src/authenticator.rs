@@ -34,7 +34,7 @@ impl Identity for Authenticator {
                 foreign.unwrap_or(failure)
             }),
             (None, _) if self.anonymous => Ok(Principal::anonymous(self.authority.trust_domain())),
-            (None, _) => Err(kgents_a2a::ingress::no_identity()),
+            (None, _) => Err(kgents_codecs::ingress::no_identity()),
         }
     }
 

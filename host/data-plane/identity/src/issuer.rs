@@ -11,7 +11,7 @@ use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
-use kgents_a2a::passthrough;
+use kgents_codecs::passthrough;
 use kgents_ports::Upstream;
 use kgents_ports::clock::Clock;
 use kgents_ports::principal::{Principal, escape_name};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kgents_a2a::sse;
+use kgents_codecs::sse;
 use kgents_exchange::Interaction;
 use kgents_ports::ownership::{StoredState, TaskOwner};
 use kgents_types::{FailureKind, Payload, ProviderError};

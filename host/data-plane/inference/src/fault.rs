@@ -160,7 +160,7 @@ pub(crate) fn passed_headers(headers: &HeaderMap, key: Option<&str>) -> Vec<(Str
             "openai-processing-ms",
             "openai-version",
         ];
-        !name.starts_with(kgents_a2a::headers::PREFIX)
+        !name.starts_with(kgents_codecs::headers::PREFIX)
             && (parts.iter().any(|part| name.contains(part)) || names.contains(&name))
     };
     let passed = headers.iter().filter(|(name, _)| is_passed(name.as_str()));

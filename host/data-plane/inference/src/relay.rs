@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kgents_a2a::sse::{self, Decoder};
+use kgents_codecs::sse::{self, Decoder};
 use kgents_exchange::Interaction;
 use kgents_types::{Failure, FailureKind, InferenceCall, Payload};
 use reqwest::Response;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_exchange::{Interaction, Refusal};
 use kgents_ports::delegation::Amount;
 use kgents_ports::principal::Principal;

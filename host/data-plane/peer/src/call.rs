@@ -1,5 +1,5 @@
 //! Forwards one call to the next process. The response uses the line format of
-//! `kgents_a2a::exchange_wire`, which, unlike a protocol's own errors, distinguishes the mesh's
+//! `kgents_codecs::exchange_wire`, which, unlike a protocol's own errors, distinguishes the mesh's
 //! refusals from the agent's.
 
 use crate::chain::SentHop;
@@ -11,8 +11,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::{Request, Response};
 use hyper::body::{Body as _, Incoming};
-use kgents_a2a::exchange_reader::{ExchangeReader, Step};
-use kgents_a2a::exchange_wire::{ExchangeRequest, LINE_BYTES_MAX};
+use kgents_codecs::exchange_reader::{ExchangeReader, Step};
+use kgents_codecs::exchange_wire::{ExchangeRequest, LINE_BYTES_MAX};
 use kgents_exchange::{InboundCall, Peer};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_ports::activity::{Activity, until_idle};
@@ -219,7 +219,7 @@ impl PeerCall {
         use Operation as O;
         let operation = match self.request {
             PeerRequest::A2a(method, params) => {
-                kgents_a2a::jsonrpc::operation_of(&method, &params)?
+                kgents_codecs::jsonrpc::operation_of(&method, &params)?
             }
             PeerRequest::Other(operation)
                 if matches!(
@@ -295,7 +295,7 @@ pub async fn serve(
     if is_large
         && !matches!(&call.request, PeerRequest::Other(other) if matches!(**other, Operation::Infer(_)))
     {
-        return respond(Err(kgents_a2a::ingress::too_large(bytes_max)));
+        return respond(Err(kgents_codecs::ingress::too_large(bytes_max)));
     }
     let hop = call.context.hop.take().map(|sent| {
         let mut hop = peers.verify(sent, peer.who.svid())?;

@@ -3,9 +3,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kgents_a2a::{Card, Interface};
 use kgents_card_signing::{Algorithm, Form, Verified};
 use kgents_classifier::Tables;
+use kgents_codecs::{Card, Interface};
 use kgents_directory::{Agent, Origin, SignatureStatus};
 use kgents_engine::reflexes::Precompiled;
 use kgents_types::{Failure, Payload};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use kgents_a2a::Encoded;
+use kgents_codecs::Encoded;
 use kgents_listener::http_handler::peers::failed;
 use kgents_listener::http_handler::{Body, HttpHandler, whole};
 use kgents_listener::tls::{Connection, Handshake};

@@ -2,7 +2,7 @@
 
 use crate::affinity::{Affinity, ReplicaId};
 use crate::principal::{OriginCheck, Principal, escape_name};
-use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
 use kgents_types::validate::ID_BYTES_MAX;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 //! ListTasks). A page token is the position of the previous page's last task, so it stays valid
 //! when others move.
 
-use kgents_a2a::Timestamp;
+use kgents_codecs::Timestamp;
 use kgents_types::{Failure, FailureKind, Payload, ResultMetadata, TaskList, TaskState};
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;

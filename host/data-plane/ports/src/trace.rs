@@ -2,7 +2,7 @@
 //! Source: W3C Trace Context, Level 1, section 3.2.
 
 use crate::delegation::{Hop, Token};
-use kgents_a2a::head::{PROPAGATED, PROPAGATED_BYTES_MAX, TRACEPARENT_BYTES_MAX};
+use kgents_codecs::head::{PROPAGATED, PROPAGATED_BYTES_MAX, TRACEPARENT_BYTES_MAX};
 use smol_str::SmolStr;
 use std::sync::{Arc, OnceLock};
 

@@ -199,7 +199,7 @@ fn text(value: &Payload) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_a2a::Card;
+    use kgents_codecs::Card;
 
     const SOURCE: &str = "https://a.example:8443/team/.well-known/agent-card.json";
 

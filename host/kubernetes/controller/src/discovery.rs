@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
-use kgents_a2a::Card;
 use kgents_client::sync::Kind;
+use kgents_codecs::Card;
 use kgents_kubernetes_api::events::{Report, reference};
 use kgents_kubernetes_api::{kinds, request};
 use kgents_types::{Binding, Payload};

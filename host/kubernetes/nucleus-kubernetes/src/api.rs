@@ -214,7 +214,7 @@ impl Cluster {
     }
 
     fn admit_controller(&self, headers: &http::HeaderMap) -> Result<(), Failure> {
-        let token = kgents_a2a::ingress::bearer(headers);
+        let token = kgents_codecs::ingress::bearer(headers);
         let identity = &self.services.identity;
         let principal = identity.identify(token.as_deref(), self.now_ms())?;
         let controller = format!("{}.{}", self.settings.controller, self.settings.namespace);

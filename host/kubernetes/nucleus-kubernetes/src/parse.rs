@@ -1,9 +1,9 @@
 //! Validates one resource with the parsers of the mesh folder, and converts it to what the
 //! nucleus runs.
 
-use kgents_a2a::Card;
 use kgents_budget::Budget;
 use kgents_client::sync::{Content, Key, Problem};
+use kgents_codecs::Card;
 use kgents_config::read::parse_node;
 use kgents_config::resources;
 use kgents_config_yaml::{Mistake, Node};

@@ -1,9 +1,9 @@
 //! What a namespace may declare. The mesh's own namespace is the operator's; every other one is
 //! a tenant.
 
-use kgents_a2a::Card;
 use kgents_budget::{Budget, Ledger};
 use kgents_client::sync::Problem;
+use kgents_codecs::Card;
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::Directory;
 use kgents_reflex_host::reflexes::Owner;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
-use kgents_a2a::passthrough;
-use kgents_a2a::query::encode_into;
+use kgents_codecs::passthrough;
+use kgents_codecs::query::encode_into;
 use kgents_http_client::Roots;
 use kgents_types::{AdminRoute, TypedOperation};
 use reqwest::{RequestBuilder, Response, Url};

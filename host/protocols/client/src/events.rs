@@ -1,7 +1,7 @@
 //! Decodes server-sent events, with a limit on their size.
 
 use bytes::Bytes;
-use kgents_a2a::sse::Decoder;
+use kgents_codecs::sse::Decoder;
 
 /// Four times the largest request that the mesh accepts by default.
 const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -7,7 +7,7 @@ use reqwest::Body;
 use crate::client::{Client, JSON};
 use crate::error::Error;
 
-pub use kgents_a2a::passthrough::MCP_PATH;
+pub use kgents_codecs::passthrough::MCP_PATH;
 
 const ACCEPTED: HeaderValue = HeaderValue::from_static("application/json, text/event-stream");
 

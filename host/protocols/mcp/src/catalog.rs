@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use futures_util::stream::StreamExt;
-use kgents_a2a::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX};
+use kgents_codecs::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX};
 use kgents_types::Payload;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use http::StatusCode;
-use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_types::{AgentError, Failure, FailureKind, McpCall, Payload};
 
 use crate::ask::{Ask, Client, Event};

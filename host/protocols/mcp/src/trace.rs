@@ -1,7 +1,7 @@
 //! Propagates W3C trace context in `_meta` and in HTTP headers. Source: MCP SEP-414.
 
 use http::{HeaderName, HeaderValue};
-use kgents_a2a::baggage::{self, CHAIN};
+use kgents_codecs::baggage::{self, CHAIN};
 use kgents_types::Call;
 
 use crate::ask::META;

@@ -94,7 +94,7 @@ impl CardLoader {
     }
 
     async fn fetch(&self, url: &str) -> Result<(), Failure> {
-        let card = kgents_a2a::Card::parse(fetch_card(&*self.upstream, url, None).await?)?;
+        let card = kgents_codecs::Card::parse(fetch_card(&*self.upstream, url, None).await?)?;
         self.cards.admit(&card).await?;
         // Although mesh.yaml lists it, a fetched card may not name programs or credentials.
         let card = parse_remote_card(&*self.upstream, card.raw().clone());
@@ -112,11 +112,11 @@ impl CardLoader {
 
     /// Validates a card file and returns its registry entry.
     pub fn file_entry(&self, path: &Path, json: &str) -> Result<Entry, Failure> {
-        let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json.to_owned()))?;
+        let card = kgents_codecs::Card::try_from(bytes::Bytes::from(json.to_owned()))?;
         self.entry(card, format!("file:{}", path.display()))
     }
 
-    fn entry(&self, card: kgents_a2a::Card, source: String) -> Result<Entry, Failure> {
+    fn entry(&self, card: kgents_codecs::Card, source: String) -> Result<Entry, Failure> {
         let refused = |message: String| {
             Failure::new(FailureKind::Refused, message).hint("give the card another name")
         };

@@ -1,8 +1,8 @@
 //! The sidecar's part in delegation: it keeps the chains that the nucleus delivers, and knows which
 //! calls only the nucleus can decide.
 
-use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_audit::DecisionOutcome;
+use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
 use kgents_exchange::{AuditContext, Exchange, Notice};
 use kgents_peer::chain::SentHop;

@@ -5,7 +5,7 @@ use crate::chains::needs_nucleus;
 use crate::outbound::Outbound;
 use crate::replica::Replica;
 use futures_util::future::{BoxFuture, ready};
-use kgents_a2a::Address;
+use kgents_codecs::Address;
 use kgents_directory::Agent;
 use kgents_exchange::{
     AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
@@ -86,7 +86,7 @@ impl ControlPlane for Control {
             && (&call.target, &call.operation) == (&Target::Mesh, &Operation::Card);
         let description = "An agent mesh, through this agent's sidecar.";
         is_own.then(|| {
-            kgents_a2a::mesh_card(
+            kgents_codecs::mesh_card(
                 base_url.clone(),
                 "kgents",
                 description,

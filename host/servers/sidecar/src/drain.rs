@@ -122,7 +122,7 @@ pub fn shutting_down() -> Failure {
         FailureKind::Unavailable,
         "the agent's sidecar is shutting down",
     )
-    .fact(kgents_a2a::reply::RETRY_AFTER_FACT, "1")
+    .fact(kgents_codecs::reply::RETRY_AFTER_FACT, "1")
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, ready};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Request, Response, header};
 use hyper::body::Incoming;
-use kgents_a2a::exchange_wire::ExchangeRequest;
+use kgents_codecs::exchange_wire::ExchangeRequest;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::{EventStream, Exchange, Peer, Reply, ReplyBody};

@@ -161,7 +161,7 @@ pub fn nucleus_unreachable() -> Failure {
         FailureKind::Unavailable,
         "this request needs the nucleus, which cannot be reached",
     )
-    .fact(kgents_a2a::reply::RETRY_AFTER_FACT, "1")
+    .fact(kgents_codecs::reply::RETRY_AFTER_FACT, "1")
 }
 
 /// Logs the failures of a retrying task, and suppresses consecutive duplicates.

@@ -57,7 +57,7 @@ impl Outbound {
             agent
                 .card
                 .labels
-                .contains_key(kgents_a2a::card::declarations::SUBJECT_LABEL)
+                .contains_key(kgents_codecs::card::declarations::SUBJECT_LABEL)
         });
         item.filter(|_| {
             !has_subject

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use kgents_a2a::Interface;
 use kgents_audit::{AgentAuditEvent, Intent};
+use kgents_codecs::Interface;
 use kgents_directory::Directory;
 use kgents_mcp::legacy::Awaited;
 use kgents_peer::items::AgentItem;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, ready};
-use kgents_a2a::Address;
+use kgents_codecs::Address;
 use kgents_directory::{Agent, Directory, QueryEmbedding, unknown};
 use kgents_exchange::{
     AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kgents_a2a::card::declarations::SUBJECT_LABEL;
-use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_authorization::PolicyStore;
+use kgents_codecs::card::declarations::SUBJECT_LABEL;
+use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
 use kgents_engine::reflexes::{Manifest, ReflexAction};
 use kgents_exchange::Exchange;

@@ -1,6 +1,6 @@
 //! Validators for the string formats of a ReflexSpec: names, durations, rates and so on.
 
-use kgents_a2a::head::is_visible_to_reflexes;
+use kgents_codecs::head::is_visible_to_reflexes;
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_engine::reflexes::{Cron, Moment};
 

@@ -2,7 +2,7 @@
 
 use std::{iter, thread};
 
-use kgents_a2a::{grpc, protobuf};
+use kgents_codecs::{grpc, protobuf};
 use kgents_tests::http::{Stream, message};
 use kgents_tests::{Agent, Client, Mesh, Sidecar, until};
 use serde_json::{Value, json};

@@ -69,7 +69,7 @@ mod tests {
         for agent in agents {
             let raw = card(agent, "http://127.0.0.1:9/").to_string();
             let payload = kgents_types::Payload::parse(raw.into()).unwrap();
-            let card = kgents_a2a::Card::parse(payload).unwrap();
+            let card = kgents_codecs::Card::parse(payload).unwrap();
             assert_eq!(card.label().as_deref(), Some(agent.name()));
             assert!(card.streaming && !card.skills.is_empty());
         }

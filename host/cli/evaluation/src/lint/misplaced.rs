@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use kgents_a2a::Skill;
 use kgents_classifier_training::Table;
+use kgents_codecs::Skill;
 use kgents_directory::Agent;
 
 use super::similarity::{description, mean};

@@ -7,8 +7,8 @@ mod similarity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kgents_a2a::Skill;
 use kgents_classifier_training::{Route, RouteReport, Table, TrainingSet};
+use kgents_codecs::Skill;
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory};
 use kgents_learning::learning::training_set::EXAMPLES_TAUGHT;
@@ -306,8 +306,8 @@ mod tests {
     use crate::Fleet;
     use crate::fleet::of_descriptions;
     use crate::lines::Described;
-    use kgents_a2a::Card;
     use kgents_classifier_training::{ConfusedRoute, Line};
+    use kgents_codecs::Card;
     use kgents_types::Payload;
     use serde_json::{Value, json};
 

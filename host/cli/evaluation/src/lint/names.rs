@@ -50,7 +50,7 @@ mod tests {
     use crate::Fleet;
     use crate::fleet::of_descriptions;
     use crate::lines::Described;
-    use kgents_a2a::Skill;
+    use kgents_codecs::Skill;
 
     #[test]
     fn a_sentence_as_a_skill_id_is_reported() {

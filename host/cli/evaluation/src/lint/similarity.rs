@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kgents_a2a::Skill;
 use kgents_classifier_training::RouteReport;
+use kgents_codecs::Skill;
 use kgents_directory::Agent;
 
 use super::{Finding, Kind, abbreviated_list};

@@ -1,7 +1,7 @@
 //! Evaluates which agents a caller may be routed to under a given set of policies.
 
 use crate::error::Error;
-use kgents_a2a::Card;
+use kgents_codecs::Card;
 use kgents_directory::Directory;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Policy, PolicyRequest, Resource};

@@ -6,8 +6,8 @@ mod train;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kgents_a2a::Card;
 use kgents_classifier_training::{Model, Table};
+use kgents_codecs::Card;
 use kgents_engine::Router;
 use kgents_engine::deciders::router::Decision;
 use kgents_learning::learning::negative_feedback::rejections;

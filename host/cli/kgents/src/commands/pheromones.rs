@@ -30,7 +30,7 @@ fn path(args: &PheromoneListArgs) -> String {
     for (name, value) in [("type", &args.kind), ("target", &args.target)] {
         if let Some(value) = value {
             path.push_str(&format!("&{name}="));
-            kgents_a2a::query::encode_into(&mut path, value);
+            kgents_codecs::query::encode_into(&mut path, value);
         }
     }
     if let Some(min) = args.min_intensity {

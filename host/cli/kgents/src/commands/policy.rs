@@ -153,7 +153,7 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
         let Card::File { path, json } = card else {
             return None;
         };
-        let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json.clone())).ok()?;
+        let card = kgents_codecs::Card::try_from(bytes::Bytes::from(json.clone())).ok()?;
         Some((
             card.label()?,
             card,

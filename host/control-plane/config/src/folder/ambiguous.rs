@@ -16,7 +16,7 @@ pub fn cards(cards: &[Card]) -> Vec<String> {
             continue;
         };
         let shown = path.display();
-        let parsed = kgents_a2a::Card::try_from(bytes::Bytes::from(json.clone()));
+        let parsed = kgents_codecs::Card::try_from(bytes::Bytes::from(json.clone()));
         if let Some(name) = parsed.ok().and_then(|card| card.label())
             && let Some(first) = files.insert(name.clone(), path)
         {

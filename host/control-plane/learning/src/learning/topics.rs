@@ -4,8 +4,8 @@
 //! Only the card defines the topic. If earlier examples did, a series of small steps could reach
 //! any other agent's questions.
 
-use kgents_a2a::Card;
 use kgents_classifier_training::Table;
+use kgents_codecs::Card;
 use kgents_directory::Directory;
 use kgents_routing::route_cache::QuantizedVector;
 

@@ -10,8 +10,8 @@ use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, bounded};
 use super::conflicting_examples::{AgentLines, RouteLines, find_conflicts};
 use super::feedback::FeedbackEntry;
 use super::operator_examples::{ExampleFile, Unknown};
-use kgents_a2a::card::Skill;
 use kgents_classifier_training::{LINES_MAX, Line, Route, TrainingSet};
+use kgents_codecs::card::Skill;
 use kgents_directory::{Agent, Directory, Origin};
 use kgents_routing::model::Overrides;
 use kgents_search::words::{clip, normalise, words};
@@ -394,7 +394,7 @@ mod tests {
     use super::super::difference::{removed_lines, share_changed};
     use super::super::negative_feedback::rejections;
     use super::*;
-    use kgents_a2a::card::Card;
+    use kgents_codecs::card::Card;
     use kgents_records::store::Store;
     use kgents_registry::registry::{Embedder, Entry, Registry};
     use kgents_types::{Payload, Verdict};

@@ -3,7 +3,7 @@
 //! The order is a preset client, dynamic registration, a metadata document. MCP prefers the last to
 //! registration, but an authorization server cannot fetch the document of a mesh in a private network.
 
-use kgents_a2a::passthrough::LOGIN_PREFIX;
+use kgents_codecs::passthrough::LOGIN_PREFIX;
 use kgents_oauth::{AuthorizationServer, Client, Error, ProtectedResource, client_metadata};
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::{LoginServer, secret};

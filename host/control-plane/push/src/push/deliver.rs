@@ -3,7 +3,7 @@
 use super::quota::{Quota, Waiting};
 use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
-use kgents_a2a::push::notification_03;
+use kgents_codecs::push::notification_03;
 use kgents_ports::DeliveryError;
 use kgents_types::{Failure, Payload, PushTarget};
 use std::collections::HashMap;

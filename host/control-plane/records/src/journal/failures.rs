@@ -1,7 +1,7 @@
 //! Converts the errors of the ledger and the log to failures of a call.
 
-use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_budget::{self as ledger, Ledger};
+use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_types::{Failure, FailureKind};
 
 pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {

@@ -20,7 +20,7 @@ use super::history_record::{self, RequestMetadata, Words};
 use super::request_filters::RequestFilters;
 use super::response_rules::{Context, Pipeline, Stage};
 use super::rule::moment;
-use kgents_a2a::card::declarations::SUBJECT_LABEL;
+use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_engine::reflexes::{
     CallTrigger, Cause, Input, Manifest, ReflexAction, Stimulus, Trigger,
 };

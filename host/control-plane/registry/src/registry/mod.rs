@@ -17,7 +17,7 @@ pub use endpoint::{Endpoint, EndpointError, EndpointSettings};
 use crate::trust::Trust;
 use arc_swap::ArcSwap;
 use embed::LOCAL_BATCH;
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Origin, all_texts, unknown};
 use kgents_records::store;
 use kgents_records::store::Store;

@@ -4,7 +4,7 @@
 
 use super::{Agent, Origin, Registry};
 use crate::trust::Trust;
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use kgents_directory::SignatureStatus;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;

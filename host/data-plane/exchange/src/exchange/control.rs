@@ -5,7 +5,7 @@
 use super::interaction::Interaction;
 use super::{AuditContext, Done, Exchange, Reply};
 use futures_util::future::BoxFuture;
-use kgents_a2a::Address;
+use kgents_codecs::Address;
 use kgents_directory::Agent;
 use kgents_ports::delegation::{OpenCall, Token, UserToken};
 use kgents_ports::principal::Principal;

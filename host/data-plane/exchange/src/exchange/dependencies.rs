@@ -2,7 +2,7 @@
 
 use super::EventStream;
 use super::control::ControlPlane;
-use kgents_a2a::Address;
+use kgents_codecs::Address;
 use kgents_ports::clock::Clock;
 use kgents_ports::delegation::{Delegation, Hop, Invalid};
 use kgents_ports::metrics::Metrics;

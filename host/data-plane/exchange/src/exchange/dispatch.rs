@@ -7,7 +7,7 @@ use super::{
     changes_the_mesh,
 };
 use futures_util::FutureExt;
-use kgents_a2a::Address;
+use kgents_codecs::Address;
 use kgents_ports::activity::until_idle;
 use kgents_ports::boxed::pin_in_place;
 use kgents_ports::{Action, bug, stopping};
@@ -163,7 +163,7 @@ impl Exchange {
 /// nucleus, which knows the provider's, and only waits for a few of the nucleus's heartbeats.
 fn timeout_min(audit_context: &AuditContext) -> Duration {
     match audit_context.kind {
-        ActionType::Infer => kgents_a2a::ingress::HEARTBEAT_AFTER * 4,
+        ActionType::Infer => kgents_codecs::ingress::HEARTBEAT_AFTER * 4,
         _ => Duration::ZERO,
     }
 }

@@ -23,7 +23,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
+use kgents_codecs::ingress::{HEALTH_PATH, READY_PATH};
 use kgents_types::{Failure, FailureKind};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, watch};

@@ -4,7 +4,7 @@ use BodyError::{Broken, TooLong};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Body;
-use kgents_a2a::ingress;
+use kgents_codecs::ingress;
 
 /// Why a body was not read.
 pub(super) enum BodyError {

@@ -3,7 +3,7 @@
 use super::{Body, text, whole};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
-use kgents_a2a::Encoded;
+use kgents_codecs::Encoded;
 use kgents_types::ReplyHead;
 
 /// The content type and bytes of a file, by its path below `/ui/`.
@@ -17,7 +17,7 @@ pub(super) fn answer(files: Files, request: &Request<Incoming>) -> Option<Respon
     let below = request
         .uri()
         .path()
-        .strip_prefix(kgents_a2a::passthrough::CONSOLE_PATH)?;
+        .strip_prefix(kgents_codecs::passthrough::CONSOLE_PATH)?;
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return None;
     }

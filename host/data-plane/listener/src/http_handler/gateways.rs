@@ -1,5 +1,5 @@
 //! `POST /v1/exchange`: takes requests that a gateway has already decoded, in the format of
-//! `kgents_a2a::exchange_wire`, and MCP requests that it passes through. Only a principal
+//! `kgents_codecs::exchange_wire`, and MCP requests that it passes through. Only a principal
 //! `spiffe://<trust domain>/gateways/<name>` may call it. The original caller's token travels
 //! inside and is verified here.
 
@@ -12,9 +12,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use kgents_a2a::exchange_wire::{ExchangeRequest, LINES, Line, PING};
-use kgents_a2a::ingress::{HEARTBEAT_AFTER, bearer, bearer_in, too_large};
-use kgents_a2a::{Encoded, passthrough};
+use kgents_codecs::exchange_wire::{ExchangeRequest, LINES, Line, PING};
+use kgents_codecs::ingress::{HEARTBEAT_AFTER, bearer, bearer_in, too_large};
+use kgents_codecs::{Encoded, passthrough};
 use kgents_exchange::{EventStream, InboundCall, Reply, ReplyBody};
 use kgents_ports::activity::Activity;
 use kgents_ports::boxed::pin_in_place;
@@ -220,7 +220,7 @@ fn once(head: ReplyHead, result: Result<Payload, Failure>) -> Bytes {
 mod tests {
     use super::*;
     use http_body_util::BodyExt;
-    use kgents_a2a::exchange_reader::{ExchangeReader, Step};
+    use kgents_codecs::exchange_reader::{ExchangeReader, Step};
     use std::future::pending;
     use tokio::sync::oneshot;
 

@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::Either;
 use hyper::body::Incoming;
-use kgents_a2a::{ingress, passthrough};
+use kgents_codecs::{ingress, passthrough};
 
 /// Serves single sign-on and OAuth redirects.
 pub trait Routes: Send + Sync {

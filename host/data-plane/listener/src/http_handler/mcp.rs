@@ -12,8 +12,8 @@ use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
-use kgents_a2a::ingress::bearer;
-use kgents_a2a::{Address, RequestHead, passthrough};
+use kgents_codecs::ingress::bearer;
+use kgents_codecs::{Address, RequestHead, passthrough};
 use kgents_directory::{
     Agent, QueryEmbedding, Readability, ToolText, readability, reads_only_english,
 };
@@ -208,7 +208,7 @@ fn metadata(method: &Method, resource: &str, oauth: Option<&OAuth>) -> Response<
 /// Sends a refusal after reading the body. Closing a connection with unread data resets it, and
 /// the response would be lost.
 async fn refuse(handler: &HttpHandler, body: RequestBody, reply: Reply) -> Response<Body> {
-    let bytes = kgents_a2a::ingress::body_bytes(handler.body_max, false);
+    let bytes = kgents_codecs::ingress::body_bytes(handler.body_max, false);
     let _ = handler.read(body, bytes).await;
     respond(reply)
 }

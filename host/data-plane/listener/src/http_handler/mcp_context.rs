@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use kgents_a2a::{RequestHead, baggage};
+use kgents_codecs::{RequestHead, baggage};
 use kgents_exchange::{AgentSession, Exchange, InboundCall};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::{Endpoint, Reply, Request};

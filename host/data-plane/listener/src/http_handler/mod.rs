@@ -1,5 +1,5 @@
 //! The HTTP handler: decodes a request, runs it through the exchange and encodes the response.
-//! The rules it shares with the Spin gateway are in `kgents_a2a::ingress`.
+//! The rules it shares with the Spin gateway are in `kgents_codecs::ingress`.
 
 mod body;
 pub mod console;
@@ -32,12 +32,12 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
-use kgents_a2a::ingress::{self, UnaryReply};
-use kgents_a2a::reply::EVENT_STREAM;
-use kgents_a2a::{
+use kgents_authorization::PolicyStore;
+use kgents_codecs::ingress::{self, UnaryReply};
+use kgents_codecs::reply::EVENT_STREAM;
+use kgents_codecs::{
     Address, Encoded, ReplyBinding, ReplyShape, RequestHead, exchange_wire, passthrough,
 };
-use kgents_authorization::PolicyStore;
 use kgents_exchange::{EventStream, Exchange, InboundCall, Peer, Reply, ReplyBody};
 use kgents_ports::boxed::pin_in_place;
 use kgents_types::{Call, Failure, FailureKind, ReplyHead, Target};
@@ -130,7 +130,7 @@ impl HttpHandler {
             tls,
             shutdown,
             move |mut request, remote| {
-                if kgents_a2a::head::contains(request.headers(), &passthrough::DIGEST) {
+                if kgents_codecs::head::contains(request.headers(), &passthrough::DIGEST) {
                     request.extensions_mut().insert(remote.ip());
                 }
                 if dismissed.as_ref().is_some_and(|it| it.contains(remote)) {

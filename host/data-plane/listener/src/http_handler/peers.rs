@@ -5,7 +5,7 @@ use crate::tls::Connection;
 use futures_util::future::BoxFuture;
 use http::{Extensions, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
-use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
+use kgents_codecs::ingress::{HEALTH_PATH, READY_PATH};
 use kgents_exchange::Peer;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;

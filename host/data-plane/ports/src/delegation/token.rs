@@ -2,7 +2,7 @@
 
 use std::hash::Hasher as _;
 
-use kgents_a2a::head::PROPAGATED_BYTES_MAX;
+use kgents_codecs::head::PROPAGATED_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::Invalid;

@@ -3,7 +3,7 @@
 mod matches_fresh;
 
 use super::*;
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use kgents_directory::without_successor;
 use kgents_records::store::Store;
 use kgents_registry::registry::{Embedder, Entry as CardEntry, Registry};

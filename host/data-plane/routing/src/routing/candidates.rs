@@ -335,7 +335,7 @@ pub(super) fn is_same_responder(directory: &Directory, one: &str, other: &str) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_a2a::card::Card;
+    use kgents_codecs::card::Card;
     use kgents_records::store::Store;
     use kgents_registry::registry::{Embedder, Entry, Registry};
     use kgents_types::Payload;

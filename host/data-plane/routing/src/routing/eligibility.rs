@@ -2,7 +2,7 @@
 //! sees it, so no decision, alternative or reason reveals a hidden agent.
 
 use super::{Routing, RoutingInput, RoutingState};
-use kgents_a2a::Deprecation;
+use kgents_codecs::Deprecation;
 use kgents_directory::{Agent, Status, Via};
 use kgents_directory::{CHAIN_MAX, succession, successor};
 use kgents_ports::principal::Principal;

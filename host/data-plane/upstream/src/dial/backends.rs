@@ -3,7 +3,7 @@
 
 use super::{Allow, ServicePods, UpstreamClient};
 use crate::balancer::Replica;
-use kgents_a2a::{Interface, upstream};
+use kgents_codecs::{Interface, upstream};
 use kgents_directory::Agent;
 use kgents_ports::affinity::ReplicaId;
 use kgents_types::Operation;

@@ -8,8 +8,8 @@ use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, red
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use kgents_a2a::upstream::{self, Events, UpstreamRequest};
-use kgents_a2a::{Interface, head};
+use kgents_codecs::upstream::{self, Events, UpstreamRequest};
+use kgents_codecs::{Interface, head};
 use kgents_directory::Agent;
 use kgents_ports::activity::Activity;
 use kgents_ports::{Answer, CallContext};

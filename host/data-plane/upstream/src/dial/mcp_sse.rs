@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use kgents_a2a::sse::Decoder;
+use kgents_codecs::sse::Decoder;
 use kgents_mcp::Fault;
 use kgents_mcp::message::Message;
 use kgents_mcp::remote::{HttpWire, Outgoing, Received, Wire};

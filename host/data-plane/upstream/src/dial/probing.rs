@@ -7,7 +7,7 @@ use crate::probe::Probe;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::{HeaderMap, HeaderValue, header};
-use kgents_a2a::grpc;
+use kgents_codecs::grpc;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
 use kgents_mcp::{Ask, Event, Service as _};

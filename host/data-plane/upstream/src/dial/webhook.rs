@@ -6,7 +6,7 @@ use super::pool::{Error, Outgoing, Pool, PoolLimits, Reply};
 use super::{Allow, connect};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use kgents_a2a::reply::{A2A_JSON, JSON};
+use kgents_codecs::reply::{A2A_JSON, JSON};
 use kgents_ports::{DeliveryError, WebhookSender};
 use kgents_types::push::TOKEN_HEADER;
 use kgents_types::{Failure, FailureKind, Payload, PushTarget};

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::context::unavailable;
 use base64::Engine as _;
-use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_audit::calls::Calls;
 use kgents_audit::segment::{Part, parse_name};
 use kgents_audit::{AgentAuditEvent, Position, Record, Trail};
+use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_compliance::{Cache, Error, Filter, Period, Report, Row, Settings};
 use kgents_ports::blocking;
 use kgents_types::admin::queries::{EventQuery, ReportQuery};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::context::sentence;
-use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
+use kgents_codecs::Card;
 use kgents_config::Budget;
 use kgents_config::resources::RoutingExamples;
 use kgents_directory::Status;

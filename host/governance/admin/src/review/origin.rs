@@ -131,7 +131,7 @@ fn definitions(dir: &Path, kind: Kind, own: &Path) -> Result<Vec<(String, PathBu
             .filter_map(|card| match card {
                 files::Card::File { path, json } => {
                     let payload = kgents_types::Payload::parse(json.into()).ok()?;
-                    Some((kgents_a2a::Card::parse(payload).ok()?.label()?, path))
+                    Some((kgents_codecs::Card::parse(payload).ok()?.label()?, path))
                 }
                 files::Card::Url(_) => None,
             })

@@ -5,8 +5,8 @@ mod delegation;
 use std::path::Path;
 use std::sync::Arc;
 
-use kgents_a2a::{BuiltinAgentInfo, Card, builtin_card};
 use kgents_authorization::PolicyStore;
+use kgents_codecs::{BuiltinAgentInfo, Card, builtin_card};
 use kgents_config::policy_tests::{self, Question};
 use kgents_directory::{Agent, Origin, SignatureStatus};
 use kgents_exchange::Exchange;

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use kgents_a2a::sse::{Decoder, Event, Resume};
+use kgents_codecs::sse::{Decoder, Event, Resume};
 
 use super::{Outgoing, Received, Wire, ended_early};
 use crate::ask::Events;

@@ -26,7 +26,7 @@ impl<'a> KnownNames<'a> {
     pub fn in_folder(config: &'a Config) -> Self {
         let label = |card: &Card| match card {
             Card::File { json, .. } => {
-                let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json.clone()));
+                let card = kgents_codecs::Card::try_from(bytes::Bytes::from(json.clone()));
                 card.ok()?.label()
             }
             Card::Url(_) => None,

@@ -19,8 +19,8 @@
 
 mod thin;
 
-use kgents_a2a::card::{Card, Skill};
-use kgents_a2a::{BuiltinAgentInfo, builtin_card};
+use kgents_codecs::card::{Card, Skill};
+use kgents_codecs::{BuiltinAgentInfo, builtin_card};
 use kgents_directory::Directory;
 use kgents_encoder::{Embedding, Encoder};
 use kgents_records::store::Store;

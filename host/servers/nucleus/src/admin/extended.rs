@@ -3,7 +3,7 @@
 
 use super::Admin;
 use super::operation::mesh_card;
-use kgents_a2a::{Address, Card, Skill};
+use kgents_codecs::{Address, Card, Skill};
 use kgents_directory::SignatureStatus;
 use kgents_exchange::Interaction;
 use kgents_ports::CallContext;

@@ -26,9 +26,9 @@ pub(crate) use views::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 
 use crate::builtin_agents::BuiltinAgents;
 use futures_util::future::BoxFuture;
-use kgents_a2a::Address;
 use kgents_approvals::Approvals;
 use kgents_audit::subjects::Subjects;
+use kgents_codecs::Address;
 use kgents_exchange::{
     ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };

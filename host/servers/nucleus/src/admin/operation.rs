@@ -5,7 +5,7 @@ use super::Admin;
 use super::Services;
 use super::views::AgentList;
 use crate::admin::openapi;
-use kgents_a2a::Address;
+use kgents_codecs::Address;
 use kgents_directory::Agent;
 use kgents_directory::SignatureStatus;
 use kgents_engine::reflexes::kubernetes;
@@ -34,7 +34,7 @@ const EVERY_KIND: &str = "*";
 /// Returns the mesh's card, unsigned.
 pub(super) fn mesh_card(base_url: &Address) -> Payload {
     let version = env!("CARGO_PKG_VERSION");
-    kgents_a2a::mesh_card(base_url.clone(), "kgents", MESH_DESCRIPTION, version)
+    kgents_codecs::mesh_card(base_url.clone(), "kgents", MESH_DESCRIPTION, version)
 }
 
 impl Services {

@@ -1,8 +1,8 @@
 //! Fetches and checks cards that come from the API or a URL. They are trusted less than cards in
 //! the mesh folder.
 
-use kgents_a2a::card::Card;
-use kgents_a2a::card::interface::STDIO_SCHEME;
+use kgents_codecs::card::Card;
+use kgents_codecs::card::interface::STDIO_SCHEME;
 use kgents_directory::Freshness;
 use kgents_ports::Upstream;
 use kgents_types::resources::Credentials;

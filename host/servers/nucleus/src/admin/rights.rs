@@ -2,7 +2,7 @@
 //! grants nothing: each call is still authorized.
 
 use super::Admin;
-use kgents_a2a::Skill;
+use kgents_codecs::Skill;
 use kgents_directory::Agent;
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_exchange::Interaction;

@@ -1,7 +1,7 @@
 //! The REST representations of agents.
 
 use super::Admin;
-use kgents_a2a::{Interface, Skill};
+use kgents_codecs::{Interface, Skill};
 use kgents_directory::Signature;
 use kgents_directory::{Agent, Origin, Status};
 use kgents_ports::principal::Principal;

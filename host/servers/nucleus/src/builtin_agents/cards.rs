@@ -1,7 +1,7 @@
 //! The cards of the built-in agents.
 
-use kgents_a2a::card::{Card, Skill};
-use kgents_a2a::{BuiltinAgentInfo, builtin_card};
+use kgents_codecs::card::{Card, Skill};
+use kgents_codecs::{BuiltinAgentInfo, builtin_card};
 use kgents_types::Failure;
 
 const EXAMPLES: &str = include_str!("examples.txt");

@@ -6,7 +6,7 @@ use super::Nucleus;
 use crate::admin::parse_remote_card;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use kgents_a2a::card::Card;
+use kgents_codecs::card::Card;
 use kgents_directory::SignatureStatus;
 use kgents_directory::{Agent, Freshness};
 use kgents_types::{Failure, FailureKind, Payload};

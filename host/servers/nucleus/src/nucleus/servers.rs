@@ -146,7 +146,7 @@ fn is_same_server(one: &Agent, other: &Agent) -> bool {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use kgents_a2a::card::Card;
+    use kgents_codecs::card::Card;
     use kgents_records::store::Store;
     use kgents_registry::registry::{Embedder, Entry, Registry};
     use kgents_types::Payload;

@@ -3,7 +3,7 @@
 mod grpc;
 
 use futures_util::StreamExt;
-use kgents_a2a::Card;
+use kgents_codecs::Card;
 use kgents_directory::{Agent, Freshness};
 use kgents_engine::deciders::health::Outcome;
 use kgents_identity::Authority;

@@ -1,8 +1,8 @@
 //! Background training with the real router decider. The last good model serves until the next is
 //! ready.
 
-use kgents_a2a::Card;
 use kgents_classifier_training::RANKED_MAX;
+use kgents_codecs::Card;
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_learning::learning::{ExampleFile, Feedback, FeedbackContext, State, Trainer};

@@ -1,7 +1,7 @@
 //! The whole nucleus with the real deciders, including restarts.
 
-use kgents_a2a::Card;
 use kgents_budget::{Budget, MESH_ACCOUNT, Window};
+use kgents_codecs::Card;
 use kgents_directory::Status;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig};

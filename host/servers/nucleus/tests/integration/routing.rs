@@ -2,9 +2,9 @@
 
 mod tenants;
 
-use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
 use kgents_classifier_training::Table;
+use kgents_codecs::Card;
 use kgents_directory::Status;
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::deciders::policy::Source;

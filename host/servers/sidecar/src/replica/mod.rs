@@ -51,7 +51,7 @@ impl Policies {
         );
         Err(Failure::new(FailureKind::Unavailable, message)
             .hint("it must reach the nucleus at least once in `sidecars.max_age`; see its log")
-            .fact(kgents_a2a::reply::RETRY_AFTER_FACT, "1"))
+            .fact(kgents_codecs::reply::RETRY_AFTER_FACT, "1"))
     }
 
     pub fn age(&self) -> Duration {

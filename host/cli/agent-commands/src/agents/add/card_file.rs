@@ -60,7 +60,7 @@ async fn add_as_given(
 ) -> Result<Registered, Failure> {
     let name = &card.metadata.name;
     let usage_error = |why: String| Failure::new(Exit::Usage, "MCP", why);
-    let parsed = kgents_a2a::Card::parse(Payload::of(card));
+    let parsed = kgents_codecs::Card::parse(Payload::of(card));
     let parsed = parsed.map_err(|failure| usage_error(failure.message))?;
     let folder = context.mesh()?.run().mesh_dir.clone().ok_or_else(|| {
         usage_error(

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
-use kgents_a2a::Card;
+use kgents_codecs::Card;
 use kgents_types::resources::{
     AgentCard, ApiVersion, AuthorizationCode, CredentialList, Credentials, Kind, Metadata, Spec,
     SpecInterface, SpecSkill,

@@ -226,7 +226,7 @@ fn from_file(
         )));
     }
     let item = |json: String| {
-        let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json));
+        let card = kgents_codecs::Card::try_from(bytes::Bytes::from(json));
         let card = card.map_err(|failure| invalid(failure.message))?;
         let item = match credentials {
             [] => Item::Api(Registration {

@@ -238,7 +238,7 @@ fn describe(bytes: &[u8], from: &str) -> Result<Value, Failure> {
 /// Converts a resource or an older card to the A2A 1.0 fields that are shown. Returns `None` if
 /// the mesh would reject the card.
 fn as_current(card: &Value) -> Option<Value> {
-    let card = kgents_a2a::Card::parse(kgents_types::Payload::of(card)).ok()?;
+    let card = kgents_codecs::Card::parse(kgents_types::Payload::of(card)).ok()?;
     let interfaces = card.interfaces.iter();
     let interfaces: Vec<Value> = interfaces
         .map(|one| json!({ "protocolBinding": one.binding, "url": one.url }))

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_a2a::Card;
+use kgents_codecs::Card;
 use kgents_encoder::Encoder;
 use kgents_evaluation::figures::check_routes;
 use kgents_evaluation::lines::{Described, Labelled, check_single, described, labelled};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
+use kgents_codecs::Card;
 use kgents_evaluation::replay::{Replay, ReplayOverrides, Rerouter, Rights, Span, replay, rights};
 use kgents_evaluation::{Error, Plan, Tier, TrainingInput, Trial};
 use kgents_history::Secrets;

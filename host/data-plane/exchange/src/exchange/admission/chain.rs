@@ -7,7 +7,7 @@ use crate::exchange::{ActionType, AuditContext, Exchange, Interaction, Presented
 use kgents_ports::bug;
 use std::sync::Arc;
 
-use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
 use kgents_types::{Call, Failure, FailureKind};
 

@@ -2,7 +2,7 @@
 
 use super::target::message_of;
 use crate::exchange::{Exchange, Interaction, Refusal};
-use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_directory::Agent;
 use kgents_ports::PolicyDecision;
 use kgents_ports::Rule;

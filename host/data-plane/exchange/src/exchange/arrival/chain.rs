@@ -7,7 +7,7 @@
 use crate::exchange::{AuditContext, Exchange};
 use std::sync::Arc;
 
-use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_types::{Call, Failure, FailureKind};
 
 use super::declared;

@@ -2,8 +2,10 @@
 
 use crate::exchange::operation_facts::input;
 use crate::exchange::{AuditContext, Exchange};
-use kgents_a2a::card::declarations::{DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_RULE, is_subject};
 use kgents_audit::Processing;
+use kgents_codecs::card::declarations::{
+    DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_RULE, is_subject,
+};
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER, is_label};

@@ -12,7 +12,7 @@ use crate::exchange::response::reauthorize::Credential;
 use crate::exchange::{
     AuditContext, Exchange, InboundCall, Interaction, Peer, Reauthorization, Reply, input,
 };
-use kgents_a2a::Address;
+use kgents_codecs::Address;
 use kgents_ports::delegation::Hop;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;

@@ -147,7 +147,7 @@ impl Exchange {
         if let Some(subject) = agent
             .card
             .labels
-            .get(kgents_a2a::card::declarations::SUBJECT_LABEL)
+            .get(kgents_codecs::card::declarations::SUBJECT_LABEL)
             .filter(|_| principal.subject().is_none())
         {
             self.note_subject(&mut interaction.context, subject, call)

@@ -4,7 +4,7 @@
 use crate::exchange::{Done, Exchange, Interaction};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use kgents_a2a::upstream;
+use kgents_codecs::upstream;
 use kgents_directory::Agent;
 use kgents_ports::affinity::Affinity;
 use kgents_ports::principal::Principal;

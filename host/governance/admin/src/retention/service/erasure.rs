@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::context::{AdminEvent, sentence, unavailable};
 use futures_util::future::join_all;
-use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_audit::subjects::Subjects;
+use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_compliance::erasures::{DONE, RECEIPT, REQUEST};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;

@@ -1,6 +1,6 @@
 //! Builds the chain of a question or a recorded call, and enforces it where the exchange would.
 
-use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_config::policy_tests::Question;
 use kgents_directory::Agent;
 use kgents_ports::bug;

@@ -5,7 +5,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use kgents_a2a::reply::JSON;
+use kgents_codecs::reply::JSON;
 use kgents_types::Payload;
 use operations::{Access, Body, Operation, external_schema};
 use schemars::generate::SchemaSettings;

@@ -1,7 +1,7 @@
 //! The operations of the REST API: those of the table, and those that other specifications define.
 
-use kgents_a2a::{ErrorBody, ingress};
 use kgents_admin::api::{Empty, SchemaSource};
+use kgents_codecs::{ErrorBody, ingress};
 use kgents_types::FailureKind::{
     self, Denied, Internal, InvalidParams, Malformed, MediaType, TimedOut, TooLarge,
     Unauthenticated, Unavailable, UnknownAgent, Unreachable,

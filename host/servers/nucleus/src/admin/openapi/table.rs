@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use kgents_a2a::rest::{Question, SENSE_LIMIT_MAX};
 use kgents_admin::api::{self, Description};
 use kgents_admin::describe;
+use kgents_codecs::rest::{Question, SENSE_LIMIT_MAX};
 use kgents_learning::learning::FeedbackEntry;
 use kgents_learning::learning::feedback::FeedbackList;
 use kgents_pheromone_store::{PheromoneList, ShownPheromone};

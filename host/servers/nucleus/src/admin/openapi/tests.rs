@@ -3,9 +3,9 @@
 use super::{Schemas, document, operations};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method};
-use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
-use kgents_a2a::path::{Endpoint, accepts};
-use kgents_a2a::{Decoded, Refusal, RequestHead, decode};
+use kgents_codecs::ingress::{HEALTH_PATH, READY_PATH};
+use kgents_codecs::path::{Endpoint, accepts};
+use kgents_codecs::{Decoded, Refusal, RequestHead, decode};
 use kgents_types::{AdminOperation, FailureKind, NucleusOperation};
 use std::collections::BTreeSet;
 
@@ -113,7 +113,7 @@ fn operation_ids_match_the_audit_trail_and_query_parameters_are_accepted() {
             id => assert_eq!(name, id),
         }
         // Other parameters of a model call are dropped, not refused.
-        if !names.is_empty() && !kgents_a2a::path::is_model_path(path) {
+        if !names.is_empty() && !kgents_codecs::path::is_model_path(path) {
             let refusal = decode_request(operation.method, path, Some("x=1"), body).unwrap_err();
             assert_eq!(refusal.failure.hint, Some(names.join(", ")), "{path}");
         }

@@ -8,7 +8,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kgents_a2a::{grpc, protobuf};
+use kgents_codecs::{grpc, protobuf};
 use kgents_engine::deciders::health::Outcome;
 use kgents_ports::Answer;
 use kgents_types::{Dialect, Failure, FailureKind, Operation, Payload};

@@ -3,7 +3,7 @@
 mod fake;
 
 use fake::{Behavior, Fake};
-use kgents_a2a::Card;
+use kgents_codecs::Card;
 use kgents_records::store::Store;
 use kgents_registry::registry::{
     Embedder, Encode, EncodeError, Endpoint, EndpointSettings, Entry, Registry, Step,

@@ -1,8 +1,8 @@
 //! Routing feedback: its permissions, its effect, and that it reveals no hidden agent.
 
 use super::world::*;
-use kgents_a2a::Card;
 use kgents_audit::DecisionOutcome;
+use kgents_codecs::Card;
 use kgents_ports::Action;
 use kgents_types::{FailureKind, FeedbackDraft, Operation, Verdict};
 use serde_json::Value;

@@ -201,7 +201,7 @@ fn enable_push(world: &World) {
     let entry = entry("helper");
     let mut card = value(entry.card.raw());
     card["capabilities"]["pushNotifications"] = json!(true);
-    let card = kgents_a2a::Card::parse(super::world::json(card)).unwrap();
+    let card = kgents_codecs::Card::parse(super::world::json(card)).unwrap();
     world
         .registry
         .put(vec![kgents_registry::registry::Entry { card, ..entry }])

@@ -1,8 +1,8 @@
 //! Streams. The outcome is recorded before the last event is sent.
 
 use super::world::*;
-use kgents_a2a::Card;
 use kgents_audit::DecisionOutcome;
+use kgents_codecs::Card;
 use kgents_exchange::{EventStream, ReplyBody};
 use kgents_ports::Action;
 use kgents_registry::registry::Entry;

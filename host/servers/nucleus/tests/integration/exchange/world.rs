@@ -3,10 +3,10 @@
 pub use super::fakes::{AgentBehavior, Event};
 use super::fakes::{Counter, FakeAgent, FakeIdentity, FakePolicy, FixedClock, Mailbox};
 use bytes::Bytes;
-use kgents_a2a::Card;
 use kgents_audit::simulation::SimDisk;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Keys, Log, Position, Record};
 use kgents_budget::{Account, Budget, MESH_ACCOUNT, Window};
+use kgents_codecs::Card;
 use kgents_engine::{Agents, ArtifactFiles, Engine, EngineConfig, Pheromones as Decider, Router};
 use kgents_exchange::{Exchange, InboundCall, Limits, Parts, Reply, ReplyBody};
 use kgents_learning::learning::{Feedback, Trainer};

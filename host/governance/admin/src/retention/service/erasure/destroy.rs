@@ -8,9 +8,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::context::unavailable;
-use kgents_a2a::card::declarations::SUBJECT_LABEL;
 use kgents_audit::event::Spec;
 use kgents_audit::{Position, Record};
+use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 

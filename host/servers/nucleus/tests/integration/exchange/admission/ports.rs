@@ -3,8 +3,8 @@
 use super::super::world::{BUDGET, World};
 use super::{Deployment, Step};
 use futures_util::future::{BoxFuture, ready};
-use kgents_a2a::Address;
 use kgents_approvals::Approvals;
+use kgents_codecs::Address;
 use kgents_directory::Agent;
 use kgents_exchange::{
     ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,

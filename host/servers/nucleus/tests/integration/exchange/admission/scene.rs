@@ -5,7 +5,7 @@ use super::ports::Ports;
 use super::{Deployment, Kind, Step};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use kgents_a2a::Card;
+use kgents_codecs::Card;
 use kgents_exchange::{Exchange, InboundCall, Peer, ReplyBody, RevocationCheck};
 use kgents_inference::{Catalog, Gateway, Provider};
 use kgents_ports::Identity as _;

@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use http::StatusCode;
-use kgents_a2a::Interface;
-use kgents_a2a::upstream::{EVENT_BYTES_MAX, Events, UpstreamRequest, answer, request};
+use kgents_codecs::Interface;
+use kgents_codecs::upstream::{EVENT_BYTES_MAX, Events, UpstreamRequest, answer, request};
 use kgents_types::{Binding, Failure, FailureKind, Message, Operation, Payload, TaskCall};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -553,13 +553,13 @@ fn a_request_is_forwarded_in_either_binding() {
         })
         .collect();
     let method = http::Method::GET;
-    let head = kgents_a2a::RequestHead {
+    let head = kgents_codecs::RequestHead {
         method: &method,
         path: "/tasks/a%3Ab",
         query: Some("historyLength=5"),
         headers: &headers,
     };
-    let Ok(arrived) = kgents_a2a::decode(&head, Bytes::new()) else {
+    let Ok(arrived) = kgents_codecs::decode(&head, Bytes::new()) else {
         panic!()
     };
     let rpc = encode(Binding::JsonRpc, &arrived.call.operation);

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
 use bytes::Bytes;
-use kgents_a2a::{Encoded, ReplyBinding, ReplyShape};
+use kgents_codecs::{Encoded, ReplyBinding, ReplyShape};
 use kgents_types::{AgentError, Failure, FailureKind, Payload};
 use serde_json::{Value, json};
 
@@ -220,7 +220,7 @@ fn a_response_has_the_headers_that_its_status_requires() {
     assert_eq!(headers(&wait), ["retry-after: 30"]);
     let odd = bare(FailureKind::BudgetExhausted).fact("retryAfterSeconds", "soon\r\nx: y");
     assert!(headers(&odd).is_empty());
-    let refusal = kgents_a2a::accepts(&http::Method::PUT, "/v1/agents").unwrap_err();
+    let refusal = kgents_codecs::accepts(&http::Method::PUT, "/v1/agents").unwrap_err();
     assert_eq!(headers(&refusal.failure), ["allow: GET, POST"]);
     assert!(headers(&bare(FailureKind::Denied)).is_empty());
 }

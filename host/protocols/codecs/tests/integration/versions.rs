@@ -8,8 +8,8 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use kgents_a2a::upstream::{Events, UpstreamRequest, answer, request};
-use kgents_a2a::{Card, Decoded, Interface, Refusal, RequestHead, decode};
+use kgents_codecs::upstream::{Events, UpstreamRequest, answer, request};
+use kgents_codecs::{Card, Decoded, Interface, Refusal, RequestHead, decode};
 use kgents_types::{Binding, Failure, FailureKind, Operation, PushTarget, Target};
 use serde_json::{Value, json};
 
@@ -517,6 +517,6 @@ fn an_agent_with_both_versions_is_called_in_the_callers_version() {
     let both = card(&both);
     assert_eq!(both.interface().unwrap().url, "http://a:1/new");
     let old = rpc("message/send", OLD).unwrap().call.operation;
-    let dialect = kgents_a2a::upstream::dialect(&old);
+    let dialect = kgents_codecs::upstream::dialect(&old);
     assert_eq!(both.interface_for(dialect).unwrap().url, "http://a:1/rpc");
 }

@@ -1,4 +1,4 @@
-//! The A2A codecs: requests in JSON-RPC, HTTP+JSON, gRPC and the mesh's REST API are decoded
+//! The codecs: requests in JSON-RPC, HTTP+JSON, gRPC and the mesh's REST API are decoded
 //! to a `Call`, and payloads are encoded as responses. Also agent cards, and the wire format
 //! between a gateway and its nucleus. No I/O, no clock, no randomness. Builds for WebAssembly,
 //! without `protobuf` and `grpc`: a Spin component cannot send trailers.

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
 use bytes::Bytes;
-use kgents_a2a::{BuiltinAgentInfo, Card, Skill, builtin_card, mesh_card};
+use kgents_codecs::{BuiltinAgentInfo, Card, Skill, builtin_card, mesh_card};
 use kgents_types::resources::{AgentCard, ClientCredentials, Credentials, HeaderCredential};
 use kgents_types::{Binding, FailureKind, Payload};
 use proptest::prelude::*;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use kgents_a2a::{Decoded, Refusal, ReplyBinding, RequestHead, accepts, decode, needs_body};
+use kgents_codecs::{Decoded, Refusal, ReplyBinding, RequestHead, accepts, decode, needs_body};
 use kgents_types::{FailureKind, FeedbackDraft, Operation, RouteCall, Target, Verdict};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -1459,7 +1459,7 @@ proptest! {
         match decode(&head, Bytes::from(body)) {
             Ok(decoded) => {
                 let note = serde_json::to_string(&decoded.reply).unwrap();
-                prop_assert_eq!(serde_json::from_str::<kgents_a2a::ReplyShape>(&note).unwrap(), decoded.reply);
+                prop_assert_eq!(serde_json::from_str::<kgents_codecs::ReplyShape>(&note).unwrap(), decoded.reply);
                 // Every decoded call survives the gateway's JSON wire format.
                 let serialized = serde_json::to_string(&decoded.call).unwrap();
                 let call: kgents_types::Call = serde_json::from_str(&serialized).unwrap();
