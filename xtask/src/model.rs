@@ -11,7 +11,7 @@ use crate::workspace::{Workspace, headline, output, shell_line, succeeds};
 /// Where a package has the sentence encoder, under its prefix.
 pub const PACKAGED: &str = "share/kgents/models/all-minilm-l6-v2.kgmodel";
 /// Its credit and licence notice, in the checkout.
-pub const NOTICE: &str = "host/routing/encoder/NOTICE";
+pub const NOTICE: &str = "host/matching/encoder/NOTICE";
 /// Where a package has that notice, under its prefix.
 pub const PACKAGED_NOTICE: &str = "share/doc/kgents/NOTICE";
 

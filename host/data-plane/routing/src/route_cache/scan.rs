@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn the_scan_nearly_always_matches_brute_force() {
         let table = kgents_classifier::Table::shipped().unwrap();
-        let lines = include_str!("../../../../routing/classifier/table/background.txt").lines();
+        let lines = include_str!("../../../../matching/classifier/table/background.txt").lines();
         let all: Vec<QuantizedVector> = lines
             .filter_map(|line| QuantizedVector::of(&table.encode(line)))
             .collect();
