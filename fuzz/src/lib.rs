@@ -24,7 +24,7 @@ use kgents_config_yaml::{Node, shape};
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::message::{self, Message};
 use kgents_mcp::{header_params, item};
-use kgents_registry::registry::endpoint::answer;
+use kgents_registry::endpoint::answer;
 use kgents_routing::route_cache::shared;
 use kgents_spin_app::{LockedApp, RuntimeConfig, manifest};
 use kgents_storage_backend::postgres::conninfo::{Conninfo, find_password};

@@ -26,7 +26,7 @@ use kgents_engine::deciders::policy::Source;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Policy, Router};
 use kgents_evaluation::lines::Labelled;
 use kgents_evaluation::{Plan, Tier, TrainingInput, Trial, fleet};
-use kgents_registry::registry::Encode;
+use kgents_registry::Encode;
 
 use crate::Settings;
 use crate::encoder;

@@ -12,7 +12,7 @@ use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig};
 use kgents_exchange::{InboundCall, ReplyBody};
 use kgents_history::Limits;
 use kgents_identity::Grant;
-use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings as Parts};
+use kgents_nucleus::{HistorySettings, Nucleus, Settings as Parts};
 use kgents_ports::InterceptedCall;
 use kgents_ports::clock::{Clock as _, SystemClock};
 use kgents_ports::lineage::Lineage;

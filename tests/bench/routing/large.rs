@@ -8,7 +8,7 @@ use kgents_codecs::Skill;
 use kgents_encoder::Embedding;
 use kgents_evaluation::lines::Described;
 use kgents_evaluation::{Tier, fleet};
-use kgents_registry::registry::{Encode, EncodeError};
+use kgents_registry::{Encode, EncodeError};
 
 use super::Mesh;
 use crate::Settings;

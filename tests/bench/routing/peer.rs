@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use kgents_encoder::Embedding;
 use kgents_evaluation::lines::Labelled;
 use kgents_evaluation::{Tier, Trial, fleet};
-use kgents_registry::registry::{Encode, EncodeError};
+use kgents_registry::{Encode, EncodeError};
 use serde::Deserialize;
 use serde_json::json;
 

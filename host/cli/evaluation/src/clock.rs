@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kgents_encoder::{Embedding, Whitening};
-use kgents_registry::registry::{Encode, EncodeError, Remote};
+use kgents_registry::{Encode, EncodeError, Remote};
 
 /// The latency of a decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kgents_codecs::{BuiltinAgentInfo, Card, Skill, builtin_card};
 use kgents_directory::{Directory, all_texts};
 use kgents_records::store::Store;
-use kgents_registry::registry::{Embedder, Encode, Registry, Step as Caught};
+use kgents_registry::{Embedder, Encode, Registry, Step as Caught};
 
 use crate::error::Error;
 use crate::lines::{Described, Labelled};
@@ -204,7 +204,7 @@ fn spaced(name: &str) -> String {
 mod tests {
     use super::*;
     use kgents_encoder::{DIMENSIONS, Embedding};
-    use kgents_registry::registry::{EncodeError, Remote};
+    use kgents_registry::{EncodeError, Remote};
     use std::cell::RefCell;
     use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -3,8 +3,8 @@
 use kgents_audit::Log;
 use kgents_exchange::Exchange;
 use kgents_ports::clock::Clock;
+use kgents_registry::Registry;
 use kgents_registry::health::Health;
-use kgents_registry::registry::Registry;
 use kgents_svid::Credentials;
 use kgents_upstream::dial::UpstreamClient;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Retrains the routing classifier in the background, from agent cards, example files and
-//! feedback. [`learning::Trainer`] supplies the current model to routing.
+//! feedback. [`Trainer`] supplies the current model to routing.
+//!
+//! [`training_set`] builds the input, [`retrain_policy`] chooses between an incremental update
+//! and a full training, and [`trainer`] runs both on a background thread.
 //!
 //! Design:
 //! - Training runs at low priority, unless an erasure waits for it. Exact-text feedback takes
@@ -7,4 +10,25 @@
 //! - Feedback is stored with its text, or nothing could be retrained after a restart.
 //! - Each author's weight in a skill is bounded, and no feedback undoes an operator's file.
 
-pub mod learning;
+mod author_weights;
+mod conflicting_examples;
+mod debounce;
+mod difference;
+pub mod feedback;
+mod feedback_version;
+pub mod judge;
+pub mod negative_feedback;
+pub mod operator_examples;
+mod priority;
+pub mod retrain_policy;
+pub mod sentences;
+mod status;
+pub mod topics;
+pub mod trainer;
+pub mod training_set;
+
+pub use feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
+pub use kgents_classifier_training::{Calibrated, Report, RouteReport, TierReport};
+pub use operator_examples::ExampleFile;
+pub use status::{State, TrainingStatus};
+pub use trainer::Trainer;

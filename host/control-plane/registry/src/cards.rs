@@ -9,7 +9,7 @@
 use crate::trust::{KeySetSource, Signer, Trust};
 use kgents_directory::SignatureStatus;
 
-use crate::registry::Registry;
+use crate::Registry;
 use bytes::Bytes;
 use kgents_card_signing::{NAMED_MAX, sign, with_signatures};
 use kgents_codecs::card::{Card, is_forwarded_field};

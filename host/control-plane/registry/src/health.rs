@@ -2,7 +2,7 @@
 //! Any response below 500 counts as reachable; its content is ignored. A reflex can override an
 //! agent's health for a limited time.
 
-use crate::registry::Registry;
+use crate::Registry;
 use futures_util::StreamExt;
 use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::health::{Limits, Outcome, Probe as Judged, Status as Verdict};

@@ -1,7 +1,7 @@
 //! Registers cards from sources that list them repeatedly: the mesh folder, Kubernetes and
 //! sidecars.
 
-use crate::registry::{Entry, Registry};
+use crate::{Entry, Registry};
 use kgents_codecs::card::Card;
 use kgents_directory::{Directory, Origin};
 use kgents_mcp::catalog::{Offer, with_skills};

@@ -22,7 +22,7 @@ use kgents_peer::server::{json, read, respond};
 use kgents_ports::Effects;
 use kgents_ports::principal::Principal;
 use kgents_ports::{blocking, bug};
-use kgents_registry::registry::Entry;
+use kgents_registry::Entry;
 use kgents_types::{Failure, FailureKind, Payload};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

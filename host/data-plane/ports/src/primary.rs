@@ -1,6 +1,6 @@
 //! The port from a replica to the primary cluster of its federation.
 
-use crate::ports::{Answer, CallContext};
+use crate::{Answer, CallContext};
 use futures_util::future::BoxFuture;
 use kgents_types::{Failure, Operation, Target};
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kgents_client::sync::{Key, Kind, Problem};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::{Directory, Origin};
-use kgents_registry::registry::{Entry, Registry};
+use kgents_registry::{Entry, Registry};
 
 use crate::parse;
 use crate::services::Services;

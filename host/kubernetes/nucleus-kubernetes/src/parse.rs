@@ -8,7 +8,7 @@ use kgents_config::read::parse_node;
 use kgents_config::resources;
 use kgents_config_yaml::{Mistake, Node};
 use kgents_engine::deciders::policy::Source;
-use kgents_learning::learning::ExampleFile;
+use kgents_learning::ExampleFile;
 use kgents_pheromone_store::Declared;
 use kgents_types::{Failure, Payload};
 

@@ -11,7 +11,7 @@ use kgents_client::sync::{
 };
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::BUILTIN_AGENTS;
-use kgents_learning::learning::ExampleFile;
+use kgents_learning::ExampleFile;
 use kgents_pheromone_store::DeclaredBy;
 
 use crate::offload::{Connect, Offloaded};

@@ -3,16 +3,16 @@
 use kgents_authorization::PolicyStore;
 use kgents_identity::Authority;
 use kgents_identity::kubernetes::ServiceAccounts;
-use kgents_learning::learning::Trainer;
+use kgents_learning::Trainer;
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::Identity;
 use kgents_ports::Upstream;
 use kgents_ports::clock::Clock;
 use kgents_records::journal::Journal;
 use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::Registry;
 use kgents_registry::health::Health;
 use kgents_registry::registrar::Registrar;
-use kgents_registry::registry::Registry;
 use kgents_upstream::dial::ServiceEndpoints;
 use std::sync::Arc;
 

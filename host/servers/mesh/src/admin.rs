@@ -8,7 +8,7 @@ use http::{Response, StatusCode};
 use kgents_authorization::PolicyStore;
 use kgents_directory::without_successor;
 use kgents_exchange::Exchange;
-use kgents_learning::learning::Trainer;
+use kgents_learning::Trainer;
 use kgents_listener::http_handler::{self, Body, HttpHandler};
 use kgents_ports::Catalog;
 use kgents_reflex_host::reflexes::Reflexes;

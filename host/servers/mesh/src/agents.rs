@@ -7,7 +7,7 @@ use kgents_ports::Upstream;
 use kgents_ports::clock::Clock;
 use kgents_registry::cards::Cards;
 use kgents_registry::registrar::Registrar;
-use kgents_registry::registry::{Entry, Registry};
+use kgents_registry::{Entry, Registry};
 use kgents_types::{Failure, FailureKind};
 use std::collections::BTreeMap;
 use std::path::Path;

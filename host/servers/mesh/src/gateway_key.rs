@@ -7,7 +7,7 @@ use std::time::Duration;
 use kgents_api_keys::{NewKey, TTL_SECONDS_MAX};
 use kgents_audit::DecisionOutcome;
 use kgents_exchange::{Exchange, Notice};
-use kgents_nucleus::nucleus::Nucleus;
+use kgents_nucleus::Nucleus;
 use kgents_ports::Effects;
 use kgents_ports::principal::Principal;
 use kgents_storage_api::Documents;

@@ -12,7 +12,7 @@ use kgents_engine::Agents;
 use kgents_engine::deciders::agents::Inquiry;
 use kgents_exchange::Interaction;
 use kgents_federation::Federation;
-use kgents_nucleus::nucleus::{HISTORY, Nucleus};
+use kgents_nucleus::{HISTORY, Nucleus};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Answer, CallContext};
 use kgents_reflex_compiler::Example;

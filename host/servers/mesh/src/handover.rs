@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use kgents_listener::http_handler::HttpHandler;
 use kgents_listener::shutdown::CLOSING_TIME;
-use kgents_nucleus::nucleus::Nucleus;
+use kgents_nucleus::Nucleus;
 use kgents_standby::{FormerLeader, Leader};
 use kgents_storage_backend::postgres::{self, Lease};
 use tokio::net::TcpListener;

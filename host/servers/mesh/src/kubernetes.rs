@@ -2,7 +2,7 @@
 
 use crate::remote_reflexes;
 use kgents_config::Config;
-use kgents_nucleus::nucleus::Settings;
+use kgents_nucleus::Settings;
 use kgents_nucleus_kubernetes::{Cluster, Folder, RESOURCES, Services, Stored};
 use kgents_storage_backend::State;
 use std::sync::Arc;

@@ -12,8 +12,8 @@ use kgents_admin::governance::Governance;
 use kgents_config::Config;
 use kgents_federation::Federation;
 use kgents_listener::http_handler::seen_gateways::SeenGateways;
+use kgents_nucleus::Nucleus;
 use kgents_nucleus::admin::Extensions;
-use kgents_nucleus::nucleus::{self, Nucleus};
 use kgents_nucleus_kubernetes::Cluster;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_sidecar_api::Sidecars;
@@ -255,8 +255,8 @@ fn open_federation(
 }
 
 /// Adds repair instructions if the store is damaged.
-fn with_repair_hint(error: nucleus::Error) -> anyhow::Error {
-    if let nucleus::Error::Store(damaged) = &error
+fn with_repair_hint(error: kgents_nucleus::Error) -> anyhow::Error {
+    if let kgents_nucleus::Error::Store(damaged) = &error
         && let Some(hint) = damaged.recovery_hint()
     {
         return Failure::new("STATE_DAMAGED", damaged.to_string())

@@ -4,7 +4,7 @@
 use kgents_audit::DecisionOutcome;
 use kgents_authorization::PolicyDigests;
 use kgents_exchange::{Exchange, Notice};
-use kgents_nucleus::nucleus::Nucleus;
+use kgents_nucleus::Nucleus;
 use kgents_ports::Effects;
 use kgents_storage_api::Documents;
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kgents_config::Config;
 use kgents_engine::Deciders;
-use kgents_registry::registry::Encode;
+use kgents_registry::Encode;
 
 use crate::settings::encoder;
 use crate::{Failure, deciders};

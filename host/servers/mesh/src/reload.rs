@@ -8,11 +8,11 @@ use crate::shared_config::SharedConfig;
 use kgents_authorization::PolicyStore;
 use kgents_config::values::CardSource;
 use kgents_config::{Card, FileError, MeshFile, folder};
-use kgents_learning::learning::Trainer;
+use kgents_learning::Trainer;
 use kgents_nucleus_kubernetes::Cluster;
 use kgents_pheromone_store::{DeclaredBy, Pheromones};
 use kgents_records::journal::Journal;
-use kgents_registry::registry::Registry;
+use kgents_registry::Registry;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

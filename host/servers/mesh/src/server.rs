@@ -17,7 +17,7 @@ use kgents_identity::Authority;
 use kgents_listener::http_handler::{HttpHandler, LastRequest};
 use kgents_listener::serve;
 use kgents_listener::shutdown::{CLOSING_TIME, Shutdown};
-use kgents_nucleus::nucleus::Nucleus;
+use kgents_nucleus::Nucleus;
 use kgents_otlp::Telemetry;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -10,7 +10,7 @@ pub mod sidecars;
 use crate::deciders;
 use crate::listener::Addresses;
 use kgents_config::{Config, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
-use kgents_nucleus::nucleus::{HistorySettings, Settings};
+use kgents_nucleus::{HistorySettings, Settings};
 use kgents_upstream::dial::{Allow, Timeouts};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub(crate) fn nucleus(
     config: &Config,
     state: &kgents_storage_backend::State,
     addresses: Addresses,
-    encoder: Option<std::sync::Arc<dyn kgents_registry::registry::Encode>>,
+    encoder: Option<std::sync::Arc<dyn kgents_registry::Encode>>,
 ) -> anyhow::Result<Settings> {
     Ok(Settings {
         state: state.clone(),

@@ -5,7 +5,7 @@ use kgents_directory::{Directory, QueryEmbedding};
 use kgents_ports::Catalog;
 use kgents_ports::ownership::{Owned, TaskOwner};
 use kgents_records::tasks::Tasks;
-use kgents_registry::registry::Registry;
+use kgents_registry::Registry;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use kgents_classifier_training::{Route, RouteReport, Table, TrainingSet};
 use kgents_codecs::Skill;
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory};
-use kgents_learning::learning::training_set::EXAMPLES_TAUGHT;
+use kgents_learning::training_set::EXAMPLES_TAUGHT;
 use serde::Serialize;
 
 use self::misplaced::misplaced;

@@ -8,7 +8,7 @@ use kgents_engine::deciders::router::{
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_history::{History, Id, Limits};
-use kgents_learning::learning::FeedbackEntry;
+use kgents_learning::FeedbackEntry;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Policy, PolicyDecision, PolicyRequest, Resource};
 use kgents_routing::routing::history_record::{

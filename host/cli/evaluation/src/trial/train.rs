@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use kgents_classifier_training::{Model, Sentences, Table, TrainingSet};
 use kgents_engine::Router;
-use kgents_learning::learning::judge::RouterJudge;
-use kgents_learning::learning::negative_feedback::rejections;
-use kgents_learning::learning::retrain_policy::{is_small, preserves_accuracy};
-use kgents_learning::learning::sentences::Stored;
-use kgents_learning::learning::training_set::{build_from_data_set, build_training_set};
+use kgents_learning::judge::RouterJudge;
+use kgents_learning::negative_feedback::rejections;
+use kgents_learning::retrain_policy::{is_small, preserves_accuracy};
+use kgents_learning::sentences::Stored;
+use kgents_learning::training_set::{build_from_data_set, build_training_set};
 use kgents_routing::model::load;
 use kgents_routing::model::{Overrides, TrainedModel};
 

@@ -6,7 +6,7 @@ use super::*;
 use kgents_codecs::card::Card;
 use kgents_directory::without_successor;
 use kgents_records::store::Store;
-use kgents_registry::registry::{Embedder, Entry as CardEntry, Registry};
+use kgents_registry::{Embedder, Entry as CardEntry, Registry};
 use kgents_types::Payload;
 use parking_lot::Mutex;
 use proptest::prelude::*;

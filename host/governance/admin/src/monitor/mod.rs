@@ -30,7 +30,7 @@ use kgents_proposals::Proposals;
 use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_reflex_host::reflexes::Reflexes;
-use kgents_registry::registry::Registry;
+use kgents_registry::Registry;
 use kgents_status::{Status, StatusCollector, WaitingApprovals};
 use kgents_types::Failure;
 use kgents_types::admin::queries::{EventQuery, ReportQuery};

@@ -16,13 +16,13 @@ use crate::context::AdminContext;
 use kgents_audit::Log;
 use kgents_audit::subjects::Subjects;
 use kgents_config::audit::Audit;
-use kgents_learning::learning::Trainer;
+use kgents_learning::Trainer;
 use kgents_pheromone_store::Pheromones;
-use kgents_push::push::Push;
+use kgents_push::Push;
 use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_reflex_host::reflexes::Reflexes;
-use kgents_registry::registry::Registry;
+use kgents_registry::Registry;
 use kgents_routing::routing::Routing;
 
 pub use service::erasure::{ClusterErasure, ErasureRequest, ErasureResponse};

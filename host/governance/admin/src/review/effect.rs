@@ -5,7 +5,7 @@
 
 use kgents_config::mesh_file::Shipped;
 use kgents_config::resources::{Example, ExamplesSpec, RoutingExamples};
-use kgents_learning::learning::topics::{EXAMPLES_MAX, Topics};
+use kgents_learning::topics::{EXAMPLES_MAX, Topics};
 use kgents_ports::principal::Principal;
 use kgents_proposals::{Kind, Proposal, Review, Target};
 use kgents_types::json::clip;

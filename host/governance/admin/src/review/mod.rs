@@ -29,13 +29,13 @@ use crate::context::AdminContext;
 use kgents_audit::Log;
 use kgents_authorization::PolicyStore;
 use kgents_config::kubernetes::Kubernetes;
-use kgents_learning::learning::Trainer;
+use kgents_learning::Trainer;
 use kgents_ports::Upstream;
 use kgents_records::journal::Journal;
 use kgents_reflex_compiler::Example;
 use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::Registry;
 use kgents_registry::health::Health;
-use kgents_registry::registry::Registry;
 
 pub use replay::{ReplayRequest, Replayed};
 pub use service::{ProposalComment, ReviewService};

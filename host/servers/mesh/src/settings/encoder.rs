@@ -3,7 +3,7 @@
 use crate::Failure;
 use kgents_config::encoder::EncoderFile;
 use kgents_config::{Config, MESH_FILE};
-use kgents_registry::registry::{Embedder, Encode, Endpoint, EndpointError, EndpointSettings};
+use kgents_registry::{Embedder, Encode, Endpoint, EndpointError, EndpointSettings};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ use kgents_codecs::{BuiltinAgentInfo, builtin_card};
 use kgents_directory::Directory;
 use kgents_encoder::{Embedding, Encoder};
 use kgents_records::store::Store;
-use kgents_registry::registry::{Embedder, Registry, Step};
+use kgents_registry::{Embedder, Registry, Step};
 use kgents_routing::routing::CANDIDATES;
 use kgents_search::words::clip;
 use serde::de::DeserializeOwned;

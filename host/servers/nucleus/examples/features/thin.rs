@@ -6,7 +6,7 @@
 use super::{Catalogue, Labelled, query_text, stable_hash};
 use kgents_directory::all_texts;
 use kgents_encoder::{Embedding, Encoder, Pair, Whitening};
-use kgents_registry::registry::{Embedder, Encode, EncodeError};
+use kgents_registry::{Embedder, Encode, EncodeError};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::Write;

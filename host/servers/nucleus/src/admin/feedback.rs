@@ -6,8 +6,8 @@ use super::Admin;
 use kgents_directory::successor;
 use kgents_directory::{Agent, unknown};
 use kgents_exchange::Interaction;
-use kgents_learning::learning::feedback::FeedbackList;
-use kgents_learning::learning::{FeedbackContext, FeedbackEntry};
+use kgents_learning::feedback::FeedbackList;
+use kgents_learning::{FeedbackContext, FeedbackEntry};
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -96,7 +96,7 @@ impl Admin {
             .visible_feedback(principal, &matching)?
             .contains(&false)
         {
-            return Err(kgents_learning::learning::feedback::none(id));
+            return Err(kgents_learning::feedback::none(id));
         }
         if matching.iter().any(|entry| entry.who != principal.svid()) {
             let policy_request = PolicyRequest::new(Action::Overrule, Resource::Mesh);
@@ -105,7 +105,7 @@ impl Admin {
         self.intend(interaction).await?;
         // Nothing was authorized for an unknown ID, so do not pass it on.
         if matching.is_empty() {
-            return Err(kgents_learning::learning::feedback::none(id));
+            return Err(kgents_learning::feedback::none(id));
         }
         let (trainer, id) = (Arc::clone(&self.services.trainer), id.to_owned());
         let removed = blocking(move || trainer.undo(&id)).await?;

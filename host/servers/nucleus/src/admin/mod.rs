@@ -32,17 +32,17 @@ use kgents_codecs::Address;
 use kgents_exchange::{
     ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };
-use kgents_learning::learning::{Decided, Trainer};
+use kgents_learning::{Decided, Trainer};
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::primary::Primary;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Identity, Route};
-use kgents_push::push::Push;
+use kgents_push::Push;
 use kgents_reflex_host::cluster::ClusterActions;
 use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::Registry;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
-use kgents_registry::registry::Registry;
 use kgents_routing::routing::Routing;
 use kgents_types::{Call, Failure, Message, Operation, Payload};
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use kgents_ports::principal::Principal;
 use kgents_ports::successor::Subscription;
 use kgents_ports::task_page::{TaskProgress, task_progress};
 use kgents_ports::{Action, CallContext};
-use kgents_push::push::{Key, identified};
+use kgents_push::{Key, identified};
 use kgents_types::{
     Call, Failure, FailureKind, Message, Operation, Payload, PushCall, PushNotification,
     PushTarget, PushVerb, ResultMetadata, TaskCall,

@@ -7,7 +7,7 @@ use kgents_mcp::version::MODERN;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_registry::registry::Entry;
+use kgents_registry::Entry;
 use kgents_types::resources::{ApiVersion, Kind};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload, Registration, Target};
 use kgents_upstream::dial::{LoginServer, NEEDS_CREDENTIALS};

@@ -9,7 +9,7 @@ use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use kgents_ports::task_page::task_progress;
 use kgents_ports::{Action, InterceptedCall, PolicyRequest, Resource};
-use kgents_push::push::{Deliveries, Key, MayRead, NewTask, Waiting, Watched};
+use kgents_push::{Deliveries, Key, MayRead, NewTask, Waiting, Watched};
 use kgents_types::push::task_event;
 use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall,

@@ -1,7 +1,7 @@
 //! Metrics of the route cache and the trainer, read from their source at each scrape so that
 //! they are never stale.
 
-use kgents_learning::learning::{State, Trainer};
+use kgents_learning::{State, Trainer};
 use kgents_routing::model::ModelSource;
 use kgents_routing::model::TrainedModel;
 use kgents_routing::route_cache::{Counts, RouteCache};

@@ -12,7 +12,7 @@ use kgents_ports::clock::{Clock, SystemClock};
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext, Upstream};
 use kgents_records::store::Store;
-use kgents_registry::registry::{Embedder, Entry, Registry};
+use kgents_registry::{Embedder, Entry, Registry};
 use kgents_types::{FailureKind, McpCall, Message, Operation, Payload};
 use kgents_upstream::Probe;
 use kgents_upstream::dial::{Allow, Rule, Timeouts, UpstreamClient};

@@ -11,7 +11,7 @@ use kgents_engine::deciders::policy::Source;
 use kgents_engine::deciders::router::Decision;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_history::{History, HistoryLine, Limits};
-use kgents_learning::learning::{ExampleFile, Feedback, FeedbackContext, Trainer};
+use kgents_learning::{ExampleFile, Feedback, FeedbackContext, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
 use kgents_ports::ownership::{Holder, TaskOwner};
 use kgents_ports::principal::Principal;
@@ -20,8 +20,7 @@ use kgents_ports::{RouteRequest, Rule};
 use kgents_records::store::Store;
 use kgents_records::store::TaskStore;
 use kgents_records::tasks::Tasks;
-use kgents_registry::registry;
-use kgents_registry::registry::{Embedder, EncodeError, Entry, Registry};
+use kgents_registry::{Embedder, EncodeError, Entry, Registry, Remote};
 use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_routing::route_cache::{Encode, QuantizedVector, RouteCache, Shared, SharedCounts};
 use kgents_routing::routing::history_record::{IneligibleReason, RouteRecord};
@@ -80,14 +79,14 @@ fn world(fallback: Option<&str>) -> World {
     world_with(None, fallback)
 }
 
-fn world_with(encoder: Option<Arc<dyn registry::Encode>>, fallback: Option<&str>) -> World {
+fn world_with(encoder: Option<Arc<dyn kgents_registry::Encode>>, fallback: Option<&str>) -> World {
     world_of(Vec::new(), encoder, fallback)
 }
 
 /// A mesh with these built-in agents.
 fn world_of(
     own: Vec<(String, Card)>,
-    encoder: Option<Arc<dyn registry::Encode>>,
+    encoder: Option<Arc<dyn kgents_registry::Encode>>,
     fallback: Option<&str>,
 ) -> World {
     let dir = tempfile::tempdir().unwrap();
@@ -1170,14 +1169,14 @@ fn a_decision_made_during_training_is_dropped_with_the_old_model() {
 
 /// A bag-of-words encoder that counts its calls.
 #[derive(Default)]
-struct Counting(AtomicUsize, Option<registry::Remote>);
+struct Counting(AtomicUsize, Option<Remote>);
 
-impl registry::Encode for Counting {
+impl kgents_registry::Encode for Counting {
     fn name(&self) -> Option<&str> {
         Some("counting")
     }
 
-    fn remote(&self) -> Option<registry::Remote> {
+    fn remote(&self) -> Option<Remote> {
         self.1
     }
 
@@ -1227,14 +1226,14 @@ fn a_cached_decision_names_its_encoder() {
 /// An endpoint that never responds, with an optional configured name.
 struct Silent(Option<&'static str>);
 
-impl registry::Encode for Silent {
+impl kgents_registry::Encode for Silent {
     fn name(&self) -> Option<&str> {
         self.0
     }
 
-    fn remote(&self) -> Option<registry::Remote> {
+    fn remote(&self) -> Option<Remote> {
         let timeout = Duration::from_millis(1);
-        Some(registry::Remote { timeout, batch: 32 })
+        Some(Remote { timeout, batch: 32 })
     }
 
     fn encode(&self, _: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
@@ -1271,10 +1270,7 @@ fn concurrent_unmatched_queries_make_one_encoder_call() {
 #[test]
 fn training_batches_its_encoder_calls() {
     let (timeout, batch) = (Duration::from_secs(60), 64);
-    let encoder = Arc::new(Counting(
-        0.into(),
-        Some(registry::Remote { timeout, batch }),
-    ));
+    let encoder = Arc::new(Counting(0.into(), Some(Remote { timeout, batch })));
     let world = world_with(Some(encoder.clone()), None);
     let entries = ["soup", "trains", "chess"].map(|name| {
         let mut entry = entry(name, name, name);

@@ -4,7 +4,7 @@ use super::Finding;
 use super::files::Folder;
 use crate::config::encoder::EncoderFile;
 use crate::up::open_endpoint;
-use kgents_registry::registry::Encode;
+use kgents_registry::Encode;
 
 /// Requests a test embedding. Returns `None` if the mesh uses the sentence encoder.
 pub fn endpoint(folder: &Folder) -> Option<Finding> {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kgents_nucleus::nucleus::HISTORY;
+use kgents_nucleus::HISTORY;
 use kgents_records::store::Store;
 
 use super::Finding;

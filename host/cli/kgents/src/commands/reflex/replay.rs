@@ -7,7 +7,7 @@ use kgents_evaluation::reflex_replay::{
     Case, Difference, ReflexReplay, RuleOutcome, replay_reflex,
 };
 use kgents_evaluation::replay::Span;
-use kgents_nucleus::nucleus::HISTORY;
+use kgents_nucleus::HISTORY;
 use kgents_reflex_compiler::examples::ActionView;
 
 use super::build_env::{BuildEnv, failed};

@@ -20,7 +20,7 @@ use kgents_encoder::Encoder;
 use kgents_evaluation::figures::check_routes;
 use kgents_evaluation::lines::{Described, Labelled, check_single, described, labelled};
 use kgents_evaluation::{AllowAll, Error, LINES_MAX, Plan, Tier, TrainingInput, Trial, fleet};
-use kgents_registry::registry::Encode;
+use kgents_registry::Encode;
 use kgents_types::NucleusOperation::{ListAgents, ListFeedback};
 use kgents_types::Payload;
 use serde_json::Value;

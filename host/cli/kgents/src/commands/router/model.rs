@@ -1,6 +1,6 @@
 //! `kgents router model`: shows the active routing model and its metrics.
 
-use kgents_learning::learning::{Calibrated, Report, RouteReport, TierReport};
+use kgents_learning::{Calibrated, Report, RouteReport, TierReport};
 use serde::{Deserialize, Serialize};
 
 use super::{count, share};

@@ -10,11 +10,11 @@ use kgents_codecs::Card;
 use kgents_evaluation::replay::{Replay, ReplayOverrides, Rerouter, Rights, Span, replay, rights};
 use kgents_evaluation::{Error, Plan, Tier, TrainingInput, Trial};
 use kgents_history::Secrets;
-use kgents_learning::learning::Feedback;
-use kgents_nucleus::nucleus::HISTORY;
+use kgents_learning::Feedback;
+use kgents_nucleus::HISTORY;
 use kgents_ports::Policy;
 use kgents_records::store::Store;
-use kgents_registry::registry::{Embedder, Registry};
+use kgents_registry::{Embedder, Registry};
 
 use super::{Progress, count, encoder, failed, from_running_mesh};
 use crate::cli::{ForgetArgs, ReplayArgs};

@@ -4,8 +4,8 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use kgents_learning::learning::ExampleFile;
-use kgents_learning::learning::operator_examples::normalise_example;
+use kgents_learning::ExampleFile;
+use kgents_learning::operator_examples::normalise_example;
 use kgents_types::NucleusOperation::DescribeAgent;
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ mod fake;
 use fake::{Behavior, Fake};
 use kgents_codecs::Card;
 use kgents_records::store::Store;
-use kgents_registry::registry::{
+use kgents_registry::{
     Embedder, Encode, EncodeError, Endpoint, EndpointSettings, Entry, Registry, Step,
 };
 use kgents_types::Payload;

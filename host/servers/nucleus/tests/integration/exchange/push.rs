@@ -204,7 +204,7 @@ fn enable_push(world: &World) {
     let card = kgents_codecs::Card::parse(super::world::json(card)).unwrap();
     world
         .registry
-        .put(vec![kgents_registry::registry::Entry { card, ..entry }])
+        .put(vec![kgents_registry::Entry { card, ..entry }])
         .unwrap();
 }
 

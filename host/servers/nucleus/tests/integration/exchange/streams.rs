@@ -5,7 +5,7 @@ use kgents_audit::DecisionOutcome;
 use kgents_codecs::Card;
 use kgents_exchange::{EventStream, ReplyBody};
 use kgents_ports::Action;
-use kgents_registry::registry::Entry;
+use kgents_registry::Entry;
 use kgents_types::{FailureKind, McpCall, Operation, Payload};
 use std::sync::atomic::Ordering;
 

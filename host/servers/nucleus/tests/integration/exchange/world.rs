@@ -9,7 +9,7 @@ use kgents_budget::{Account, Budget, MESH_ACCOUNT, Window};
 use kgents_codecs::Card;
 use kgents_engine::{Agents, ArtifactFiles, Engine, EngineConfig, Pheromones as Decider, Router};
 use kgents_exchange::{Exchange, InboundCall, Limits, Parts, Reply, ReplyBody};
-use kgents_learning::learning::{Feedback, Trainer};
+use kgents_learning::{Feedback, Trainer};
 use kgents_nucleus::admin::{Admin, Services};
 use kgents_nucleus::builtin_agents;
 use kgents_nucleus::builtin_agents::BuiltinAgents;
@@ -19,8 +19,7 @@ use kgents_ports::Catalog;
 use kgents_ports::clock::Clock;
 use kgents_ports::metrics::Metrics;
 use kgents_push::metrics::PushMetrics;
-use kgents_push::push;
-use kgents_push::push::{Push, PushBackoff};
+use kgents_push::{Push, PushBackoff};
 use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_records::store::TaskStore;
@@ -31,7 +30,7 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::cards;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
-use kgents_registry::registry::{Embedder, Entry, Registry};
+use kgents_registry::{Embedder, Entry, Registry};
 use kgents_routing::route_cache::RouteCache;
 use kgents_routing::routing;
 use kgents_routing::routing::Routing;
@@ -195,7 +194,7 @@ impl World {
             history_config: None,
         }));
         let (mailbox, pushed) = (Arc::new(Mailbox::default()), PushMetrics::default());
-        let signer = push::Signer::open(dir.path(), "mesh.local", clock.clone()).unwrap();
+        let signer = kgents_push::Signer::open(dir.path(), "mesh.local", clock.clone()).unwrap();
         let push = push(&store, &mailbox, &pushed, setup.ask, signer);
         let services = Services {
             subjects: kgents_audit::subjects::Subjects::of(dir.path()),
@@ -336,9 +335,9 @@ fn push(
     mailbox: &Arc<Mailbox>,
     metrics: &PushMetrics,
     ask: Duration,
-    signer: push::Signer,
+    signer: kgents_push::Signer,
 ) -> Arc<Push> {
-    let settings = push::Settings {
+    let settings = kgents_push::Settings {
         trust_domain: "mesh.local".into(),
         reached_at: Some("http://mesh.example/".into()),
         pace: PushBackoff {

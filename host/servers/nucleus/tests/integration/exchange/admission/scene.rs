@@ -12,7 +12,7 @@ use kgents_ports::Identity as _;
 use kgents_ports::delegation::{Amount, Callee, Delegation, Flags, Hop, Role, Settings};
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::principal::{HomeCluster, Principal};
-use kgents_registry::registry::Entry;
+use kgents_registry::Entry;
 use kgents_types::{InferenceApi, InferenceCall, McpCall, Message, Operation, Payload};
 use serde_json::json;
 use std::convert::Infallible;

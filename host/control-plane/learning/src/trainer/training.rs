@@ -1,14 +1,14 @@
 //! One round of the trainer's loop: builds the training set, updates or retrains the model, and
 //! activates the result if it is good enough.
 
-use super::difference::added;
-use super::judge::{RouterJudge, judged};
-use super::operator_examples::Unknown;
-use super::retrain_policy::{RetrainPolicy, Strategy, preserves_accuracy};
-use super::sentences::Stored;
-use super::status::State;
-use super::trainer::Shared;
-use super::training_set::{BuiltTrainingSet, build_training_set};
+use super::Shared;
+use crate::difference::added;
+use crate::judge::{RouterJudge, judged};
+use crate::operator_examples::Unknown;
+use crate::retrain_policy::{RetrainPolicy, Strategy, preserves_accuracy};
+use crate::sentences::Stored;
+use crate::status::State;
+use crate::training_set::{BuiltTrainingSet, build_training_set};
 use kgents_classifier_training::{Error, Model, ROUTES_MAX, Sentences, Table, TrainingSet};
 use kgents_directory::Directory;
 use kgents_engine::LoadModelError;

@@ -148,7 +148,7 @@ mod tests {
     use futures_util::FutureExt;
     use kgents_codecs::card::Card;
     use kgents_records::store::Store;
-    use kgents_registry::registry::{Embedder, Entry, Registry};
+    use kgents_registry::{Embedder, Entry, Registry};
     use kgents_types::Payload;
     use serde_json::{Value, json};
     use std::future::pending;

@@ -95,7 +95,7 @@ impl Nucleus {
         Ok(())
     }
 
-    /// Runs [`Registry::renew`](kgents_registry::registry::Registry::renew) on a blocking thread.
+    /// Runs [`Registry::renew`](kgents_registry::Registry::renew) on a blocking thread.
     pub(super) async fn renew(&self, agent: &Arc<Agent>, card: Card) -> Result<bool, Failure> {
         let (registry, agent) = (Arc::clone(&self.registry), Arc::clone(agent));
         let renewing = tokio::task::spawn_blocking(move || registry.renew(&agent, card));

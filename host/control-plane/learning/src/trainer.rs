@@ -5,6 +5,8 @@
 //! and only by a model that is not worse. While the mesh has only its built-in agents, the first
 //! training waits until something reads the model.
 
+mod training;
+
 use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
 use super::feedback_version::feedback_digest;
@@ -12,12 +14,11 @@ use super::negative_feedback::rejections;
 use super::operator_examples::ExampleFile;
 use super::priority::Priority;
 use super::status::{State, TrainingStatus};
-use super::training::Training;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_classifier_training::{Progress, Report, Table};
 use kgents_directory::Directory;
 use kgents_engine::Router;
-use kgents_registry::registry::Registry;
+use kgents_registry::Registry;
 use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_types::{Failure, FeedbackDraft};
 use parking_lot::Mutex;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use training::Training;
 
 /// Trains in the background. Dropping it joins the thread, which stops at its next call to the
 /// router or the encoder.

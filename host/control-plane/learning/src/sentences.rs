@@ -3,7 +3,7 @@
 
 use kgents_classifier_training::{Sentences, TrainingSet};
 use kgents_encoder::{DIMENSIONS, Quantized};
-use kgents_registry::registry::Embedder;
+use kgents_registry::Embedder;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Texts encoded and stored per batch. A stop request is checked between batches.

@@ -2,7 +2,7 @@
 //! OpenAI API reference, `POST /embeddings`.
 
 use super::fit::{NUMBERS_MAX, fit};
-use crate::registry::encode::EncodeError;
+use crate::encode::EncodeError;
 use kgents_encoder::Embedding;
 use serde::{Deserialize, Serialize};
 

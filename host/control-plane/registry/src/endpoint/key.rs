@@ -1,7 +1,7 @@
 //! Reads the API key of the embeddings endpoint from a file that only its owner may access. The
 //! file is read for each request, since keys are rotated in place. The key is never logged.
 
-use crate::registry::encode::EncodeError;
+use crate::encode::EncodeError;
 use http::HeaderValue;
 use std::fs::File;
 use std::io::Read;

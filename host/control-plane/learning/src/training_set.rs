@@ -396,7 +396,7 @@ mod tests {
     use super::*;
     use kgents_codecs::card::Card;
     use kgents_records::store::Store;
-    use kgents_registry::registry::{Embedder, Entry, Registry};
+    use kgents_registry::{Embedder, Entry, Registry};
     use kgents_types::{Payload, Verdict};
     use serde_json::{Value, json};
 
