@@ -85,7 +85,7 @@ impl Mesh {
                 probe: second,
             },
             accept: 0.8,
-            locality: kgents_routing::routing::Locality::default(),
+            locality: kgents_routing::pipeline::Locality::default(),
             fallback: None,
             strict: false,
             approval_ttl: second,

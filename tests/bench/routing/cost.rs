@@ -9,8 +9,8 @@ use anyhow::{Result, ensure};
 use kgents_engine::deciders::router::Method;
 use kgents_evaluation::Trial;
 use kgents_ports::principal::Principal;
+use kgents_routing::pipeline::{Routing, method_name};
 use kgents_routing::route_cache::ENTRIES;
-use kgents_routing::routing::{Routing, method_name};
 
 use super::TRUST_DOMAIN;
 use super::clinc::Clinc;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kgents_classifier_training::measures::{self, Outcome};
 use kgents_classifier_training::{Calibrated, Report};
 use kgents_engine::deciders::router::Decision;
-use kgents_routing::routing::method_name;
+use kgents_routing::pipeline::method_name;
 use serde::Serialize;
 
 use crate::clock::Times;

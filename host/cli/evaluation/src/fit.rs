@@ -3,7 +3,7 @@
 use kgents_classifier_training::Table;
 use kgents_classifier_training::measures::wilson;
 use kgents_codecs::Card;
-use kgents_routing::routing::RoutingState;
+use kgents_routing::pipeline::RoutingState;
 use serde::Serialize;
 
 use crate::error::Error;

@@ -4,7 +4,7 @@
 //!
 //! Read `kgents-ports` first. This crate opens no socket or file and runs no WebAssembly.
 
-mod exchange;
+mod request_path;
 mod tools;
 
-pub use exchange::*;
+pub use request_path::*;

@@ -60,7 +60,7 @@ pub struct Settings {
     pub accept: f32,
     /// `region`, and the thresholds for other clusters.
     #[serde(default)]
-    pub locality: kgents_routing::routing::Locality,
+    pub locality: kgents_routing::pipeline::Locality,
     /// `fallback`.
     pub fallback: Option<String>,
     /// `audit.strict`.

@@ -1,7 +1,7 @@
 //! Routing: gathers the evidence that the router decider asks for, stage by stage, and never
 //! offers it an agent that the caller may not use.
 //!
-//! [`routing`] is the pipeline and the router port of the exchange, [`route_cache`] the cache
+//! [`pipeline`] is the router port of the exchange, [`route_cache`] the cache
 //! of decisions, and [`model`] the trained classifier.
 //!
 //! Design:
@@ -15,5 +15,5 @@
 
 pub mod examples;
 pub mod model;
+pub mod pipeline;
 pub mod route_cache;
-pub mod routing;

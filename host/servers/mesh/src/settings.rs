@@ -129,8 +129,8 @@ fn reached_at(config: &Config, listen: SocketAddr) -> Option<String> {
     (!listen.ip().is_unspecified()).then(|| format!("http://{listen}"))
 }
 
-fn locality(config: &Config) -> kgents_routing::routing::Locality {
-    kgents_routing::routing::Locality {
+fn locality(config: &Config) -> kgents_routing::pipeline::Locality {
+    kgents_routing::pipeline::Locality {
         region: config
             .mesh
             .region

@@ -61,9 +61,9 @@ use kgents_registry::Registry;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registrar::Registrar;
+use kgents_routing::pipeline;
+use kgents_routing::pipeline::{HistoryConfig, Routing};
 use kgents_routing::route_cache::RouteCache;
-use kgents_routing::routing;
-use kgents_routing::routing::{HistoryConfig, Routing};
 use kgents_upstream::dial::{UpstreamClient, WebhookClient};
 use sessions::Sessions;
 use state::State;
@@ -150,7 +150,7 @@ impl Nucleus {
         let trainer = Arc::new(state.trainer(deciders)?);
         let decisions = state.decisions(&settings.decisions)?;
         let history = history(&settings, &clock, metrics);
-        let mut routing = Routing::new(routing::Parts {
+        let mut routing = Routing::new(pipeline::Parts {
             router: deciders.router.clone(),
             catalog: Arc::clone(&state.catalog) as Arc<dyn Catalog>,
             policy: Arc::clone(&state.policies) as Arc<dyn Policy>,

@@ -9,7 +9,7 @@ use kgents_ports::delegation;
 use kgents_records::store::Retention;
 use kgents_registry::Encode;
 use kgents_registry::cards;
-use kgents_routing::{route_cache as decisions, routing};
+use kgents_routing::{pipeline, route_cache as decisions};
 use kgents_upstream::dial::{Allow, Timeouts};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub struct Settings {
     /// The minimum probability at which routing accepts an agent.
     pub accept: f32,
     /// The region, and the preference for this cluster's agents.
-    pub locality: routing::Locality,
+    pub locality: pipeline::Locality,
     /// The agent for queries that match no other.
     pub fallback: Option<String>,
     /// Whether an intent must be durable in the audit log before the call proceeds. Always so

@@ -18,7 +18,7 @@ use kgents_ports::clock::SystemClock;
 use kgents_ports::delegation::{Delegation, Role};
 use kgents_ports::metrics::Metrics;
 use kgents_ports::{self as ports, FastRandom, SvidIssuer};
-use kgents_routing::routing::{self, Routing};
+use kgents_routing::pipeline::{self, Routing};
 use kgents_upstream::dial::{AgentTransport, Allow, Rule, Timeouts, UpstreamClient};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -85,7 +85,7 @@ impl Wiring {
         let (replica, who) = (&self.outbound.replica, &self.outbound.link.who);
         let [outbound_memory, inbound_memory] = &self.memories;
         let catalog = self.catalog(&settings, outbound_memory, false);
-        let routing = Routing::new(routing::Parts {
+        let routing = Routing::new(pipeline::Parts {
             router: self.router.clone(),
             catalog: catalog.clone(),
             policy: replica.policies.clone(),

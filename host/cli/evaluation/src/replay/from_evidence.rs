@@ -11,10 +11,10 @@ use crate::error::Error;
 use kgents_engine::deciders::router::{
     Classified, Decision, Evidence, Method, Question, Rung, Step,
 };
-use kgents_routing::routing::history_record::{
+use kgents_routing::pipeline::history_record::{
     IneligibleReason, RouteRecord, agents, is_named, policies,
 };
-use kgents_routing::routing::{CANDIDATES, method_name};
+use kgents_routing::pipeline::{CANDIDATES, method_name};
 use std::collections::BTreeSet;
 
 /// The length that is assumed for a text if its record has none.

@@ -22,7 +22,7 @@ pub use rights::Rights;
 use crate::error::Error;
 use crate::progress::{ProgressSink, Step};
 use kgents_history::{HistoryLine as Line, Secrets};
-use kgents_routing::routing::history_record::RouteRecord;
+use kgents_routing::pipeline::history_record::RouteRecord;
 use std::path::Path;
 use tally::Tally;
 

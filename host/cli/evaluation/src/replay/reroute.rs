@@ -9,7 +9,7 @@ use super::tally::PendingQuestion;
 use crate::error::Error;
 use crate::trial::{Question, Trial};
 use kgents_ports::Rule;
-use kgents_routing::routing::method_name;
+use kgents_routing::pipeline::method_name;
 
 /// Two trials that differ only in the settings under test.
 pub struct Rerouter {

@@ -7,7 +7,7 @@ use kgents_ports::principal::Principal;
 use kgents_ports::{Policy, PolicyRequest, Resource};
 use kgents_records::store::Store;
 use kgents_registry::{Embedder, Registry};
-use kgents_routing::routing::NEEDED;
+use kgents_routing::pipeline::NEEDED;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use super::report::{Difference, Open, Replay, RouteOutcome, Undetermined};
 use kgents_audit::timestamp;
 use kgents_engine::deciders::router::Ruled;
 use kgents_history::{Again, Id, Sealed};
-use kgents_routing::routing::history_record::RouteRecord;
+use kgents_routing::pipeline::history_record::RouteRecord;
 use std::collections::{BTreeMap, HashMap};
 
 /// Scale for rounding probabilities to four decimals.

@@ -11,7 +11,7 @@ use kgents_history::{History, Id, Limits};
 use kgents_learning::FeedbackEntry;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Policy, PolicyDecision, PolicyRequest, Resource};
-use kgents_routing::routing::history_record::{
+use kgents_routing::pipeline::history_record::{
     EvidenceWithoutAgent, IneligibleReason, Revisions, RouteOutcome,
 };
 use kgents_types::{Failure, Verdict};

@@ -20,8 +20,8 @@ use kgents_ports::{RouteRequest, Rule};
 use kgents_records::store::TaskStore;
 use kgents_records::tasks::Tasks;
 use kgents_registry::{Encode, EncodeError};
+use kgents_routing::pipeline::{Parts, Routed, Routing, RoutingState};
 use kgents_routing::route_cache::{Encode as Directions, QuantizedVector, RouteCache};
-use kgents_routing::routing::{Parts, Routed, Routing, RoutingState};
 
 use self::train::learn;
 use crate::clock::{Timed, Times};

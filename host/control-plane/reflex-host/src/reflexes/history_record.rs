@@ -6,7 +6,7 @@
 
 use kgents_engine::reflexes::{Change, Request};
 use kgents_history::{Id, Record, Sealed, Writer};
-use kgents_routing::routing::HistoryConfig;
+use kgents_routing::pipeline::HistoryConfig;
 use serde::{Deserialize, Serialize};
 
 /// A request before routing.

@@ -58,7 +58,7 @@ use kgents_records::store;
 use kgents_records::store::Store;
 use kgents_registry::Registry;
 use kgents_registry::health::Health;
-use kgents_routing::routing::HistoryConfig;
+use kgents_routing::pipeline::HistoryConfig;
 use outbox::Outbox;
 use parking_lot::{Mutex, RwLock};
 use request_filters::RequestFilters;

@@ -23,7 +23,7 @@ use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
-use kgents_routing::routing::Routing;
+use kgents_routing::pipeline::Routing;
 
 pub use service::erasure::{ClusterErasure, ErasureRequest, ErasureResponse};
 pub use service::{Hold, HoldList, NewHold, Retention};

@@ -25,7 +25,7 @@ use kgents_directory::Directory;
 use kgents_encoder::{Embedding, Encoder};
 use kgents_records::store::Store;
 use kgents_registry::{Embedder, Registry, Step};
-use kgents_routing::routing::CANDIDATES;
+use kgents_routing::pipeline::CANDIDATES;
 use kgents_search::words::clip;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

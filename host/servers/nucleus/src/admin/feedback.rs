@@ -11,7 +11,7 @@ use kgents_learning::{FeedbackContext, FeedbackEntry};
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_routing::routing::NEEDED;
+use kgents_routing::pipeline::NEEDED;
 use kgents_types::{Failure, FeedbackDraft, Payload};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use super::Admin;
 use kgents_engine::deciders::agents::Outcome;
 use kgents_ports::RouteRequest;
 use kgents_ports::principal::Principal;
-use kgents_routing::routing::{NamedSkill, Routed};
+use kgents_routing::pipeline::{NamedSkill, Routed};
 use kgents_types::Failure;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -43,7 +43,7 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
-use kgents_routing::routing::Routing;
+use kgents_routing::pipeline::Routing;
 use kgents_types::{Call, Failure, Message, Operation, Payload};
 use std::sync::Arc;
 

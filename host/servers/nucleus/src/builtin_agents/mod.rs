@@ -15,7 +15,7 @@ use kgents_engine::deciders::agents::{
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Catalog, Policy, PolicyRequest, Resource};
 use kgents_records::journal::{Changed, Journal, Unchanged};
-use kgents_routing::routing::Routed;
+use kgents_routing::pipeline::Routed;
 use kgents_types::{Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
 

@@ -53,7 +53,7 @@ fn start(dir: &Path) -> Nucleus {
             probe: Duration::from_secs(5),
         },
         accept: 0.8,
-        locality: kgents_routing::routing::Locality::default(),
+        locality: kgents_routing::pipeline::Locality::default(),
         fallback: None,
         owner_retention: kgents_records::store::Retention {
             owners: Duration::MAX,

@@ -9,7 +9,7 @@ use kgents_learning::FeedbackEntry;
 use kgents_learning::feedback::FeedbackList;
 use kgents_pheromone_store::{PheromoneList, ShownPheromone};
 use kgents_reflex_host::reflexes::{ForgottenReflex, ReflexDetail, ReflexList};
-use kgents_routing::routing::ShownDecision;
+use kgents_routing::pipeline::ShownDecision;
 use kgents_types::FailureKind::{Denied, InvalidParams, Refused};
 use kgents_types::admin::queries::Parameter;
 use kgents_types::{FeedbackDraft, NucleusOperation, PheromoneDraft, Registration};

@@ -31,9 +31,9 @@ use kgents_registry::cards;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::{Embedder, Entry, Registry};
+use kgents_routing::pipeline;
+use kgents_routing::pipeline::Routing;
 use kgents_routing::route_cache::RouteCache;
-use kgents_routing::routing;
-use kgents_routing::routing::Routing;
 use kgents_types::{Call, Failure, Message, Operation, Payload, RouteCall, Target, TaskCall};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -367,7 +367,7 @@ fn routing(
     trainer: &Arc<Trainer>,
 ) -> Arc<Routing> {
     let directory = catalog.directory();
-    Arc::new(Routing::new(routing::Parts {
+    Arc::new(Routing::new(pipeline::Parts {
         router: DECIDERS.router.clone(),
         catalog: catalog.clone(),
         policy: policy.clone(),

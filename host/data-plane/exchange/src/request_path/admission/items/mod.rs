@@ -1,0 +1,341 @@
+//! Authorizes the tool, prompt or resource that a request asks of an MCP server.
+//!
+//! Every path to a tool ends here, after the server itself is authorized. Requests pass unchanged
+//! unless the server is pinned or a policy in scope reads the call.
+
+mod checked_item;
+mod message;
+mod params;
+
+use super::policy::{denied, denied_caller};
+use super::target::message_of;
+use crate::request_path::{Exchange, Interaction, Refusal};
+use crate::tools::arguments::misspelt_field;
+use crate::tools::{Tool, Tools};
+use kgents_directory::Agent;
+use kgents_mcp::Object;
+use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyRequest, bug};
+use kgents_types::{Call, Failure, FailureKind, McpCall, Operation};
+use params::{
+    checked_arguments, checked_prompt_arguments, has_relative_path, items, recorded,
+    without_secrets,
+};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a call waits for a server's list of tools.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Methods that use no particular tool, prompt or resource.
+const ITEMLESS: [&str; 9] = [
+    "ping",
+    "server/discover",
+    "tools/list",
+    "prompts/list",
+    "resources/list",
+    "resources/templates/list",
+    "tasks/get",
+    "tasks/update",
+    "tasks/cancel",
+];
+
+/// The result of a check that did not refuse the request.
+#[derive(Default)]
+pub(super) struct Checked {
+    /// The tool that it calls, if the mesh knows its definition.
+    pub tool: Option<Arc<Tool>>,
+    /// The tools, prompts or resources that were authorized.
+    pub items: Vec<Arc<Item>>,
+    /// Whether it only reads or watches, and so never waits for approval.
+    pub is_passive: bool,
+    /// Set if the check needs the tool's definition, and this process does not know it.
+    pub unknown_tool: Option<Box<Failure>>,
+}
+
+impl Exchange {
+    /// Authorizes what a call asks of `agent`. Also returns the call to forward instead, if any.
+    pub(super) async fn check_items(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        agent: &Agent,
+        call: &Call,
+    ) -> Result<(Checked, Option<Call>), Refusal> {
+        // Boxed, so that they do not enlarge the future of every message.
+        let checked = match (&call.operation, message_of(call)) {
+            (Operation::Mcp(request), _) => {
+                let checking = self.check_request(interaction, principal, agent, request);
+                Box::pin(checking).await.map(|checked| (checked, None))
+            }
+            (_, Some(message)) if agent.card.is_server() => {
+                Box::pin(self.check_message(interaction, principal, agent, call, message)).await
+            }
+            (_, Some(message)) => {
+                let is_on_card =
+                    |id: &String| agent.card.skills.iter().any(|skill| skill.id == *id);
+                interaction.context.action.skill = message.skill.clone().filter(is_on_card);
+                Ok((Checked::default(), None))
+            }
+            _ => Err(bug()),
+        };
+        checked.map_err(Refusal::not_forwarded)
+    }
+
+    /// The known tools of a server; `None` until they have been listed.
+    pub(crate) fn tools(&self, server: &Agent) -> Option<Arc<Tools>> {
+        let exists = |name: &str| self.catalog.directory().agent(name).is_some();
+        Some(
+            self.0
+                .tools
+                .of(&server.name, self.upstream.offer(server)?, exists),
+        )
+    }
+
+    fn tool(&self, server: &Agent, name: &str) -> Option<Arc<Tool>> {
+        self.tools(server)?.get(name).cloned()
+    }
+
+    /// Lists a server's tools again, since the wanted one may be new.
+    async fn refresh_tools(&self, server: &Agent) -> Result<(), Failure> {
+        let is_known = self.tools(server).is_some();
+        if is_known && !self.0.tools.may_refresh(&server.name, Instant::now()) {
+            return Ok(());
+        }
+        // Each new leader starts the program again, which can take long.
+        let timeout = match !is_known && server.card.program.is_some() {
+            true => self.limits.answer,
+            false => REFRESH_TIMEOUT,
+        };
+        match tokio::time::timeout(timeout, self.upstream.read_offer(server)).await {
+            Ok(Err(failure)) if !is_known && failure.kind == FailureKind::Unreachable => {
+                Err(failure.undelivered())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Names the item of an MCP request in the audit event, also if the request is refused later.
+    pub(crate) fn note_item(interaction: &mut Interaction, request: &McpCall) {
+        let text =
+            |name| serde_json::from_slice::<String>(request.params.member(name)?.as_bytes()).ok();
+        let action = &mut interaction.context.action;
+        match request.method.as_str() {
+            "tools/call" => action.tool = text("name").map(|name| recorded(&name)),
+            "prompts/get" => action.prompt = text("name").map(|name| recorded(&name)),
+            "resources/read" => {
+                action.resource = text("uri").map(|uri| recorded(&without_secrets(&uri)))
+            }
+            _ => {}
+        }
+    }
+
+    /// Authorizes the items of an MCP request.
+    async fn check_request(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        server: &Agent,
+        request: &McpCall,
+    ) -> Result<Checked, Failure> {
+        let is_governed = is_governed(interaction, server);
+        if ITEMLESS.contains(&request.method.as_str()) {
+            return Ok(Checked {
+                is_passive: true,
+                ..Checked::default()
+            });
+        }
+        let invalid = |message: String| Failure::new(FailureKind::InvalidParams, message);
+        let params: Object = serde_json::from_slice(request.params.as_bytes())
+            .map_err(|error| invalid(format!("`params`: {error}")))?;
+        if let Some(key) = misspelt_field(&params).filter(|_| is_governed) {
+            return Err(invalid(format!(
+                "`params` has the unknown field `{key:.64}`"
+            )));
+        }
+        let arguments = params
+            .get("arguments")
+            .map(|raw| raw.get())
+            .filter(|text| *text != "null");
+        let arguments = arguments.unwrap_or("{}");
+        if request.acts() {
+            let name = params.text("name").unwrap_or_default();
+            return self
+                .check_tool(interaction, principal, server, &name, Some(arguments))
+                .await;
+        }
+        // These may name several items, and nobody could wait for their approval.
+        let is_passive = request.listens() || request.method == "completion/complete";
+        let mut permitted = Vec::new();
+        for mut item in items(request, &params) {
+            if is_governed {
+                self.authorize_item(interaction, principal, server, &item)?;
+            }
+            if let Item::Prompt {
+                arguments: checked, ..
+            } = &mut item
+                && !is_passive
+                && depends_on(interaction) == DependsOn::Arguments
+            {
+                let on_name = interaction.context.judgement.as_ref();
+                *checked = Some(checked_prompt_arguments(arguments, on_name)?);
+                self.authorize_item(interaction, principal, server, &item)?;
+            }
+            if is_passive && needs_approval(interaction) {
+                let message = "this needs approval, so it cannot be watched or completed";
+                return Err(Failure::new(FailureKind::Denied, message).fact(REFUSED_ITEM, ""));
+            }
+            permitted.push(Arc::new(item));
+        }
+        Ok(Checked {
+            items: permitted,
+            is_passive,
+            ..Checked::default()
+        })
+    }
+
+    /// Authorizes a tool, and then its arguments if they are given.
+    async fn check_tool(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        server: &Agent,
+        name: &str,
+        arguments: Option<&str>,
+    ) -> Result<Checked, Failure> {
+        let mut tool = self.tool(server, name);
+        if !is_governed(interaction, server) {
+            // A policy that is added while the call runs still needs its item.
+            let unknown = || Item::Tool {
+                name: name.to_owned(),
+                annotations: Annotations::default(),
+                arguments: None,
+            };
+            let items = vec![Arc::new(tool.as_deref().map_or_else(unknown, Tool::item))];
+            return Ok(Checked {
+                tool,
+                items,
+                ..Checked::default()
+            });
+        }
+        if tool.is_none() {
+            self.refresh_tools(server).await?;
+            tool = self.tool(server, name);
+        }
+        // A lenient server might take an unknown name for that of a forbidden tool.
+        let Some(tool) = tool else {
+            return Ok(Checked {
+                unknown_tool: Some(Box::new(self.unknown_tool(server, name))),
+                ..Checked::default()
+            });
+        };
+        let mut item = tool.item();
+        self.authorize_item(interaction, principal, server, &item)?;
+        if let Some(given) = arguments.filter(|_| depends_on(interaction) == DependsOn::Arguments) {
+            let checked = checked_arguments(&tool, given, interaction.context.judgement.as_ref())?;
+            if let Item::Tool { arguments, .. } = &mut item {
+                *arguments = Some(checked);
+            }
+            self.authorize_item(interaction, principal, server, &item)?;
+        }
+        Ok(Checked {
+            tool: Some(tool),
+            items: vec![Arc::new(item)],
+            ..Checked::default()
+        })
+    }
+
+    pub(crate) fn unknown_tool(&self, server: &Agent, name: &str) -> Failure {
+        if self.tools(server).is_none() {
+            let message = format!("the tools of `{}` are not known yet", server.name);
+            return Failure::new(FailureKind::Unavailable, message)
+                .hint("try again shortly")
+                .undelivered();
+        }
+        let failure = Failure::new(
+            FailureKind::InvalidParams,
+            format!("unknown tool `{}`", recorded(name)),
+        );
+        match server.card.is_pinned() {
+            true => failure.hint(
+                "a new or changed tool of this server needs approval: kgents approvals list --all",
+            ),
+            false => failure,
+        }
+    }
+
+    fn authorize_item(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        server: &Agent,
+        item: &Item,
+    ) -> Result<(), Failure> {
+        if self.judge(
+            interaction,
+            principal,
+            PolicyRequest::for_item(server, item),
+        )? {
+            return Ok(());
+        }
+        let decision = interaction.context.judgement.as_ref();
+        let mut failure = denied(principal, Action::Invoke, &server.name, decision);
+        let (what, fact, name) = match item {
+            Item::Tool { name, .. } => ("call the tool", REFUSED_TOOL, recorded(name)),
+            Item::Prompt { name, .. } => ("get the prompt", REFUSED_ITEM, recorded(name)),
+            Item::Resource { uri } => ("read the resource", REFUSED_ITEM, recorded(uri)),
+            Item::AnyResource | Item::Other => (
+                "use the method",
+                REFUSED_ITEM,
+                interaction.context.method.to_owned(),
+            ),
+        };
+        let how = match item {
+            Item::Tool {
+                arguments: Some(_), ..
+            }
+            | Item::Prompt {
+                arguments: Some(_), ..
+            } => " with these arguments",
+            _ => "",
+        };
+        failure.message = format!(
+            "{} may not {what} `{name}` of `{}`{how}",
+            denied_caller(principal, decision),
+            server.name
+        );
+        if decision.is_some_and(|decision| &*decision.policy == "policy-error") {
+            failure = failure.hint("a policy reads an argument that is missing or has another type; the mesh's log names it");
+        } else if has_relative_path(item) {
+            failure = failure.hint(
+                "policies can judge only absolute paths; if a path is relative, give it in full",
+            );
+        } else if decision.is_some_and(|decision| !decision.is_forbidden()) {
+            failure = failure.hint("no policy permits it; an operator can run kgents access grant");
+        }
+        Err(failure.fact(fact, name))
+    }
+}
+
+fn depends_on(interaction: &Interaction) -> DependsOn {
+    interaction
+        .context
+        .judgement
+        .as_ref()
+        .map(|decision| decision.depends_on)
+        .unwrap_or_default()
+}
+
+/// Whether the latest policy decision holds the call for approval.
+pub(crate) fn needs_approval(interaction: &Interaction) -> bool {
+    interaction
+        .context
+        .judgement
+        .as_ref()
+        .is_some_and(|decision| decision.approval.is_some())
+}
+
+/// Whether the request's item must be checked. The server's own authorization must precede this.
+pub(crate) fn is_governed(interaction: &Interaction, server: &Agent) -> bool {
+    depends_on(interaction) != DependsOn::Agent || server.card.is_pinned()
+}

@@ -1,0 +1,111 @@
+//! Records the data class, purpose and subject that requests and cards declare.
+
+use crate::request_path::operation_facts::input;
+use crate::request_path::{AuditContext, Exchange};
+use kgents_audit::Processing;
+use kgents_codecs::card::declarations::{
+    DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_RULE, is_subject,
+};
+use kgents_directory::Agent;
+use kgents_ports::principal::Principal;
+use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER, is_label};
+
+const PURPOSE_HEADER: &str = "x-kgents-purpose";
+
+pub(crate) fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
+    call.headers
+        .iter()
+        .find(|(known, _)| known == name)
+        .map(|(_, value)| value.as_str())
+}
+
+/// Attaches the data class and subject that the request declares to the principal.
+pub(crate) fn with_data_class(principal: Principal, call: &Call) -> Result<Principal, Failure> {
+    let is_invalid = |name: &&str| header(call, name).is_some_and(|value| !is_label(value));
+    if let Some(name) = [DATA_CLASS_HEADER, PURPOSE_HEADER]
+        .into_iter()
+        .find(is_invalid)
+    {
+        return Err(Failure::new(
+            FailureKind::InvalidParams,
+            format!("`{name}` must be one RFC 1123 label"),
+        )
+        .hint("use lower-case letters, digits and `-`, for example `eu-personal`"));
+    }
+    let principal = match header(call, SUBJECT_HEADER) {
+        Some(subject) if is_subject(subject) => principal.about(subject),
+        Some(_) => {
+            let message = format!("`{SUBJECT_HEADER}` {SUBJECT_RULE}");
+            return Err(Failure::new(FailureKind::InvalidParams, message));
+        }
+        None => principal,
+    };
+    Ok(header(call, DATA_CLASS_HEADER)
+        .into_iter()
+        .fold(principal, Principal::declaring))
+}
+
+pub(crate) fn purpose(call: &Call) -> Option<String> {
+    header(call, PURPOSE_HEADER)
+        .filter(|value| is_label(value))
+        .map(str::to_owned)
+}
+
+impl Exchange {
+    /// Records that the request is sent to `agent`, with its data class, purpose and regions.
+    pub(crate) fn note_sent(
+        &self,
+        processing: &mut Processing,
+        principal: &Principal,
+        agent: &Agent,
+    ) {
+        let (home, label) = (principal.home_cluster(), |name| {
+            agent.card.labels.get(name).cloned()
+        });
+        *processing = Processing {
+            data_class: processing
+                .data_class
+                .take()
+                .or_else(|| label(DATA_CLASS_LABEL)),
+            purpose: processing.purpose.take().or_else(|| label(PURPOSE_LABEL)),
+            from_region: home.map_or(&self.region, |home| &home.region).clone(),
+            to_region: if agent.is_remote() {
+                &agent.region
+            } else {
+                &self.region
+            }
+            .clone(),
+            to_cluster: agent.is_remote().then(|| agent.cluster.to_string()),
+            sent: true,
+            tokens: None,
+            ..std::mem::take(processing)
+        };
+    }
+
+    /// Pseudonymizes the event with the data subject's key. A sidecar has no such keys, so it
+    /// records no hash of the input.
+    pub(crate) async fn note_subject(
+        &self,
+        audit_context: &mut AuditContext,
+        subject: &str,
+        call: &Call,
+    ) -> Result<(), Failure> {
+        audit_context.input_hash = self.audit.input_hash(&[]);
+        if let Some(subjects) = self.control.subjects().cloned() {
+            let subject = subject.trim().to_owned();
+            let key = kgents_ports::blocking(move || {
+                subjects.get_or_create(&subject).map_err(|error| {
+                    tracing::error!(%error, "cannot open the key of a data subject");
+                    Failure::new(
+                        FailureKind::Unavailable,
+                        "cannot open the key of the data subject",
+                    )
+                })
+            });
+            let key = key.await?;
+            audit_context.processing.subject = Some(key.pseudonym());
+            audit_context.input_hash = key.input_hash(input(&call.operation));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! Authenticates the caller of a request, finds its chain, and opens its interaction.
+
+pub(crate) mod chain;
+pub(crate) mod declared;
+pub(crate) mod follow_up;
+pub(crate) mod shared_session;
+mod unauthenticated;
+pub(crate) mod unauthenticated_limit;
+
+use crate::request_path::dispatch::Performed;
+use crate::request_path::response::reauthorize::Credential;
+use crate::request_path::{
+    AuditContext, Exchange, InboundCall, Interaction, Peer, Reauthorization, Reply, input,
+};
+use kgents_codecs::Address;
+use kgents_ports::delegation::Hop;
+use kgents_ports::lineage::Lineage;
+use kgents_ports::principal::Principal;
+use kgents_types::{Call, Failure, FailureKind, Operation};
+use std::sync::Arc;
+use tracing::Instrument;
+
+impl Exchange {
+    /// Authenticates the caller, and then serves or refuses its request.
+    pub(super) async fn authenticate(&self, inbound: InboundCall) -> Reply {
+        let InboundCall {
+            call,
+            token,
+            peer,
+            base_url,
+        } = inbound;
+        if let Some(public) = call
+            .as_ref()
+            .ok()
+            .and_then(|call| self.control.public(call, &base_url))
+        {
+            return Reply::plain(Ok(public));
+        }
+        let identified = {
+            let _span = tracing::debug_span!("identity.verify").entered();
+            match call.as_ref().map(|call| &call.operation) {
+                // A push notification acts as the task's owner, for that task only.
+                Ok(Operation::Notify(notice)) => self
+                    .control
+                    .webhook_owner(&notice.secret)
+                    .ok_or_else(unknown_webhook),
+                _ => self.identify(peer.as_ref(), token.as_deref()),
+            }
+        };
+        let identified = match &call {
+            Ok(call) => identified.and_then(|principal| declared::with_data_class(principal, call)),
+            Err(_) => identified,
+        };
+        match (&call, identified) {
+            (Ok(call), Ok(principal)) => {
+                let caller_event = peer.as_ref().and_then(|peer| peer.event.clone());
+                let credential = Credential {
+                    peer,
+                    token,
+                    ..Credential::default()
+                };
+                let lineage = Lineage::default();
+                self.start_interaction(
+                    principal,
+                    credential,
+                    call,
+                    lineage,
+                    caller_event,
+                    &base_url,
+                )
+                .await
+            }
+            (Ok(call), Err(failure)) => {
+                // Boxed, so that it does not enlarge every call's future.
+                Box::pin(self.refuse_unauthenticated(call, failure, self.clock.now_ms())).await
+            }
+            // An unauthenticated caller gets the authentication failure, not the decoding one.
+            (Err(_), Err(failure)) => self.refuse(failure),
+            (Err(failure), Ok(_)) => self.refuse(failure.clone()),
+        }
+    }
+
+    /// Authenticates the caller by its connection's certificate, or else by its token.
+    pub fn identify(&self, peer: Option<&Peer>, token: Option<&str>) -> Result<Principal, Failure> {
+        match peer {
+            Some(peer) => peer.revocation.check().map(|()| peer.who.clone()),
+            None => self.identity.identify(token, self.clock.now_ms()),
+        }
+    }
+
+    /// Serves a request from a caller that is already authenticated.
+    pub async fn open_interaction(
+        &self,
+        principal: Principal,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
+        self.open(principal, Credential::default(), call, lineage, base_url)
+            .await
+    }
+
+    /// Like [`Self::open_interaction`], for a call that has waited for approval with its chain.
+    pub(super) async fn resume(
+        &self,
+        principal: Principal,
+        resumed: Option<Arc<Hop>>,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
+        let credential = Credential {
+            resumed,
+            is_resumed: true,
+            ..Credential::default()
+        };
+        self.open(principal, credential, call, lineage, base_url)
+            .await
+    }
+
+    async fn open(
+        &self,
+        principal: Principal,
+        credential: Credential,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
+        if let Err(failure) = self.check_api_key(&principal) {
+            let now_ms = self.clock.now_ms();
+            // Boxed, so that it does not enlarge every call's future.
+            return Box::pin(self.refuse_unauthenticated(call, failure, now_ms)).await;
+        }
+        self.start_interaction(principal, credential, call, lineage, None, base_url)
+            .await
+    }
+
+    async fn start_interaction(
+        &self,
+        principal: Principal,
+        credential: Credential,
+        call: &Call,
+        lineage: Lineage,
+        caller_event: Option<String>,
+        base_url: &Address,
+    ) -> Reply {
+        let (mut hop, mut presented) = self.find_chain(&principal, &credential, call).await;
+        let (caller, declaring) = self.inherit(principal, call, &mut presented);
+        let call = declaring.as_deref().unwrap_or(call);
+        let constrained = self.constrain(&mut hop, &caller, call);
+        let principal = self.acting(caller.clone(), &hop);
+        let mut interaction = self.begin(&principal, call);
+        (
+            interaction.context.lineage,
+            interaction.context.caller_event,
+        ) = (lineage, caller_event);
+        self.join(&mut interaction.context, (hop, caller), presented);
+        let mut ready = self
+            .check_arrival(&mut interaction, credential, call)
+            .and(constrained);
+        let span = interaction.context.log_span();
+        if let Some(subject) = principal.subject() {
+            ready = ready.and(
+                self.note_subject(&mut interaction.context, subject, call)
+                    .await,
+            );
+        }
+        if let Err(failure) = ready {
+            return interaction.finish(Err(failure)).await;
+        }
+        if let Operation::Infer(request) = &call.operation
+            && !self.control.performs_all(self, &interaction.context, call)
+            && let Some(inference) = self.control.inference()
+        {
+            return inference
+                .serve(interaction, principal, call, request)
+                .instrument(span)
+                .await;
+        }
+        let performing = self.enforce_deadline(&mut interaction, call, base_url);
+        match performing.instrument(span).await {
+            Performed::Reply(reply) => reply,
+            Performed::Events(events) => self.relay(interaction, events, call),
+        }
+    }
+
+    fn begin(&self, principal: &Principal, call: &Call) -> Interaction {
+        let input_hash = self.audit.input_hash(input(&call.operation));
+        let (who, now_ms) = (Some(principal.clone()), self.clock.now_ms());
+        let context = AuditContext::open(call, who, input_hash, now_ms, self.random.as_ref());
+        Interaction::begin(self, context)
+    }
+
+    /// Gives a new interaction its credential. Fails if its session is stale, or its chain is refused.
+    fn check_arrival(
+        &self,
+        interaction: &mut Interaction,
+        credential: Credential,
+        call: &Call,
+    ) -> Result<(), Failure> {
+        if let Some(activity) = &mut interaction.context.activity
+            && let Some(forwarded) = (credential.peer.as_ref()).and_then(|it| it.activity.as_ref())
+        {
+            activity.clone_from(forwarded);
+        }
+        interaction.is_resumed = credential.is_resumed;
+        let ready = match credential.is_stale {
+            true => Err(interaction.refuse(shared_session::refusal(call))),
+            false => Ok(()),
+        };
+        interaction.reauthorization =
+            Reauthorization::of(self, &interaction.context, call, credential);
+        match self.check_arriving_chain(&interaction.context) {
+            Ok(()) => ready,
+            Err(refusal) => Err(interaction.refuse(refusal)),
+        }
+    }
+}
+
+/// The failure for a push notification whose secret matches no task.
+pub fn unknown_webhook() -> Failure {
+    let message = "unknown notification URL";
+    Failure::new(FailureKind::Unauthenticated, message).hint(
+        "a notification URL is valid for one task, and only while that task has a push \
+             notification config",
+    )
+}

@@ -1,0 +1,41 @@
+//! Refuses requests that cannot be decoded or authenticated.
+
+use crate::request_path::{AuditContext, Exchange, Interaction, Reply};
+use kgents_types::{Call, Failure};
+use tokio::time::Instant;
+
+use crate::request_path::operation_facts::input;
+use kgents_ports::metrics::Refused;
+use kgents_ports::principal::API_KEY_FACT;
+
+impl Exchange {
+    /// Counts a request without auditing it.
+    pub(crate) fn refuse(&self, failure: Failure) -> Reply {
+        let code = failure.kind.code();
+        self.metrics.refused.get_or_create(&Refused { code }).inc();
+        Reply::plain(Err(failure))
+    }
+
+    /// Refuses an unauthenticated caller, with an audit event up to a rate.
+    pub(crate) async fn refuse_unauthenticated(
+        &self,
+        call: &Call,
+        failure: Failure,
+        now_ms: u64,
+    ) -> Reply {
+        let Some(left_out) = self.0.unauthenticated_limit.record(Instant::now()) else {
+            return self.refuse(failure);
+        };
+        let input_hash = self.audit.input_hash(input(&call.operation));
+        let mut audit_context =
+            AuditContext::open(call, None, input_hash, now_ms, self.random.as_ref());
+        let api_key = failure
+            .metadata
+            .iter()
+            .find(|(name, _)| name == API_KEY_FACT);
+        audit_context.api_key = api_key.map(|(_, id)| id.clone());
+        let mut interaction = Interaction::begin(self, audit_context);
+        interaction.context.left_out = left_out;
+        interaction.finish(Err(failure)).await
+    }
+}

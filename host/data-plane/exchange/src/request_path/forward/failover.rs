@@ -1,0 +1,130 @@
+//! Fails over a routed message that could not be delivered. It is retried on the agent's twins:
+//! agents of the same name in other clusters.
+//!
+//! Each attempt is an interaction of its own, with its own policy decision, reservation and audit
+//! event. All attempts share one trace id and one deadline.
+
+use crate::request_path::admission::target::AgentCall;
+use crate::request_path::{AuditContext, Done, Exchange, Interaction};
+use kgents_directory::{Agent, Status};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource, Route};
+use kgents_types::{Call, Failure, FailureKind, Message};
+use std::sync::Arc;
+
+/// The maximum number of twins tried per message. It bounds the retry load during an outage.
+const TWINS_MAX: usize = 3;
+const METHOD: &str = "federated";
+const DEGRADED: &str =
+    "the chosen agent cannot be reached, so its twin in another cluster took over";
+
+/// Whether a twin may get this message. A twin has none of the agent's tasks or conversations.
+pub(crate) fn applies(route: &Route, message: &Message, failure: &Failure) -> bool {
+    !route.is_pinned
+        && message.context_id.is_none()
+        && message.reference_task_ids.is_empty()
+        && is_outage(failure)
+}
+
+/// Whether the agent was down and provably received nothing. A refusal is not an outage.
+const fn is_outage(failure: &Failure) -> bool {
+    failure.is_undelivered
+        && matches!(
+            failure.kind,
+            FailureKind::Unreachable | FailureKind::Unavailable | FailureKind::TimedOut
+        )
+}
+
+impl Exchange {
+    /// Tries the twins of the route's agent in turn. Returns the last attempt's result, and leaves
+    /// that attempt in `interaction`.
+    pub(crate) async fn fail_over(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &Call,
+        message: &Message,
+        mut route: Route,
+        mut failure: Failure,
+    ) -> Result<Done, Failure> {
+        let Some(agent) = route.agent.take() else {
+            return Err(failure);
+        };
+        (route.method, route.degraded) = (METHOD, Some(DEGRADED));
+        for twin in self.twins(principal, &agent)? {
+            failure = interaction.fail_response_rules(failure);
+            interaction.fail(&failure)?;
+            *interaction = self.next_attempt(interaction, call);
+            if let Some(subject) = principal.subject() {
+                self.note_subject(&mut interaction.context, subject, call)
+                    .await?;
+            }
+            route.agent = Some(Arc::clone(&twin));
+            self.decided(interaction, principal, &message.text, &route);
+            let mut callee = AgentCall::new(self, principal, call, Some(twin));
+            match self.admit_and_forward(interaction, &mut callee).await {
+                Err(next) if is_outage(&next) => failure = next,
+                result => return result,
+            }
+        }
+        Err(failure)
+    }
+
+    /// The twins that the caller may be routed to, in the router's order: healthy ones first, then
+    /// those in this region, then by name.
+    fn twins(&self, principal: &Principal, agent: &Agent) -> Result<Vec<Arc<Agent>>, Failure> {
+        let directory = self.catalog.directory();
+        // Other clusters refuse anonymous callers.
+        if !directory.has_remote() || !principal.is_identified() {
+            return Ok(Vec::new());
+        }
+        let mut twins = Vec::new();
+        for twin in directory.agents().filter(|other| {
+            other.is_remote()
+                && other.home_name() == agent.home_name()
+                && other.name != agent.name
+                && other.status() != Status::Failed
+        }) {
+            let requests = [Action::List, Action::Route, Action::Invoke]
+                .map(|action| PolicyRequest::new(action, Resource::Agent(twin)));
+            let decisions = self.evaluate_all(principal, &requests)?;
+            if decisions.iter().filter(|one| one.allowed).count() == requests.len() {
+                twins.push(Arc::clone(twin));
+            }
+        }
+        twins.sort_by_cached_key(|twin| {
+            let is_far = twin.region != self.region;
+            (twin.status() != Status::Healthy, is_far, twin.name.clone())
+        });
+        twins.truncate(TWINS_MAX);
+        Ok(twins)
+    }
+
+    fn next_attempt(&self, attempt: &Interaction, call: &Call) -> Interaction {
+        let failed = &attempt.context;
+        let mut context = AuditContext::open(
+            call,
+            failed.who.clone(),
+            failed.input_hash.clone(),
+            self.clock.now_ms(),
+            self.random.as_ref(),
+        );
+        context.trace.trace_id.clone_from(&failed.trace.trace_id);
+        let mut next = Interaction::begin(
+            self,
+            AuditContext {
+                started: failed.started,
+                activity: failed.activity.clone(),
+                caller_event: failed.caller_event.clone(),
+                lineage: failed.lineage.clone(),
+                notified: failed.notified.clone(),
+                ..context
+            },
+        );
+        if let Some(again) = failed.trace.hop.as_ref().and_then(|hop| hop.again()) {
+            self.join(&mut next.context, again, failed.presented.clone());
+        }
+        next.reauthorization = attempt.reauthorization.clone();
+        next
+    }
+}

@@ -1,0 +1,111 @@
+//! Ends a call's part in its chain, and collects the changes of its request for its audit records.
+
+use kgents_ports::delegation::{AccountRecord, Amount, CallGuard, CallRecord, ChainEffects, Role};
+use kgents_types::Failure;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::request_path::Interaction;
+
+impl Interaction {
+    /// Ends the chains that a finished task of its agent has kept open.
+    pub(super) fn end_task(&mut self, task: &str) {
+        let Some(agent) = &self.context.agent else {
+            return;
+        };
+        if self.exchange.delegation.calls.end_task(agent, task) {
+            self.chain_effects.ended_task = Some((agent.to_string(), task.to_owned()));
+        }
+        self.exchange.control.task_ended(agent, task, None);
+    }
+
+    /// Ends the chains of a task of `agent`, and all that the agent has begun for it.
+    pub(crate) fn cancel_task(&mut self, agent: &str, task: &str) {
+        let (exchange, now_ms) = (&self.exchange, self.exchange.clock.now_ms());
+        let cancelled = exchange.delegation.calls.cancel_task(agent, task, now_ms);
+        if !cancelled.is_empty() {
+            self.chain_effects.ended_task = Some((agent.to_owned(), task.to_owned()));
+            self.chain_effects.cancelled = cancelled;
+        }
+        exchange.control.task_ended(agent, task, Some(now_ms));
+    }
+
+    /// Waits until a new task and its chain are durable, if its outcome record cannot do that. A stream's
+    /// record comes too late, and no record may hold a data subject.
+    pub(crate) async fn store_chain(&self, is_stream: bool) -> Result<(), Failure> {
+        let is_needed = self.open_call.as_ref().is_some_and(|guard| {
+            (is_stream || guard.call.hop.subject().is_some()) && guard.call.task().is_some()
+        });
+        match is_needed {
+            true => self.exchange.audit.chains_durable().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Has a message's restrictions apply to the task that it continues, before the agent gets it.
+    pub(crate) async fn restrict_task(&self, task: &str) -> Result<(), Failure> {
+        let (calls, open) = (&self.exchange.delegation.calls, self.open_call.as_ref());
+        match open.is_some_and(|it| calls.restrict_task(&it.call.callee.name, task, &it.call.hop)) {
+            true => (self.exchange.audit.chains_durable().await).map_err(Failure::undelivered),
+            false => Ok(()),
+        }
+    }
+
+    /// The spending under the request's cap, for the intent record.
+    pub(super) fn carried_spending(&self) -> Option<Box<RawValue>> {
+        self.under_cap.as_ref()?;
+        let effects = ChainEffects {
+            accounts: self.accounts(),
+            ..ChainEffects::default()
+        };
+        to_raw_value(&effects).ok()
+    }
+
+    /// Ends the agent's token and settles the request's cap. Returns the tokens to charge.
+    pub(super) fn end_chain(&mut self) -> u64 {
+        let used = self.tokens.unwrap_or(self.unreported_tokens);
+        let inference = self.context.processing.inference.as_ref();
+        let cost_micros = inference.and_then(|it| it.cost_micros).unwrap_or(0);
+        if let Some(parent) = self
+            .context
+            .presented
+            .parent
+            .as_ref()
+            .filter(|_| inference.is_some())
+        {
+            parent.add_model_tokens(used);
+        }
+        // An agent's report includes its model calls, which the request has paid for already.
+        let open_call = self.open_call.take();
+        self.chain_effects.call = open_call.as_deref().and_then(|it| self.task_record(it));
+        let tokens = open_call.map_or(used, |open| open.call.beyond_model_tokens(used));
+        if let Some(reserved) = self.under_cap.take() {
+            reserved.settle(Amount {
+                calls: 1,
+                tokens,
+                cost_micros,
+            });
+        }
+        // Without a call of its own under the cap, it may still have a task that counts there.
+        if self.context.reserved.is_some() || self.chain_effects.call.is_some() {
+            self.chain_effects.accounts = self.accounts();
+        }
+        match self.exchange.delegation.settings.charges_origin {
+            true => tokens,
+            false => used,
+        }
+    }
+
+    fn accounts(&self) -> Vec<AccountRecord> {
+        let call = self.chain_effects.call.as_ref().map(|call| &call.hop);
+        let hop = call.or(self.context.trace.hop.as_deref());
+        let account = hop.and_then(|hop| hop.account.as_ref());
+        account.map(|it| it.records()).unwrap_or_default()
+    }
+
+    /// The call, if its task keeps it open and an audit record may hold it. A sidecar stores its own.
+    fn task_record(&self, guard: &CallGuard) -> Option<Box<CallRecord>> {
+        let is_carried = self.exchange.delegation.role == Role::Nucleus
+            && guard.call.current_hop().subject().is_none();
+        is_carried.then(|| guard.task_record())?.map(Box::new)
+    }
+}

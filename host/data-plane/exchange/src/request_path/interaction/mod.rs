@@ -1,0 +1,353 @@
+//! A request in flight. Its outcome is recorded and its reservation settled exactly once, even
+//! if it is cancelled or panics.
+
+pub(crate) mod audit_context;
+mod chain;
+mod owners;
+mod results;
+
+use crate::request_path::response::McpResponse;
+use crate::request_path::{ActionType, AuditContext, Exchange, Reauthorization, Refusal};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::delegation::{Amount, CallGuard, ChainEffects, Reserved};
+use kgents_ports::metrics::Interaction as Labels;
+use kgents_ports::ownership::TaskOwner;
+use kgents_ports::spans::{Finished, sink};
+use kgents_ports::{Effects, LogPosition, Reservation, ResponseRules};
+use kgents_types::result_metadata::UsageMeter;
+use kgents_types::{Failure, FailureKind, McpCall, Payload, ReplyHead, ResultMetadata, TaskState};
+use std::sync::Arc;
+use std::time::SystemTime;
+use tracing::Span;
+
+/// The outcome reason of a call whose caller disconnected.
+const CANCELLED: &str = "CANCELLED";
+
+/// A request whose outcome is not recorded yet. Dropping it records a cancellation.
+pub struct Interaction {
+    pub(crate) exchange: Exchange,
+    pub(crate) context: AuditContext,
+    /// Decides when its stream must end.
+    pub reauthorization: Reauthorization,
+    /// The replica that answered. Before the call, the one that an MCP `requestState` names.
+    pub(crate) replica: Option<ReplicaId>,
+    /// Whether this is the run of a call that has waited for approval.
+    pub(crate) is_resumed: bool,
+    /// Set once the request has been forwarded to an MCP server.
+    pub(crate) mcp_response: Option<McpResponse>,
+    /// The reflexes that see its response, from its admission until its response ends.
+    pub(crate) response_rules: Option<Box<dyn ResponseRules>>,
+    /// Keeps the token that the agent got valid.
+    pub open_call: Option<Arc<CallGuard>>,
+    /// Its reservation under the request's cap.
+    pub(crate) under_cap: Option<Reserved>,
+    /// The changes of its request, to be stored with the outcome.
+    chain_effects: ChainEffects,
+    /// Total token usage, once the agent has reported it.
+    tokens: Option<u64>,
+    /// Adds up the agent's reports.
+    usage: UsageMeter,
+    /// Tokens to charge if the agent reports no usage.
+    unreported_tokens: u64,
+    /// A new task's owner, to be stored with the outcome.
+    task: Option<TaskOwner>,
+    /// The owners of new conversations, to be stored with the outcome.
+    conversations: Vec<TaskOwner>,
+    /// Whether the task's owner was recorded.
+    has_task: bool,
+    /// Whether a response has named the conversation.
+    has_context: bool,
+    /// The latest record of this call's agent as the holder of its conversation.
+    holder: Option<TaskOwner>,
+    /// Whether the request may have reached an agent.
+    called_upstream: bool,
+    /// The span of the upstream call, open until the outcome is known.
+    invoke_span: Span,
+    /// The event of a traced interaction, and when it was appended.
+    traced: Option<Box<(AgentAuditEvent, SystemTime)>>,
+    /// The reason to record if the agent's response says that its tool or task failed.
+    pub(crate) reported_failure: Option<&'static str>,
+    open: bool,
+}
+
+impl Interaction {
+    pub(crate) fn begin(exchange: &Exchange, context: AuditContext) -> Self {
+        exchange.metrics.active.inc();
+        Self {
+            exchange: exchange.clone(),
+            context,
+            reauthorization: Reauthorization::default(),
+            replica: None,
+            is_resumed: false,
+            mcp_response: None,
+            response_rules: None,
+            open_call: None,
+            under_cap: None,
+            chain_effects: ChainEffects::default(),
+            tokens: None,
+            usage: UsageMeter::default(),
+            unreported_tokens: 0,
+            task: None,
+            conversations: Vec::new(),
+            has_task: false,
+            has_context: false,
+            holder: None,
+            called_upstream: false,
+            invoke_span: Span::none(),
+            traced: None,
+            reported_failure: None,
+            open: true,
+        }
+    }
+
+    /// The exchange that serves this request.
+    pub const fn exchange(&self) -> &Exchange {
+        &self.exchange
+    }
+
+    /// The facts that are known about the request so far.
+    pub const fn context(&self) -> &AuditContext {
+        &self.context
+    }
+
+    /// Builds the response headers.
+    pub fn head(&self) -> ReplyHead {
+        self.context.head(&self.exchange.cluster)
+    }
+
+    /// Sets the number of tokens to charge.
+    pub const fn used(&mut self, tokens: u64) {
+        self.tokens = Some(tokens);
+    }
+
+    /// Caps reported usage at `claim_tokens_max`. A larger claim is noted in the audit event, where
+    /// it raises an anomaly.
+    pub fn bound_claim(&mut self, claimed: u64) -> u64 {
+        let tokens_max = self.exchange.limits.claim_tokens_max;
+        self.context.processing.claimed_tokens = (claimed > tokens_max).then_some(claimed);
+        claimed.min(tokens_max)
+    }
+
+    /// Marks the start of the upstream call.
+    pub fn note_upstream_call(&mut self, span: Span) {
+        self.called_upstream = true;
+        self.invoke_span = span;
+    }
+
+    /// Records the token usage, task and conversation in a response or stream event.
+    pub fn note(&mut self, facts: &ResultMetadata, payload: &Payload) {
+        if let Some(task) = &facts.task_id
+            && facts.terminal
+            && facts.state.is_some()
+        {
+            self.end_task(task);
+        }
+        if !self.context.is_message {
+            return;
+        }
+        self.open_call.iter().for_each(|call| call.observe(facts));
+        if facts.state == Some(TaskState::Failed) {
+            self.reported_failure = Some("TASK_FAILED");
+        }
+        if let Some(claimed) = self.usage.add(facts) {
+            self.tokens = Some(self.bound_claim(claimed));
+        }
+        if !self.has_context
+            && let Some(context) = &facts.context_id
+        {
+            self.own_conversation(context);
+        }
+        self.record_conversation(facts, payload);
+        if let Some(task) = &facts.task_id {
+            self.own(task);
+        }
+    }
+
+    /// Notes whether the last event of a tool call says that the tool failed.
+    pub(crate) fn note_tool_result(&mut self, event: &Payload) {
+        let is_call =
+            self.context.action.tool.is_some() && self.context.kind != ActionType::HoldCall;
+        if is_call && McpCall::is_tool_error(event) {
+            self.reported_failure = Some("TOOL_ERROR");
+        }
+    }
+
+    /// Records that the agent has answered. Returns the log position to wait on for durability.
+    pub fn succeed(&mut self) -> Result<LogPosition, Failure> {
+        match self.reported_failure {
+            None => self.close(DecisionOutcome::Allowed, None),
+            reason => self.close(DecisionOutcome::Failed, reason),
+        }
+    }
+
+    /// Records `failure`. Returns the log position to wait on for durability.
+    pub fn fail(&mut self, failure: &Failure) -> Result<LogPosition, Failure> {
+        // In these cases the mesh stops reading before the agent can report its usage.
+        // `Unavailable` always comes from the mesh, never from an agent.
+        let is_abandoned = matches!(
+            failure.kind,
+            FailureKind::TimedOut | FailureKind::Internal | FailureKind::Unavailable
+        );
+        if is_abandoned && !failure.is_undelivered {
+            self.charge_reservation();
+        }
+        let outcome = outcome_of(&self.context, failure);
+        self.close(outcome, Some(failure.codes().reason))
+    }
+
+    /// Records why the stream is revoked, and returns the failure to end it with.
+    pub fn revoke(&mut self, refusal: Refusal) -> Failure {
+        self.charge_reservation();
+        self.refuse(refusal)
+    }
+
+    /// Closes an interaction whose success event was already appended to the log.
+    pub fn recorded(&mut self) {
+        self.open = false;
+        self.count(DecisionOutcome::Allowed);
+        self.traced = self.context.start_step().map(|now| {
+            Box::new((
+                self.context
+                    .outcome(&self.exchange.cluster, DecisionOutcome::Allowed, None),
+                now,
+            ))
+        });
+    }
+
+    /// Resolves when the record at `position` is durable.
+    pub async fn kept(&self, place: LogPosition) -> Result<(), Failure> {
+        self.exchange.audit.durable(place).await
+    }
+
+    /// Whether the outcome is not recorded yet.
+    pub const fn is_open(&self) -> bool {
+        self.open
+    }
+
+    /// Charges the whole reservation if the agent reported no usage. Otherwise a caller could avoid
+    /// the charge by disconnecting early.
+    fn charge_reservation(&mut self) {
+        if self.called_upstream && self.tokens.is_none() {
+            self.unreported_tokens = self.context.reserved.unwrap_or(0);
+        }
+    }
+
+    /// Appends the intent with its reservation. Returns the log position to wait on for durability.
+    pub fn reserve(&mut self, reservation: Reservation) -> Result<LogPosition, Failure> {
+        let (tokens, mut intent) = (reservation.tokens, self.context.intent());
+        intent.carried = self.carried_spending();
+        let position = self.exchange.audit.intend(intent, Some(reservation))?;
+        self.context.reserved = Some(tokens);
+        Ok(position)
+    }
+
+    /// Forgets a reservation that the ledger refused, and frees its part of the request's cap.
+    pub fn release_reservation(&mut self) {
+        self.context.reserved = None;
+        if let Some(reserved) = self.under_cap.take() {
+            reserved.settle(Amount::default());
+        }
+    }
+
+    fn close(
+        &mut self,
+        outcome: DecisionOutcome,
+        reason: Option<&str>,
+    ) -> Result<LogPosition, Failure> {
+        self.open = false;
+        self.close_response_rules();
+        let used = self.end_chain();
+        if self.exchange.audit.is_handed_over() {
+            self.exchange.metrics.active.dec();
+            return Err(kgents_ports::stopping());
+        }
+        self.invoke_span
+            .record("result.success", outcome == DecisionOutcome::Allowed);
+        if let Some(tokens) = self.tokens {
+            self.exchange.metrics.tokens.inc_by(tokens);
+            self.invoke_span.record("result.tokens", tokens);
+        }
+        self.invoke_span = Span::none();
+        self.count(outcome);
+        self.context.processing.tokens = self.tokens;
+        let event = self
+            .context
+            .outcome(&self.exchange.cluster, outcome, reason);
+        self.traced = self
+            .context
+            .start_step()
+            .map(|now| Box::new((event.clone(), now)));
+        let effects = Effects {
+            used,
+            task: self.task.take(),
+            conversations: std::mem::take(&mut self.conversations),
+            chain: std::mem::take(&mut self.chain_effects),
+        };
+        self.exchange.audit.conclude(event, effects)
+    }
+
+    fn count(&self, outcome: DecisionOutcome) {
+        let metrics = &self.exchange.metrics;
+        metrics.active.dec();
+        let outcome = match outcome {
+            DecisionOutcome::Allowed => "ALLOWED",
+            DecisionOutcome::Denied => "DENIED",
+            DecisionOutcome::Failed => "FAILED",
+        };
+        let labels = Labels {
+            method: self.context.method,
+            outcome,
+        };
+        metrics.interactions.get_or_create(&labels).inc();
+        let elapsed = self.context.started.elapsed();
+        let exemplar = self
+            .context
+            .timings
+            .as_ref()
+            .map(|_| [("trace_id", self.context.trace.trace_id.to_string())]);
+        metrics
+            .duration
+            .observe(elapsed.as_secs_f64(), exemplar, None);
+    }
+}
+
+impl Drop for Interaction {
+    fn drop(&mut self) {
+        if self.open {
+            self.charge_reservation();
+            let reason = if std::thread::panicking() {
+                FailureKind::Internal.code()
+            } else {
+                CANCELLED
+            };
+            // Nothing waits for durability here; the next group commit includes the record.
+            let _ = self.close(DecisionOutcome::Failed, Some(reason));
+        }
+        if let Some((event, appended)) = self.traced.take().map(|traced| *traced) {
+            self.context.end_step("audit.commit", Some(appended));
+            if let Some((sink, timings)) = sink().zip(self.context.timings.take()) {
+                sink.record(Finished {
+                    event,
+                    parent_id: self.context.trace.parent_id.take().map(String::from),
+                    timings: timings.into_inner(),
+                });
+            }
+        }
+    }
+}
+
+fn outcome_of(audit_context: &AuditContext, failure: &Failure) -> DecisionOutcome {
+    match failure.kind {
+        // A provider's rate limit is no decision of the mesh.
+        _ if failure.provider_error.is_some() => DecisionOutcome::Failed,
+        FailureKind::Unauthenticated
+        | FailureKind::Denied
+        | FailureKind::BudgetExhausted
+        | FailureKind::LoopDetected
+        | FailureKind::RateLimited => DecisionOutcome::Denied,
+        // A denial, although the caller is told that the agent does not exist.
+        FailureKind::UnknownAgent if audit_context.hidden => DecisionOutcome::Denied,
+        _ => DecisionOutcome::Failed,
+    }
+}

@@ -1,0 +1,130 @@
+//! Records the caller as the owner of the tasks, conversations and stored state of its call.
+
+use crate::request_path::{ActionType, Interaction};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::ownership::{Holder, TaskOwner, caller, on_behalf_of};
+use kgents_types::{Payload, ResultMetadata};
+
+impl Interaction {
+    /// Records the owner of an id of provider-side state. It becomes durable with the outcome.
+    pub fn record_state_owner(&mut self, owner: TaskOwner) {
+        if self.exchange.catalog.own(&owner) {
+            owner.insert_into(&mut self.conversations);
+        }
+    }
+
+    /// Records the caller as the owner of `task`.
+    pub fn own(&mut self, task: &str) {
+        if self.has_task {
+            return;
+        }
+        if let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) {
+            self.has_task = true;
+            self.context.processing.task = Some(task.to_owned());
+            let caller = caller(principal);
+            let owner = TaskOwner {
+                replica: self.replica,
+                on_behalf_of: self.begun_for(),
+                data_class: principal.data_class().map(str::to_owned),
+                needs_nucleus: self
+                    .open_call
+                    .as_ref()
+                    .is_some_and(|it| it.call.hop.is_private()),
+                tool: self.context.action.tool.clone(),
+                ..TaskOwner::new(agent.to_string(), task.to_owned(), caller)
+            };
+            self.task = self.exchange.catalog.own(&owner).then_some(owner);
+        }
+    }
+
+    /// Records the caller as an owner of the conversation `context`, which must be unowned or
+    /// come from the agent.
+    pub fn own_conversation(&mut self, context: &str) {
+        if let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) {
+            let owner = TaskOwner::of_conversation(agent, context, caller(principal));
+            let owner = owner.map(|owner| TaskOwner {
+                replica: self.replica,
+                on_behalf_of: self.begun_for(),
+                ..owner
+            });
+            if let Some(owner) = owner
+                && self.exchange.catalog.own(&owner)
+            {
+                owner.insert_into(&mut self.conversations);
+            }
+        }
+    }
+
+    /// The original caller of a delegated message or tool call. A read changes no record's caller.
+    fn begun_for(&self) -> Option<String> {
+        let principal = self
+            .context
+            .who
+            .as_ref()
+            .filter(|_| self.context.kind == ActionType::Invoke);
+        principal.and_then(on_behalf_of)
+    }
+
+    /// Records the replica that responded, and pins the call's conversation or session to it.
+    pub(crate) fn served_by(&mut self, replica: Option<ReplicaId>, conversation: Option<&str>) {
+        self.replica = replica;
+        if let Some(conversation) = conversation.filter(|_| replica.is_some()) {
+            self.own_conversation(conversation);
+        }
+    }
+
+    /// Remembers which agent answered in a conversation, so that follow-ups are routed to it.
+    /// Uses the request's `contextId` until a response names one. A fallback agent is not
+    /// remembered, so the next message is routed afresh.
+    pub fn record_conversation(&mut self, facts: &ResultMetadata, payload: &Payload) {
+        let is_fallback = self
+            .context
+            .routing
+            .as_ref()
+            .is_some_and(|routing| routing.fallback);
+        let known = self.holder.as_ref();
+        let had_asked = known
+            .and_then(|record| record.holder.as_ref())
+            .is_some_and(|holder| holder.has_asked);
+        if is_fallback || self.has_context && had_asked {
+            return;
+        }
+        let context = match known.filter(|_| self.has_context) {
+            Some(record) => Some(&record.task),
+            None => facts
+                .context_id
+                .as_ref()
+                .or(self.context.conversation.as_ref()),
+        };
+        let (Some(context), Some(principal), Some(agent)) =
+            (context, &self.context.who, &self.context.agent)
+        else {
+            return;
+        };
+        let has_asked = had_asked || facts.asks(payload);
+        // A later event of a stream matters only if it is the first to ask for something.
+        if self.has_context && !has_asked {
+            return;
+        }
+        let holder = Holder {
+            agent: agent.to_string(),
+            has_asked,
+        };
+        self.holder = TaskOwner::of_holder(caller(principal), context, holder);
+        self.has_context |= facts.context_id.is_some();
+        if let Some(record) = &self.holder
+            && self.exchange.catalog.own(record)
+        {
+            record.insert_into(&mut self.conversations);
+        }
+    }
+
+    /// Whether it has recorded a new owner of a task or conversation.
+    pub(crate) fn has_new_owner(&self) -> bool {
+        self.task.is_some()
+            || self
+                .conversations
+                .iter()
+                .any(|record| record.holder.is_none())
+    }
+}

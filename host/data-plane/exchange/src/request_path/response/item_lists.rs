@@ -1,0 +1,189 @@
+//! Hides the tools, prompts and resources that a caller could never use.
+//!
+//! An offer is the mesh's cached copy of a server's lists of them.
+
+use crate::request_path::Exchange;
+use crate::tools::Tool;
+use kgents_directory::Agent;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, DependsOn, Item, PolicyRequest, Resource};
+use kgents_types::{Failure, Message, Payload};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// Each list method, and the field of its result. An offer has the same fields.
+const LISTS: [(&str, &str); 4] = [
+    ("tools/list", "tools"),
+    ("prompts/list", "prompts"),
+    ("resources/list", "resources"),
+    ("resources/templates/list", "resourceTemplates"),
+];
+
+/// The field with the items in the result of this method.
+pub(crate) fn list_field(method: &str) -> Option<&'static str> {
+    LISTS
+        .iter()
+        .find(|(known, _)| *known == method)
+        .map(|(_, field)| *field)
+}
+
+impl Exchange {
+    /// Whether a policy for this caller and server reads the tool, prompt or resource.
+    fn has_item_policies(&self, principal: &Principal, server: &Agent) -> Result<bool, Failure> {
+        if !self.policy.has_tool_rules() {
+            return Ok(false);
+        }
+        let request = PolicyRequest::new(Action::Invoke, Resource::Agent(server));
+        let decisions = self.evaluate_all(principal, &[request])?;
+        Ok(decisions
+            .iter()
+            .any(|decision| decision.depends_on != DependsOn::Agent))
+    }
+
+    fn retain_permitted<T>(
+        &self,
+        principal: &Principal,
+        server: &Agent,
+        entries: Vec<(Item, T)>,
+    ) -> Result<Vec<T>, Failure> {
+        let requests: Vec<_> = entries
+            .iter()
+            .map(|(item, _)| PolicyRequest::for_item(server, item))
+            .collect();
+        let decisions = self.evaluate_all(principal, &requests)?;
+        let permitted = entries
+            .into_iter()
+            .zip(decisions)
+            .filter(|(_, decision)| decision.allowed);
+        Ok(permitted.map(|((_, entry), _)| entry).collect())
+    }
+
+    pub(crate) fn permitted_tools(
+        &self,
+        principal: &Principal,
+        server: &Agent,
+    ) -> Result<Vec<Arc<Tool>>, Failure> {
+        let tools = self.tools(server).unwrap_or_default();
+        let entries = tools.values().map(|tool| (tool.item(), Arc::clone(tool)));
+        self.retain_permitted(principal, server, entries.collect())
+    }
+
+    /// The ids of the skills that the caller may see on an agent's card; `None` if it may see all.
+    pub fn visible_skills(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+    ) -> Result<Option<HashSet<String>>, Failure> {
+        if !agent.card.is_server() || !self.has_item_policies(principal, agent)? {
+            return Ok(None);
+        }
+        let tools = self.permitted_tools(principal, agent)?;
+        Ok(Some(tools.iter().map(|tool| tool.name.clone()).collect()))
+    }
+
+    /// An agent's card without the skills that are hidden from the caller. A card that loses a
+    /// skill also loses its signatures, which would no longer verify.
+    pub fn visible_card(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+        card: Payload,
+    ) -> Result<Payload, Failure> {
+        let Some(visible) = self.visible_skills(principal, agent)? else {
+            return Ok(card);
+        };
+        let id =
+            |skill: &Payload| serde_json::from_slice::<String>(skill.member("id")?.as_bytes()).ok();
+        let skills = card.member("skills").map(|skills| skills.elements());
+        let (shown, hidden): (Vec<Payload>, Vec<Payload>) = skills
+            .unwrap_or_default()
+            .into_iter()
+            .partition(|skill| id(skill).is_some_and(|id| visible.contains(&id)));
+        if hidden.is_empty() {
+            return Ok(card);
+        }
+        Ok(card.amended(&[("skills", Some(Payload::of(&shown))), ("signatures", None)]))
+    }
+
+    /// Whether the tool that best matches a routed question is hidden from the caller.
+    pub fn hides_nearest_tool(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+        text: &str,
+    ) -> Result<bool, Failure> {
+        let Some(visible) = self.visible_skills(principal, agent)? else {
+            return Ok(false);
+        };
+        let nearest = self.catalog.directory().nearest_skill(agent, text, None);
+        Ok(nearest.map_or(visible.is_empty(), |tool| !visible.contains(&tool)))
+    }
+
+    /// Whether the router chose a server for a tool that is hidden from the caller.
+    pub(crate) fn is_routed_to_hidden(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+        message: &Message,
+    ) -> Result<bool, Failure> {
+        let is_text_only = message.skill.is_none() && message.data.is_none();
+        Ok(is_text_only && self.hides_nearest_tool(principal, agent, &message.text)?)
+    }
+
+    /// A server's cached offer, without what the caller could never use.
+    pub fn visible_offer(
+        &self,
+        principal: &Principal,
+        server: &Agent,
+    ) -> Result<Option<Payload>, Failure> {
+        let Some(mut offer) = self.upstream.offer(server) else {
+            return Ok(None);
+        };
+        if self.has_item_policies(principal, server)? {
+            for (_, field) in LISTS {
+                offer = self.filter_list(principal, server, field, &offer)?;
+            }
+        }
+        Ok(Some(offer))
+    }
+
+    /// Filters the list in `field` of a result or offer. A pinned server's tools are replaced by
+    /// their approved definitions, since it could show callers other definitions than it showed the mesh.
+    pub(crate) fn filter_list(
+        &self,
+        principal: &Principal,
+        server: &Agent,
+        field: &str,
+        result: &Payload,
+    ) -> Result<Payload, Failure> {
+        let Some(list) = result.member(field) else {
+            return Ok(result.clone());
+        };
+        let known = self.tools(server).unwrap_or_default();
+        let entry = |entry: Payload| {
+            let text = |name| serde_json::from_slice::<String>(entry.member(name)?.as_bytes()).ok();
+            let item = match field {
+                "prompts" => Item::Prompt {
+                    name: text("name")?,
+                    arguments: None,
+                },
+                "resources" => Item::Resource { uri: text("uri")? },
+                "resourceTemplates" => Item::AnyResource,
+                _ => match (known.get(&text("name")?), server.card.is_pinned()) {
+                    (Some(tool), true) => return Some((tool.item(), tool.definition.clone())),
+                    (Some(tool), false) => tool.item(),
+                    (None, true) => return None,
+                    (None, false) => Tool::parse(entry.clone())?.item(),
+                },
+            };
+            Some((item, entry))
+        };
+        let entries = list.elements().into_iter().filter_map(entry).collect();
+        let permitted = self.retain_permitted(principal, server, entries)?;
+        let scope = result.member("cacheScope").map(|_| Payload::of(&"private"));
+        Ok(result.amended(&[
+            (field, Some(Payload::of(&permitted))),
+            ("cacheScope", scope),
+        ]))
+    }
+}
