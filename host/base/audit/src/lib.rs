@@ -17,7 +17,7 @@
 //! - [`Sealed`]: caches of what was read from sealed segments;
 //! - [`consistency`] and [`witness`]: cosigning by other clusters;
 //! - [`retention`] and [`subjects`]: expiry and erasure;
-//! - [`simulation`]: a fault-injecting disk for tests.
+//! - `simulation`: a fault-injecting disk for tests, behind the feature of that name.
 //!
 //! INVARIANT: once [`Log::durable`] resolves `Ok` for a position, that record survives any
 //! crash at that position. Every head covers only durable records.
@@ -67,6 +67,7 @@ pub mod retention;
 mod scan;
 mod sealed;
 pub mod segment;
+#[cfg(any(test, feature = "simulation"))]
 pub mod simulation;
 mod store;
 pub mod subjects;

@@ -17,6 +17,7 @@ mod contact;
 mod entry;
 mod exchange;
 mod node;
+#[cfg(any(test, feature = "simulation"))]
 pub mod simulation;
 
 pub use contact::{Contact, Fault, Reachability, Timing};
