@@ -1,4 +1,4 @@
-//! Checks the map and the dependency rules that ARCHITECTURE.md states.
+//! Checks the map, the dependency rules and the request path that ARCHITECTURE.md states.
 
 use kgents_tests::root;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,19 +52,41 @@ fn crates() -> BTreeMap<String, Crate> {
     paths.into_iter().map(read).collect()
 }
 
-/// The rows of the map: each folder with its crates, from the lowest layer up.
-fn map() -> Vec<(String, Vec<String>)> {
+/// The rows of the table that starts with `header`: the first name in backticks, and the others.
+fn table(header: &str) -> Vec<(String, Vec<String>)> {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
-    let rows = page
-        .lines()
-        .skip_while(|line| !line.starts_with("| In `host/` |"));
+    let rows = page.lines().skip_while(|line| !line.starts_with(header));
     let read = |row: &str| {
         let mut names = row.split('`').skip(1).step_by(2).map(str::to_owned);
-        let folder = names.next().unwrap().trim_end_matches('/').to_owned();
-        (folder, names.collect())
+        let first = names.next().unwrap().trim_end_matches('/').to_owned();
+        (first, names.collect())
     };
     let rows = rows.take_while(|line| line.starts_with('|')).skip(2);
     rows.map(read).collect()
+}
+
+/// The rows of the map: each folder with its crates, from the lowest layer up.
+fn map() -> Vec<(String, Vec<String>)> {
+    table("| In `host/` |")
+}
+
+#[test]
+fn the_functions_of_the_request_path_exist_and_have_distinct_names() {
+    let mut seen = BTreeSet::new();
+    for (function, names) in table("| Function |") {
+        let file = root().join("host/data-plane").join(&names[0]);
+        let code = fs::read_to_string(&file).unwrap_or_default();
+        let is_defined = |next: &char| code.contains(&format!("fn {function}{next}"));
+        assert!(
+            ['(', '<'].iter().any(is_defined),
+            "{file:?} lacks `{function}`"
+        );
+        assert!(
+            seen.insert(function.clone()),
+            "`{function}` is listed twice"
+        );
+    }
+    assert!(!seen.is_empty());
 }
 
 #[test]
