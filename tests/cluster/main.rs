@@ -69,8 +69,6 @@ const SCENARIOS: [Scenario; 18] = [
     // Last, since the mesh does not return to its volume.
     ("database", database::run),
 ];
-/// How node.sh says that this machine cannot run a cluster.
-const UNSUPPORTED: i32 = 77;
 /// Names the file of [`Results`] for this program's second process, which runs inside the cluster.
 const RESULTS_FILE: &str = "CLUSTER_RESULTS";
 
@@ -97,9 +95,6 @@ fn main() -> ExitCode {
     if let Some(file) = results_file {
         run_until_failure(&Cluster::new(kgents.into()), &chosen, file.as_ref());
         return ExitCode::SUCCESS;
-    }
-    if !is_existing && let Some(why) = why_unsupported() {
-        return summary(&Results::new(), &[format!("cluster: {why}")]);
     }
     let mut skipped = Vec::new();
     chosen.retain(|(name, _)| {
@@ -198,13 +193,6 @@ fn write_results(file: &Path, results: &Results) {
 
 fn node_script() -> Command {
     Command::new(root().join("tests/cluster/node.sh"))
-}
-
-/// The reason why this machine cannot run a cluster, if there is one.
-fn why_unsupported() -> Option<String> {
-    let checked = node_script().arg("check").output().unwrap();
-    let why = String::from_utf8_lossy(&checked.stderr).trim().to_owned();
-    (checked.status.code() == Some(UNSUPPORTED)).then_some(why)
 }
 
 /// Prints one line for each scenario, and the counts.

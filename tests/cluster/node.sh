@@ -199,7 +199,7 @@ if [ -z "${NODE_DIR:-}" ]; then
     exit
   fi
   has_system_packages && [ -e "$TOOLS/installed" ] ||
-    unsupported "its tools are not installed; run tests/cluster/node.sh install, which uses apt-get"
+    unsupported "Kubernetes and its tools are not installed; run tests/cluster/node.sh install, which uses apt-get"
   "${isolated[@]}" sh -c 'ip link add probe type bridge && iptables -t nat -L' &>/dev/null ||
     unsupported "the kernel has no bridges or no iptables"
   [ "$1" != check ] || exit 0

@@ -114,7 +114,7 @@ fn keys_are_fetched_from_signers_and_below_issuers_and_nowhere_else() {
     let (agent, signing) = (Agent::start(), Mesh::folders(Setup::default()));
     let file = |name: &str| signing.scratch().join(name);
     if !generate_key(&file("card.key")) {
-        println!("skipped: openssl: it makes no Ed25519 key");
+        println!("skipped: openssl: not installed, or too old for Ed25519");
         return;
     }
     fs::write(file("card.json"), agent.card().to_string()).unwrap();

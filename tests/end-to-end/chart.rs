@@ -18,7 +18,7 @@ impl Helm {
         let installed = is_installed("helm").then(|| PathBuf::from("helm"));
         let found = installed.or_else(cluster_helm);
         if found.is_none() {
-            println!("skipped: cluster: rendering the chart needs Helm");
+            println!("skipped: helm: not installed");
         }
         found.map(Self)
     }

@@ -58,7 +58,7 @@ impl Drop for SmallDisk {
 fn a_full_disk_stops_calls_before_they_are_made_and_service_returns_with_the_space() {
     let _folder = kgents_tests::keep_state_in_folder();
     let Some(disk) = SmallDisk::mount() else {
-        println!("skipped: full-disk: a tmpfs cannot be mounted here");
+        println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
         return;
     };
     let agent = Agent::start();

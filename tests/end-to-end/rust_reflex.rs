@@ -85,6 +85,9 @@ impl Drop for Server {
 
 #[test]
 fn the_moderation_service_of_the_guide_refuses_a_flagged_message() {
+    if !kgents_tests::process::has("python3") {
+        return;
+    }
     let guide = include_str!("../../docs/guides/reflex-in-rust.md");
     let block = |language: &str| {
         let (_, rest) = guide.split_once(&format!("```{language}\n")).unwrap();

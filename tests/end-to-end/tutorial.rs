@@ -21,6 +21,8 @@ const PORTS: [&str; 2] = ["8420", "9999"];
 /// The README's command that starts the mesh, on the ports of mesh.yaml.
 const UP: &str = "kgents up my-mesh";
 const INSTALL: &str = "cargo install ";
+/// The folder that the README puts on the PATH.
+const BUILT: &str = "$PWD/target/debug";
 /// The guide that needs no checkout, and runs in a shell of its own.
 const SPIN_GUIDE: &str = "docs/guides/spin.md";
 /// The guide that needs Keycloak and a browser.
@@ -30,16 +32,13 @@ const PACKAGE: &str = "KGENTS_TEST_DEB";
 /// Stands in for Spin where that is not installed. It takes the same arguments.
 const SPIN_STAND_IN: &str = r#"spin() { test "$1" = up; shift; exec kgents up -f . "$@"; }"#;
 
-/// Stand-ins for the commands that need the network. The binary reaches the PATH only through
-/// `cargo install`, so the pages cannot use it before they install it.
+/// Stand-ins for the commands that need the network. They only check their arguments.
 const PRELUDE: &str = r#"
 set -e
 cargo() {
     test "$# $1 $2 $3" = "4 install --locked --path"
     grep -x 'name = "kgents"' "$4/Cargo.toml"
     test -f "$4/src/main.rs"
-    mkdir -p "$HOME/bin"
-    test -e "$HOME/bin/kgents" || ln -s "$BUILT_BINARY" "$HOME/bin/kgents"
 }
 rustup() {
     test "$# $1 $2" = "3 target add"
@@ -161,7 +160,6 @@ impl Shell {
             .env("PATH", env::join_paths(path).unwrap())
             .env("HOME", home)
             .env("USER", OPERATOR)
-            .env("BUILT_BINARY", binary())
             // Without a sentence encoder, every machine routes alike and needs no network.
             .env("KGENTS_NO_ENCODER", "1")
             .stdin(Stdio::piped())
@@ -267,7 +265,7 @@ fn provide_helm(home: &Path) -> bool {
         return true;
     }
     let Some(helm) = cluster_helm() else {
-        println!("skipped: cluster: the production guide's `helm template` needs Helm");
+        println!("skipped: helm: not installed");
         return false;
     };
     fs::create_dir_all(home.join("bin")).unwrap();
@@ -277,34 +275,41 @@ fn provide_helm(home: &Path) -> bool {
 
 #[test]
 fn the_readme_the_tutorial_and_the_guides_run_in_one_shell() {
-    if !(has("bash") && has("python3")) {
+    if !has("bash") {
         return;
     }
     let home = tempfile::tempdir().unwrap();
+    let mut program = binary();
     if env::var_os("INSTALL_FOR_REAL").is_some() {
         install_for_real(home.path());
+        program = home.path().join("bin/kgents");
     }
+    let folder = program.parent().unwrap().to_str().unwrap();
     let has_helm = provide_helm(home.path());
+    let mut pages = pages();
+    // The tutorial's agent needs Python, and the guides continue the tutorial.
+    if !has("python3") {
+        pages.truncate(1);
+    }
     let ports = Ports::free();
     let mut shell = Shell::start(home.path(), &root());
-    for page in pages() {
+    for page in pages {
         println!("running {}", page.display());
-        let mut steps = steps(&ports.substitute(&fs::read_to_string(&page).unwrap()));
-        steps.retain(|step| match step.mode {
-            Mode::Once | Mode::Retry => true,
-            Mode::NeedsHelm => has_helm,
-            Mode::Skip => false,
-        });
+        let text = ports.substitute(&fs::read_to_string(&page).unwrap());
+        let mut steps = steps(&text.replace(BUILT, folder));
+        steps.retain(|step| step.mode != Mode::Skip);
         let is_checked = steps.iter().any(|step| !step.expected.is_empty());
         assert!(is_checked, "the page shows no output of a block that runs");
+        steps.retain(|step| has_helm || step.mode != Mode::NeedsHelm);
         for step in &steps {
             shell.run(step);
         }
     }
-    assert!(
-        home.path().join("bin/kgents").exists(),
-        "the README does not install kgents"
-    );
+    shell.run(&Step {
+        mode: Mode::Once,
+        commands: "command -v kgents\n".to_owned(),
+        expected: program.display().to_string(),
+    });
 }
 
 #[test]

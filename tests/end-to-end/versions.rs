@@ -76,9 +76,9 @@ fn the_official_clients_of_both_versions_talk_to_the_agents_of_both() {
         ..Setup::default()
     });
     let peers = ["requirements-old.txt", "requirements.txt"].map(|file| Peer::start(file, &mesh));
-    let [Ok(mut old), Ok(mut new)] = peers else {
-        println!("skipped: a2a-sdk: both versions cannot be installed");
-        return;
+    let (mut old, mut new) = match peers {
+        [Ok(old), Ok(new)] => (old, new),
+        [Err(why), _] | [_, Err(why)] => return println!("skipped: a2a-sdk: {why}"),
     };
     // Four agents, two bindings, a message and a task, each unary and streamed.
     let all = 4 * 2 * 2 * 2;

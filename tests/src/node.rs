@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 
-use crate::process::run;
+use crate::process::{is_installed, run};
 use crate::{lock, root, target};
 
 /// Installs and caches the packages of `tests/SUITE/package.json`, and returns their folder.
@@ -14,6 +14,7 @@ use crate::{lock, root, target};
 /// # Errors
 /// When npm is missing, or fails.
 pub fn installed(suite: &str) -> Result<PathBuf> {
+    ensure!(is_installed("npm"), "npm is not installed");
     let wanted = fs::read_to_string(root().join("tests").join(suite).join("package.json"))?;
     let folder = target().join("node").join(suite);
     let manifest = folder.join("package.json");

@@ -62,8 +62,8 @@ pub struct Postgres {
     child: Option<Child>,
 }
 
-/// The folder of the server's programs: Debian's latest version, the one on the PATH, or the one
-/// that `cargo xtask test` has installed.
+/// The folder of the server's programs: Debian's latest version, the one that `cargo xtask test`
+/// has installed, or the one on the PATH.
 fn find_programs() -> Option<PathBuf> {
     let entries = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
     let mut versions: Vec<u32> = entries
@@ -71,12 +71,10 @@ fn find_programs() -> Option<PathBuf> {
         .filter(|version| *version >= VERSION_MIN)
         .collect();
     versions.sort_unstable();
-    let path = env::var_os("PATH").unwrap_or_default();
     let debian = |version| PathBuf::from(format!("/usr/lib/postgresql/{version}/bin"));
     let folders = versions.into_iter().rev().map(debian);
-    folders
-        .chain(env::split_paths(&path))
-        .chain([target().join("postgresql/bin")])
+    crate::process::search_path(folders.chain([target().join("postgresql/bin")]))
+        .into_iter()
         .find(|folder| folder.join("postgres").is_file())
 }
 

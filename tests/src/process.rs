@@ -32,9 +32,16 @@ impl Drop for Killed {
 
 /// Whether a program is on the PATH, or in `/usr/sbin` or `/sbin`, which a user's PATH omits.
 pub fn is_installed(program: &str) -> bool {
+    let folders = search_path(["/usr/sbin", "/sbin"].map(PathBuf::from));
+    folders.iter().any(|folder| folder.join(program).is_file())
+}
+
+/// The `preferred` folders and then those of the PATH. Under `cargo xtask test --bare`, only the PATH.
+pub(crate) fn search_path(preferred: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+    let is_bare = env::var_os("KGENTS_TEST_BARE").is_some();
+    let preferred = preferred.into_iter().filter(|_| !is_bare);
     let path = env::var_os("PATH").unwrap_or_default();
-    let mut folders = env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
-    folders.any(|folder| folder.join(program).is_file())
+    preferred.chain(env::split_paths(&path)).collect()
 }
 
 /// Whether a program is installed. If not, this prints the line that marks the test as skipped.

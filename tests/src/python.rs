@@ -4,11 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::process::is_installed;
 use crate::{lock, target};
 
 /// The interpreter of a cached virtual environment with these requirements. Fails if `python3` or
 /// `venv` is missing, or the installation fails.
 pub fn python(requirements: &Path) -> Result<PathBuf, String> {
+    if !is_installed("python3") {
+        return Err("python3 is not installed".to_owned());
+    }
     let text = fs::read(requirements)
         .map_err(|error| format!("cannot read {}: {error}", requirements.display()))?;
     // FNV-1a, only to name the folder.

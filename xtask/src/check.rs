@@ -259,6 +259,9 @@ mod tests {
 
     #[test]
     fn committed_uncommitted_and_untracked_changes_all_count() {
+        if !succeeds(Command::new("git").arg("--version")) {
+            return println!("skipped: git: not installed");
+        }
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
         let git = |arguments: &str| {

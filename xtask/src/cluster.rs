@@ -15,6 +15,10 @@ use crate::{image, model};
 const EXAMPLE: &str = "cluster";
 /// Tells the scenarios to use the cluster of `KUBECONFIG` instead of starting one.
 const EXISTING: &str = "--existing";
+/// The exit code of `node.sh` on a machine that cannot run a cluster.
+const UNSUPPORTED: i32 = 77;
+/// The exit code of `env` when it cannot find the script's interpreter.
+const NO_BASH: i32 = 127;
 
 /// Packs the already built binaries into images, and runs these scenarios, or the default ones.
 /// With `existing` they use the cluster of `KUBECONFIG`, and otherwise a new one.
@@ -25,6 +29,10 @@ pub fn run(workspace: &Workspace, scenarios: &[String], existing: bool) -> Resul
     let mut report = TestReport::default();
     if !cfg!(target_os = "linux") {
         report.record_skip("cluster: it needs Linux");
+        return Ok(report);
+    }
+    if !existing && let Some(why) = why_unsupported(workspace)? {
+        report.record_skip(&format!("cluster: {why}"));
         return Ok(report);
     }
     if !model::is_installed(workspace) {
@@ -56,6 +64,16 @@ pub fn run(workspace: &Workspace, scenarios: &[String], existing: bool) -> Resul
         report.record_failure(shell_line(&command));
     }
     Ok(report)
+}
+
+/// Returns the reason why this machine cannot start a cluster, if there is one.
+fn why_unsupported(workspace: &Workspace) -> Result<Option<String>> {
+    let mut check = Command::new(workspace.root.join("tests/cluster/node.sh"));
+    let checked = (check.arg("check").output())
+        .with_context(|| format!("cannot start `{}`", shell_line(&check)))?;
+    let why = String::from_utf8_lossy(&checked.stderr).trim().to_owned();
+    let code = checked.status.code();
+    Ok(matches!(code, Some(UNSUPPORTED | NO_BASH)).then_some(why))
 }
 
 /// Writes the chart's CRDs and values schema, and the kustomize bases.

@@ -5,6 +5,7 @@
 //! [`faces`] and [`pgo`]), then one module per command. [`nextest`] runs tests, and [`test_report`] counts
 //! their results.
 
+mod bare;
 mod bench;
 mod build;
 mod check;
@@ -46,7 +47,8 @@ struct Arguments {
     /// Use profile-guided optimisation, as published Linux packages do; needs rustup's `llvm-tools`.
     #[arg(long, global = true)]
     pgo: bool,
-    /// Lint native code while compiling it, and keep no incremental state; faster in a new clone.
+    /// Lint native code while compiling it, and keep no incremental state. `test` also checks the
+    /// format and lints the components.
     #[arg(long, global = true)]
     ci: bool,
 }
@@ -82,10 +84,9 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Format check, lints (native and WebAssembly), build, all but the long tests. The last
-    /// line is `N passed, N failed, N skipped`.
+    /// Build, then run all but the slow tests. The last line is `N passed, N failed, N skipped`.
     #[command(
-        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --spin ~/bin/spin\n  cargo xtask test all   (also the long suites)\n  cargo xtask test cluster   (with real pods; uses KUBECONFIG if it is set)\n  cargo xtask test cluster tenancy faults"
+        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --bare   (as on a new machine)\n  cargo xtask test --spin ~/bin/spin\n  cargo xtask test all   (also the long suites)\n  cargo xtask test cluster   (with real pods; uses KUBECONFIG if it is set)\n  cargo xtask test cluster tenancy faults"
     )]
     Test {
         /// Run only tests whose name contains this; the other steps run too. `all` adds the long
@@ -99,6 +100,10 @@ enum Command {
         /// the PATH, if any.
         #[arg(long, value_name = "PATH")]
         spin: Option<PathBuf>,
+        /// Use an empty home folder, and a PATH without the optional programs. The tests that need
+        /// one are skipped.
+        #[arg(long)]
+        bare: bool,
     },
     /// Format check, lints, and the tests of the crates that differ from `main`.
     #[command(
@@ -226,10 +231,12 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Dist(arguments) => dist::run(&workspace, &arguments).map(success),
         Command::Image(arguments) => image::run(&workspace, &arguments).map(success),
         Command::Manifests => cluster::manifests(&workspace).map(success),
+        Command::Test { bare: true, .. } if !bare::is_active() => bare::rerun(),
         Command::Test {
             filter,
             scenarios,
             spin,
+            ..
         } => test::run(
             &workspace,
             &test::suites(filter, scenarios)?,

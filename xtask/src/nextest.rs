@@ -44,6 +44,8 @@ impl<'a> Nextest<'a> {
         if !succeeds(conda.arg(&prefix).arg(format!("{PROGRAM}={VERSION}"))) {
             let mut cargo = workspace.cargo("install");
             cargo.args(["--debug", "--force", &format!("{PROGRAM}@{VERSION}")]);
+            // Its self-update would compile a TLS library.
+            cargo.args(["--no-default-features", "--features=default-no-update"]);
             step(
                 "cargo-nextest, from source",
                 cargo.arg("--root").arg(prefix),

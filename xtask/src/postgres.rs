@@ -8,7 +8,8 @@ use crate::workspace::{Workspace, headline, succeeds};
 /// The oldest version that kgents supports.
 const VERSION_MIN: u32 = 15;
 
-/// Installs conda-forge's build into the target folder. If that fails, the tests report a skip.
+/// Installs conda-forge's build into the target folder. Without `micromamba`, or if that fails, the
+/// tests report a skip.
 pub fn install(workspace: &Workspace) {
     let prefix = workspace.target.join("postgresql");
     let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
@@ -21,6 +22,9 @@ pub fn install(workspace: &Workspace) {
         || prefix.join("bin/postgres").is_file()
         || succeeds(Command::new("postgres").arg("--version"))
     {
+        return;
+    }
+    if !succeeds(Command::new("micromamba").arg("--version")) {
         return;
     }
     headline("PostgreSQL");

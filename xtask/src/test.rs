@@ -1,6 +1,6 @@
-//! `test`: format check, build, lints (WebAssembly and native), then suites of tests. A failed
-//! build or lint stops the command, and a failed test does not. The output ends with the command
-//! that repeats each failure, and the counts.
+//! `test`: builds, lints if `--ci` is given, then runs suites of tests. A failed build or lint stops
+//! the command, and a failed test does not. The output ends with the command that repeats each
+//! failure, and the counts.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -11,12 +11,13 @@ use crate::build::{self, Scope};
 use crate::nextest::Nextest;
 use crate::test_report::TestReport;
 use crate::workspace::{Failed, Workspace, headline, step};
-use crate::{cluster, dist, model, postgres};
+use crate::{bare, cluster, dist, model, postgres};
 
 /// Prefixes of the skips that CI allows: tests that need special privileges or a program that no
 /// package manager has, and those that cannot apply to the Spin suite.
-const MAY_SKIP: [&str; 9] = [
+const MAY_SKIP: [&str; 10] = [
     "full-disk:",
+    "helm:",
     "network-namespaces:",
     "open-files:",
     "previous-release:",
@@ -45,20 +46,23 @@ const TEST_PACKAGE: &str = "KGENTS_TEST_DEB";
 /// The tests that cannot run through the suite, each with the reason.
 const SPIN_SKIPS: &str = include_str!("../../tests/end-to-end/spin/skipped.txt");
 
+/// Excludes the ignored tests of the suites `replicas` and `third-party`, which leaves the slow ones.
+const NO_OTHER_SUITE: &str = "not test(/::replicas::|third_party::/)";
+
 /// A selection of tests.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Suite {
     /// All tests that no other suite has.
     Default,
-    /// The tests whose name contains this, also long ones that are not ignored.
+    /// The tests whose name contains this, also slow ones.
     Named(String),
-    /// Chaos, differential and large runs, and the slow tests of each feature.
+    /// The tests that are marked `#[ignore = "slow"]`.
     Long,
     /// The long tests with PostgreSQL.
     Replicas,
-    /// The end-to-end tests with their meshes on PostgreSQL.
+    /// The end-to-end tests that a database can affect, with their meshes on PostgreSQL.
     OnPostgres,
-    /// The end-to-end tests through the Spin gateway, with remote deciders.
+    /// The end-to-end tests that the Spin gateway or remote deciders can affect, with both.
     Spin,
     /// A few of those.
     SpinShort,
@@ -102,13 +106,17 @@ pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suit
     })
 }
 
-/// Builds and lints, runs these suites, and prints the counts.
+/// Builds, runs these suites, and prints the counts.
 ///
 /// # Errors
 /// When a program cannot be started or a prerequisite is missing.
 pub fn run(workspace: &Workspace, suites: &[Suite], spin: Option<&Path>) -> Result<ExitCode> {
     let run_all = || {
-        lint(workspace)?;
+        if workspace.lints_in_build {
+            lint(workspace)?;
+        } else {
+            build::components(workspace, Scope::Tests)?;
+        }
         build::binaries(workspace)?;
         model::fetch(workspace);
         postgres::install(workspace);
@@ -123,13 +131,17 @@ pub fn run(workspace: &Workspace, suites: &[Suite], spin: Option<&Path>) -> Resu
 }
 
 fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Result<TestReport> {
+    let with_slow = ["--run-ignored=all", "-E", NO_OTHER_SUITE];
     let (profile, arguments): (&str, &[&str]) = match suite {
         Suite::Default => ("default", &[]),
-        Suite::Named(name) => ("default", &["--ignore-default-filter", name]),
-        Suite::Long => ("long", &["--ignore-default-filter", "-E", "not default()"]),
+        Suite::Named(name) => (
+            "default",
+            &["--run-ignored=all", "-E", NO_OTHER_SUITE, name],
+        ),
+        Suite::Long => ("long", &["--run-ignored=only", "-E", NO_OTHER_SUITE]),
         Suite::Replicas => ("replicas", &["--run-ignored=only", "--test-threads=1"]),
-        Suite::OnPostgres => ("on-postgres", &[]),
-        Suite::Spin => ("spin", &[]),
+        Suite::OnPostgres => ("on-postgres", &with_slow),
+        Suite::Spin => ("spin", &["--run-ignored=all"]),
         Suite::SpinShort => ("spin-short", &[]),
         Suite::ThirdParty => ("third-party", &["--run-ignored=only"]),
         Suite::ClusterSmoke => return cluster::run(workspace, &["smoke".to_owned()], false),
@@ -162,7 +174,8 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
         dist::test_package(workspace, packages.path())?,
     );
     let filters = spin_skips().map(|(name, _)| format!("not test(={name})"));
-    command.args(["-E", &filters.collect::<Vec<_>>().join(" & ")]);
+    let filters: Vec<_> = filters.chain([NO_OTHER_SUITE.to_owned()]).collect();
+    command.args(["-E", &filters.join(" & ")]);
     let mut report = nextest.run(profile, command)?;
     for (name, reason) in spin_skips() {
         report.record_skip(&format!("spin-suite: {name}: {reason}"));
@@ -197,7 +210,7 @@ pub fn finish(result: Result<TestReport>) -> Result<ExitCode> {
         println!("skipped: {skip}");
     }
     let missed = forbidden_skips(report.skips()).join(", ");
-    if std::env::var_os("CI").is_some() && !missed.is_empty() {
+    if std::env::var_os("CI").is_some() && !bare::is_active() && !missed.is_empty() {
         println!("CI does not allow skips that a package manager can avoid: {missed}");
         report.record_failure(".ci/run".to_owned());
     }

@@ -130,7 +130,7 @@ fn through_random_faults_every_call_is_recorded_and_the_budget_holds() {
     let (seed, steps) = (number("SEED", 1), number("STEPS", 10));
     let budget = BUDGET_PER_STEP * steps;
     let Some(mut world) = World::start(budget) else {
-        println!("skipped: full-disk: a tmpfs cannot be mounted here");
+        println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
         return;
     };
     let (load, token) = (

@@ -32,7 +32,7 @@ fn copy(from: &Path, to: &Path) {
 fn small_disk() -> Option<SmallDisk> {
     let disk = SmallDisk::mount();
     if disk.is_none() {
-        println!("skipped: full-disk: a tmpfs cannot be mounted here");
+        println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
     }
     disk
 }
