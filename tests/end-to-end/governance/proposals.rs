@@ -200,27 +200,36 @@ fn a_bad_or_overtaken_change_leaves_the_folder_as_it_was() {
 fn every_proposal_finishes_even_if_the_mesh_is_killed() {
     let mut mesh = start();
     let proposal_counts = |mesh: &Mesh| mesh.json(&["status"])["proposals"].clone();
-    for delay_ms in [1, 3, 6, 10, 20, 40] {
+    let begin = |mesh: &Mesh, text: &str| {
         let request = mesh.client().request("POST", "/v1/proposals");
-        let _connection = request
-            .json(&draft(
-                "RoutingExamples/b-gent",
-                &examples(&format!("are {delay_ms} tokens left in the budget")),
-            ))
-            .start()
-            .unwrap();
-        std::thread::sleep(Duration::from_millis(delay_ms));
+        let draft = draft("RoutingExamples/b-gent", &examples(text));
+        request.json(&draft).start().unwrap()
+    };
+    let kill_and_finish = |mesh: &mut Mesh| {
         mesh.kill();
         mesh.up();
         until("all proposals that need no review to finish", || {
-            Some(proposal_counts(&mesh)).filter(|counts| counts["pending"] == counts["human_queue"])
+            Some(proposal_counts(mesh)).filter(|counts| counts["pending"] == counts["human_queue"])
         });
+    };
+    // The first kill waits until its proposal is stored. On a busy machine the others come earlier.
+    let _connection = begin(&mesh, "what is left of the token budget");
+    let stored = until("the proposal to be stored", || {
+        let listed = mesh.client().get("/v1/proposals").json();
+        Some(listed["proposals"][0]["id"].as_str()?.to_owned())
+    });
+    kill_and_finish(&mut mesh);
+    let killed = mesh.json(&["proposals", "show", &stored]);
+    assert_eq!(killed["phase"], "Merged", "{killed}");
+    for delay_ms in [1, 3, 6, 10, 20, 40] {
+        let _connection = begin(&mesh, &format!("are {delay_ms} tokens left in the budget"));
+        std::thread::sleep(Duration::from_millis(delay_ms));
+        kill_and_finish(&mut mesh);
     }
-    // On a busy machine every kill may come before its proposal is stored. This one then merges.
     propose(
         &mesh.client(),
         "RoutingExamples/b-gent",
-        &examples("what is left of the token budget"),
+        &examples("what is left"),
     );
     let all = mesh.client().get("/v1/proposals").json()["proposals"]
         .as_array()
