@@ -115,7 +115,7 @@ pub async fn run(args: &DemoArgs, reflex: &[u8], context: &Context) -> Result<Ex
     };
     context
         .output
-        .show(&report, |style| summary(&report, style));
+        .show(&report, |style| summary(&report, context, style));
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
 }
 
@@ -201,7 +201,7 @@ fn print_folder(folder: &Folder, context: &Context) {
     ));
 }
 
-fn summary(report: &Report<'_>, style: &Style) -> String {
+fn summary(report: &Report<'_>, context: &Context, style: &Style) -> String {
     let bad = report.steps.iter().filter(|step| !step.ok).count();
     let verdict = match bad {
         0 => style.green(&format!("all {} steps passed", report.steps.len())),
@@ -224,6 +224,9 @@ fn summary(report: &Report<'_>, style: &Style) -> String {
              meaning",
             style.cyan("hint:")
         ));
+    }
+    if let Some(line) = context.environment.path_export() {
+        text.push_str(&format!("\n\nto run this binary as `kgents`:\n  {line}"));
     }
     text
 }

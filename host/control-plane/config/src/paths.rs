@@ -122,6 +122,13 @@ impl Environment {
         }
     }
 
+    /// Returns the shell line that puts this program on the PATH, unless `kgents` already runs it.
+    pub fn path_export(&self) -> Option<String> {
+        let folder = self.program.as_deref()?.parent()?;
+        let line = format!("export PATH={}:\"$PATH\"", quoted(folder));
+        (self.program_word() != "kgents").then_some(line)
+    }
+
     /// Returns `--data DIR` for a shell, unless this is the default folder. Another shell may not
     /// have `KGENTS_DATA` set.
     pub fn data_flag(&self, data_dir: &Path) -> Option<String> {

@@ -66,9 +66,14 @@ fn check_demo(arguments: &[&str]) {
 }
 
 #[test]
-fn piped_output_has_every_step_and_no_colours() {
+fn piped_output_has_every_step_no_colours_and_ends_with_the_line_for_the_path() {
     let home = tempfile::tempdir().unwrap();
-    let output = demo(home.path(), &[]).output().unwrap();
+    // The binary's folder is on the PATH of a reader of the README.
+    let binary = Path::new(env!("CARGO_BIN_EXE_kgents"));
+    let path = std::env::var_os("PATH").unwrap();
+    let path = std::env::split_paths(&path).filter(|folder| !folder.join("kgents").exists());
+    let path = std::env::join_paths(path).unwrap();
+    let output = demo(home.path(), &[]).env("PATH", path).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(0), "{text}");
     for part in [
@@ -86,6 +91,11 @@ fn piped_output_has_every_step_and_no_colours() {
         assert!(text.contains(part), "{part}: {text}");
     }
     assert!(!text.contains('\u{1b}'), "{text:?}");
+    let script = format!("{}\ncommand -v kgents", text.lines().last().unwrap());
+    let found = Command::new("sh").args(["-c", &script]).output().unwrap();
+    let found = String::from_utf8(found.stdout).unwrap();
+    let found = Path::new(found.trim()).canonicalize().unwrap();
+    assert_eq!(found, binary.canonicalize().unwrap());
 }
 
 #[test]
