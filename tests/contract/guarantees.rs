@@ -7,6 +7,7 @@ use std::path::Path;
 use kgents_tests::root;
 
 const HEADER: &str = "| Promise | Limits | Test |";
+const LONG_SUITES: [&str; 2] = [r#"#[ignore = "slow"]"#, r#"#[ignore = "replicas"]"#];
 
 /// Adds the names of the tests in all Rust files below `folder`.
 fn collect_tests(folder: &Path, names: &mut BTreeSet<String>) {
@@ -21,12 +22,12 @@ fn collect_tests(folder: &Path, names: &mut BTreeSet<String>) {
 }
 
 /// The functions that have a test attribute, and are not ignored. Those that
-/// `cargo xtask test replicas` runs count too.
+/// `cargo xtask test long` and `replicas` run count too.
 fn tests_in(source: &str) -> Vec<String> {
     let (mut names, mut is_test, mut is_ignored) = (Vec::new(), false, false);
     for line in source.lines().map(str::trim) {
         is_test |= line == "#[test]" || line.starts_with("#[tokio::test");
-        is_ignored |= line.starts_with("#[ignore") && line != r#"#[ignore = "replicas"]"#;
+        is_ignored |= line.starts_with("#[ignore") && !LONG_SUITES.contains(&line);
         if let Some(signature) = line.trim_start_matches("async ").strip_prefix("fn ") {
             let name = signature.split('(').next().unwrap();
             names.extend((is_test && !is_ignored).then(|| name.to_owned()));

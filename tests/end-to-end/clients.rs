@@ -42,6 +42,7 @@ fn script(python: &Path, name: &str, mesh: &Mesh) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_official_python_client_verifies_the_cards_that_the_mesh_signs() {
     let python = match python(&root().join("tests/clients/requirements.txt")) {
         Ok(python) => python,
@@ -61,6 +62,7 @@ fn the_official_python_client_verifies_the_cards_that_the_mesh_signs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_official_python_client_and_server_interoperate_on_every_pair_of_bindings() {
     let python = match python(&root().join("tests/clients/requirements.txt")) {
         Ok(python) => python,
@@ -102,6 +104,7 @@ fn the_official_python_client_and_server_interoperate_on_every_pair_of_bindings(
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_official_python_mcp_client_works_with_both_revisions() {
     let python = match python(&root().join("tests/clients/requirements-mcp.txt")) {
         Ok(python) => python,

@@ -19,6 +19,7 @@ fn stop(mesh: &mut Mesh) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mesh_refuses_a_corrupt_store_and_its_recovery_hint_works() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::start();
@@ -46,6 +47,7 @@ fn a_mesh_refuses_a_corrupt_store_and_its_recovery_hint_works() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn budgets_survive_a_new_audit_log() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::start();
@@ -63,6 +65,7 @@ fn budgets_survive_a_new_audit_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_missing_agents_and_unreachable_reflex_hosts() {
     let examples = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\n\
                     metadata: {name: ghost}\nspec: {agent: ghost, examples: [who haunts us]}\n";

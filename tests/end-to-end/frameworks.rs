@@ -57,31 +57,37 @@ fn check(requirements: &str, framework: &str, (path, flags): (&str, &[&str])) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a2a_sdk_0_2_answers() {
     check("peers/requirements-a2a-0.2.txt", "a2a-0", ("", &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a2a_sdk_0_3_answers() {
     check("clients/requirements-old.txt", "a2a-0", ("", &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a2a_sdk_1_answers() {
     check("clients/requirements.txt", "a2a-1", ("", &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn fasta2a_0_6_answers() {
     check("peers/requirements-fasta2a-0.6.txt", "fasta2a", ("", &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn fasta2a_2_answers() {
     check("peers/requirements-fasta2a-2.txt", "fasta2a", ("", &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_mcp_server_on_http_with_sse_answers() {
     check(
         "peers/requirements-mcp-1.9.txt",
@@ -91,6 +97,7 @@ fn an_mcp_server_on_http_with_sse_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_mcp_server_that_redirects_to_a_trailing_slash_answers() {
     check(
         "peers/requirements-mcp-1.9.txt",
@@ -100,6 +107,7 @@ fn an_mcp_server_that_redirects_to_a_trailing_slash_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_reference_mcp_servers_are_imported_from_a_clients_settings() {
     let Some(python) = environment("peers/requirements-tools.txt") else {
         return;

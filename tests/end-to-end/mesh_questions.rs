@@ -168,6 +168,7 @@ fn a_question_that_is_matched_by_meaning_moves_no_tokens() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn held_out_questions_about_the_mesh_are_answered_and_others_are_not() {
     let (mesh, _agent, _server) = start(true);
     if mesh.cli(&["model", "status", "--output", "json"]).code != 0 {

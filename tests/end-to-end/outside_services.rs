@@ -171,6 +171,7 @@ fn until_embedded(mesh: &Mesh) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn texts_are_retried_after_a_bad_key_and_a_long_text_is_truncated() {
     let status = Arc::new(AtomicU16::new(400));
     let (_encoder, mesh) = with_encoder(&status, &"tides and currents ".repeat(200));
@@ -191,6 +192,7 @@ fn texts_are_retried_after_a_bad_key_and_a_long_text_is_truncated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_names_a_card_that_the_encoder_refuses() {
     let (_encoder, mesh) = with_encoder(&Arc::new(AtomicU16::new(200)), "unencodable words");
     until_embedded(&mesh);

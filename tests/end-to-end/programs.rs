@@ -170,6 +170,7 @@ fn check_and_show_name_a_configured_program_that_does_not_start_without_its_secr
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_that_starts_slowly_and_exits_on_an_unknown_method_answers_also_after_a_restart() {
     if !has("python3") {
         return;

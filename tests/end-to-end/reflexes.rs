@@ -81,6 +81,7 @@ fn shipped_reflexes_act_under_the_shipped_policies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_sees_the_headers_of_mcp_requests() {
     let mesh = Mesh::start();
     mesh.write("policies/no-gossip.cedar", PERMIT_DENY);
@@ -102,6 +103,7 @@ fn a_rule_sees_the_headers_of_mcp_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_duplicate_rule_takes_over_when_the_first_file_is_changed() {
     let mesh = Mesh::start();
     mesh.write("policies/no-gossip.cedar", PERMIT_DENY);
@@ -176,6 +178,7 @@ fn a_saved_rule_applies_and_an_invalid_edit_keeps_the_last_valid_version() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_compilation_blocks_neither_policy_reloads_nor_renamed_reflexes() {
     let folder = tempfile::tempdir().unwrap();
     let path = env::var("PATH").unwrap();
@@ -248,6 +251,7 @@ fn a_slow_compilation_blocks_neither_policy_reloads_nor_renamed_reflexes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn renaming_an_invalid_rule_keeps_its_last_valid_version() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::start();
@@ -267,6 +271,7 @@ fn renaming_an_invalid_rule_keeps_its_last_valid_version() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolled_back_version_stays_inactive_after_a_restart() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::with(Setup {
@@ -331,6 +336,7 @@ fn until_ready(mesh: &Mesh, status: u16) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_guard_that_is_not_in_force_at_the_start_keeps_the_mesh_unready_and_its_calls_refused() {
     let for_echo = |word| deny_reflex(word).replace("request: {} }", "request: { to: echo } }");
     for (file, text, has_rustc, cause, other_agent) in [
@@ -357,6 +363,7 @@ fn a_guard_that_is_not_in_force_at_the_start_keeps_the_mesh_unready_and_its_call
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_mesh_tolerates_a_malformed_file_but_not_a_guard_that_cannot_be_built() {
     let audited = deny_reflex("'gossip'").replace("spec:\n", "spec:\n  mode: audit\n");
     let periodic = periodic_reflex("sensed.size() > 100");
@@ -374,6 +381,7 @@ fn a_running_mesh_tolerates_a_malformed_file_but_not_a_guard_that_cannot_be_buil
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unreadable_file_keeps_the_last_valid_version_of_each_of_its_rules() {
     let rules = [
         periodic_reflex("sensed.size() > 100"),
@@ -388,6 +396,7 @@ fn an_unreadable_file_keeps_the_last_valid_version_of_each_of_its_rules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_finds_failing_examples_and_unknown_names_before_and_after_the_start() {
     let misspelt = deny_reflex("'gossip'").replace("request: {} }", "request: { to: ecko } }");
     let mut mesh = mesh_with(&[(FILE, &misspelt)], true);

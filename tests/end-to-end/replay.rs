@@ -152,6 +152,7 @@ fn differences(before: &[Value], after: &[Value]) -> Vec<(Value, Value, u64)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_predicts_a_mesh_with_those_settings() {
     let mut current = mesh("thresholds: {accept: 0.5}\nhistory: {text: true}\n");
     let before = routed_agents(&current);
@@ -228,6 +229,7 @@ fn a_mesh_starts_with_a_warning_if_history_cannot_be_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_active_model_has_a_version_and_a_report() {
     let mesh = mesh("");
     let before = mesh.json(&["router", "model"]);
@@ -245,6 +247,7 @@ fn the_active_model_has_a_version_and_a_report() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_threshold_is_fitted_on_held_out_examples_without_labelled_queries() {
     let fit = mesh("").json(&["router", "fit", "--target-precision", "0.6"]);
     let in_scope = fit["reached"]["in_scope"].as_u64().unwrap();

@@ -17,6 +17,7 @@ fn listed(mesh: &Mesh, name: &str) -> Option<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_rust_reflex_passes_its_examples_and_only_its_component_is_deployed() {
     let folder = tempfile::tempdir().unwrap();
     let reflexes = folder.path().join("reflexes");

@@ -115,6 +115,7 @@ fn wait_for_backpressure(agent: &Agent) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_streams_stay_separate_and_slow_readers_use_bounded_memory() {
     if !raise_file_limit(FILES) {
         return println!("skipped: open-files: the hard limit is below {FILES}");

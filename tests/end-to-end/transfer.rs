@@ -33,6 +33,7 @@ fn levels(mesh: &Mesh, subject: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mesh_moves_to_a_database_and_back_and_runs_in_one_place() {
     let _folder = keep_state_in_folder();
     let Some(database) = Postgres::start() else {

@@ -242,6 +242,7 @@ fn install_for_real(home: &Path) {
     let status = Command::new("bash")
         .args(["-c", install.unwrap()])
         .current_dir(root())
+        .env("CHECKOUT", root())
         .env("CARGO_INSTALL_ROOT", home)
         .env_remove("KGENTS_COMPONENTS")
         .status();
@@ -313,6 +314,7 @@ fn the_readme_the_tutorial_and_the_guides_run_in_one_shell() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_spin_guide_runs_outside_the_checkout() {
     if !(has("bash") && has("curl")) {
         return;

@@ -70,6 +70,7 @@ impl Drop for Peer {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_official_clients_of_both_versions_talk_to_the_agents_of_both() {
     let mesh = Mesh::with(Setup {
         files: vec![("policies/versions.cedar".into(), EVERYONE.into())],

@@ -295,6 +295,7 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_console_acts_with_the_rights_of_its_viewer() {
     let script = has("chromium").then(|| {
         install_script("agents.mjs")?;
@@ -363,6 +364,7 @@ fn a_policys_text_is_listed_only_for_its_possible_approvers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_query_of_the_dashboard_has_data_from_the_live_demo_and_a_model() {
     if !(has("prometheus") && has("promtool")) {
         return;

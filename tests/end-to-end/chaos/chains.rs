@@ -296,6 +296,7 @@ fn mesh(args: Vec<String>) -> Mesh {
 }
 
 #[test]
+#[ignore = "slow"]
 fn through_restarts_no_call_escapes_its_requests_class_cap_or_stop() {
     let mesh = mesh(Vec::new());
     let (relays, sidecars) = pods(&mesh, NAMES).into_iter().unzip();
@@ -303,6 +304,7 @@ fn through_restarts_no_call_escapes_its_requests_class_cap_or_stop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn through_failovers_no_call_escapes_its_requests_class_cap_or_stop() {
     let Some(database) = Postgres::start() else {
         return;

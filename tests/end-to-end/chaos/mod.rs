@@ -125,6 +125,7 @@ fn until_all_serve(load: &Load) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn through_random_faults_every_call_is_recorded_and_the_budget_holds() {
     let _folder = kgents_tests::keep_state_in_folder();
     let (seed, steps) = (number("SEED", 1), number("STEPS", 10));

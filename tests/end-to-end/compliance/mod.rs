@@ -39,6 +39,7 @@ fn verify(mesh: &Mesh, document: &Value) -> CommandOutput {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_report_of_a_large_trail_has_the_known_figures_and_duckdb_agrees() {
     let mesh = stopped_mesh(|trail| trail.fill(1_247_892));
     let found = mesh.json(&DECEMBER);
@@ -71,6 +72,7 @@ fn the_report_of_a_large_trail_has_the_known_figures_and_duckdb_agrees() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn duckdb_computes_the_figures_of_a_report_from_the_exported_trail() {
     let mesh = stopped_mesh(|trail| trail.fill(20_000));
     assert_duckdb_agrees(&mesh, &mesh.json(&DECEMBER));
@@ -118,6 +120,7 @@ fn assert_duckdb_agrees(mesh: &Mesh, found: &Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_report_is_recomputed_after_the_trail_has_grown_and_a_changed_figure_is_named() {
     let mesh = stopped_mesh(|trail| trail.fill(20_000));
     let mut signed = mesh.json(&DECEMBER);

@@ -38,6 +38,7 @@ fn first_segment(mesh: &Mesh) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repeated_report_has_the_figures_of_a_full_one_also_after_the_trail_has_grown() {
     let (mesh, first) = reported_mesh();
     let (repeated, relied) = figures(&mesh, &[]);
@@ -69,6 +70,7 @@ fn a_repeated_report_has_the_figures_of_a_full_one_also_after_the_trail_has_grow
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_truncated_or_replaced_segment_is_noticed() {
     let (mesh, first) = reported_mesh();
     let (path, other) = (first_segment(&mesh), mesh.data().join("other"));
@@ -93,6 +95,7 @@ fn a_changed_truncated_or_replaced_segment_is_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_reveals_no_caller_and_is_useless_once_altered_or_expired() {
     let (mesh, first) = reported_mesh();
     let cache = mesh.data().join("report.cache");
@@ -111,6 +114,7 @@ fn a_cache_reveals_no_caller_and_is_useless_once_altered_or_expired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_api_relies_on_earlier_verification_unless_asked_not_to() {
     let mesh = Mesh::with(crate::governance::setup(
         "audit: { seal_after: 1s, retention: 400d }",

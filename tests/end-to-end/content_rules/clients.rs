@@ -11,6 +11,7 @@ use super::secret::expand;
 use super::{World, redacting_rules};
 
 #[test]
+#[ignore = "slow"]
 fn the_official_clients_assemble_the_unstreamed_result_however_a_stream_is_split() {
     let world = World::start(&redacting_rules()[1..]);
     let folder = root().join("tests/clients");

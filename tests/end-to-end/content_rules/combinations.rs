@@ -8,6 +8,7 @@ use super::{SHOP, World, file, rule, send_tool_message};
 use crate::governance::assert_has;
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_on_the_skill_still_runs_when_another_rule_needs_the_tool() {
     let deny = json!({
         "trigger": { "request": { "to": "shop" } },
@@ -27,6 +28,7 @@ fn a_rule_on_the_skill_still_runs_when_another_rule_needs_the_tool() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_approved_call_is_not_changed_again() {
     let policy = r#"@id("ask") @approval("a person checks queries")
         permit (principal, action == Action::"invoke", resource)
@@ -50,6 +52,7 @@ fn an_approved_call_is_not_changed_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_agents_response_rule_guards_its_canary_wherever_the_task_is_read() {
     let canary = json!({
         "trigger": { "request": { "calls": ["messages"], "to": "teller" } },
@@ -73,6 +76,7 @@ fn an_agents_response_rule_guards_its_canary_wherever_the_task_is_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_response_rule_knows_the_tool_of_an_mcp_task() {
     let spec = json!({
         "trigger": { "response": { "calls": ["tools"] } },

@@ -18,7 +18,16 @@ fn shipped(name: &str) -> File {
     file(&path, &fs::read_to_string(root().join(&path)).unwrap())
 }
 
+/// Replaces the tests' policy for all reflexes with the cookbook's.
+fn documented_policies() -> File {
+    let page = include_str!("../../../docs/reference/content-rules.md");
+    let (_, block) = page.split_once("```cedar\n").unwrap();
+    let (policies, _) = block.split_once("```").unwrap();
+    file("policies/rules.cedar", policies)
+}
+
 #[test]
+#[ignore = "slow"]
 fn redact_secrets_keeps_secrets_out_of_answers() {
     let world = World::start(&[shipped("redact-secrets")]);
     let (ada, text) = (&world.ada, "it is $SECRET");
@@ -41,6 +50,7 @@ fn redact_secrets_keeps_secrets_out_of_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mask_personal_data_masks_it_for_models_only() {
     let world = World::start(&[shipped("mask-personal-data")]);
     let card = expand("$CARD");
@@ -66,6 +76,7 @@ fn mask_personal_data_masks_it_for_models_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn block_by_argument_refuses_one_tool_for_one_folder() {
     let world = World::start(&[shipped("block-by-argument")]);
     let (ada, system) = (&world.ada, json!({ "path": "/etc/hosts" }));
@@ -84,6 +95,7 @@ fn block_by_argument_refuses_one_tool_for_one_folder() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn force_argument_forces_one_argument_and_defaults_another() {
     let world = World::start(&[shipped("force-argument")]);
     #[rustfmt::skip]
@@ -109,8 +121,9 @@ fn force_argument_forces_one_argument_and_defaults_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn limit_tool_gives_each_caller_ten_calls_of_one_tool() {
-    let world = World::start(&[shipped("limit-tool")]);
+    let world = World::start(&[shipped("limit-tool"), documented_policies()]);
     let (ada, bob, arguments) = (&world.ada, world.mesh.client_of("bob"), json!({}));
     for _ in 0..10 {
         world.passed(|| call_tool(ada, "lookup", &arguments));
@@ -125,6 +138,7 @@ fn limit_tool_gives_each_caller_ten_calls_of_one_tool() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cheaper_model_takes_over_when_the_callers_budget_is_low() {
     let limit = budget("ada", "tokens: 10000, window: total");
     let world = World::start(&[shipped("cheaper-model"), file("budgets/ada.yaml", &limit)]);
@@ -150,6 +164,7 @@ fn cheaper_model_takes_over_when_the_callers_budget_is_low() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cap_output_lowers_or_adds_the_cap_in_each_api() {
     let world = World::start(&[shipped("cap-output")]);
     let messages = json!([{ "role": "user", "content": "hello" }]);
@@ -184,8 +199,9 @@ fn cap_output_lowers_or_adds_the_cap_in_each_api() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn circuit_breaker_refuses_a_target_for_a_while_after_five_failures_in_a_row() {
-    let world = World::start(&[shipped("circuit-breaker")]);
+    let world = World::start(&[shipped("circuit-breaker"), documented_policies()]);
     let say = || world.ada.say(TELLER, "hello");
     let failure = json!({ "error": { "code": -32603, "message": "out of order" } });
     for (script, calls) in [(&failure, 4), (&Value::Null, 1), (&failure, 5)] {
@@ -204,9 +220,10 @@ fn circuit_breaker_refuses_a_target_for_a_while_after_five_failures_in_a_row() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn canary_takes_a_tenth_of_new_conversations_and_keeps_them() {
     const WEATHER: &str = "/agents/weather";
-    let world = World::start(&[shipped("canary")]);
+    let world = World::start(&[shipped("canary"), documented_policies()]);
     for agent in ["weather", "weather-v2"] {
         world
             .mesh

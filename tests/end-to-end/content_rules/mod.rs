@@ -23,9 +23,11 @@ const CHAT: &str = "/v1/chat/completions";
 const RESPONSES: &str = "/v1/responses";
 const MESSAGES: &str = "/v1/messages";
 
-/// No reflex may `screen`: a rule of the mesh folder needs no policy to deny or change a call.
-const POLICIES: &str = r#"
+const CALLERS: &str = r#"
 @id("callers") permit (principal, action in [Action::"use", Action::"ask", Action::"infer"], resource);
+"#;
+/// No reflex may `screen`: a rule of the mesh folder needs no policy to deny or change a call.
+const RULES: &str = r#"
 @id("rules") permit (principal is Reflex, action in [Action::"lead", Action::"limit", Action::"report"], resource);
 "#;
 
@@ -87,7 +89,7 @@ impl World {
     }
 }
 
-/// Adds the upstream's MCP server and providers, [`POLICIES`] and `files` to a setup.
+/// Adds the upstream's MCP server and providers, the policies and `files` to a setup.
 fn configure(mut setup: Setup, upstream: &Upstream, files: &[File]) -> Setup {
     let url = upstream.url();
     setup.yaml += &format!(
@@ -97,7 +99,8 @@ fn configure(mut setup: Setup, upstream: &Upstream, files: &[File]) -> Setup {
            openai:\n    url: '{url}/v1'\n    models: [small, medium, large]\n    \
              prices: {{ '*': {{ input: 1, output: 1 }}, large: {{ input: 1000000, output: 1000000 }} }}\n"
     );
-    setup.files.push(file("policies/calls.cedar", POLICIES));
+    setup.files.push(file("policies/calls.cedar", CALLERS));
+    setup.files.push(file("policies/rules.cedar", RULES));
     setup.files.extend_from_slice(files);
     setup
 }

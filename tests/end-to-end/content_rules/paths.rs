@@ -76,6 +76,7 @@ fn assert_no_trace(log: &str, data: Option<PathBuf>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_passes_neither_the_nucleus_nor_the_spin_gateway() {
     let World {
         mut mesh,
@@ -102,6 +103,7 @@ fn a_secret_passes_neither_the_nucleus_nor_the_spin_gateway() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_passes_no_sidecar() {
     let listen = Some(free_address());
     let World {
@@ -133,6 +135,7 @@ fn a_secret_passes_no_sidecar() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_passes_no_standby() {
     let Some(database) = Postgres::start() else {
         return;
@@ -153,6 +156,7 @@ fn a_secret_passes_no_standby() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_passes_no_cluster_whichever_side_has_the_rule() {
     let World {
         mesh: eu,

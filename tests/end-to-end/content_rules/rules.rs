@@ -23,6 +23,7 @@ fn denying(phase: &str, trigger: &Value, word: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_in_audit_mode_changes_nothing_and_is_recorded() {
     let (calls, redact) = (
         json!({ "calls": ["models"] }),
@@ -118,6 +119,7 @@ fn policy_and_approval_apply_to_the_arguments_as_changed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn policy_and_budget_apply_to_the_model_as_changed() {
     let forbid = r#"@id("not-large") forbid (principal == User::"bob", action == Action::"infer", resource)
         when { context.model == "large" };"#;
@@ -150,6 +152,7 @@ fn policy_and_budget_apply_to_the_model_as_changed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_sees_the_end_of_a_text_of_four_mebibytes() {
     let calls = json!({ "calls": ["messages", "tools", "models"] });
     let rules = [
@@ -177,6 +180,7 @@ fn a_rule_sees_the_end_of_a_text_of_four_mebibytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_that_denies_on_the_text_of_a_response_delivers_nothing_of_its_stream() {
     let calls = json!({ "calls": ["messages", "models"] });
     let world = World::start(&[rule("no-gossip", &denying("response", &calls, "gossip"))]);
@@ -216,6 +220,7 @@ fn a_rule_that_denies_on_the_text_of_a_response_delivers_nothing_of_its_stream()
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_limit_of_a_rule_without_calls_leaves_model_calls_alone() {
     let limit = json!({ "caller": "${request.caller}", "rate": "2/h", "for": "1h" });
     let spec = json!({ "trigger": { "request": { "from": "ada" } }, "then": [{ "limit": limit }] });
@@ -231,6 +236,7 @@ fn the_limit_of_a_rule_without_calls_leaves_model_calls_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_caller_has_its_own_memory() {
     let count = "${(has(memory.calls) ? memory.calls : 0) + 1}";
     let spec = json!({
@@ -253,6 +259,7 @@ fn each_caller_has_its_own_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tenants_rule_sees_only_the_calls_of_its_own_agents() {
     let upstream = Upstream::start();
     let providers = format!(

@@ -14,6 +14,7 @@ use crate::governance::assert_has;
 const ODD: &str = r#"{ "z" :2.50, "a":[1e3,-0, 123456789012345678901234567890],"t":"\u00fc\/ TEXT \ud83e\udd9c\n" }"#;
 
 #[test]
+#[ignore = "slow"]
 fn bytes_that_no_rule_changes_pass_untouched() {
     let world = World::start(&redacting_rules());
     let ada = &world.ada;

@@ -84,6 +84,7 @@ fn until_named(replica: &Mesh, problem: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stale_folder_is_named_and_neither_its_election_nor_its_edits_lift_a_forbid() {
     let Some(server) = Postgres::start() else {
         return;
@@ -121,218 +122,222 @@ fn a_stale_folder_is_named_and_neither_its_election_nor_its_edits_lift_a_forbid(
     });
 }
 
-#[test]
-#[ignore = "replicas"]
-fn invalid_files_in_a_shared_folder_stop_no_failover_no_restart_and_no_valid_edit() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let (mut first, mut second) = (started(&server, &[], &[]), folders(&server, &[]));
-    fs::remove_dir_all(second.dir()).unwrap();
-    std::os::unix::fs::symlink(first.dir(), second.dir()).unwrap();
-    second.up();
-    first.write("agents/new.yaml", BAD_CARD);
-    first.write("budgets/new.yaml", "{{{");
-    first.write("reflexes/new.yaml", "{{{");
-    first.write("mesh.yaml", "{{{");
-    ban(&first, "eve");
-    until_named(&second, "is invalid: mesh.yaml");
+mod replicas {
+    use super::*;
 
-    first.kill();
-    first.write(BAN, &forbid("sam"));
-    until("the standby to lead", || leads(&second).then_some(()));
-    until("the edit", || (!allows(&second, "sam")).then_some(()));
-    first.write(BAN, "forbid (");
-    first.up();
-    hand_over(&mut second, &first);
-    let allowed = |replica: &Mesh| ["ada", "eve", "sam"].map(|user| allows(replica, user));
-    assert_eq!(allowed(&first), [true, false, false]);
+    #[test]
+    #[ignore = "replicas"]
+    fn invalid_files_in_a_shared_folder_stop_no_failover_no_restart_and_no_valid_edit() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let (mut first, mut second) = (started(&server, &[], &[]), folders(&server, &[]));
+        fs::remove_dir_all(second.dir()).unwrap();
+        std::os::unix::fs::symlink(first.dir(), second.dir()).unwrap();
+        second.up();
+        first.write("agents/new.yaml", BAD_CARD);
+        first.write("budgets/new.yaml", "{{{");
+        first.write("reflexes/new.yaml", "{{{");
+        first.write("mesh.yaml", "{{{");
+        ban(&first, "eve");
+        until_named(&second, "is invalid: mesh.yaml");
 
-    // The schema admits this file, but no leader can start with it.
-    first.write("mesh.yaml", "aliases: { fast: [absent] }\n");
-    second.up();
-    fs::remove_file(second.dir()).unwrap();
-    hand_over(&mut first, &second);
-    assert_eq!(allowed(&second), [true, false, false]);
-}
+        first.kill();
+        first.write(BAN, &forbid("sam"));
+        until("the standby to lead", || leads(&second).then_some(()));
+        until("the edit", || (!allows(&second, "sam")).then_some(()));
+        first.write(BAN, "forbid (");
+        first.up();
+        hand_over(&mut second, &first);
+        let allowed = |replica: &Mesh| ["ada", "eve", "sam"].map(|user| allows(replica, user));
+        assert_eq!(allowed(&first), [true, false, false]);
 
-#[test]
-#[ignore = "replicas"]
-fn a_replica_that_starts_alone_applies_a_changed_folder_but_not_a_stale_one() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let invalid = folders(&server, &[]);
-    invalid.write("agents/new.yaml", BAD_CARD);
-    let refused = invalid.refuses_to_start();
-    assert_has(
-        format!("{}{}", refused.stdout, refused.stderr),
-        "CONFIG_INVALID",
-    );
-
-    // A mesh that has only ever had one replica at a time takes any new folder.
-    started(&server, &[], &[(BAN, &forbid("kim"))]).stop();
-    let [mut first, mut second] = [(); 2].map(|()| started(&server, &[], &[]));
-    assert!(allows(&first, "kim"));
-    ban(&first, "bob");
-    second.stop();
-    first.stop();
-    first.write(BAN, &forbid("eve"));
-    first.write("mesh.yaml", SMALL_BODIES);
-    for stale_or_changed in [&mut first, &mut second, &mut folders(&server, &[])] {
-        stale_or_changed.up();
-        assert!(!allows(stale_or_changed, "eve"));
-        assert!(!takes_large_bodies(stale_or_changed, "echo"));
-        stale_or_changed.stop();
+        // The schema admits this file, but no leader can start with it.
+        first.write("mesh.yaml", "aliases: { fast: [absent] }\n");
+        second.up();
+        fs::remove_file(second.dir()).unwrap();
+        hand_over(&mut first, &second);
+        assert_eq!(allowed(&second), [true, false, false]);
     }
-    let new = started(&server, &[], &[(BAN, &forbid("sam"))]);
-    assert_eq!(["eve", "sam"].map(|user| allows(&new, user)), [false, true]);
-    until_named(&new, "differs");
-}
 
-#[test]
-#[ignore = "replicas"]
-fn a_forbid_stays_when_it_moves_into_a_stale_file_or_a_folder_is_reset() {
-    const MOVED: &str = "policies/eve.cedar";
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let eve = forbid("eve");
-    let files = [(BAN, "// nobody"), (MOVED, &eve)];
-    let [mut first, mut second] = [(); 2].map(|()| started(&server, &[], &files));
-    first.write(BAN, &forbid("kim"));
-    until("the forbid", || (!allows(&first, "kim")).then_some(()));
-    hand_over(&mut first, &second);
-    first.up();
-    for replica in [&second, &first] {
-        replica.write(BAN, &["kim", "eve", "sam"].map(forbid).concat());
-        fs::remove_file(replica.dir().join(MOVED)).unwrap();
-        ban(replica, "bob");
-        assert!(!allows(&second, "eve"));
+    #[test]
+    #[ignore = "replicas"]
+    fn a_replica_that_starts_alone_applies_a_changed_folder_but_not_a_stale_one() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let invalid = folders(&server, &[]);
+        invalid.write("agents/new.yaml", BAD_CARD);
+        let refused = invalid.refuses_to_start();
+        assert_has(
+            format!("{}{}", refused.stdout, refused.stderr),
+            "CONFIG_INVALID",
+        );
+
+        // A mesh that has only ever had one replica at a time takes any new folder.
+        started(&server, &[], &[(BAN, &forbid("kim"))]).stop();
+        let [mut first, mut second] = [(); 2].map(|()| started(&server, &[], &[]));
+        assert!(allows(&first, "kim"));
+        ban(&first, "bob");
+        second.stop();
+        first.stop();
+        first.write(BAN, &forbid("eve"));
+        first.write("mesh.yaml", SMALL_BODIES);
+        for stale_or_changed in [&mut first, &mut second, &mut folders(&server, &[])] {
+            stale_or_changed.up();
+            assert!(!allows(stale_or_changed, "eve"));
+            assert!(!takes_large_bodies(stale_or_changed, "echo"));
+            stale_or_changed.stop();
+        }
+        let new = started(&server, &[], &[(BAN, &forbid("sam"))]);
+        assert_eq!(["eve", "sam"].map(|user| allows(&new, user)), [false, true]);
+        until_named(&new, "differs");
     }
-    until("the edit", || (!allows(&second, "sam")).then_some(()));
-    until("the alert to end", || {
-        alert(&second).is_none().then_some(())
-    });
 
-    first.stop();
-    second.stop();
-    files
-        .iter()
-        .for_each(|(path, text)| first.write(path, text));
-    fs::remove_file(first.dir().join("policies/bob.cedar")).unwrap();
-    first.up();
-    assert_eq!(
-        ["kim", "sam", "bob"].map(|user| allows(&first, user)),
-        [false; 3]
-    );
-}
+    #[test]
+    #[ignore = "replicas"]
+    fn a_forbid_stays_when_it_moves_into_a_stale_file_or_a_folder_is_reset() {
+        const MOVED: &str = "policies/eve.cedar";
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let eve = forbid("eve");
+        let files = [(BAN, "// nobody"), (MOVED, &eve)];
+        let [mut first, mut second] = [(); 2].map(|()| started(&server, &[], &files));
+        first.write(BAN, &forbid("kim"));
+        until("the forbid", || (!allows(&first, "kim")).then_some(()));
+        hand_over(&mut first, &second);
+        first.up();
+        for replica in [&second, &first] {
+            replica.write(BAN, &["kim", "eve", "sam"].map(forbid).concat());
+            fs::remove_file(replica.dir().join(MOVED)).unwrap();
+            ban(replica, "bob");
+            assert!(!allows(&second, "eve"));
+        }
+        until("the edit", || (!allows(&second, "sam")).then_some(()));
+        until("the alert to end", || {
+            alert(&second).is_none().then_some(())
+        });
 
-#[test]
-#[ignore = "replicas"]
-fn every_replica_serves_the_leaders_settings_and_a_rolling_restart_changes_them() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let (agent, mut first) = (kgents_tests::Agent::start(), started(&server, &[], &[]));
-    first.json(&["agents", "add", &agent.card_url()]);
-    let mut differing = started(&server, &[], &[("mesh.yaml", SMALL_BODIES)]);
-    until("the standby to serve a call", || {
+        first.stop();
+        second.stop();
+        files
+            .iter()
+            .for_each(|(path, text)| first.write(path, text));
+        fs::remove_file(first.dir().join("policies/bob.cedar")).unwrap();
+        first.up();
+        assert_eq!(
+            ["kim", "sam", "bob"].map(|user| allows(&first, user)),
+            [false; 3]
+        );
+    }
+
+    #[test]
+    #[ignore = "replicas"]
+    fn every_replica_serves_the_leaders_settings_and_a_rolling_restart_changes_them() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let (agent, mut first) = (kgents_tests::Agent::start(), started(&server, &[], &[]));
+        first.json(&["agents", "add", &agent.card_url()]);
+        let mut differing = started(&server, &[], &[("mesh.yaml", SMALL_BODIES)]);
+        until("the standby to serve a call", || {
+            assert!(takes_large_bodies(&differing, "parrot"));
+            (interactions(&differing) > 0).then_some(())
+        });
+        hand_over(&mut first, &differing);
         assert!(takes_large_bodies(&differing, "parrot"));
-        (interactions(&differing) > 0).then_some(())
-    });
-    hand_over(&mut first, &differing);
-    assert!(takes_large_bodies(&differing, "parrot"));
 
-    first.write("mesh.yaml", SMALL_BODIES);
-    first.up();
-    assert!(takes_large_bodies(&first, "parrot"));
-    let unchanged = started(&server, &[], &[]);
-    unchanged.signal("STOP");
-    hand_over(&mut differing, &first);
-    unchanged.signal("CONT");
-    assert!(!takes_large_bodies(&first, "parrot"));
-    assert!(!takes_large_bodies(&unchanged, "parrot"));
-    hand_over(&mut first, &unchanged);
-    assert!(!takes_large_bodies(&unchanged, "parrot"));
-}
+        first.write("mesh.yaml", SMALL_BODIES);
+        first.up();
+        assert!(takes_large_bodies(&first, "parrot"));
+        let unchanged = started(&server, &[], &[]);
+        unchanged.signal("STOP");
+        hand_over(&mut differing, &first);
+        unchanged.signal("CONT");
+        assert!(!takes_large_bodies(&first, "parrot"));
+        assert!(!takes_large_bodies(&unchanged, "parrot"));
+        hand_over(&mut first, &unchanged);
+        assert!(!takes_large_bodies(&unchanged, "parrot"));
+    }
 
-/// The pods of a Deployment behave as with `--adopt-folder`.
-#[test]
-#[ignore = "replicas"]
-fn replacements_roll_a_folder_out_and_back_and_an_older_replica_does_not_undo_that() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let pod = |files: &[(&str, &str)]| started(&server, &["--adopt-folder"], files);
-    let is_lenient = |pod: &Mesh| [allows(pod, "eve"), takes_large_bodies(pod, "echo")];
-    let (mut first, mut old) = (pod(&[]), pod(&[]));
-    let mut new = pod(&[(BAN, &forbid("eve")), ("mesh.yaml", SMALL_BODIES)]);
-    old.signal("STOP");
-    hand_over(&mut first, &new);
-    old.signal("CONT");
-    assert_eq!(is_lenient(&new), [false; 2]);
-    hand_over(&mut new, &old);
-    assert_eq!(is_lenient(&old), [false; 2]);
-    let rolled_back = pod(&[]);
-    hand_over(&mut old, &rolled_back);
-    assert_eq!(is_lenient(&rolled_back), [true; 2]);
-}
+    /// The pods of a Deployment behave as with `--adopt-folder`.
+    #[test]
+    #[ignore = "replicas"]
+    fn replacements_roll_a_folder_out_and_back_and_an_older_replica_does_not_undo_that() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let pod = |files: &[(&str, &str)]| started(&server, &["--adopt-folder"], files);
+        let is_lenient = |pod: &Mesh| [allows(pod, "eve"), takes_large_bodies(pod, "echo")];
+        let (mut first, mut old) = (pod(&[]), pod(&[]));
+        let mut new = pod(&[(BAN, &forbid("eve")), ("mesh.yaml", SMALL_BODIES)]);
+        old.signal("STOP");
+        hand_over(&mut first, &new);
+        old.signal("CONT");
+        assert_eq!(is_lenient(&new), [false; 2]);
+        hand_over(&mut new, &old);
+        assert_eq!(is_lenient(&old), [false; 2]);
+        let rolled_back = pod(&[]);
+        hand_over(&mut old, &rolled_back);
+        assert_eq!(is_lenient(&rolled_back), [true; 2]);
+    }
 
-#[test]
-#[ignore = "replicas"]
-fn a_change_made_on_each_stopped_replica_in_turn_applies_when_the_last_leader_is_back() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let [mut first, second] = [(); 2].map(|()| started(&server, &[], &[]));
-    second.write(BAN, &forbid("eve"));
-    hand_over(&mut first, &second);
-    assert!(allows(&second, "eve"));
-    first.write(BAN, &forbid("eve"));
-    first.up();
-    until("the forbid", || (!allows(&second, "eve")).then_some(()));
-}
+    #[test]
+    #[ignore = "replicas"]
+    fn a_change_made_on_each_stopped_replica_in_turn_applies_when_the_last_leader_is_back() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let [mut first, second] = [(); 2].map(|()| started(&server, &[], &[]));
+        second.write(BAN, &forbid("eve"));
+        hand_over(&mut first, &second);
+        assert!(allows(&second, "eve"));
+        first.write(BAN, &forbid("eve"));
+        first.up();
+        until("the forbid", || (!allows(&second, "eve")).then_some(()));
+    }
 
-#[test]
-#[ignore = "replicas"]
-fn without_a_stored_configuration_the_next_leader_stores_the_valid_parts_of_its_folder() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    // Like a leader of an earlier release, this one stores no configuration.
-    let (_database, lease) = super::lead(&server, &server.url());
-    let mut first = started(&server, &[], &[]);
-    first.write("agents/new.yaml", BAD_CARD);
-    first.write(BAN, &forbid("eve"));
-    lease.release().unwrap();
-    until("the standby to lead", || leads(&first).then_some(()));
-    let second = started(&server, &[], &[]);
-    hand_over(&mut first, &second);
-    assert_eq!(
-        ["ada", "eve"].map(|user| allows(&second, user)),
-        [true, false]
-    );
-}
+    #[test]
+    #[ignore = "replicas"]
+    fn without_a_stored_configuration_the_next_leader_stores_the_valid_parts_of_its_folder() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        // Like a leader of an earlier release, this one stores no configuration.
+        let (_database, lease) = super::super::lead(&server, &server.url());
+        let mut first = started(&server, &[], &[]);
+        first.write("agents/new.yaml", BAD_CARD);
+        first.write(BAN, &forbid("eve"));
+        lease.release().unwrap();
+        until("the standby to lead", || leads(&first).then_some(()));
+        let second = started(&server, &[], &[]);
+        hand_over(&mut first, &second);
+        assert_eq!(
+            ["ada", "eve"].map(|user| allows(&second, user)),
+            [true, false]
+        );
+    }
 
-#[test]
-#[ignore = "replicas"]
-fn every_env_file_gets_the_key_that_a_new_leader_makes() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let flags = ["--gateway-only", "--env-file", ".env"];
-    let [mut first, standbys @ ..] = [(); 3].map(|()| started(&server, &flags, &[]));
-    let token = |replica: &Mesh| {
-        let text = fs::read_to_string(replica.scratch().join(".env")).ok()?;
-        let line = text.lines().find(|line| line.contains("TOKEN="));
-        line.map(str::to_owned)
-    };
-    let [revoked, _] = standbys.each_ref().map(|it| until("a key", || token(it)));
-    let id = first.json(&["keys", "list"])["keys"][0]["id"].take();
-    first.json(&["keys", "revoke", id.as_str().unwrap()]);
-    first.stop();
-    let [second, third] = (standbys.each_ref())
-        .map(|it| until("a new key", || token(it).filter(|new| *new != revoked)));
-    assert_eq!(second, third);
+    #[test]
+    #[ignore = "replicas"]
+    fn every_env_file_gets_the_key_that_a_new_leader_makes() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let flags = ["--gateway-only", "--env-file", ".env"];
+        let [mut first, standbys @ ..] = [(); 3].map(|()| started(&server, &flags, &[]));
+        let token = |replica: &Mesh| {
+            let text = fs::read_to_string(replica.scratch().join(".env")).ok()?;
+            let line = text.lines().find(|line| line.contains("TOKEN="));
+            line.map(str::to_owned)
+        };
+        let [revoked, _] = standbys.each_ref().map(|it| until("a key", || token(it)));
+        let id = first.json(&["keys", "list"])["keys"][0]["id"].take();
+        first.json(&["keys", "revoke", id.as_str().unwrap()]);
+        first.stop();
+        let [second, third] = (standbys.each_ref())
+            .map(|it| until("a new key", || token(it).filter(|new| *new != revoked)));
+        assert_eq!(second, third);
+    }
 }

@@ -29,6 +29,7 @@ const LOCAL_FILES: [&str; 14] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn a_conversations_agent_survives_a_failover() {
     let Some(server) = Postgres::start() else {
         return;

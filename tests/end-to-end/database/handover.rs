@@ -166,6 +166,7 @@ fn caches(mesh: &Mesh) -> [bool; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deny_rules_and_mcp_sessions_follow_the_leader_and_its_old_caches_are_cleared() {
     let _folder = keep_state_in_folder();
     let Some(server) = Postgres::start() else {

@@ -141,6 +141,7 @@ const FULL: &str = "?sslmode=verify-full&sslrootcert=ca.crt";
 const SERVER: &str = "issue server db.corp.test ca";
 
 #[test]
+#[ignore = "slow"]
 fn each_sslmode_acts_as_in_psql_and_the_default_verifies() {
     let Some(mut rig) = Rig::start() else { return };
     rig.both("?sslmode=prefer", "");
@@ -190,6 +191,7 @@ fn each_sslmode_acts_as_in_psql_and_the_default_verifies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_certificates_that_psql_accepts_are_accepted_and_no_others() {
     let Some(mut rig) = Rig::start() else { return };
     let below =
@@ -244,6 +246,7 @@ fn the_certificates_that_psql_accepts_are_accepted_and_no_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crl_acts_as_in_psql() {
     let Some(mut rig) = Rig::start() else { return };
     rig.present("issue sub sub ca basicConstraints=CA:TRUE; issue server x sub subjectAltName=DNS:db.corp.test");
@@ -270,6 +273,7 @@ fn a_crl_acts_as_in_psql() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hosts_variables_and_password_files_act_as_in_psql() {
     let Some(mut rig) = Rig::start() else { return };
     let (bare, absent) = ("postgres://kgents@{ip}:{port}/postgres", free_address());
@@ -320,6 +324,7 @@ fn hosts_variables_and_password_files_act_as_in_psql() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_certificates_act_as_in_psql_and_rotate_with_their_ca() {
     let Some(mut rig) = Rig::start() else { return };
     let issue = "root ca ca; issue server {ip} ca; issue me kgents ca";

@@ -23,6 +23,7 @@ fn append(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_database_refuses_every_write_of_a_deposed_leader() {
     type Write = fn(&Database, &dyn Disk) -> io::Result<()>;
     let Some(server) = Postgres::start() else {
@@ -52,6 +53,7 @@ fn the_database_refuses_every_write_of_a_deposed_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_keeps_its_lease_when_the_server_closes_its_connections() {
     let Some(mut server) = Postgres::start() else {
         return;
@@ -74,6 +76,7 @@ fn a_leader_keeps_its_lease_when_the_server_closes_its_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_and_chunks_that_were_altered_in_the_database_are_refused() {
     let Some(server) = Postgres::start() else {
         return;
@@ -116,6 +119,7 @@ fn rows_and_chunks_that_were_altered_in_the_database_are_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dump_of_the_database_has_no_secret_and_another_state_key_is_refused() {
     let Some(server) = Postgres::start() else {
         return;
@@ -152,6 +156,7 @@ fn a_dump_of_the_database_has_no_secret_and_another_state_key_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tls_to_the_database_accepts_only_the_given_ca() {
     let Some(mut server) = has("openssl").then(Postgres::start).flatten() else {
         return;
@@ -178,6 +183,7 @@ fn tls_to_the_database_accepts_only_the_given_ca() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn of_several_hosts_the_writable_one_is_used_also_after_a_promotion() {
     let Some(mut primary) = Postgres::start() else {
         return;
@@ -196,27 +202,31 @@ fn of_several_hosts_the_writable_one_is_used_also_after_a_promotion() {
     assert_eq!(documents.list().unwrap(), ["after", "before"]);
 }
 
-#[test]
-#[ignore = "replicas"]
-fn a_copy_of_the_leaders_data_folder_starts_as_a_standby() {
-    let Some(server) = Postgres::start() else {
-        return;
-    };
-    let setup = || replica(&server, &server.url(), 1_000);
-    let (mut first, mut copy) = (Mesh::with(setup()), Mesh::folders(setup()));
-    fs::create_dir_all(copy.data()).unwrap();
-    fs::copy(
-        first.data().join("state.json"),
-        copy.data().join("state.json"),
-    )
-    .unwrap();
-    copy.up();
-    assert!(leads(&first) && !leads(&copy));
-    assert_eq!(server.sql("select epoch from kgents_mesh"), "1");
+mod replicas {
+    use super::*;
 
-    // The copy of a dead leader's folder looks like that folder after a reboot, and starts as the leader.
-    copy.kill();
-    first.kill();
-    copy.up();
-    assert!(leads(&copy));
+    #[test]
+    #[ignore = "replicas"]
+    fn a_copy_of_the_leaders_data_folder_starts_as_a_standby() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let setup = || replica(&server, &server.url(), 1_000);
+        let (mut first, mut copy) = (Mesh::with(setup()), Mesh::folders(setup()));
+        fs::create_dir_all(copy.data()).unwrap();
+        fs::copy(
+            first.data().join("state.json"),
+            copy.data().join("state.json"),
+        )
+        .unwrap();
+        copy.up();
+        assert!(leads(&first) && !leads(&copy));
+        assert_eq!(server.sql("select epoch from kgents_mesh"), "1");
+
+        // The copy of a dead leader's folder looks like that folder after a reboot, and starts as the leader.
+        copy.kill();
+        first.kill();
+        copy.up();
+        assert!(leads(&copy));
+    }
 }

@@ -41,6 +41,7 @@ fn assert_can_lead(server: &Postgres, role: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_schema_is_closed_to_other_roles_despite_default_privileges() {
     let Some(server) = start() else { return };
     assert_can_lead(&server, "kgents");
@@ -62,6 +63,7 @@ fn a_new_schema_is_closed_to_other_roles_despite_default_privileges() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_open_schema_is_closed_except_to_replicas_and_grants_made_by_hand() {
     let Some(server) = start() else { return };
     let (database, _) = lead(&server, &server.url());

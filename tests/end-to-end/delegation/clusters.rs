@@ -46,6 +46,7 @@ fn call_to(mesh: &Mesh, target: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_clusters_policies_and_trail_see_the_chain_its_data_class_and_its_subject() {
     let policies = r#"
         forbid (principal, action == Action::"invoke", resource == Agent::"c") unless {
@@ -87,6 +88,7 @@ fn another_clusters_policies_and_trail_see_the_chain_its_data_class_and_its_subj
 }
 
 #[test]
+#[ignore = "slow"]
 fn enforcement_goes_along_and_a_request_that_comes_back_has_its_user_while_its_call_is_open() {
     let it = clusters(ENFORCE, "");
     let [_here, there] = [&it.us, &it.eu].map(|mesh| Relay::join(mesh, "payments"));
@@ -118,6 +120,7 @@ fn enforcement_goes_along_and_a_request_that_comes_back_has_its_user_while_its_c
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_names_no_callers_but_its_own() {
     let mut it = clusters("", "");
     it.eu.kill();
@@ -155,6 +158,7 @@ fn a_member_names_no_callers_but_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_loop_between_two_clusters_is_stopped() {
     let it = clusters("", "");
     let script = "call b--eu call a--us ".repeat(20) + "done";
@@ -163,6 +167,7 @@ fn a_loop_between_two_clusters_is_stopped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_cluster_gets_a_share_of_the_cap_and_returns_what_it_has_not_used() {
     let it = clusters("", "");
     let ada = it.us.client_of("ada").with("x-kgents-cap", "calls=8");
@@ -183,6 +188,7 @@ fn another_cluster_gets_a_share_of_the_cap_and_returns_what_it_has_not_used() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopping_a_request_cancels_its_tasks_and_refuses_its_calls_in_another_cluster() {
     let it = clusters("", "");
     let ada = it.us.client_of("ada");

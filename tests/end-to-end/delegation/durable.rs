@@ -36,6 +36,7 @@ fn reach(agent: &Relay, index: usize) -> [String; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_right_after_the_answer_loses_no_class_subject_cap_or_spending() {
     let mut mesh = start("delegation: {cap: {calls: 1000}}");
     let [planner, _home, _abroad] = ["planner", "home", "abroad"].map(|it| Relay::join(&mesh, it));
@@ -94,6 +95,7 @@ fn a_crash_right_after_the_answer_loses_no_class_subject_cap_or_spending() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_erasure_takes_the_subject_from_an_open_task_and_leaves_its_class_and_cap() {
     let mut mesh = start("");
     let [planner, _home, _abroad] = ["planner", "home", "abroad"].map(|it| Relay::join(&mesh, it));
@@ -138,6 +140,7 @@ fn check_later_restrictions(mesh: &mut Mesh, planner: &Relay) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_class_and_the_cap_of_a_later_message_apply_to_the_tasks_first_chain() {
     let (mut mesh, names) = (start(""), ["planner", "home", "abroad"]);
     let agents = names.map(|it| Relay::join(&mesh, it));
@@ -148,6 +151,7 @@ fn the_class_and_the_cap_of_a_later_message_apply_to_the_tasks_first_chain() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancellation_and_a_streamed_task_outlast_a_crash() {
     for yaml in ["", "delegation: {charge: origin}"] {
         let (mut mesh, parrot) = (start(yaml), kgents_tests::Agent::start());
@@ -181,6 +185,7 @@ fn a_cancellation_and_a_streamed_task_outlast_a_crash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_chain_that_a_crash_has_lost_is_refused_if_it_had_restrictions_or_is_stopped() {
     let mut mesh = start("");
     let [planner, _home, _abroad] = ["planner", "home", "abroad"].map(|it| Relay::join(&mesh, it));
@@ -243,6 +248,7 @@ fn check_background_work(mesh: &Mesh, [planner, worker, home]: [&Relay; 3]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn background_work_needs_act_alone_and_keeps_its_data_class() {
     let names = ["planner", "worker", "home", "abroad"];
     let mesh = start("delegation: {charge: origin}");
@@ -259,6 +265,7 @@ fn background_work_needs_act_alone_and_keeps_its_data_class() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_agents_follow_up_between_sidecars_keeps_the_class_and_the_cap() {
     let mesh = start("");
     let [(planner, _a), _worker, _home, _abroad] =
@@ -280,6 +287,7 @@ fn an_agents_follow_up_between_sidecars_keeps_the_class_and_the_cap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_waits_for_a_sibling_that_has_reserved_the_rest_of_the_cap() {
     let mesh = start("");
     let [planner, slow, _home] = ["planner", "slow", "home"].map(|it| Relay::join(&mesh, it));

@@ -77,6 +77,7 @@ fn text(answer: &Answer) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn real_agents_call_a_tool_only_for_the_permitted_one_of_two_concurrent_users() {
     let python = match python(&root().join(FOLDER).join("requirements.txt")) {
         Ok(python) => python,

@@ -30,6 +30,7 @@ fn spending_of(report: &Value, name: &str) -> Option<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_report_attributes_a_whole_request_to_its_original_caller() {
     let provider = Scripted::start(generate);
     let prices = "{ m: { input: 1000, output: 2000 } }";
@@ -67,6 +68,7 @@ fn a_report_attributes_a_whole_request_to_its_original_caller() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_delegated_call_between_sidecars_is_attributed_once() {
     let mesh = Mesh::with(setup("", ""));
     let (planner, _first) = Relay::behind_sidecar(&mesh, "planner");
@@ -101,6 +103,7 @@ fn a_delegated_call_between_sidecars_is_attributed_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn residency_and_erasure_cover_every_call_of_a_chain() {
     let mesh = Mesh::with(setup("region: us-west-1", ""));
     let _agents = ["planner", "writer", "payments"].map(|name| Relay::join(&mesh, name));
@@ -123,6 +126,7 @@ fn residency_and_erasure_cover_every_call_of_a_chain() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_in_a_loop_raises_one_anomaly_and_an_alert_that_names_it() {
     let mesh = Mesh::with(setup("delegation: { max_visits: 2 }", ""));
     let _agents = ["ping", "pong"].map(|name| Relay::join(&mesh, name));
@@ -156,6 +160,7 @@ fn a_request_in_a_loop_raises_one_anomaly_and_an_alert_that_names_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
     let policies = r#"
         @id("held") @approval("money") permit (principal is Agent, action == Action::"invoke", resource == Agent::"payments");
@@ -216,6 +221,7 @@ fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn explain_policy_tests_and_replay_decide_a_chain_as_the_exchange_does() {
     let policies = r#"
         @id("not-via-writer") forbid (principal, action == Action::"invoke", resource == Agent::"payments")

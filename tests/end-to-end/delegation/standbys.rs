@@ -55,6 +55,7 @@ fn pay(agent: &Relay, index: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_chain_keeps_its_rights_limits_payer_and_end_across_replicas() {
     let Some(database) = Postgres::start() else {
         return;
@@ -113,6 +114,7 @@ fn a_chain_keeps_its_rights_limits_payer_and_end_across_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_chain_of_a_standbys_call_outlasts_the_leader_but_not_the_standby() {
     let Some(database) = Postgres::start() else {
         return;
@@ -151,6 +153,7 @@ fn the_chain_of_a_standbys_call_outlasts_the_leader_but_not_the_standby() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopping_a_request_ends_its_stream_and_its_task_on_a_standby() {
     let Some(database) = Postgres::start() else {
         return;

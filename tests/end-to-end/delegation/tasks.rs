@@ -16,6 +16,7 @@ pub fn send_with(client: &Client, agent: &str, text: &str, (field, id): (&str, &
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_turns_of_a_task_have_one_cap_one_tree_and_one_stop() {
     let mesh = Mesh::with(setup("", ""));
     let [_a, b] = ["a", "b"].map(|name| Relay::join(&mesh, name));
@@ -63,6 +64,7 @@ fn check_separation(mesh: &Mesh, planner: &Relay, is_enforced: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn under_enforcement_an_agents_task_for_one_user_is_hidden_while_it_acts_for_another() {
     for is_enforced in [true, false] {
         let mesh = Mesh::with(setup(
@@ -78,6 +80,7 @@ fn under_enforcement_an_agents_task_for_one_user_is_hidden_while_it_acts_for_ano
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_chain_of_a_task_outlasts_a_restart_of_its_sidecar() {
     let mesh = Mesh::with(setup("delegation: {enforce: true}", ""));
     let [(planner, _a), (worker, mut sidecar), _payments] =

@@ -16,6 +16,7 @@ use crate::in_process::TestClock;
 use crate::sidecars::identity::now_ms;
 
 #[test]
+#[ignore = "slow"]
 fn an_invitation_works_once_and_nothing_is_shared_by_default() {
     let ([mut us, eu, apac, same_name], agent) = (
         ["us", "eu", "apac", "eu"].map(|name| cluster(name, "")),
@@ -54,6 +55,7 @@ fn an_invitation_works_once_and_nothing_is_shared_by_default() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
     // Behind by the period of reading the file, so that the restart does not set the time back.
     let eu_clock = TestClock::at(now_ms() - 5000);
@@ -98,6 +100,7 @@ fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again() {
     let ([us, eu, apac], agent) = (federation(["us", "eu", "apac"]), Agent::start());
     [&us, &eu, &apac]
@@ -161,6 +164,7 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forbid_of_export_ends_the_open_streams_of_other_clusters() {
     let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
     eu.add(&agent);
@@ -184,6 +188,7 @@ fn a_forbid_of_export_ends_the_open_streams_of_other_clusters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn witnesses_reveal_a_trail_that_was_rolled_back() {
     let _folder = kgents_tests::keep_state_in_folder();
     let [mut us, eu] = federation(["us", "eu"]);

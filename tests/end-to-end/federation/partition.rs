@@ -200,6 +200,7 @@ fn local_calls_work_during_a_partition_and_clusters_converge_after_it() {
 
 /// This test is in this file because it needs a non-loopback address.
 #[test]
+#[ignore = "slow"]
 fn with_tls_required_only_this_machine_may_use_plaintext() {
     let _folder = kgents_tests::keep_state_in_folder();
     if !is_supported(&["python3"], "ip link set lo up") {

@@ -29,6 +29,7 @@ fn until_answered(mesh: &Mesh, path: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_is_restored_to_before_a_ca_rotation_recovers_by_itself() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut short_lived = setup("eu", "");
@@ -57,6 +58,7 @@ fn a_cluster_that_is_restored_to_before_a_ca_rotation_recovers_by_itself() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_status_names_the_commands_for_a_cluster_that_is_restored_to_before_its_join() {
     let _folder = kgents_tests::keep_state_in_folder();
     let (us, mut eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
@@ -76,6 +78,7 @@ fn the_status_names_the_commands_for_a_cluster_that_is_restored_to_before_its_jo
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_sides_name_the_void_key_of_a_cluster_that_is_restored_to_before_a_rotation() {
     let _folder = kgents_tests::keep_state_in_folder();
     let (us, mut eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());

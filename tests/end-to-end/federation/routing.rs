@@ -26,6 +26,7 @@ fn until_routed(mesh: &Mesh, arguments: &[&str], agent: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_query_is_routed_locally_to_another_cluster_or_to_a_twin_on_failure() {
     let ([us, eu, apac], remote) = (federation(["us", "eu", "apac"]), Agent::start());
     add_gdpr_agent(&eu, "compliance-gent", &url(&remote));
@@ -81,6 +82,7 @@ fn a_query_is_routed_locally_to_another_cluster_or_to_a_twin_on_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eu_data_stays_in_the_eu() {
     let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
     let manual = std::fs::read_to_string(root().join("docs/reference/federation.md")).unwrap();
@@ -115,6 +117,7 @@ fn eu_data_stays_in_the_eu() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_demo_with_three_clusters_passes() {
     let ran = Mesh::folders(kgents_tests::Setup::default()).cli(&["demo", "--clusters", "3"]);
     assert!(

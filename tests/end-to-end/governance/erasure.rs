@@ -165,6 +165,7 @@ fn an_erasure_reaches_pheromones_reflexes_webhooks_and_caches() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_erasure_that_is_cut_off_is_finished_by_the_next_and_the_model_forgets() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::with(setup("", &[]));

@@ -49,6 +49,7 @@ fn until_final_phase(mesh: &Mesh, proposal: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn examples_merge_unreviewed_only_if_no_other_agents_questions_move() {
     let agent = Agent::start();
     let address = agent.address();
@@ -136,6 +137,7 @@ fn examples_merge_unreviewed_only_if_no_other_agents_questions_move() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_tests_that_exercise_a_change_lower_its_risk() {
     let mesh = start("", &[]);
     let ada = mesh.client_of("ada");
@@ -189,6 +191,7 @@ fn only_tests_that_exercise_a_change_lower_its_risk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_that_a_rollback_could_not_restore_is_refused() {
     let (listed, added, late) = (
         Agent::named("listed"),
@@ -245,6 +248,7 @@ fn a_target_that_a_rollback_could_not_restore_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_restores_the_card_in_force_although_the_mesh_is_killed() {
     let agent = Agent::start();
     let old = card("parrot", &agent.address(), "Repeats", &[]);

@@ -197,6 +197,7 @@ fn a_bad_or_overtaken_change_leaves_the_folder_as_it_was() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_proposal_finishes_even_if_the_mesh_is_killed() {
     let mut mesh = start();
     let proposal_counts = |mesh: &Mesh| mesh.json(&["status"])["proposals"].clone();

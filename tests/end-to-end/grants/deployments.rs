@@ -10,6 +10,7 @@ use crate::governance::{assert_has, setup};
 use crate::tenants::cluster::{Cluster, Key, MESH};
 
 #[test]
+#[ignore = "slow"]
 fn an_oauth_user_is_named_as_at_the_issuer() {
     let login = Login::start();
     let mut setup = login.setup(Vec::new());
@@ -52,6 +53,7 @@ fn an_oauth_user_is_named_as_at_the_issuer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_postgresql_a_grant_and_its_revocation_survive_failovers() {
     let Some(server) = Postgres::start() else {
         return;
@@ -111,6 +113,7 @@ fn with_controller(cluster: &Cluster, request: impl FnOnce() -> Answer + Send) -
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tenant_grants_and_sees_only_within_its_namespace() {
     let (cluster, agent) = (
         Cluster::start("proposals: [team, rival]", ""),
@@ -173,6 +176,7 @@ fn a_tenant_grants_and_sees_only_within_its_namespace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn warnings_about_a_tenants_policy_do_not_depend_on_other_tenants_agents() {
     let cluster = Cluster::start("", "");
     let apply = |key: &Key, spec: &Value| cluster.apply(key, &cluster.prepare(key, spec), 1);

@@ -270,6 +270,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_random_grants_and_revocations_access_show_says_exactly_what_can_be_used() {
     let (server, parrot) = (Scripted::start(serve), Agent::start());
     let mesh = start(shop(&server, POLICIES));

@@ -10,6 +10,7 @@ use crate::delegation::sidecars::pods;
 use crate::federation;
 
 #[test]
+#[ignore = "slow"]
 fn replicas_refresh_a_token_once_and_keep_it_through_a_kill_and_a_handover() {
     let Some(database) = Postgres::start() else {
         return;
@@ -52,6 +53,7 @@ fn replicas_refresh_a_token_once_and_keep_it_through_a_kill_and_a_handover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_users_connection_is_used_behind_two_sidecars() {
     let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", "")));
     add(&mesh, &hosted.url(), &[]);
@@ -69,6 +71,7 @@ fn a_users_connection_is_used_behind_two_sidecars() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_user_of_another_cluster_does_not_get_the_connection_of_her_namesake() {
     let [eu, us] = ["eu", "us"].map(|name| {
         let mut cluster = federation::setup(name, "");

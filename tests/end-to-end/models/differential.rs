@@ -38,6 +38,7 @@ pub fn comparisons(script: &mut Command) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_official_clients_get_the_same_results_and_errors_through_the_mesh() {
     let Some(mut script) = script() else {
         return;

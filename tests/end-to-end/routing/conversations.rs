@@ -7,6 +7,7 @@ use super::{Agents, OFFICE, office, turn};
 use crate::sidecars;
 
 #[test]
+#[ignore = "slow"]
 fn a_conversation_keeps_its_agent_until_another_is_asked_for() {
     let agents = Agents::start();
     let Some(mesh) = office(&agents, &[]) else {

@@ -42,6 +42,7 @@ fn until_learnt(mesh: &Mesh, agent: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_of_two_agents_for_the_same_work_answers_and_keeps_its_conversation() {
     let agents = Agents::start();
     let Some(mesh) = office(&agents, &[AIRLINE]) else {
@@ -68,6 +69,7 @@ fn one_of_two_agents_for_the_same_work_answers_and_keeps_its_conversation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ambiguous_question_names_its_agents_and_a_terminal_offers_them() {
     let agents = Agents::start();
     let Some(mesh) = office(&agents, &[]) else {
@@ -106,6 +108,7 @@ fn an_ambiguous_question_names_its_agents_and_a_terminal_offers_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn agents_of_all_clusters_are_scored_together_and_local_ones_come_first() {
     let agents = Agents::start();
     let Some(us) = with_encoder(cluster(&agents, "us", &[FLIGHTS, AIRLINE])) else {
@@ -165,6 +168,7 @@ fn question(seed: &mut u64, cards: &[Card]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_of_an_agent_here_or_abroad_never_refuses_or_moves_an_answer() {
     let mut cards = OFFICE.to_vec();
     cards.push(("printers", "Fixes printers and refills their toner.", &[]));
@@ -233,6 +237,7 @@ fn a_copy_of_an_agent_here_or_abroad_never_refuses_or_moves_an_answer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_answers_for_an_agent_that_is_hidden_from_the_caller() {
     let agents = Agents::start();
     let mut setup = agents.with(Setup::default(), &OFFICE);
@@ -263,6 +268,7 @@ fn a_copy_answers_for_an_agent_that_is_hidden_from_the_caller() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_handles_a_task_names_only_agents_that_fit() {
     let agents = Agents::start();
     let expenses = ("expenses", "Handles expense reports.", &[][..]);

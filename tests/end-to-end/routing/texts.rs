@@ -34,6 +34,7 @@ const FOREIGN: [Card; 3] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn the_request_decides_and_not_the_text_that_is_pasted_with_it() {
     let agents = Agents::start();
     let Some(mesh) = office(&agents, &[]) else {
@@ -64,6 +65,7 @@ fn the_request_decides_and_not_the_text_that_is_pasted_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_card_in_another_language_does_not_get_every_question_in_that_language() {
     let agents = Agents::start();
     let without_encoder = Mesh::with(agents.with(

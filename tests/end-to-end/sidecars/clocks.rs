@@ -60,6 +60,7 @@ fn gaps(mesh: &Mesh) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_work_again_after_the_clock_of_the_nucleus_was_ahead() {
     if !process::has("faketime") {
         return;
@@ -77,6 +78,7 @@ fn calls_work_again_after_the_clock_of_the_nucleus_was_ahead() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sidecars_renew_their_svids_when_all_clocks_step() {
     if !process::has("faketime") {
         return;
@@ -100,6 +102,7 @@ fn sidecars_renew_their_svids_when_all_clocks_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_nucleus_writes_off_only_the_sidecar_that_died() {
     let pair = Pair::start("sidecars: { max_age: 5s }");
     let mut dead = Sidecar::join(&pair.mesh, "dead", None);

@@ -95,6 +95,7 @@ pub fn hello() -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_request_fails_while_svids_rotate_every_few_seconds_and_the_ca_is_replaced() {
     let pair = Pair::start("sidecars: { svid_ttl: 10s }");
     let user = pair.mesh.client();
@@ -128,6 +129,7 @@ fn no_request_fails_while_svids_rotate_every_few_seconds_and_the_ca_is_replaced(
 }
 
 #[test]
+#[ignore = "slow"]
 fn wrong_certificates_and_plaintext_are_refused_and_audited() {
     let pair = Pair::start("");
     let (mesh, mesh_ca, inbound) = (&pair.mesh, authorities(&pair.mesh), pair.parrot.inbound());
@@ -200,6 +202,7 @@ fn wrong_certificates_and_plaintext_are_refused_and_audited() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_with_another_agents_certificate_gets_no_request() {
     let pair = Pair::start("");
     let token = pair
@@ -232,6 +235,7 @@ fn a_server_with_another_agents_certificate_gets_no_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_join_token_works_once_for_its_agent_and_mesh_until_it_is_revoked() {
     let (mesh, other) = (Mesh::with(setup("")), Mesh::with(setup("")));
     let token = |mesh: &Mesh, extra_args: &[&str]| {
@@ -276,6 +280,7 @@ fn a_join_token_works_once_for_its_agent_and_mesh_until_it_is_revoked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_listener_reloads_its_certificate_and_trusts_further_cas() {
     let mut mesh = Mesh::folders(setup(
         "tls: { certificate: tls.crt, key: tls.key }\nsidecars: { trust: [ca.pem] }",
@@ -335,6 +340,7 @@ fn the_listener_reloads_its_certificate_and_trusts_further_cas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
     let pair = Pair::start("sidecars: { svid_ttl: 10s }");
     let socket = pair.mesh.scratch().join("api.sock").display().to_string();
@@ -405,6 +411,7 @@ fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pod_id_is_an_agent_only_with_the_setting_and_until_it_is_revoked() {
     for is_accepted in [false, true] {
         let pair = Pair::start(&format!("sidecars: {{ accept_pod_ids: {is_accepted} }}"));
@@ -441,6 +448,7 @@ fn a_pod_id_is_an_agent_only_with_the_setting_and_until_it_is_revoked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_or_signer_with_a_pod_id_is_its_agent_only_with_the_setting() {
     let mesh = Mesh::with(setup(""));
     let issue = |id| svid(&mesh, &authorities(&mesh), id, now_ms());

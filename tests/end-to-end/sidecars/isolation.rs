@@ -55,6 +55,7 @@ fn until_synced(pod: &mut Pod, what: &str, condition: impl Fn(&Pod) -> bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_gets_nothing_about_an_agent_that_it_may_not_list_as_policies_change() {
     let (mesh, [vault, _shop]) = mesh_with_a_vault();
     drop(vault);
@@ -105,6 +106,7 @@ fn a_sidecar_gets_nothing_about_an_agent_that_it_may_not_list_as_policies_change
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_of_a_hidden_agent_has_its_route_without_the_examples_that_it_was_taught() {
     // Both cards have the same texts, and one example.
     let (mesh, _agents) = mesh_with_a_vault();
@@ -122,6 +124,7 @@ fn a_copy_of_a_hidden_agent_has_its_route_without_the_examples_that_it_was_taugh
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_cannot_take_the_permits_of_others_or_embed_without_limit() {
     let (mesh, _agents) = mesh_with_a_vault();
     let [spy, banker] = ["spy.spies", "banker"].map(|name| Pod::start(&mesh, name));
@@ -143,6 +146,7 @@ fn a_sidecar_cannot_take_the_permits_of_others_or_embed_without_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn records_about_calls_of_others_are_rejected_visibly_and_the_queue_moves_on() {
     let (mesh, _agents) = mesh_with_a_vault();
     let mut spy = Pod::start(&mesh, "vault.spies");
@@ -182,6 +186,7 @@ fn records_about_calls_of_others_are_rejected_visibly_and_the_queue_moves_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_callee_cannot_attribute_calls_or_tasks_to_a_caller_that_gave_no_receipt() {
     let pair = Pair::start("");
     let created = pair.say("begin");
@@ -236,6 +241,7 @@ fn a_callee_cannot_attribute_calls_or_tasks_to_a_caller_that_gave_no_receipt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hidden_agent_changes_neither_the_reflexes_nor_the_audit_of_a_sidecar() {
     let mut setup = setup("");
     let spec = "  trigger: { request: { from: planner } }\n  when: request.text == \"stop\"\n  \

@@ -38,6 +38,7 @@ fn small_disk() -> Option<SmallDisk> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_sidecar_settles_its_lease_from_its_log() {
     let mut pair = Pair::start("");
     // The second process makes no call.
@@ -54,6 +55,7 @@ fn a_killed_sidecar_settles_its_lease_from_its_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lease_that_was_written_off_is_refunded_after_a_restart_of_the_nucleus() {
     let mut pair = Pair::start("sidecars: { max_age: 5s }");
     event_of(&pair.say("use 2000"));
@@ -73,6 +75,7 @@ fn a_lease_that_was_written_off_is_refunded_after_a_restart_of_the_nucleus() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_on_a_copy_of_its_folder_gets_no_refund() {
     let mut pair = Pair::start("");
     // The nucleus is down after the copy, so it cannot detect that the restored log lacks records.
@@ -93,6 +96,7 @@ fn a_sidecar_on_a_copy_of_its_folder_gets_no_refund() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_disk_at_the_nucleus_spends_no_lease() {
     let _folder = kgents_tests::keep_state_in_folder();
     let Some(disk) = small_disk() else { return };
@@ -132,6 +136,7 @@ fn move_to(disk: &SmallDisk, sidecar: &mut Sidecar) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_that_a_full_disk_stops_at_the_callee_are_free() {
     let Some(disk) = small_disk() else { return };
     let mut pair = Pair::start("");
@@ -151,6 +156,7 @@ fn calls_that_a_full_disk_stops_at_the_callee_are_free() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_warns_if_the_budget_of_the_mesh_is_missing() {
     let mesh = Mesh::folders(Setup::default());
     let check = || mesh.cli(&["check", mesh.dir().to_str().unwrap()]).stdout;

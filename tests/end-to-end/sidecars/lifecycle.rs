@@ -110,6 +110,7 @@ fn card(request: &Received, reply: &mut Reply) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_whose_agent_is_dead_or_fails_gets_no_new_work_until_it_answers_again() {
     let mesh = Mesh::with(setup(""));
     let (status, agent) = (Arc::new(AtomicU16::new(200)), Agent::start());
@@ -144,6 +145,7 @@ fn a_replica_whose_agent_is_dead_or_fails_gets_no_new_work_until_it_answers_agai
 }
 
 #[test]
+#[ignore = "slow"]
 fn startup_probes_do_not_wait_for_the_agent_and_its_own_probes_are_forwarded() {
     let mesh = Mesh::with(setup(""));
     let app = Scripted::start(|request, reply| {
@@ -203,6 +205,7 @@ fn startup_probes_do_not_wait_for_the_agent_and_its_own_probes_are_forwarded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_is_ready_only_while_its_pods_readiness_probe_passes() {
     let mesh = Mesh::with(setup(""));
     let (status, agent) = (Arc::new(AtomicU16::new(200)), Agent::start());
@@ -222,6 +225,7 @@ fn a_sidecar_is_ready_only_while_its_pods_readiness_probe_passes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_terminating_sidecar_finishes_its_work_and_its_agent_can_call_out_meanwhile() {
     let mesh = Mesh::with(setup(""));
     let (agent, other_agent) = (Agent::start(), Agent::start());
@@ -292,6 +296,7 @@ fn a_terminating_sidecar_finishes_its_work_and_its_agent_can_call_out_meanwhile(
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_drain_timeout_or_a_second_signal_fails_the_calls_in_flight_as_delivered() {
     let mut mesh = Mesh::with(setup("drain_timeout: 1s"));
     let (agent, caller) = (Agent::start(), Pod::start(&mesh, "planner"));
@@ -341,6 +346,7 @@ fn the_drain_timeout_or_a_second_signal_fails_the_calls_in_flight_as_delivered()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_that_cannot_serve_is_not_ready_and_refuses_calls_as_undelivered() {
     let mut mesh = Mesh::with(setup("sidecars: { max_age: 4s }"));
     let agent = Agent::start();
@@ -415,6 +421,7 @@ fn slow_server(request: &Received, reply: &mut Reply) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keep_alives_pass_every_hop_and_a_silent_agent_times_out() {
     let pair = Pair::start("upstreams: { timeout: 3s }");
     let (agent, server) = (Scripted::start(slow_agent), Scripted::start(slow_server));

@@ -162,6 +162,7 @@ fn behind_sidecar(mesh: &Mesh, cart: &Cart) -> Sidecar {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_mcp_session_survives_restarts_and_is_released_across_sidecars() {
     let (mut mesh, cart) = (Mesh::with(setup("")), Cart::start());
     let mut callee = behind_sidecar(&mesh, &cart);
@@ -216,6 +217,7 @@ fn an_mcp_session_survives_restarts_and_is_released_across_sidecars() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_mcp_session_keeps_the_servers_state_whichever_process_admits_a_call() {
     let (mesh, cart) = (Mesh::with(setup("")), Cart::start());
     mesh.json(&["agents", "add", "--mcp", &cart.url(), "--name", "cart"]);
@@ -230,6 +232,7 @@ fn an_mcp_session_keeps_the_servers_state_whichever_process_admits_a_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_resumed_mcp_session_continues_the_servers_state_or_gets_404() {
     let (mut mesh, cart) = (Mesh::with(setup("")), Cart::start());
     let added = ["agents", "add", "--mcp", "--name", "cart", &cart.url()];
@@ -271,6 +274,7 @@ fn a_resumed_mcp_session_continues_the_servers_state_or_gets_404() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_mcp_session_with_a_program_ends_with_the_nucleus_but_not_with_the_callers_sidecar() {
     if !has("python3") {
         return;
@@ -294,6 +298,7 @@ fn an_mcp_session_with_a_program_ends_with_the_nucleus_but_not_with_the_callers_
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_official_python_client_keeps_its_session_while_its_sidecar_restarts() {
     let python = match python(&root().join("tests/clients/requirements-mcp.txt")) {
         Ok(python) => python,

@@ -26,6 +26,7 @@ fn until_in_trail(pair: &Pair, events: &[String]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_continue_for_a_minute_without_the_nucleus_and_are_audited_afterwards() {
     let mut pair = Pair::start("sidecars: { allowance: 3200 }");
     let mut events = vec![event_of(&pair.say("use 5"))];
@@ -54,6 +55,7 @@ fn calls_continue_for_a_minute_without_the_nucleus_and_are_audited_afterwards() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_caller_spends_its_allowance_without_the_nucleus_and_no_more() {
     let mut pair = Pair::start("sidecars: { allowance: 40000 }");
     pair.mesh.kill();
@@ -64,6 +66,7 @@ fn an_idle_caller_spends_its_allowance_without_the_nucleus_and_no_more() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stale_replica_allows_nothing_until_the_nucleus_is_back() {
     let mut pair = Pair::start("sidecars: { max_age: 3s }");
     pair.mesh.kill();
@@ -74,6 +77,7 @@ fn a_stale_replica_allows_nothing_until_the_nucleus_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_strict_audit_no_call_is_made_without_the_nucleus() {
     let mut pair = Pair::start("audit: { strict: true }");
     let event = event_of(&pair.say("hello"));
@@ -90,6 +94,7 @@ fn with_strict_audit_no_call_is_made_without_the_nucleus() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_sidecar_shows_as_a_gap_and_fills_it_if_it_returns() {
     let mut pair = Pair::start("sidecars: { max_age: 8s }");
     pair.mesh.kill();

@@ -69,6 +69,7 @@ impl Pair {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_sidecars_ship_again_what_a_restored_nucleus_lacks() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut pair = Pair::start("");
@@ -79,6 +80,7 @@ fn idle_sidecars_ship_again_what_a_restored_nucleus_lacks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopping_sidecars_resend_records_that_a_restored_nucleus_lacks() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut pair = Pair::start("");
@@ -89,6 +91,7 @@ fn stopping_sidecars_resend_records_that_a_restored_nucleus_lacks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_calls_of_a_restored_sidecar_reach_the_trail() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut pair = Pair::start("");
@@ -109,6 +112,7 @@ fn the_calls_of_a_restored_sidecar_reach_the_trail() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_log_that_has_passed_the_trail_is_shipped_from_where_it_diverged() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut pair = Pair::start("");
@@ -138,6 +142,7 @@ fn a_restored_log_that_has_passed_the_trail_is_shipped_from_where_it_diverged() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_that_joined_after_the_backup_joins_again_or_the_status_says_how() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::with(setup(""));

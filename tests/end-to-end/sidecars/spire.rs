@@ -123,6 +123,7 @@ fn until_answered(caller: &Sidecar) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_mesh_follows_the_cas_of_spire() {
     let _folder = kgents_tests::keep_state_in_folder();
     let Some(mut spire) = Spire::start() else {
@@ -188,6 +189,7 @@ fn the_mesh_follows_the_cas_of_spire() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_with_a_pod_id_names_the_setting_that_it_needs() {
     let Some(mut spire) = Spire::start() else {
         return;

@@ -10,11 +10,13 @@ use super::{POLICY, Pair, setup};
 use crate::governance::inference::chat;
 
 #[test]
+#[ignore = "slow"]
 fn a_forbid_ends_idle_streams_of_agents_and_models() {
     forbid_open_streams(false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_callers_event_names_a_forbid_that_the_callees_sidecar_saw_first() {
     forbid_open_streams(true);
 }

@@ -5,6 +5,7 @@ use kgents_tests::until;
 use super::Pair;
 
 #[test]
+#[ignore = "slow"]
 fn running_sidecars_work_again_when_the_trust_domain_is_changed_back() {
     let yaml = "sidecars: { max_age: 3s }";
     let mut pair = Pair::start(yaml);

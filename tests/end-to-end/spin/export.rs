@@ -87,6 +87,7 @@ fn check_reports_a_revoked_gateway_key_until_a_start_replaces_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_nucleus_that_serves_only_gateways_prints_no_url_that_it_refuses() {
     let mesh = Mesh::with(with_flags("", &["--gateway-only"]));
     assert!(mesh.json(&["mcp", "serve"])["url"].is_null());

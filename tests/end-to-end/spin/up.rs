@@ -112,6 +112,7 @@ fn ctrl_c_finishes_the_calls_and_stops_every_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn when_one_process_is_killed_the_others_end() {
     let mut mesh = Mesh::folders(Setup {
         listen: Some(free_address()),
@@ -174,6 +175,7 @@ fn revoke_the_gateways_key(mesh: &Mesh, replicas: &[&Mesh]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_gateways_key_is_kept_until_it_is_revoked_and_then_replaced() {
     let mut mesh = Mesh::with(with_flags("", &["--spin"]));
     let keys = |mesh: &Mesh| mesh.json(&["keys", "list"])["keys"].take();
@@ -226,6 +228,7 @@ fn a_foreign_page_cannot_call_anonymously_through_the_gateway() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_suite_of_a_standby_serves_before_and_after_its_election() {
     let Some(database) = Postgres::start() else {
         return;

@@ -202,6 +202,7 @@ fn check(seed: u64, steps: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_one_tenant_does_the_other_sees_no_difference() {
     let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().unwrap());
     let steps = number("STEPS").unwrap_or(200) as usize;

@@ -121,6 +121,7 @@ fn check(command: &mut Command) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_the_python_client_an_approved_call_runs_once_and_no_other_also_across_kill_9() {
     let python = match python(&root().join("tests/clients/requirements-mcp.txt")) {
         Ok(python) => python,

@@ -25,44 +25,6 @@ const REPLICAS: usize = 3;
 const CLIENTS_PER_REPLICA: usize = 2;
 const VIOLATIONS_SHOWN: usize = 20;
 
-#[test]
-#[ignore = "replicas"]
-fn through_faults_of_replicas_and_database_calls_are_served_recorded_once_and_within_budget() {
-    if !network::isolate("database::faults::") {
-        return;
-    }
-    let Some(primary) = Postgres::start() else {
-        return;
-    };
-    let (seed, agent) = (number("SEED", 1), Agent::start());
-    let mut world = World::start(primary, &agent, seed);
-    let load = world.load.clone();
-    let heads = run(&mut world, &load, number("FAULTS", 200) as usize);
-    finish(&load);
-
-    let (calls, mesh) = (load.calls(), &world.replicas[0]);
-    mesh.verified();
-    let arrivals = judge::arrivals(&agent);
-    let violations = [
-        judge::trail(&calls, &arrivals, &world.trail),
-        judge::checkpoints(&heads, &*world.trail),
-        judge::budgets(&calls, &arrivals, mesh),
-        judge::tasks(&calls),
-        judge::availability(&calls, &world.faults),
-    ]
-    .concat();
-    let failed = calls.iter().filter(|call| call.has_failed()).count();
-    let (faults, calls) = (world.faults.len(), calls.len());
-    println!("SEED={seed}: {faults} faults, {calls} calls, of which {failed} failed");
-    let shown = &violations[..violations.len().min(VIOLATIONS_SHOWN)];
-    assert!(
-        violations.is_empty(),
-        "SEED={seed}: {} violations, starting with:\n{}",
-        violations.len(),
-        shown.join("\n")
-    );
-}
-
 /// Plays rounds under load until there have been `count` faults. Returns the checkpoints seen.
 fn run(world: &mut World, load: &Load, count: usize) -> Vec<kgents_audit::Head> {
     let (mut random, mut heads) = (Rng::with_seed(world.seed), Vec::new());
@@ -106,5 +68,47 @@ fn finish(load: &Load) {
             load.send(replica, Operation::ReadAsOwner(task.clone()));
             load.send(replica, Operation::ReadAsStranger(task.clone()));
         }
+    }
+}
+
+mod replicas {
+    use super::*;
+
+    #[test]
+    #[ignore = "replicas"]
+    fn through_faults_of_replicas_and_database_calls_are_served_recorded_once_and_within_budget() {
+        if !network::isolate("database::faults::") {
+            return;
+        }
+        let Some(primary) = Postgres::start() else {
+            return;
+        };
+        let (seed, agent) = (number("SEED", 1), Agent::start());
+        let mut world = World::start(primary, &agent, seed);
+        let load = world.load.clone();
+        let heads = run(&mut world, &load, number("FAULTS", 200) as usize);
+        finish(&load);
+
+        let (calls, mesh) = (load.calls(), &world.replicas[0]);
+        mesh.verified();
+        let arrivals = judge::arrivals(&agent);
+        let violations = [
+            judge::trail(&calls, &arrivals, &world.trail),
+            judge::checkpoints(&heads, &*world.trail),
+            judge::budgets(&calls, &arrivals, mesh),
+            judge::tasks(&calls),
+            judge::availability(&calls, &world.faults),
+        ]
+        .concat();
+        let failed = calls.iter().filter(|call| call.has_failed()).count();
+        let (faults, calls) = (world.faults.len(), calls.len());
+        println!("SEED={seed}: {faults} faults, {calls} calls, of which {failed} failed");
+        let shown = &violations[..violations.len().min(VIOLATIONS_SHOWN)];
+        assert!(
+            violations.is_empty(),
+            "SEED={seed}: {} violations, starting with:\n{}",
+            violations.len(),
+            shown.join("\n")
+        );
     }
 }

@@ -115,40 +115,46 @@ impl Deployment {
     }
 }
 
-#[test]
-#[ignore = "replicas"]
-fn a_rolling_restart_fails_no_call_of_mixed_traffic() {
-    let Some(mut deployment) = Deployment::start(None) else {
-        return;
-    };
-    for replica in &deployment.replicas {
-        deployment.balancer.admit(replica);
-    }
-    let mut traffic = deployment.start_traffic();
-    // Whichever replicas are elected, this stops a standby and at least two leaders.
-    for index in [1, 0, 2, 1, 0] {
-        deployment.restart(index);
-        traffic.wait_for_round();
-    }
-    deployment.judge(traffic);
-}
+mod replicas {
+    use super::*;
 
-#[test]
-#[ignore = "replicas"]
-fn a_rolling_upgrade_fails_no_call_on_the_upgraded_replicas() {
-    let Some(previous) = env::var_os("KGENTS_PREVIOUS") else {
-        println!("skipped: previous-release: set KGENTS_PREVIOUS to a `kgents` of commit 7ddb2367");
-        return;
-    };
-    let Some(mut deployment) = Deployment::start(Some(previous.into())) else {
-        return;
-    };
-    deployment.restart(1);
-    let mut traffic = deployment.start_traffic();
-    for index in [2, 0] {
-        assert_eq!(deployment.leader(), 0);
-        deployment.restart(index);
-        traffic.wait_for_round();
+    #[test]
+    #[ignore = "replicas"]
+    fn a_rolling_restart_fails_no_call_of_mixed_traffic() {
+        let Some(mut deployment) = Deployment::start(None) else {
+            return;
+        };
+        for replica in &deployment.replicas {
+            deployment.balancer.admit(replica);
+        }
+        let mut traffic = deployment.start_traffic();
+        // Whichever replicas are elected, this stops a standby and at least two leaders.
+        for index in [1, 0, 2, 1, 0] {
+            deployment.restart(index);
+            traffic.wait_for_round();
+        }
+        deployment.judge(traffic);
     }
-    deployment.judge(traffic);
+
+    #[test]
+    #[ignore = "replicas"]
+    fn a_rolling_upgrade_fails_no_call_on_the_upgraded_replicas() {
+        let Some(previous) = env::var_os("KGENTS_PREVIOUS") else {
+            println!(
+                "skipped: previous-release: set KGENTS_PREVIOUS to a `kgents` of commit 7ddb2367"
+            );
+            return;
+        };
+        let Some(mut deployment) = Deployment::start(Some(previous.into())) else {
+            return;
+        };
+        deployment.restart(1);
+        let mut traffic = deployment.start_traffic();
+        for index in [2, 0] {
+            assert_eq!(deployment.leader(), 0);
+            deployment.restart(index);
+            traffic.wait_for_round();
+        }
+        deployment.judge(traffic);
+    }
 }

@@ -21,6 +21,7 @@ spec:
 ";
 
 #[test]
+#[ignore = "slow"]
 fn what_needs_the_leader_works_through_a_standby_and_is_audited_once() {
     let Some(replicas) = Replicas::start() else {
         return;

@@ -48,6 +48,7 @@ pub(super) fn finish(mut stream: Stream, last_text: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_on_a_standby_outlast_a_killed_leader_and_its_own_stop_and_are_charged_once() {
     let Some(mut replicas) = Replicas::start() else {
         return;
@@ -96,23 +97,27 @@ fn calls_on_a_standby_outlast_a_killed_leader_and_its_own_stop_and_are_charged_o
     leader.verified();
 }
 
-#[test]
-#[ignore = "replicas"]
-fn the_reservation_of_a_killed_standby_is_charged_later() {
-    let Some(mut replicas) = Replicas::start() else {
-        return;
-    };
-    let (leader, [standby, _]) = (&replicas.leader, &mut replicas.standbys);
-    let token = leader.token(&["--agent", "planner"]);
-    let waiting = hold(&Client::new(standby.url(), Some(&token)), &replicas.agent);
-    let account = leader.json(&["budget", "show", "planner"]);
-    assert_eq!(account["reserved"], TOKENS, "{account}");
-    standby.kill();
-    waiting.join().unwrap().unwrap_err();
-    assert_eq!(settled_use(leader, "planner"), TOKENS);
-    until("the notice of the lost call", || {
-        let mut trail = leader.trail().into_iter();
-        trail.find(|event| event["spec"]["action"]["type"] == "RECOVER")
-    });
-    leader.verified();
+mod replicas {
+    use super::*;
+
+    #[test]
+    #[ignore = "replicas"]
+    fn the_reservation_of_a_killed_standby_is_charged_later() {
+        let Some(mut replicas) = Replicas::start() else {
+            return;
+        };
+        let (leader, [standby, _]) = (&replicas.leader, &mut replicas.standbys);
+        let token = leader.token(&["--agent", "planner"]);
+        let waiting = hold(&Client::new(standby.url(), Some(&token)), &replicas.agent);
+        let account = leader.json(&["budget", "show", "planner"]);
+        assert_eq!(account["reserved"], TOKENS, "{account}");
+        standby.kill();
+        waiting.join().unwrap().unwrap_err();
+        assert_eq!(settled_use(leader, "planner"), TOKENS);
+        until("the notice of the lost call", || {
+            let mut trail = leader.trail().into_iter();
+            trail.find(|event| event["spec"]["action"]["type"] == "RECOVER")
+        });
+        leader.verified();
+    }
 }

@@ -15,6 +15,7 @@ use crate::governance::assert_has;
 use crate::keys::Key;
 
 #[test]
+#[ignore = "slow"]
 fn a_standby_serves_agents_tools_and_models_itself_under_the_leaders_rules() {
     let Some(replicas) = Replicas::start() else {
         return;

@@ -30,6 +30,7 @@ fn model_error(client: &Client) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_chain_counts_whatever_the_other_members_of_baggage_are() {
     let ((mesh, _provider), cart) = (with_model("{}"), Cart::start());
     add_server(&mesh, "cart", &cart.url());

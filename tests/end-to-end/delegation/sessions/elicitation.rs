@@ -57,6 +57,7 @@ pub fn asking_server() -> Scripted {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_answer_resumes_its_own_users_call_whatever_chain_it_is_sent_with() {
     let (mesh, server) = (Mesh::with(setup("", "")), asking_server());
     add_server(&mesh, "cart", &format!("{}/mcp", server.url));

@@ -123,6 +123,7 @@ fn check_messages(callers: &[Client; 5], server: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_original_caller_has_her_own_session_at_a_server() {
     let (mesh, cart) = (Mesh::with(setup("", "")), Cart::start());
     add_server(&mesh, "cart", &cart.url());
@@ -138,6 +139,7 @@ fn each_original_caller_has_her_own_session_at_a_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn original_callers_have_their_own_sessions_through_sidecars() {
     let (mesh, cart, basket) = (Mesh::with(setup("", "")), Cart::start(), Cart::start());
     let _callee = Sidecar::join(&mesh, "cart", Some(&cart.url()));
@@ -151,6 +153,7 @@ fn original_callers_have_their_own_sessions_through_sidecars() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn original_callers_have_their_own_sessions_in_another_cluster() {
     let [us, eu] = ["us", "eu"].map(|name| {
         let mut cluster = federation::setup(name, "");
@@ -167,6 +170,7 @@ fn original_callers_have_their_own_sessions_in_another_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn users_sessions_outlast_a_restart_and_end_with_the_agents() {
     let (mut mesh, cart) = (Mesh::with(setup("", "")), Cart::start());
     add_server(&mesh, "cart", &cart.url());

@@ -19,6 +19,7 @@ fn mesh_with_cart() -> (Mesh, Cart) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shared_sessions_opening_chain_is_refused_once_another_user_is_served() {
     let (mut mesh, cart) = mesh_with_cart();
     let planner = Relay::join(&mesh, "planner");
@@ -61,6 +62,7 @@ fn a_shared_sessions_opening_chain_is_refused_once_another_user_is_served() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sidecar_refuses_a_stale_chain_also_of_a_request_with_a_cap() {
     let (mesh, cart) = mesh_with_cart();
     let cases = [("a", true, false), ("b", false, true), ("c", false, false)];
@@ -84,6 +86,7 @@ fn a_sidecar_refuses_a_stale_chain_also_of_a_request_with_a_cap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sessions_per_request_and_chains_per_message_are_not_refused() {
     let (mesh, _cart) = mesh_with_cart();
     let begin =
@@ -114,6 +117,7 @@ fn sessions_per_request_and_chains_per_message_are_not_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_servers_sessions_and_those_before_an_agents_restart_excuse_no_shared_session() {
     let (mesh, cart) = mesh_with_cart();
     let planner = Relay::join(&mesh, "planner");

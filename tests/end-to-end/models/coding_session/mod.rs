@@ -151,11 +151,13 @@ fn check<A: Api>() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_responses_session_is_charged_within_five_percent_and_uses_its_budget() {
     check::<responses::Responses>();
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_messages_session_is_charged_within_five_percent_and_uses_its_budget() {
     check::<messages::Messages>();
 }

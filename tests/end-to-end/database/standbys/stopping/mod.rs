@@ -43,6 +43,7 @@ fn assert_recorded_once(leader: &Mesh, events: &[String]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_leader_serves_while_the_calls_of_the_former_one_go_on() {
     let Some(mut replicas) = Replicas::with(PATIENT, cases::POLICY) else {
         return;
@@ -71,6 +72,7 @@ fn a_new_leader_serves_while_the_calls_of_the_former_one_go_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_outlast_two_handovers_and_the_stop_of_all_replicas() {
     let Some(mut replicas) = Replicas::with(PATIENT, "") else {
         return;
@@ -121,6 +123,7 @@ fn calls_outlast_two_handovers_and_the_stop_of_all_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sidecars_do_not_delay_a_stopping_standby_and_wait_through_an_election() {
     const HELPER: &str = "/agents/helper";
     let yaml = format!("{PATIENT}audit: {{ strict: true }}\n");
