@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, .ci/run long]
+        command: [.ci/run, .ci/run long, cargo xtask test --bare]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -30,5 +30,9 @@ jobs:
         run: rustup toolchain install --no-self-update
       - uses: Swatinem/rust-cache@v2
         with:
+          key: ${{ matrix.command }}
+          cache-directories: ~/.cache/kgents-ci
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: ${{ matrix.command }}
+      - name: Keep only third-party builds in the cache
+        run: .ci/with-cache true
