@@ -152,6 +152,17 @@ fn a_monthly_budget_without_a_parent_is_in_the_answers_and_the_status() {
 }
 
 #[test]
+fn the_first_question_starts_the_training_and_waits_for_it() {
+    let mesh = Mesh::start();
+    mesh.cli(&["call", "b-gent", "allocate 2000 tokens to translation"])
+        .ended(0);
+    // The search alone refuses this question.
+    let question = "how much of translation's token budget is still available?";
+    let answer = mesh.cli(&["ask", question]).ended(0).stdout;
+    assert!(answer.contains("2,000 tokens left"), "{answer}");
+}
+
+#[test]
 fn a_question_that_is_matched_by_meaning_moves_no_tokens() {
     let mesh = Mesh::start();
     mesh.until_trained(|_| true);

@@ -59,8 +59,10 @@ pub(super) struct Shared {
     /// [`Trainer::retrain`]. A repeated call therefore waits for the same training.
     retrain_requested: AtomicU64,
     retrain_done: AtomicU64,
-    /// Whether the first training still waits for a reader of the model, or for the operator's inputs.
+    /// Whether the mesh has had only its built-in agents, and their training has not ended.
     is_deferred: AtomicBool,
+    /// Whether something has read the model, which starts a deferred training.
+    is_needed: AtomicBool,
 }
 
 impl Trainer {
@@ -111,6 +113,7 @@ impl Trainer {
             retrain_requested: AtomicU64::new(0),
             retrain_done: AtomicU64::new(0),
             is_deferred: AtomicBool::new(false),
+            is_needed: AtomicBool::new(false),
         });
         Self {
             shared,
@@ -263,6 +266,7 @@ fn run(shared: &Shared) {
         Ok(table) => table,
         Err(error) => {
             tracing::error!(code = error.code(), %error, "cannot load the static encoder; training is disabled");
+            shared.is_deferred.store(false, Ordering::Relaxed);
             return shared.set_state(State::Failed, Some(error.to_string()));
         }
     };
@@ -277,14 +281,16 @@ fn run(shared: &Shared) {
         let began = Instant::now();
         let requested = shared.retrain_requested.load(Ordering::Acquire);
         let is_retrain = requested > shared.retrain_done.load(Ordering::Acquire);
-        let is_deferred = shared.is_deferred.load(Ordering::Relaxed);
-        if is_deferred && !is_retrain && shared.has_only_built_in_cards() {
-            tracing::debug!("only built-in agents; training starts when the model is first needed");
+        let was_deferred = shared.is_deferred.load(Ordering::Relaxed);
+        let is_deferred = was_deferred && !is_retrain && shared.has_only_built_in_cards();
+        shared.is_deferred.store(is_deferred, Ordering::Relaxed);
+        if is_deferred && !shared.is_needed.load(Ordering::Relaxed) {
             continue;
         }
-        shared.is_deferred.store(false, Ordering::Relaxed);
-        let priority = if is_retrain {
+        if is_retrain {
             training.forget();
+        }
+        let priority = if is_retrain || is_deferred {
             Priority::Normal
         } else {
             Priority::Low
@@ -301,6 +307,7 @@ fn run(shared: &Shared) {
             shared.trained_model.store(None);
         }
         worked = began.elapsed();
+        shared.is_deferred.store(false, Ordering::Relaxed);
         shared.retrain_done.store(requested, Ordering::Release);
         shared.changes_seen.store(changes_seen, Ordering::Release);
     }
@@ -324,9 +331,9 @@ impl Shared {
     }
 
     /// Schedules the first training, if it was deferred.
-    fn end_deferral(&self) {
-        if self.is_deferred.load(Ordering::Relaxed) {
-            self.is_deferred.store(false, Ordering::Relaxed);
+    fn need_model(&self) {
+        if self.is_deferred.load(Ordering::Relaxed) && !self.is_needed.swap(true, Ordering::Relaxed)
+        {
             self.debouncer.notify();
         }
     }
@@ -367,7 +374,7 @@ impl Progress for Shared {
 impl ModelSource for Trainer {
     /// `None` until the first training ends, and while there are too many routes.
     fn trained_model(&self) -> Option<Arc<TrainedModel>> {
-        self.shared.end_deferral();
+        self.shared.need_model();
         self.shared.trained_model.load_full()
     }
 
@@ -380,8 +387,12 @@ impl ModelSource for Trainer {
         self.shared.inputs_digest.load_full()
     }
 
+    fn is_deferred(&self) -> bool {
+        self.shared.is_deferred.load(Ordering::Relaxed) && self.trained_model().is_none()
+    }
+
     fn is_settled(&self) -> bool {
-        self.shared.end_deferral();
+        self.shared.need_model();
         self.shared.changes_seen.load(Ordering::Acquire) == self.shared.debouncer.changes()
     }
 }

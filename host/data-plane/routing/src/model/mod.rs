@@ -31,6 +31,12 @@ pub trait ModelSource: Send + Sync {
 
     /// Whether the model reflects every change so far.
     fn is_settled(&self) -> bool;
+
+    /// Whether the first model is missing only because nothing has needed it so far. Asking starts
+    /// its training.
+    fn is_deferred(&self) -> bool {
+        false
+    }
 }
 
 /// The trained model that routing currently uses.

@@ -9,10 +9,15 @@ use kgents_ports::principal::Principal;
 use kgents_ports::{Route, RouteRequest, Router};
 use kgents_types::Failure;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a query waits for a deferred training, which takes about a second in an unoptimised build.
+const TRAINING_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Routing {
     /// Routes a request: on the calling task if that takes microseconds, otherwise on the
-    /// blocking pool.
+    /// blocking pool. The first queries wait for a deferred training, so that they are routed like
+    /// the later ones.
     ///
     /// # Errors
     /// `Unavailable` when a decider fails or the mesh is shutting down.
@@ -21,6 +26,16 @@ impl Routing {
         principal: &Principal,
         request: &RouteRequest<'_>,
     ) -> Result<Routed, Failure> {
+        if self.parts.model.is_deferred() {
+            let (model, began) = (Arc::clone(&self.parts.model), Instant::now());
+            let wait = move || {
+                while model.is_deferred() && began.elapsed() < TRAINING_WAIT_MAX {
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+                Ok(())
+            };
+            blocking(wait).await?;
+        }
         let span = tracing::debug_span!("router.resolve");
         let mut state = self.ask(principal, request);
         let quick = span.in_scope(|| self.try_decide(&mut state))?;
