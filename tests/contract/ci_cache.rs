@@ -1,5 +1,5 @@
-//! `.ci/with-cache`, with clones of a small workspace: a native crate and a component, which both
-//! use one third-party crate.
+//! `.ci/with-cache`, with clones of a small workspace: a native crate, a component and a path
+//! dependency, which all use one third-party crate.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ const BUILD: &str = "cargo build -p native --all-targets &&
     cargo build -p component --profile guest --target wasm32-unknown-unknown &&
     cargo build -p component --profile guest --target wasm32-wasip2";
 const WORKSPACE: &str = "[workspace]\nresolver = '3'\nmembers = ['native', 'component']\n\
-    [profile.guest]\ninherits = 'release'";
+    exclude = ['excluded']\n[profile.guest]\ninherits = 'release'";
 const SOURCE: &str = "pub use third::ANSWER;";
 const BUILD_SCRIPT: &str = r#"fn main() {
     let file = std::env::var("OUT_DIR").unwrap() + "/generated.rs";
@@ -98,8 +98,12 @@ impl Machine {
                 "source.crates-io.replace-with = 'vendor'\nsource.vendor.directory = {vendor:?}"
             ),
         );
-        for (name, kind) in [("native", "rlib"), ("component", "cdylib")] {
-            let rest = format!("[lib]\ncrate-type = ['{kind}']\n[dependencies]\nthird = '1'");
+        for (name, rest) in [
+            ("native", "excluded.path = '../excluded'"),
+            ("component", "[lib]\ncrate-type = ['cdylib']"),
+            ("excluded", ""),
+        ] {
+            let rest = format!("[dependencies]\nthird = '1'\n{rest}");
             write(&format!("{name}/Cargo.toml"), &(package(name) + &rest));
             let is_broken = broken == Some(name);
             let error = format!("compile_error!(\"{name} is broken\");");
@@ -125,7 +129,7 @@ fn a_full_cache_saves_third_party_builds_and_hides_no_broken_source_that_is_olde
     };
     // The second script is killed before it lists the cache.
     for before in [BUILD.to_owned(), format!("{BUILD}; kill -9 $PPID")] {
-        for name in ["native", "component"] {
+        for name in ["native", "component", "excluded"] {
             let log = machine.build(None, &before).unwrap_or_else(|log| log);
             assert!(!log.contains("Compiling third"), "{log}");
             assert_eq!(log.matches("Finished").count(), 3, "{log}");
@@ -154,7 +158,12 @@ fn a_damaged_oversized_or_busy_cache_costs_only_time() {
     fs::write(machine.path("cache/checksums"), "nonsense").unwrap();
     check(machine.build(None, BUILD), "damaged");
     check(machine.build_with(None, BUILD, "0"), "over the limit");
-    let lock = File::open(machine.path("cache/lock")).unwrap();
-    lock.lock().unwrap();
-    check(machine.build(None, BUILD), "in use");
+    // The command outlives the script, and starts a second run.
+    let script = root().join(".ci/with-cache");
+    let orphan = format!("kill -9 $PPID; {script:?} sh -c '{BUILD}'");
+    check(machine.build(None, &orphan).or_else(Ok), "in use");
+
+    fs::remove_file(machine.path("cache/lock")).unwrap();
+    check(machine.build(None, BUILD), "has other files");
+    assert!(machine.path("cache/build/debug").is_dir());
 }
