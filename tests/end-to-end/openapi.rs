@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use kgents_tests::http::{message, openapi};
+use kgents_tests::process::has;
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Agent, AgentOptions, Answer, Client, Mesh, until};
 use serde_json::{Value, json};
 
+use crate::agent_commands::add_program;
 use crate::governance::setup;
 use crate::login::hosted::Hosted;
 
@@ -99,6 +101,7 @@ fn every_operation_succeeds_and_matches_the_openapi_document() {
     notification(&mut tour, &agent);
     audit(&mut tour);
     administration(&mut tour);
+    lifecycle(&mut tour, &mesh);
     grants(&mut tour);
     connections(&mut tour);
     for (path, method, operation) in openapi::operations() {
@@ -228,6 +231,19 @@ fn administration(tour: &mut Tour) {
     );
     let key = tour.post("/v1/keys", json!({ "user": "ada" }));
     tour.delete(&format!("/v1/keys/{}", text(&key["id"])));
+}
+
+fn lifecycle(tour: &mut Tour, mesh: &Mesh) {
+    tour.post("/v1/agents/parrot/pause", json!({}));
+    tour.post("/v1/agents/parrot/resume", json!({}));
+    let restart = "/v1/agents/files/restart";
+    if has("python3") {
+        add_program(mesh, "files", &[]);
+        tour.post(restart, json!({}));
+    } else {
+        let operation = openapi::find("POST", restart).unwrap();
+        tour.covered.insert(text(&operation["operationId"]));
+    }
 }
 
 fn connections(tour: &mut Tour) {

@@ -1,10 +1,12 @@
-//! `kgents agents`: register, list, show, remove.
+//! `kgents agents`: register, list, show, pause, resume, restart, remove.
 
 mod add;
+mod lifecycle;
 
 use std::collections::BTreeMap;
 
 use kgents_ports::ServerStatus;
+use kgents_status::{AgentCalls, FailedCall};
 use kgents_types::NucleusOperation::{DescribeAgent, ListAgents, RemoveAgent};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -12,8 +14,12 @@ use serde_json::{Value, json};
 use super::Context;
 use kgents_cli_args::{AgentsCommand, NameArgs};
 use kgents_cli_base::client::{Error, Mesh};
+use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
-use kgents_cli_base::output::{Style, one_line, safe, table};
+use kgents_cli_base::output::{Style, ago, one_line, safe, table};
+
+/// The columns that a listing has once an agent has had calls.
+const CALL_COLUMNS: [&str; 5] = ["CALLS/MIN", "SUCCESS", "P50", "P95", "LAST FAILURE"];
 
 /// The mesh's response to a registration.
 #[derive(Debug, Deserialize)]
@@ -75,6 +81,9 @@ pub async fn run(command: AgentsCommand, context: &Context) -> Result<Exit, Fail
         AgentsCommand::Add(args) => add::run(&args, &mesh, context).await,
         AgentsCommand::List => list(&mesh, context).await,
         AgentsCommand::Show(args) => show(&args, &mesh, context).await,
+        AgentsCommand::Pause(args) => lifecycle::pause(&args, &mesh, context).await,
+        AgentsCommand::Resume(args) => lifecycle::resume(&args, &mesh, context).await,
+        AgentsCommand::Restart(args) => lifecycle::restart(&args, &mesh, context).await,
         AgentsCommand::Remove(args) => remove(&args, &mesh, context).await,
     }
 }
@@ -135,6 +144,7 @@ pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> Stri
             style.cyan("hint:")
         );
     }
+    let has_calls = agents.iter().any(|agent| calls(agent).is_some());
     let rows: Vec<Vec<String>> = agents
         .iter()
         .map(|agent| {
@@ -142,34 +152,33 @@ pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> Stri
                 .get("skills")
                 .and_then(Value::as_array)
                 .map_or(0, Vec::len);
-            vec![
+            let mut row = vec![
                 text(agent, "name"),
-                health(agent),
+                state(agent),
                 skills.to_string(),
                 text(agent, "cluster"),
                 signer(agent),
-                description(agent),
-            ]
+            ];
+            if has_calls {
+                row.extend(call_cells(agent));
+            }
+            row.push(description(agent));
+            row
         })
         .collect();
+    let mut head = vec!["NAME", "HEALTH", "SKILLS", "CLUSTER", "SIGNED BY"];
+    if has_calls {
+        head.extend(CALL_COLUMNS);
+    }
+    head.push("DESCRIPTION");
     table(
         style,
         columns,
-        &[
-            "NAME",
-            "HEALTH",
-            "SKILLS",
-            "CLUSTER",
-            "SIGNED BY",
-            "DESCRIPTION",
-        ],
+        &head,
         &rows,
-        |row, column, cell| match column {
+        |_, column, cell| match column {
             0 => style.bold(cell),
-            1 => agents.get(row).map_or_else(
-                || cell.to_owned(),
-                |agent| colour_health(&health(agent), style),
-            ),
+            1 => colour_health(cell, style),
             _ => cell.to_owned(),
         },
     )
@@ -212,6 +221,17 @@ fn agent_text(agent: &Value, style: &Style) -> String {
         "health",
         format!("{}{why}", colour_health(&health(agent), style)),
     );
+    if is_paused(agent) {
+        let resume = format!("kgents agents resume {}", text(agent, "name"));
+        fact("paused", format!("it gets no new calls until `{resume}`"));
+    }
+    if let Some(calls) = calls(agent) {
+        fact("calls", calls_text(&calls));
+        if let Some(failure) = &calls.last_failure {
+            let event = one_line(&failure.event);
+            fact("failure", format!("{} ({event})", failure_text(failure)));
+        }
+    }
     let server = agent.get("server").unwrap_or(&Value::Null);
     let error = text(server, "error");
     let lines_of = |name| items(server, name).filter_map(Value::as_str).map(one_line);
@@ -274,6 +294,47 @@ fn description(agent: &Value) -> String {
     format!("{mark}{}", text(agent, "description"))
 }
 
+/// Absent if the agent has had none, the caller may not see them, or the mesh is older.
+fn calls(agent: &Value) -> Option<AgentCalls> {
+    AgentCalls::deserialize(agent.get("calls")?).ok()
+}
+
+fn call_cells(agent: &Value) -> Vec<String> {
+    let Some(calls) = calls(agent) else {
+        return vec!["-".to_owned(); CALL_COLUMNS.len()];
+    };
+    let failure = calls.last_failure.as_ref();
+    let failure = failure.map_or_else(|| "-".to_owned(), failure_text);
+    calls.figures().into_iter().chain([failure]).collect()
+}
+
+fn calls_text(calls: &AgentCalls) -> String {
+    let [per_minute, rate, p50, p95] = calls.figures();
+    match calls.count {
+        0 => "none in the last five minutes".to_owned(),
+        count => format!(
+            "{count} in the last five minutes: {per_minute} a minute, {rate} ok, p50 {p50}, p95 {p95}"
+        ),
+    }
+}
+
+fn failure_text(failure: &FailedCall) -> String {
+    let when = ago(failure.at_ms, clock::now_ms());
+    format!("{}, {when}", one_line(&failure.reason))
+}
+
+fn is_paused(agent: &Value) -> bool {
+    agent.get("paused") == Some(&Value::Bool(true))
+}
+
+/// `paused`, or else the agent's health.
+fn state(agent: &Value) -> String {
+    match is_paused(agent) {
+        true => "paused".to_owned(),
+        false => health(agent),
+    }
+}
+
 fn health(agent: &Value) -> String {
     let health = text(agent, "health").to_lowercase();
     if health.is_empty() {
@@ -306,7 +367,7 @@ fn why_unsigned(agent: &Value) -> String {
 fn colour_health(health: &str, style: &Style) -> String {
     match health {
         "healthy" => style.green(health),
-        "degraded" => style.yellow(health),
+        "degraded" | "paused" => style.yellow(health),
         "failed" => style.red(health),
         _ => style.dim(health),
     }

@@ -198,6 +198,8 @@ fn stage_lines(explanation: &Explanation, style: &Style) -> Vec<String> {
     let width = widths.max().unwrap_or(0);
     let mut is_undecided = true;
     for stage in &explanation.stages {
+        // Steering follows the stage that decided, and can replace its choice.
+        is_undecided |= stage.name == "steering";
         let first = stage.decided && is_undecided;
         is_undecided &= !first;
         let mark = if first { "→" } else { " " };

@@ -148,18 +148,35 @@ pub enum AgentsCommand {
     ///
     /// A card file contains A2A cards or a2a.kgents.io/v1 AgentCards, in YAML or JSON. Each
     /// server in the MCP configuration of Claude Desktop, Cursor or VS Code is imported as one
-    /// agent. Programs, and agents with credentials, are saved as files in agents/ in the mesh
-    /// folder.
+    /// agent. Programs, and agents with credentials, --timeout, --ca-file or --forward-header, are
+    /// saved as files in agents/ in the mesh folder.
     #[command(
-        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999 --allow everyone\n  kgents agents add planner.yaml --url http://127.0.0.1:9999/\n  kgents agents add https://planner.example --bearer-file planner.token\n  kgents agents add .vscode/mcp.json\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
+        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999 --allow everyone\n  kgents agents add planner.yaml --url http://127.0.0.1:9999/\n  kgents agents add https://planner.example --bearer-file planner.token\n  kgents agents add https://planner.internal --ca-file ca.pem --timeout 5m\n  kgents agents add .vscode/mcp.json\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
     )]
     Add(Box<AddArgs>),
     /// List the agents you are allowed to see
+    ///
+    /// Once an agent has had calls, the list also has the calls a minute, the success rate and the
+    /// latency of the last five minutes, and the last failure.
     #[command(after_help = "Examples:\n  kgents agents list --output json")]
     List,
-    /// Show an agent's skills, endpoints and health
+    /// Show an agent's skills, endpoints, health and calls
     #[command(after_help = "Examples:\n  kgents agents show b-gent")]
     Show(NameArgs),
+    /// Stop sending new calls to an agent
+    ///
+    /// Questions go to an equivalent agent, and new messages and tool calls by name are refused.
+    /// The agent's tasks go on.
+    #[command(after_help = "Examples:\n  kgents agents pause planner")]
+    Pause(NameArgs),
+    /// Send calls to a paused or ejected agent again
+    #[command(after_help = "Examples:\n  kgents agents resume planner")]
+    Resume(NameArgs),
+    /// Restart an MCP server that the mesh runs as a program
+    ///
+    /// Waits until the new process has listed its tools.
+    #[command(after_help = "Examples:\n  kgents agents restart files")]
+    Restart(NameArgs),
     /// Remove an agent from the mesh
     #[command(after_help = "Examples:\n  kgents agents remove planner")]
     Remove(NameArgs),

@@ -226,7 +226,7 @@ pub enum Command {
     /// temporary folder is deleted afterwards. Exits with 1 if a step has an unexpected result.
     #[command(after_help = "Examples:\n  kgents demo\n  kgents demo --output json > demo.json")]
     Demo(DemoArgs),
-    /// Register, list, show and remove agents
+    /// Register, list, show, pause and remove agents
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999/.well-known/agent-card.json --allow everyone"

@@ -1,5 +1,6 @@
 //! The status as rows of text.
 
+use crate::agent_calls::AgentCalls;
 use crate::model::Status;
 
 impl Status {
@@ -21,9 +22,12 @@ impl Status {
             &self.proposals,
         );
         let ailing = |label: &str, value: u64| {
+            let paused = agents.listed.iter().filter(|it| it.state == "paused");
             let names: Vec<&str> = agents
                 .ailing
                 .iter()
+                .map(|(name, health)| (name, health))
+                .chain(paused.map(|it| (&it.name, &it.state)))
                 .filter(|(_, health)| label.eq_ignore_ascii_case(health))
                 .map(|(name, _)| name.as_str())
                 .take(3)
@@ -103,7 +107,7 @@ impl Status {
         [
             (
                 "Agent health",
-                vec![
+                [
                     row(
                         "Healthy",
                         Some(format!(
@@ -115,8 +119,11 @@ impl Status {
                     ),
                     ailing("Degraded", agents.degraded),
                     ailing("Failed", agents.failed),
-                    count("Not probed", agents.unknown),
-                ],
+                ]
+                .into_iter()
+                .chain((agents.paused > 0).then(|| ailing("Paused", agents.paused)))
+                .chain([count("Not probed", agents.unknown)])
+                .collect(),
             ),
             (
                 "Semantic routing",
@@ -197,6 +204,25 @@ impl Status {
         });
         let server = ("PostgreSQL".to_owned(), database.version.clone());
         Some(("Replicas", replicas.chain([server]).collect()))
+    }
+}
+
+impl AgentCalls {
+    /// The calls a minute, the success rate, p50 and p95, as every text view shows them. A figure
+    /// without data is `-`.
+    pub fn figures(&self) -> [String; 4] {
+        let duration = |ms: u64| match ms {
+            0..1000 => format!("{ms} ms"),
+            _ => format!("{:.1} s", ms as f64 / 1000.0),
+        };
+        [
+            Some(format!("{:.1}", self.per_minute)),
+            self.success_rate
+                .map(|rate| format!("{:.1}%", rate * 100.0)),
+            self.p50_ms.map(duration),
+            self.p95_ms.map(duration),
+        ]
+        .map(|figure| figure.unwrap_or_else(|| "-".to_owned()))
     }
 }
 

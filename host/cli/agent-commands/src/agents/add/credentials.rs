@@ -1,5 +1,5 @@
-//! Adds an A2A agent that needs credentials: fetches its card with the credentials, and converts
-//! the card to an AgentCard resource that references them.
+//! Adds an A2A agent that needs credentials or call settings: fetches its card with them, and
+//! converts the card to an AgentCard resource.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -71,8 +71,8 @@ pub fn check_signatures_optional(context: &Context) -> Result<(), Failure> {
     let mesh =
         folder::read_mesh(&dir).map_err(|mistakes| failure_of(&Problems::Mistakes(mistakes)))?;
     if mesh.cards.required {
-        let message = "`cards.required` is set, but an agent with credentials would be stored without its \
-             signature";
+        let message = "`cards.required` is set, but an agent with credentials or call settings would be \
+             stored without its signature";
         return Err(failed(message.to_owned()).hint(
             "check the card with `kgents card verify`, then write an AgentCard for it in agents/",
         ));
@@ -80,7 +80,7 @@ pub fn check_signatures_optional(context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fetches the card at or below `url`.
+/// Fetches the card at or below `url`. The path of `--ca-file` is relative to `dir`.
 ///
 /// # Errors
 /// When there is no card, or its endpoint would receive the credentials at another origin.
@@ -88,17 +88,19 @@ pub async fn fetch_card(
     url: &str,
     args: &AddArgs,
     credentials: &[Credentials],
+    dir: &Path,
 ) -> Result<Card, Failure> {
     let headers: Result<HeaderMap, String> = credentials.iter().map(stored_header).collect();
     let headers = headers.map_err(|why| failed(format!("cannot fetch the card: {why}")))?;
     let given = args.url.as_ref().map(HttpUrl::get);
+    let ca_file = args.ca_file.as_ref().map(|file| dir.join(file));
     let card = Card::parse(endpoint::resolve(
-        find(url, &headers).await?,
+        find(url, &headers, ca_file.as_deref()).await?,
         Some(url),
         given,
     ));
     let mut card = card.map_err(|failure| failed(failure.message))?;
-    if given.is_some() {
+    if given.is_some() || credentials.is_empty() {
         return Ok(card);
     }
     let numeric = |url: &str| url.replacen("://localhost:", "://127.0.0.1:", 1);
@@ -116,11 +118,14 @@ pub async fn fetch_card(
     Ok(card)
 }
 
-async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
+async fn find(url: &str, headers: &HeaderMap, ca_file: Option<&Path>) -> Result<Payload, Failure> {
     let unreachable =
         |why: String| Failure::new(Exit::Unavailable, "UNREACHABLE", format!("`{url}`: {why}"));
-    let client =
-        InternalHttpClient::new(TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
+    let client = match ca_file {
+        Some(file) => InternalHttpClient::trusting(file, TIMEOUT),
+        None => InternalHttpClient::new(TIMEOUT),
+    };
+    let client = client.map_err(|error| unreachable(error.to_string()))?;
     let mut tried = Vec::new();
     let mut hint = "pass the card's URL or the agent's base URL";
     for candidate in endpoint::card_urls(url) {
@@ -134,7 +139,10 @@ async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
             return Ok(card);
         }
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            hint = "the agent rejected these credentials";
+            hint = match headers.is_empty() {
+                true => "the agent requires credentials; pass --bearer-file or --header",
+                false => "the agent rejected these credentials",
+            };
         }
         tried.push(format!("`{candidate}` returned {}", status.as_u16()));
     }
@@ -142,12 +150,14 @@ async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
 }
 
 /// Builds the AgentCard resource for `card` and `credentials`. Fields that only the operator may
-/// set (program, credentials and labels) are never copied from a fetched card.
+/// set (program, credentials, labels and call settings) are never copied from a fetched card.
 pub fn resource(
     card: &Card,
     args: &AddArgs,
     credentials: Vec<Credentials>,
+    context: &Context,
 ) -> Result<AgentCard, Failure> {
+    check_signatures_optional(context)?;
     let name = args
         .name
         .as_ref()
@@ -158,6 +168,16 @@ pub fn resource(
             .hint("set one with --name NAME")
     })?;
     let is_local = matches!(args.source, kgents_cli_args::Source::File(_));
+    let own = serde_json::from_slice::<AgentCard>(card.raw().as_bytes()).ok();
+    let own = own
+        .filter(|_| is_local)
+        .map(|it| it.spec)
+        .unwrap_or_default();
+    let drops_credentials = own.credentials.is_some() && credentials.is_empty();
+    if own.program.is_some() || own.ca_file.is_some() || drops_credentials {
+        let message = format!("the card of `{name}` has its own program, credentials or `caFile`");
+        return Err(failed(message).hint("put the card in agents/ in the mesh folder"));
+    }
     let interfaces = card
         .interfaces
         .iter()
@@ -193,7 +213,9 @@ pub fn resource(
                 .into_iter()
                 .filter(|_| is_local)
                 .collect(),
-            credentials: Some(CredentialList::Many(credentials)),
+            credentials: (!credentials.is_empty()).then_some(CredentialList::Many(credentials)),
+            timeout: own.timeout,
+            forward_headers: own.forward_headers,
             ..Spec::default()
         },
     })

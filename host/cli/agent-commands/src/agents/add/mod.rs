@@ -2,12 +2,15 @@
 //! a command line.
 //!
 //! Most agents are registered through the API. Programs and credentials may be configured only in
-//! the mesh folder, so `card_file` writes a card there for those agents.
+//! the mesh folder, so `card_file` writes a card there for those agents, and for those with
+//! `call_settings`.
 
+mod call_settings;
 mod card_file;
 mod credentials;
 
 use std::path::Path;
+use std::time::Duration;
 
 use kgents_types::NucleusOperation::RegisterAgent;
 use kgents_types::Registration;
@@ -24,6 +27,9 @@ use kgents_config::files::text_of;
 use kgents_config::servers::{self, Command, Server};
 use kgents_config::values::{HttpUrl, Label};
 use kgents_config::{mcp_settings, walk};
+
+/// How long a server may take to list its tools. A program may first download its packages.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// One agent to add.
 enum Item {
@@ -117,8 +123,13 @@ async fn add(
                 .call_route(RegisterAgent.route(), "", &registration)
                 .await?
         }
-        Item::File(card) => {
-            let mut registered = card_file::add(&card, args.timeout, context).await?;
+        Item::File(mut card) => {
+            call_settings::apply(args, &context.environment.current_dir, &mut card.spec);
+            // A short timeout for the calls to a URL must not cut short the mesh's first listing.
+            let is_program = card.spec.program.is_some();
+            let timeout = args.timeout.filter(|it| is_program || *it > START_TIMEOUT);
+            let timeout = timeout.unwrap_or(START_TIMEOUT);
+            let mut registered = card_file::add(&card, timeout, context).await?;
             registered
                 .warnings
                 .extend(card_file::exposure(&card, args.cwd.is_some(), context));
@@ -149,6 +160,8 @@ async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
     if !credentials.is_empty() {
         credentials::check_signatures_optional(context)?;
     }
+    call_settings::check_ca_file(args, dir)?;
+    let needs_file = !credentials.is_empty() || args.has_call_settings();
     let name = args.name.as_ref().map(|name| name.get().to_owned());
     let registration = Registration {
         name,
@@ -159,21 +172,24 @@ async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
     let item = match &args.source {
         Source::File(file) if args.mcp && !is_settings(file) => program(file, args, dir)?,
         Source::File(file) => return from_file(file, args, &credentials, context),
-        Source::Url(url) if args.mcp && !args.pin && credentials.is_empty() => {
-            Item::Api(Registration {
-                mcp: Some(url.get().to_owned()),
-                ..registration
-            })
-        }
+        Source::Url(url) if args.mcp && !args.pin && !needs_file => Item::Api(Registration {
+            mcp: Some(url.get().to_owned()),
+            ..registration
+        }),
         Source::Url(url) if args.mcp => remote_server(url, args, credentials)?,
-        Source::Url(url) if credentials.is_empty() => Item::Api(Registration {
+        Source::Url(url) if !needs_file => Item::Api(Registration {
             url: Some(url.get().to_owned()),
             endpoint: args.url.as_ref().map(|url| url.get().to_owned()),
             ..registration
         }),
         Source::Url(url) => {
-            let card = credentials::fetch_card(url.get(), args, &credentials).await?;
-            Item::File(Box::new(credentials::resource(&card, args, credentials)?))
+            let card = credentials::fetch_card(url.get(), args, &credentials, dir).await?;
+            Item::File(Box::new(credentials::resource(
+                &card,
+                args,
+                credentials,
+                context,
+            )?))
         }
     };
     Ok(Plan {
@@ -229,7 +245,7 @@ fn from_file(
         let card = kgents_codecs::Card::try_from(bytes::Bytes::from(json));
         let card = card.map_err(|failure| invalid(failure.message))?;
         let item = match credentials {
-            [] => Item::Api(Registration {
+            [] if !args.has_call_settings() => Item::Api(Registration {
                 name: args.name.as_ref().map(|name| name.get().to_owned()),
                 card: Some(card.raw().clone()),
                 probe: true,
@@ -239,6 +255,7 @@ fn from_file(
                 &card,
                 args,
                 credentials.to_vec(),
+                context,
             )?)),
         };
         Ok((card.name, Ok(item)))
