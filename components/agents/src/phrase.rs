@@ -237,18 +237,19 @@ fn described(listing: &Listing) -> String {
         "healthy" => "It is healthy.",
         "degraded" => "It is degraded: slow, or failing now and then.",
         "failed" => "It has failed and does not answer.",
+        "paused" => "An operator has paused it.",
         _ => "Its health is not known.",
     };
     format!("{}: {} {health}", listing.name, about(listing))
 }
 
-/// Formats the agent's name, its match confidence, and its health if degraded or failed.
+/// Formats the agent's name, its match confidence, and its health if degraded, failed or paused.
 fn named(listing: &Listing) -> String {
     let mut notes = Vec::new();
     if let Some(share) = listing.confidence.and_then(tenthousandths) {
         notes.push(percent(share, 10_000));
     }
-    if matches!(listing.health.as_str(), "degraded" | "failed") {
+    if matches!(listing.health.as_str(), "degraded" | "failed" | "paused") {
         notes.push(listing.health.clone());
     }
     match notes.as_slice() {

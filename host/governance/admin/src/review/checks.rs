@@ -105,7 +105,7 @@ pub(crate) async fn until_healthy(handles: &Handles, name: &str) -> Result<(), S
             .agent(name)
             .cloned()
             .ok_or_else(|| format!("`{name}` was not registered; see the mesh's log"))?;
-        match agent.status() {
+        match agent.health() {
             Status::Healthy => return Ok(()),
             status if status == Status::Failed || clock.instant() >= deadline => {
                 return Err(format!(

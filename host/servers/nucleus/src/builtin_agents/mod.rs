@@ -8,13 +8,14 @@ pub use cards::cards;
 use kgents_audit::AgentAuditEvent;
 use kgents_budget as ledger;
 use kgents_budget::{Entry, MESH_ACCOUNT};
-use kgents_directory::Agent;
+use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::agents::{
     Account, Amount, Consumer, Listing, Operation, Outcome, Unclear,
 };
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Catalog, Policy, PolicyRequest, Resource};
 use kgents_records::journal::{Changed, Journal, Unchanged};
+use kgents_registry::health::Health;
 use kgents_routing::pipeline::Routed;
 use kgents_types::{Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub struct BuiltinAgents {
     pub journal: Arc<Journal>,
     /// The registered agents, for l-gent.
     pub catalog: Arc<dyn Catalog>,
+    /// Their health, for l-gent.
+    pub health: Arc<Health>,
     /// Decides what the caller may see.
     pub policy: Arc<dyn Policy>,
 }
@@ -176,7 +179,7 @@ impl BuiltinAgents {
         let found = chosen
             .chain(others)
             .take(FOUND_MAX)
-            .map(|(agent, confidence)| listing(agent, Some(confidence)))
+            .map(|(agent, confidence)| self.listing(agent, Some(confidence)))
             .collect();
         Outcome::Found(found)
     }
@@ -282,7 +285,7 @@ impl BuiltinAgents {
         let judged = self.policy.judge(principal, &[ask])?;
         let shown = judged.iter().any(|judgement| judgement.allowed);
         Ok(if shown {
-            Outcome::Described(listing(agent, None))
+            Outcome::Described(self.listing(agent, None))
         } else {
             hidden()
         })
@@ -290,7 +293,10 @@ impl BuiltinAgents {
 
     fn visible(&self, principal: &Principal) -> Result<Vec<Listing>, Failure> {
         let agents = self.visible_agents(principal)?;
-        Ok(agents.iter().map(|agent| listing(agent, None)).collect())
+        Ok(agents
+            .iter()
+            .map(|agent| self.listing(agent, None))
+            .collect())
     }
 
     /// Returns the agents that the caller may list.
@@ -308,20 +314,34 @@ impl BuiltinAgents {
             .filter(|(_, judgement)| judgement.allowed);
         Ok(visible_agents.map(|(agent, _)| Arc::clone(agent)).collect())
     }
-}
 
-fn listing(agent: &Agent, confidence: Option<f32>) -> Listing {
-    Listing {
-        name: agent.name.clone(),
-        description: agent.card.description.clone(),
-        skills: agent
-            .card
-            .skills
-            .iter()
-            .map(|skill| skill.name.clone())
-            .collect(),
-        health: agent.status().name().to_owned(),
-        confidence,
+    /// Names an agent's health as operators see it. Unlike [`Health::shown`], it never waits for a
+    /// remote decider.
+    pub(crate) fn health_of(&self, agent: &Agent) -> &'static str {
+        match agent.health() {
+            _ if agent.is_paused() => "paused",
+            // Built-in agents are not probed.
+            _ if agent.is_builtin() => Status::Healthy.name(),
+            Status::Healthy | Status::Unknown if self.health.has_failing_calls(agent) => {
+                Status::Degraded.name()
+            }
+            health => health.name(),
+        }
+    }
+
+    fn listing(&self, agent: &Agent, confidence: Option<f32>) -> Listing {
+        Listing {
+            name: agent.name.clone(),
+            description: agent.card.description.clone(),
+            skills: agent
+                .card
+                .skills
+                .iter()
+                .map(|skill| skill.name.clone())
+                .collect(),
+            health: self.health_of(agent).to_owned(),
+            confidence,
+        }
     }
 }
 

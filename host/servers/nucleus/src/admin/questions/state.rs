@@ -3,7 +3,7 @@
 use super::Admin;
 use crate::builtin_agents::failed;
 use kgents_approvals::ApprovalList;
-use kgents_directory::{Agent, Status};
+use kgents_directory::Agent;
 use kgents_engine::deciders::agents::{
     Approval, Budget, Facts, Health, Policies, Spending, Toolset,
 };
@@ -155,7 +155,8 @@ impl Admin {
             Some(agent) => vec![agent],
             None => self.services.builtin_agents.visible_agents(principal)?,
         };
-        let health = |agent: &Arc<Agent>| (agent.name.clone(), health_of(agent).name().to_owned());
+        let health_of = |agent: &Agent| self.services.builtin_agents.health_of(agent).to_owned();
+        let health = |agent: &Arc<Agent>| (agent.name.clone(), health_of(agent));
         let agents = agents.iter().map(health).collect();
         Ok(Facts::Health(Health { agents, alerts }))
     }
@@ -206,13 +207,5 @@ impl Admin {
             .perform(interaction, principal, call)
             .await?;
         serde_json::from_slice(response.as_bytes()).map_err(|_| bug())
-    }
-}
-
-/// Built-in agents are not probed.
-fn health_of(agent: &Agent) -> Status {
-    match agent.is_builtin() {
-        true => Status::Healthy,
-        false => agent.status(),
     }
 }
