@@ -9,6 +9,7 @@ use kgents_tests::scripted::Scripted;
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, binary, node, root, until};
 use serde_json::{Value, json};
 
+use crate::agent_commands::fail_calls;
 use crate::governance::inference::{chat, generate, serving};
 use crate::governance::{assert_has, budget, setup};
 
@@ -296,6 +297,27 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
 
 #[test]
 #[ignore = "slow"]
+fn the_console_and_the_terminal_show_failing_and_paused_agents() {
+    let (mesh, parrot, idle) = (Mesh::start(), Agent::start(), Agent::named("idle"));
+    mesh.add(&parrot);
+    mesh.add(&idle);
+    mesh.client().say("/agents/parrot", "hello");
+    fail_calls(&mesh, "parrot");
+    mesh.cli(&["agents", "pause", "idle"]).ended(0);
+    if has("tmux") {
+        let terminal = Terminal::open(&mesh);
+        terminal.press(&["1"], "Paused 1 (idle)");
+        terminal.press(&["2"], "idle ● paused");
+        let screen = terminal.press(&["/", "parrot", "Enter"], "LAST FAILURE MALFORMED, ");
+        assert_has(screen, "25.0%");
+        terminal.tmux(&["resize-window", "-x", "140", "-y", "24"]);
+        terminal.press(&[], "SUCCESS P50 P95 LAST FAILURE DESCRIPTION");
+    }
+    browse(&mesh, "health");
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_console_acts_with_the_rights_of_its_viewer() {
     let script = has("chromium").then(|| {
         install_script("agents.mjs")?;
@@ -383,7 +405,13 @@ fn every_query_of_the_dashboard_has_data_from_the_live_demo_and_a_model() {
             .find_map(|line| serde_json::from_str::<Value>(line).ok())
     });
     let provider = Scripted::start(generate);
-    let with_model = Mesh::with(serving(&[&provider], "tokens: 100000"));
+    let mut setup = serving(&[&provider], "tokens: 100000");
+    setup.yaml.push_str("health: { every: 200ms }\n");
+    let (with_model, agent) = (Mesh::with(setup), Agent::start());
+    // The panels of agents need one with failed calls, and one that fails its probes.
+    with_model.add(&agent);
+    fail_calls(&with_model, "parrot");
+    drop(agent);
     let mut meshes: Vec<PathBuf> = serde_json::from_value(ready["data"].clone()).unwrap();
     meshes.push(with_model.data());
     let prometheus = Prometheus::start(dir.path(), &meshes);

@@ -1,5 +1,6 @@
-// Drives the web console in headless Chromium: node console.mjs URL panels|tour [SCREENSHOT_DIR]
+// Drives the web console in headless Chromium: node console.mjs URL panels|tour|health [SCREENSHOT_DIR]
 // `panels` prints the text of the overview's panels as JSON. `tour` uses every page.
+// `health` expects that the calls to `parrot` fail, and that `idle` is paused.
 import assert from "node:assert/strict";
 import puppeteer from "puppeteer-core";
 
@@ -89,12 +90,30 @@ async function tour() {
   await page.waitForSelector(".login [role=alert]");
 }
 
+async function health() {
+  await shows("1 (idle)");
+  await shows("agents whose calls fail: 1 (parrot)");
+  await press("[aria-label=Alerts] a", "parrot");
+  await shows("Last failure");
+  await shows("25.0%");
+  await capture("failing-agent");
+  await press("nav a", "Agents");
+  await shows("Description");
+  await shows("MALFORMED, ");
+  await capture("agents");
+  await page.locator("input[type=search]").fill("paused");
+  await shows("1 of ");
+  await press("td a", "idle");
+  await shows("kgents agents resume idle");
+}
+
 try {
   await page.setViewport({ width: 1280, height: 860 });
   await page.goto(url);
   await shows("Agent health");
   assert(!page.url().includes("token"));
   if (mode === "tour") await tour();
+  else if (mode === "health") await health();
   else console.log(JSON.stringify(await page.$$eval("section", (all) => Object.fromEntries(all.map((one) => [one.ariaLabel, one.innerText.replace(/\s+/g, " ")])))));
   assert.deepEqual(problems, []);
 } finally {

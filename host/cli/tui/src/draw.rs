@@ -19,6 +19,9 @@ const STATUS_AGE_MAX: Duration = Duration::from_secs(6);
 /// The width of the tabs with a space after each number. Without those they fit 80 columns.
 const TABS_COLUMNS: u16 = 89;
 
+/// A narrower table leaves out its optional columns.
+const WIDE_COLUMNS: u16 = 130;
+
 pub(crate) fn draw(frame: &mut Frame<'_>, state: &mut State, now: Instant) {
     let [head, tabs, body, foot] =
         Layout::vertical([Length(1), Length(1), Fill(1), Length(1)]).areas(frame.area());
@@ -151,14 +154,32 @@ fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
         },
         usize::from(area.height.saturating_sub(2 + u16::from(has_header))).max(1),
     );
+    let is_shown = |title: &str| area.width >= WIDE_COLUMNS || !rows::is_optional(title);
+    let titles = rows::columns(view).iter().map(|(title, _)| *title);
+    let titled = |item: &serde_json::Value| titles.clone().zip(rows::cells(view, item));
+    let left_out = items
+        .get(selected)
+        .into_iter()
+        .flat_map(|item| titled(item));
+    let left_out = left_out
+        .filter(|(title, _)| !is_shown(title))
+        .flat_map(|(title, cell)| {
+            [
+                format!(" {title} ").dim(),
+                format!("{cell} ").fg(Color::Reset),
+            ]
+        });
+    let block = block.title_bottom(left_out.collect::<Line<'_>>());
     let row = |(number, item): (usize, &&serde_json::Value)| {
-        Row::new(rows::cells(view, item)).style(if is_focused && number == selected {
+        let cells = titled(item).filter(|(title, _)| is_shown(title));
+        Row::new(cells.map(|(_, cell)| cell)).style(if is_focused && number == selected {
             Style::new().bg(Color::Indexed(237)).fg(Color::White)
         } else {
             Style::new()
         })
     };
-    let columns = rows::columns(view);
+    let mut columns = rows::columns(view).to_vec();
+    columns.retain(|(title, _)| is_shown(title));
     let mut table = Table::new(
         items
             .iter()

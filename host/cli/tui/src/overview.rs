@@ -43,7 +43,9 @@ pub(crate) fn panels(frame: &mut Frame<'_>, area: Rect, status: &Status) -> Rect
                 _ if value == "no data" => Color::DarkGray,
                 _ if is_alarm => Color::Yellow,
                 "Failed" if value != "0" => Color::Red,
-                "Degraded" | "Review queue" | "Waiting approvals" if value != "0" => Color::Yellow,
+                "Degraded" | "Paused" | "Review queue" | "Waiting approvals" if value != "0" => {
+                    Color::Yellow
+                }
                 _ => Color::Reset,
             };
             Line::from(vec![format!("{label:<17} ").dim(), value.fg(colour)])

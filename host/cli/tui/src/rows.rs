@@ -1,6 +1,6 @@
 //! The table of each view.
 
-use kgents_status::number;
+use kgents_status::{AgentCalls, number};
 use kgents_types::json::escape_invisible;
 use ratatui::layout::Constraint::{self, Fill, Length};
 use ratatui::style::{Color, Stylize as _};
@@ -15,6 +15,11 @@ pub(crate) fn columns(view: View) -> &'static [(&'static str, Constraint)] {
             ("AGENT", Fill(2)),
             ("HEALTH", Length(10)),
             ("CLUSTER", Fill(1)),
+            ("CALLS/MIN", Length(9)),
+            ("SUCCESS", Length(7)),
+            ("P50", Length(7)),
+            ("P95", Length(7)),
+            ("LAST FAILURE", Length(27)),
             ("DESCRIPTION", Fill(4)),
         ],
         View::Pheromones => &[
@@ -63,6 +68,11 @@ pub(crate) fn columns(view: View) -> &'static [(&'static str, Constraint)] {
     }
 }
 
+/// Whether a narrow table leaves out this column, and shows it for the selected row only.
+pub(crate) fn is_optional(title: &str) -> bool {
+    matches!(title, "P50" | "P95" | "LAST FAILURE")
+}
+
 /// Returns a view's items that match the filter. `derived` holds items computed for the view.
 pub(crate) fn matching<'a>(
     state: &'a State,
@@ -93,12 +103,7 @@ pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
     let count = |name: &str| item.get(name).and_then(Value::as_u64);
     let amount = |name: &str| Line::from(count(name).map_or_else(|| "-".to_owned(), number));
     match view {
-        View::Agents => vec![
-            plain("/name").bold(),
-            badge(text(item, "/health")),
-            plain("/cluster"),
-            plain("/description").dim(),
-        ],
+        View::Agents => agent_cells(item),
         View::Pheromones => {
             let samples: Vec<f64> = crate::state::items(item, "/intensities")
                 .iter()
@@ -182,6 +187,27 @@ pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
             ]
         }
     }
+}
+
+fn agent_cells(agent: &Value) -> Vec<Line<'static>> {
+    let plain = |pointer: &str| Line::from(text(agent, pointer));
+    let state = match agent.get("paused") {
+        Some(Value::Bool(true)) => "paused".to_owned(),
+        _ => text(agent, "/health"),
+    };
+    let calls = agent.get("calls").cloned();
+    let calls = calls.and_then(|calls| serde_json::from_value::<AgentCalls>(calls).ok());
+    let figures = calls.as_ref().map(AgentCalls::figures);
+    let figures = figures.unwrap_or_else(|| ["-"; 4].map(str::to_owned));
+    let failure = calls.and_then(|calls| calls.last_failure).map(|failure| {
+        let (minutes, reason) = (failure.at_ms / 60_000, escape_invisible(&failure.reason));
+        format!("{reason}, {:02}:{:02} UTC", minutes / 60 % 24, minutes % 60)
+    });
+    let mut cells = vec![plain("/name").bold(), badge(state), plain("/cluster")];
+    cells.extend(figures.map(Line::from));
+    cells.push(failure.unwrap_or_else(|| "-".to_owned()).into());
+    cells.push(plain("/description").dim());
+    cells
 }
 
 /// The string at a JSON pointer, with its invisible characters escaped.

@@ -1,11 +1,12 @@
 // The catalogue of agents, and the forms that add and remove one.
 import { html, useState } from "./vendor/preact.js";
 import { call, remove, useAction, useApi } from "./api.js";
-import { Confirm, badge, card, facts, field, link, loaded, notice, number, submitted, table } from "./widgets.js";
+import { Confirm, badge, card, facts, field, link, loaded, notice, number, percent, submitted, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
 const ROWS_MAX = 200;
+const CALL_COLUMNS = ["Calls a minute", "Success rate", "p50", "p95", "Last failure"];
 
 /** @param {{query: Record<string, string>}} props */
 export function Agents({ query }) {
@@ -85,19 +86,37 @@ function Actions({ agent: { name, source } }) {
     ${isAsking && html`<${Confirm} question="Remove ${name}?" verb="Remove" onAnswer=${answer}><p>Calls to it will fail. Policies that name it stay.</p><//>`}`;
 }
 
+/** `paused`, or else the agent's health. @param {Json} agent */
+const state = (agent) => (agent.paused ? "paused" : agent.health);
+
+/** @param {number} ms */
+const duration = (ms) => (ms < 1000 ? `${ms}\u00a0ms` : `${(ms / 1000).toFixed(1)}\u00a0s`);
+
+/** The values of `CALL_COLUMNS`. @param {Json | undefined} calls */
+function callFigures(calls) {
+  const failure = calls?.last_failure;
+  return [
+    calls?.per_minute.toFixed(1) ?? "-",
+    ...(calls?.count ? [percent(calls.success_rate), duration(calls.p50_ms), duration(calls.p95_ms)] : ["-", "-", "-"]),
+    failure ? `${failure.reason}, ${utc(failure.at_ms)} UTC` : "-",
+  ];
+}
+
 /** @param {Json[]} all @param {string} filter */
 function list(all, filter) {
-  const agents = all.filter((agent) => `${agent.name} ${agent.health} ${agent.cluster} ${agent.description}`.toLowerCase().includes(filter));
+  const agents = all.filter((agent) => `${agent.name} ${state(agent)} ${agent.cluster} ${agent.description}`.toLowerCase().includes(filter));
   const rows = agents.slice(0, ROWS_MAX).map((agent) => [
-    html`<a href=${link("agents", { name: agent.name })}>${agent.name}</a>`, badge(agent.health), agent.cluster, number(agent.skills.length), agent.description,
+    html`<a class="nowrap" href=${link("agents", { name: agent.name })}>${agent.name}</a>`, badge(state(agent)), agent.cluster, number(agent.skills.length),
+    ...callFigures(agent.calls), agent.description,
   ]);
-  return card(`${number(rows.length)} of ${number(all.length)} agents`, table(["Agent", "Health", "Cluster", "Skills", "Description"], rows, "No agent matches."));
+  return card(`${number(rows.length)} of ${number(all.length)} agents`, table(["Agent", "Health", "Cluster", "Skills", ...CALL_COLUMNS, "Description"], rows, "No agent matches."));
 }
 
 /** @param {Json} agent */
 function details(agent) {
   return html`<div class="grid two">
-    ${card(agent.name, html`<p>${agent.description}</p>`, facts([
+    ${card(agent.name, html`<p>${agent.description}</p>`,
+      notice(agent.paused && `It is paused, and gets no new calls until \`kgents agents resume ${agent.name}\`.`, "warn"), facts([
       ["Health", html`${agent.health_reason} ${badge(agent.health)}`],
       ["Cluster", agent.cluster],
       ["Version", agent.version + (agent.deprecated ? ", deprecated" : "")],
@@ -106,6 +125,7 @@ function details(agent) {
       ...agent.interfaces.map((/** @type {Json} */ one) => [one.binding, one.url]),
       ["Labels", Object.entries(agent.labels ?? {}).map((pair) => pair.join("=")).join(", ") || "none"],
     ]), html`<${Actions} key=${agent.name} agent=${agent} />`)}
+    ${agent.calls && card("Calls in the last five minutes", facts(callFigures(agent.calls).map((figure, index) => [CALL_COLUMNS[index], figure])))}
     ${card("Skills", table(["Skill", "Description"], agent.skills.map((/** @type {Json} */ skill) => [skill.name, skill.description]), "None."))}
   </div>`;
 }

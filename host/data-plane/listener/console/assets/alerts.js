@@ -13,6 +13,10 @@ const anchor = (href, text) => html`<a href=${href}>${text}</a>`;
 /** Links to the cause of an alert, or advice if no page shows it. @param {Json} alert @param {Json} status */
 function cause({ name, message }, { agents, at_ms }) {
   switch (name) {
+    case "AgentCallsFailing": {
+      const failing = /** @type {Json[]} */ (agents.listed ?? []).filter((agent) => agent.has_failing_calls).slice(0, LINKS_MAX);
+      return [failing.map((agent) => anchor(link("agents", { name: agent.name }), agent.name)), anchor("#/agents?filter=degraded", "Show the degraded agents")];
+    }
     case "AgentsFailed": {
       const failed = /** @type {string[][]} */ (agents.ailing).filter(([, state]) => state === "failed").slice(0, LINKS_MAX);
       return [failed.map(([agent]) => anchor(link("agents", { name: agent }), agent)), anchor("#/agents?filter=failed", "Show the failed agents")];

@@ -55,13 +55,14 @@ function components(all) {
 /** @param {Json} agents */
 function health(agents) {
   const withNames = (/** @type {string} */ state) => {
-    const names = agents.ailing.filter((/** @type {string[]} */ one) => one[1] === state).slice(0, 3);
+    const paused = (agents.listed ?? []).filter((/** @type {Json} */ one) => one.state === "paused").map((/** @type {Json} */ one) => [one.name, one.state]);
+    const names = [...agents.ailing, ...paused].filter((/** @type {string[]} */ one) => one[1] === state).slice(0, 3);
     return number(agents[state]) + (names.length ? ` (${names.map((/** @type {string[]} */ one) => one[0]).join(", ")})` : "");
   };
   return card("Agent health",
     headline(`${number(agents.healthy)}/${number(agents.total)}`, "healthy"),
     bar([[agents.healthy / agents.total, "good"], [agents.degraded / agents.total, "warn"], [agents.failed / agents.total, "bad"]]),
-    facts([["Degraded", withNames("degraded")], ["Failed", withNames("failed")], ["Not probed", number(agents.unknown)]]));
+    facts([["Degraded", withNames("degraded")], ["Failed", withNames("failed")], ["Paused", withNames("paused")], ["Not probed", number(agents.unknown)]]));
 }
 
 /** @param {Json | null} it */
