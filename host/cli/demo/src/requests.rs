@@ -207,7 +207,8 @@ pub async fn refused(
     })
 }
 
-async fn route(reporter: &Reporter, mesh: &Mesh, text: &str) -> Result<Route, Error> {
+/// Prints and returns the routing decision for a question.
+pub async fn route(reporter: &Reporter, mesh: &Mesh, text: &str) -> Result<Route, Error> {
     let body = json!({ "text": text }).to_string().into_bytes();
     let started = Instant::now();
     let route: Route = mesh.post("/v1/route", body).await?;
@@ -287,7 +288,8 @@ fn new_message(text: &str, stream: bool) -> Message<'_> {
     }
 }
 
-fn expect_agent(head: &Head, agent: &str) -> Outcome {
+/// Checks which agent answered.
+pub fn expect_agent(head: &Head, agent: &str) -> Outcome {
     ensure(head.agent.as_deref() == Some(agent), || {
         format!(
             "expected a response from {agent}, got one from {:?}",
@@ -296,7 +298,8 @@ fn expect_agent(head: &Head, agent: &str) -> Outcome {
     })
 }
 
-fn expect_text(text: &str, expected: &[&str]) -> Outcome {
+/// Checks that `text` contains all of `expected`.
+pub fn expect_text(text: &str, expected: &[&str]) -> Outcome {
     let missing = expected.iter().find(|part| !text.contains(**part));
     match missing {
         None => Ok(()),
@@ -304,6 +307,7 @@ fn expect_text(text: &str, expected: &[&str]) -> Outcome {
     }
 }
 
-fn message(error: Error) -> String {
+/// The error as a command would print it.
+pub fn message(error: Error) -> String {
     Failure::from(error).message
 }

@@ -3,6 +3,7 @@
 mod authorization;
 pub mod components;
 pub mod delegation;
+mod ejection;
 mod trail;
 
 use std::collections::BTreeSet;
@@ -84,6 +85,8 @@ pub async fn run(
     components::reflex_denies(reporter, &callers).await;
     components::through_gateway(reporter, &callers, folder, mesh.has_suite()).await;
     delegation::show(reporter, &callers, folder, refunds).await;
+    let copy = start_agent(Arc::new(Calc)).await?;
+    ejection::show(reporter, &callers, folder, [&calc, &copy]).await;
     text_stats.close().await;
     authorization::unreachable(reporter, &callers).await;
     trail::tail(reporter, context);
@@ -91,6 +94,7 @@ pub async fn run(
     trail::tamper(reporter, context, folder);
     trail::metrics(reporter, &callers).await;
     calc.close().await;
+    copy.close().await;
     stop(reporter, mesh, context).await;
     Ok(())
 }

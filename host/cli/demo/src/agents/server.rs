@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -33,6 +34,7 @@ pub struct AgentServer {
     url: String,
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
+    is_broken: Arc<AtomicBool>,
 }
 
 impl AgentServer {
@@ -43,8 +45,30 @@ impl AgentServer {
         F: Future<Output = Response<Body>> + Send + 'static,
     {
         let (stop, stopping) = watch::channel(false);
+        let is_broken = Arc::new(AtomicBool::new(false));
+        let fails = Arc::clone(&is_broken);
+        let answer = move |request: Request<Incoming>, peer| {
+            let is_answered = request.method() != Method::POST || !fails.load(Ordering::Relaxed);
+            let response = is_answered.then(|| answer(request, peer));
+            async move {
+                match response {
+                    Some(response) => response.await,
+                    None => json(StatusCode::SERVICE_UNAVAILABLE, &Value::Null),
+                }
+            }
+        };
         let serving = tokio::spawn(serve(listener, stopping, answer));
-        Self { url, stop, serving }
+        Self {
+            url,
+            stop,
+            serving,
+            is_broken,
+        }
+    }
+
+    /// A broken agent still serves its card and passes its probes, but answers calls with HTTP 503.
+    pub fn set_broken(&self, is_broken: bool) {
+        self.is_broken.store(is_broken, Ordering::Relaxed);
     }
 
     /// Returns the base URL, which ends with a slash.

@@ -85,6 +85,7 @@ fn piped_output_has_every_step_no_colours_and_ends_with_the_line_for_the_path() 
         "$ kgents audit tree evt-",
         "model:order-reader",
         "`visitor`, on whose behalf `clerk` calls, may not",
+        "`calc` is ejected because its calls fail, so `calc-2` takes over",
         "changed or damaged at",
         "steps passed",
     ] {
