@@ -1,7 +1,7 @@
 //! Startup, shutdown and client disconnects.
 
 use kgents_tests::http::message;
-use kgents_tests::{Agent, Mesh, until};
+use kgents_tests::{Agent, Mesh, Setup, Sidecar, until};
 use serde_json::json;
 
 #[test]
@@ -62,6 +62,78 @@ fn shutdown_finishes_calls_in_flight() {
         let event = mesh.event(event.unwrap());
         assert_eq!(event["spec"]["decision"]["outcome"], "ALLOWED", "{event}");
     }
+}
+
+/// Whether the tests run under `nohup`, which their processes inherit. Says so if they do.
+fn is_hangup_ignored() -> bool {
+    let shell = std::process::Command::new("sh")
+        .args(["-c", "kill -HUP $$"])
+        .status();
+    let is_ignored = shell.unwrap().success();
+    if is_ignored {
+        println!("skipped: hangup: the tests run with SIGHUP ignored");
+    }
+    is_ignored
+}
+
+fn launched_by(script: &str) -> Mesh {
+    Mesh::with(Setup {
+        launcher: ["sh", "-c", script, "sh"].map(str::to_owned).into(),
+        ..Setup::default()
+    })
+}
+
+#[test]
+fn sighup_drains_even_if_it_comes_twice_and_the_log_cannot_be_written() {
+    if is_hangup_ignored() {
+        return;
+    }
+    let agent = Agent::start();
+    // Writes to /dev/full fail, like those to a closed terminal.
+    let mut mesh = launched_by(r#"[ -c /dev/full ] && exec "$@" 2>/dev/full; exec "$@""#);
+    mesh.add(&agent);
+    let request = mesh
+        .client()
+        .rpc_request("/agents/parrot", "SendMessage", &message("hold on"));
+    let pending_call = std::thread::spawn(move || request.send());
+    until("the call to reach the agent", || {
+        (agent.seen().len() == 1).then_some(())
+    });
+    mesh.signal("HUP");
+    until("the listener to close", || {
+        let client = kgents_tests::Client::new(mesh.nucleus_url(), None);
+        client.request("GET", "/healthz").try_send().err()
+    });
+    mesh.signal("HUP");
+    // Time for the signal to abort the call, if it did.
+    std::thread::sleep(std::time::Duration::from_millis(200));
+    agent.release();
+    assert_eq!(pending_call.join().unwrap().words(), "hold on");
+    assert!(mesh.ended().success());
+    assert_eq!(mesh.verified()["unknown"], 0);
+}
+
+#[test]
+fn sighup_drains_a_sidecar() {
+    if is_hangup_ignored() {
+        return;
+    }
+    let mesh = Mesh::with(crate::sidecars::setup(""));
+    let mut sidecar = Sidecar::join(&mesh, "planner", None);
+    sidecar.hang_up();
+    assert!(sidecar.exited().success(), "{}", sidecar.log());
+    assert!(sidecar.log().contains("draining"), "{}", sidecar.log());
+}
+
+#[test]
+fn a_mesh_that_starts_with_sighup_ignored_keeps_ignoring_it() {
+    let mut mesh = launched_by(r#"trap '' HUP; exec "$@""#);
+    mesh.signal("HUP");
+    for _ in 0..3 {
+        mesh.cli(&["call", "echo", "hello"]).ended(0);
+    }
+    assert!(!mesh.log().contains("stopping"), "{}", mesh.log());
+    mesh.stop();
 }
 
 #[test]

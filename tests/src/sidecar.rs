@@ -159,6 +159,11 @@ impl Sidecar {
         kill_process(Pid::from_child(self.child.as_ref().unwrap()), Signal::TERM).unwrap();
     }
 
+    /// Sends SIGHUP.
+    pub fn hang_up(&self) {
+        kill_process(Pid::from_child(self.child.as_ref().unwrap()), Signal::HUP).unwrap();
+    }
+
     /// Changes the value of a flag, for its next start.
     pub fn set_argument(&mut self, flag: &str, value: &str) {
         let at = self.arguments.iter().position(|word| word == flag).unwrap();

@@ -15,8 +15,9 @@ use crate::{bare, cluster, dist, model, postgres};
 
 /// Prefixes of the skips that CI allows: tests that need special privileges or a program that no
 /// package manager has, and those that cannot apply to the Spin suite.
-const MAY_SKIP: [&str; 10] = [
+const MAY_SKIP: [&str; 11] = [
     "full-disk:",
+    "hangup:",
     "helm:",
     "network-namespaces:",
     "open-files:",

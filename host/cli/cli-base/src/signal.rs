@@ -1,26 +1,30 @@
 //! Process signals.
 
-/// Resolves at the next Ctrl-C or SIGTERM. On Unix the handlers are installed by this call, not by the
+use kgents_signal::Signals;
+
+/// Resolves at the next Ctrl-C, SIGTERM or SIGHUP. The handlers are installed by this call, not by the
 /// first poll. So a server that calls this before it announces itself always stops in order.
 ///
 /// # Panics
 /// Outside a Tokio runtime.
 pub fn shutdown_signal() -> impl Future<Output = ()> {
-    #[cfg(unix)]
-    let handlers = {
-        use tokio::signal::unix::{SignalKind, signal};
-        let install = |kind| signal(kind).ok();
-        install(SignalKind::terminate()).zip(install(SignalKind::interrupt()))
-    };
+    let signals = Signals::install();
     async move {
-        #[cfg(unix)]
-        if let Some((mut terminate, mut interrupt)) = handlers {
-            return tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            };
+        match signals {
+            Ok(mut signals) => signals.stop().await,
+            Err(_) => drop(tokio::signal::ctrl_c().await),
         }
-        let _ = tokio::signal::ctrl_c().await;
+    }
+}
+
+/// Like [`shutdown_signal`], for cutting a drain short, which SIGHUP does not.
+pub fn abort_signal() -> impl Future<Output = ()> {
+    let signals = Signals::install();
+    async move {
+        match signals {
+            Ok(mut signals) => signals.abort().await,
+            Err(_) => drop(tokio::signal::ctrl_c().await),
+        }
     }
 }
 

@@ -50,6 +50,8 @@ fn main() -> anyhow::Result<()> {
     let filter = EnvFilter::try_from_env("KGENTS_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
     let logs = tracing_subscriber::fmt()
         .with_env_filter(filter)
+        // Reporting a failed write would panic, since stderr is what failed: a closed terminal or a full disk.
+        .log_internal_errors(false)
         .with_writer(std::io::stderr);
     match std::io::stderr().is_terminal() {
         true => logs.init(),

@@ -22,7 +22,7 @@ use crate::commands::{Context, app};
 use crate::config::paths;
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, safe};
-use crate::up::{bind, logs, serve, shutdown_signal};
+use crate::up::{abort_signal, bind, logs, serve, shutdown_signal};
 
 /// The default listen address, the same as Spin's.
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 3000);
@@ -125,7 +125,7 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
     };
     tokio::select! {
         _ = drained => {}
-        () = shutdown_signal() => tracing::warn!("second stop signal: aborting requests in flight"),
+        () = abort_signal() => tracing::warn!("second stop signal: aborting requests in flight"),
     }
     runner.close(GRACE).await;
     Ok(())

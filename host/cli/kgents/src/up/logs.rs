@@ -34,6 +34,8 @@ pub fn start(format: LogFormat, verbosity: u8, coloured: bool) {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_span_events(spans)
+        // Reporting a failed write would panic, since stderr is what failed: a closed terminal or a full disk.
+        .log_internal_errors(false)
         .with_writer(std::io::stderr);
     // Fails only when logging was started before, which does no harm.
     let _ = if text {

@@ -5,7 +5,7 @@ mod gateway_variables;
 pub mod logs;
 mod suite;
 
-pub use kgents_cli_base::signal::shutdown_signal;
+pub use kgents_cli_base::signal::{abort_signal, shutdown_signal};
 pub use kgents_listener::serve::serve;
 pub use kgents_mesh::deciders::{
     pheromones, policy, router, router_of, sidecar as sidecar_deciders, sources, validate_policies,
@@ -148,10 +148,10 @@ async fn serve_until_stopped(
         if let Some(result) = stopped {
             if standby.must_lead().await {
                 let mut mesh = Mesh::promote(standby).await.map_err(not_started)?;
-                mesh.stop_or_abort(shutdown_signal()).await;
+                mesh.stop_or_abort(abort_signal()).await;
                 return result.map(|_| Some(mesh));
             }
-            standby.stop(shutdown_signal()).await;
+            standby.stop(abort_signal()).await;
             return result;
         }
     }
@@ -182,7 +182,7 @@ async fn serve_until_stopped(
     let has_failed = result.is_err();
     mesh.stop_or_abort(async {
         if !has_failed {
-            shutdown_signal().await
+            abort_signal().await
         }
     })
     .await;
