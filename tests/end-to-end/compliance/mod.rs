@@ -1,5 +1,6 @@
 //! Reports, proofs, search and export, on generated audit trails and on a running mesh.
 
+mod administration;
 mod completeness;
 mod repeated;
 

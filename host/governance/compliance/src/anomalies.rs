@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 
 use jiff::ToSpan as _;
 use jiff::civil::Date;
-use kgents_audit::DecisionOutcome;
+use kgents_audit::{Action, DecisionOutcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,40 @@ const RATE_FACTOR: u64 = 10;
 const CALLS_MIN: u64 = 20;
 /// Minimum denials of one caller within one calendar minute that count as a burst.
 const BURST_MIN: u64 = 20;
+/// The same minimum for administration, which comes in batches such as a team's keys.
+const ADMINISTRATION_MIN: u64 = 100;
+/// The one target of all administration. Its events name ids, which are new each time.
+const ADMINISTRATION: &str = "mesh:administration";
+/// The action types of administration.
+const ADMINISTRATION_KINDS: [&str; 18] = [
+    "APPROVE",
+    "CONNECT_ACCOUNT",
+    "CREATE_KEY",
+    "DISCONNECT_ACCOUNT",
+    "ERASE",
+    "EXPLAIN",
+    "GRANT",
+    "HOLD",
+    "PAUSE_AGENT",
+    "PROPOSE",
+    "REGISTER",
+    "REMOVE",
+    "RESTART_AGENT",
+    "RESUME_AGENT",
+    "REVOKE_GRANT",
+    "REVOKE_KEY",
+    "STOP_REQUEST",
+    "TEACH",
+];
+/// The methods of administration that share their action type with calls, or have several.
+const ADMINISTRATION_METHODS: [&str; 4] = [
+    "Compliance",
+    "DescribeAgent",
+    "ListAgents",
+    "GetOriginalCard",
+];
+/// The first report version that tells administration from access.
+const ADMINISTRATION_SINCE: u32 = 5;
 /// The most events to list for one anomaly. `kgents audit search` finds the rest.
 pub(crate) const NAMED_MAX: usize = 10;
 
@@ -64,6 +98,8 @@ struct Caller {
     name: String,
     /// By target: the day of the first allowed call, and the daily counts that the period needs.
     allowed: foldhash::HashMap<String, (Date, BTreeMap<Date, Tally>)>,
+    /// The agents that it registered, with the first day of that.
+    registered: BTreeMap<String, Date>,
     denied: BTreeMap<Date, Tally>,
     #[serde(with = "kgents_audit::pairs")]
     denied_by_minute: BTreeMap<(Date, i64), Tally>,
@@ -91,8 +127,9 @@ impl Detector {
             || (spec.action.kind == "LEASE" && spec.processing.claimed_tokens.is_some())
     }
 
-    /// Adds an event that `reads` accepts, from the period or before it.
-    pub fn add(&mut self, row: &Row<'_>, day: Date, period: &Period) {
+    /// Adds an event that `reads` accepts, from the period or before it, by the rules of a report
+    /// `version`.
+    pub fn add(&mut self, row: &Row<'_>, day: Date, period: &Period, version: u32) {
         let spec = &row.event.spec;
         let caller = entry(&mut self.callers, row.caller(), || Caller {
             name: row.event.attributed_caller().0.to_owned(),
@@ -106,9 +143,15 @@ impl Detector {
             return;
         }
         if spec.decision.outcome == DecisionOutcome::Allowed || spec.processing.sent {
-            let (first, days) = entry(&mut caller.allowed, &spec.action.target, || {
-                (day, BTreeMap::new())
-            });
+            let mut target = spec.action.target.as_str();
+            if version >= ADMINISTRATION_SINCE && is_administration(&spec.action) {
+                if spec.action.kind == "REGISTER" {
+                    let first = caller.registered.entry(target.to_owned()).or_insert(day);
+                    *first = day.min(*first);
+                }
+                target = ADMINISTRATION;
+            }
+            let (first, days) = entry(&mut caller.allowed, target, || (day, BTreeMap::new()));
             *first = day.min(*first);
             if day >= period.start || day >= baseline_start(period.start) {
                 days.entry(day).or_default().add(row, period.has(day));
@@ -155,6 +198,7 @@ impl Detector {
             Caller {
                 name,
                 allowed,
+                registered,
                 denied,
                 denied_by_minute,
                 excess_claims,
@@ -174,7 +218,16 @@ impl Detector {
                         request: None,
                     });
                 };
+            let first_allowed = allowed.values().map(|(first, _)| first).min();
             for (target, (first, days)) in allowed {
+                // A known caller may begin to administer, and may try an agent that it registered.
+                let (is_expected, calls_min) = match target.as_str() {
+                    ADMINISTRATION => (first_allowed < Some(first), ADMINISTRATION_MIN),
+                    _ => (
+                        registered.get(target).is_some_and(|day| day <= first),
+                        CALLS_MIN,
+                    ),
+                };
                 for (day, tally) in days
                     .range(period.start..)
                     .filter(|(day, _)| has_baseline(**day, first_day))
@@ -186,8 +239,12 @@ impl Detector {
                         .sum();
                     let times = (tally.count * BASELINE_DAYS as u64).checked_div(before);
                     let (kind, text) = match times {
-                        _ if day == first => ("first_seen", "for the first time".to_owned()),
-                        _ if tally.count < CALLS_MIN => continue,
+                        _ if day == first && !is_expected => {
+                            ("first_seen", "for the first time".to_owned())
+                        }
+                        _ if tally.count < calls_min => continue,
+                        // A new agent has no baseline.
+                        _ if day == first && target != ADMINISTRATION => continue,
                         None => (
                             "rate",
                             format!(
@@ -213,7 +270,6 @@ impl Detector {
                 let text = format!("a call of {name} to {target} claimed too many tokens");
                 note(day, "excess_claim", Some(target), tally, text);
             }
-            let first_allowed = allowed.values().map(|(first, _)| first).min();
             for (day, tally) in denied
                 .iter()
                 .filter(|(day, _)| first_allowed.is_none_or(|first| first > day))
@@ -251,6 +307,11 @@ impl Detector {
         found.sort();
         found
     }
+}
+
+fn is_administration(action: &Action) -> bool {
+    ADMINISTRATION_KINDS.contains(&action.kind.as_str())
+        || ADMINISTRATION_METHODS.contains(&action.method.as_str())
 }
 
 fn baseline_start(day: Date) -> Date {

@@ -8,6 +8,7 @@ use jiff::{Timestamp, ToSpan as _};
 use crate::anomalies::{Anomaly, Detector};
 use crate::loops::Loops;
 use crate::period::Period;
+use crate::report::VERSION;
 use crate::trails::Row;
 
 /// A detector that reports each anomaly once.
@@ -48,7 +49,7 @@ impl LiveDetector {
             self.new_loops.extend(self.loops.add(row, day).cloned());
         }
         if Detector::reads(row) {
-            self.detector.add(row, day, &self.period);
+            self.detector.add(row, day, &self.period, VERSION);
             if !self.active.contains(row.caller()) {
                 self.active.insert(row.caller().to_owned());
             }

@@ -26,8 +26,8 @@ pub use cache::Cache;
 /// The version of the report's format and wording. Earlier versions must still be recomputable.
 /// Version 1 has no erasures. Version 2 counts running calls and returned sidecars as gaps, and
 /// its residency figures omit model calls and data classes that are not labels. Version 3 has no
-/// spending and no loops.
-pub(crate) const VERSION: u32 = 4;
+/// spending and no loops. Version 4 takes each id that administration names for a target of access.
+pub(crate) const VERSION: u32 = 5;
 /// The most violations to list. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 

@@ -55,7 +55,7 @@ impl Tally {
         self.erasures.add(row, period.has(day));
         self.approvals.add(row, day);
         if Detector::reads(row) && day <= period.end {
-            self.detector.add(row, day, period);
+            self.detector.add(row, day, period, version);
         }
         if period.has(day) {
             self.counts.add(row, day, &self.settings.residency);
