@@ -129,7 +129,7 @@ impl Store {
         let is_new = !path.try_exists()?;
         let file = Arc::new(FileTables::open(path, &TABLES)?);
         let vectors = Vectors::next_to(path);
-        vectors.migrate_from(&file.db.read())?;
+        vectors.migrate_from(&*file.database()?)?;
         if is_new && !vectors.has_file() {
             scrub::mark_vectors_clean(&*file)?;
         }

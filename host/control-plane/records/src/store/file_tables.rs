@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kgents_storage_api::{Change, Rows, Table, Tables};
-use parking_lot::RwLock;
+use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 use redb::{
     Database, Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition,
     TableHandle as _, Value, WriteTransaction,
@@ -18,10 +19,16 @@ use super::{CALLERS, Error, PHEROMONES, file, number_key};
 const CALLERS_IN_FILE: TableDefinition<&str, &str> = TableDefinition::new(CALLERS.0);
 const PHEROMONES_IN_FILE: TableDefinition<u64, &[u8]> = TableDefinition::new(PHEROMONES.0);
 
+/// Reopening reads the whole file, so it waits for the space that a few commits need.
+const REOPEN_FREE_BYTES_MIN: u64 = 256 * 1024;
+
 /// Tables in a file that one process has open.
 pub struct FileTables {
     /// Transactions hold the read lock. A scrub takes the write lock to replace the file.
-    pub(super) db: RwLock<Database>,
+    /// `None` after a failed attempt to reopen it.
+    db: RwLock<Option<Database>>,
+    /// Set once a commit finds the disk full. redb then fails everything until it is reopened.
+    needs_reopening: AtomicBool,
     path: PathBuf,
     tables: &'static [Table],
 }
@@ -48,10 +55,33 @@ impl FileTables {
             Ok(write.commit()?)
         })?;
         Ok(Self {
-            db: RwLock::new(db),
+            db: RwLock::new(Some(db)),
+            needs_reopening: AtomicBool::new(false),
             path: path.canonicalize()?,
             tables,
         })
+    }
+
+    /// Locks the database for a transaction. Reopens it first if a full disk has room again.
+    pub(super) fn database(&self) -> Result<MappedRwLockReadGuard<'_, Database>, Error> {
+        let is_due = || {
+            self.needs_reopening.load(Ordering::Acquire)
+                && rustix::fs::statvfs(&self.path).is_ok_and(|disk| {
+                    disk.f_bavail.saturating_mul(disk.f_frsize) >= REOPEN_FREE_BYTES_MIN
+                })
+        };
+        if is_due() {
+            let mut db = self.db.write();
+            if is_due() {
+                // The old handle holds the file's lock.
+                *db = None;
+                *db = Some(file::open(&self.path, |_| Ok(()))?);
+                self.needs_reopening.store(false, Ordering::Release);
+                tracing::info!("reopened the state store after a full disk");
+            }
+        }
+        RwLockReadGuard::try_map(self.db.read(), Option::as_ref)
+            .map_err(|_| io::Error::from(io::ErrorKind::StorageFull).into())
     }
 
     /// Copies the last commit to a file of the same name in `folder`. Writers do not wait for it.
@@ -60,7 +90,7 @@ impl FileTables {
             &folder.join(self.path.file_name().unwrap_or_default()),
             |_| Ok(()),
         )?;
-        self.copy_all(&self.db.read(), &copy)
+        self.copy_all(&*self.database()?, &copy)
     }
 
     /// The names of all tables in the file, including those that it was not opened with.
@@ -71,16 +101,20 @@ impl FileTables {
     /// Rewrites the file without deleted rows. redb neither clears free pages nor drops all of them
     /// when it compacts, so the live rows are copied to a new file, which replaces the old one.
     pub(super) fn scrub(&self) -> Result<(), Error> {
+        drop(self.database()?);
         let mut db = self.db.write();
+        let old = db
+            .as_ref()
+            .ok_or(io::Error::from(io::ErrorKind::StorageFull))?;
         let path = self.path.with_extension("copy");
         let replace = || -> Result<Database, Error> {
             file::make(&path)?;
             let copy = file::open(&path, |_| Ok(()))?;
-            self.copy_all(&db, &copy)?;
+            self.copy_all(old, &copy)?;
             fs::rename(&path, &self.path)?;
             Ok(copy)
         };
-        *db = replace().inspect_err(|_| drop(fs::remove_file(&path)))?;
+        *db = Some(replace().inspect_err(|_| drop(fs::remove_file(&path)))?);
         if let Some(folder) = self.path.parent() {
             File::open(folder)?.sync_all()?;
         }
@@ -100,7 +134,7 @@ impl FileTables {
     }
 
     fn read<T>(&self, work: impl FnOnce(&ReadTransaction) -> Result<T, Error>) -> io::Result<T> {
-        let db = self.db.read();
+        let db = self.database().map_err(Error::into_io)?;
         let read = db.begin_read().map_err(io::Error::other)?;
         work(&read).map_err(Error::into_io)
     }
@@ -215,7 +249,7 @@ impl Tables for FileTables {
     }
 
     fn commit(&self, changes: &[Change]) -> io::Result<()> {
-        let db = self.db.read();
+        let db = self.database().map_err(Error::into_io)?;
         let commit = || -> Result<(), Error> {
             let write = db.begin_write()?;
             for run in changes.chunk_by(|a, b| a.table == b.table) {
@@ -223,7 +257,11 @@ impl Tables for FileTables {
             }
             Ok(write.commit()?)
         };
-        commit().map_err(Error::into_io)
+        commit().map_err(Error::into_io).inspect_err(|error| {
+            if error.kind() == io::ErrorKind::StorageFull {
+                self.needs_reopening.store(true, Ordering::Release);
+            }
+        })
     }
 }
 

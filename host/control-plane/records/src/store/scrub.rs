@@ -66,7 +66,14 @@ mod tests {
 
     /// The number of rows in each table but `META`.
     fn sizes(store: &Store) -> Vec<(String, u64)> {
-        let read = store.file.as_ref().unwrap().db.read().begin_read().unwrap();
+        let read = store
+            .file
+            .as_ref()
+            .unwrap()
+            .database()
+            .unwrap()
+            .begin_read()
+            .unwrap();
         let tables = read
             .list_tables()
             .unwrap()

@@ -273,7 +273,14 @@ mod tests {
         for _ in 0..2 {
             let store = Store::open(&state).unwrap();
             assert_eq!(store.vector(&CONTENT).unwrap().as_deref(), Some(VECTOR));
-            let read = store.file.as_ref().unwrap().db.read().begin_read().unwrap();
+            let read = store
+                .file
+                .as_ref()
+                .unwrap()
+                .database()
+                .unwrap()
+                .begin_read()
+                .unwrap();
             assert!(read.open_table(VECTORS).is_err());
         }
     }
