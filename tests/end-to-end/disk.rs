@@ -1,11 +1,14 @@
-//! On a full disk the mesh rejects what it cannot audit, and recovers when space is freed.
+//! On a full disk the mesh rejects what it cannot audit, and recovers when space is freed. It warns
+//! before that, and retention frees space by itself.
 
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kgents_tests::{Agent, Answer, Mesh, Setup};
+use kgents_tests::{Agent, Answer, Mesh, Setup, until};
+
+use crate::governance::assert_has;
 
 /// A small tmpfs, unmounted on drop.
 pub struct SmallDisk {
@@ -115,6 +118,146 @@ fn a_full_disk_stops_calls_before_they_are_made_and_service_returns_with_the_spa
         mesh.client().say("/agents/parrot", "hello").words(),
         "hello"
     );
+}
+
+/// Starts a mesh on a small disk, or says that the test is skipped.
+fn mesh_on_small_disk(yaml: &str) -> Option<(Mesh, SmallDisk)> {
+    let Some(disk) = SmallDisk::mount() else {
+        println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
+        return None;
+    };
+    let mesh = Mesh::with(Setup {
+        data: Some(disk.path().join("data")),
+        yaml: yaml.into(),
+        ..Setup::default()
+    });
+    Some((mesh, disk))
+}
+
+/// Writes records that are worth deleting, and then fills the disk until calls are refused.
+fn call_until_full(mesh: &Mesh, disk: &SmallDisk) {
+    // The records of a data subject also make expiry write to the store.
+    let client = mesh.client().with("x-kgents-subject", "customer-7");
+    for _ in 0..300 {
+        assert_eq!(client.say("/agents/echo", "hello").status, 200);
+    }
+    disk.fill();
+    until("a refusal", || {
+        (client.say("/agents/echo", "hello").status == 503).then_some(())
+    });
+}
+
+fn assert_retention_frees_space(mesh: &mut Mesh) {
+    let client = mesh.client();
+    until("calls to go on", || {
+        (client.say("/agents/echo", "hello").status == 200).then_some(())
+    });
+    mesh.cli(&["keys", "create", "--user", "sam"]).ended(0);
+    mesh.stop();
+    mesh.verified();
+    let trail = mesh.trail();
+    assert!(
+        trail
+            .iter()
+            .any(|event| event["spec"]["action"]["type"] == "EXPIRE")
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn retention_frees_a_full_disk_and_calls_go_on() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let Some((mut mesh, disk)) = mesh_on_small_disk("audit: {retention: 15s, seal_after: 15s}")
+    else {
+        return;
+    };
+    call_until_full(&mesh, &disk);
+    assert_retention_frees_space(&mut mesh);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_mesh_starts_on_a_full_disk_and_expires_what_no_hold_keeps() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let Some((mut mesh, disk)) = mesh_on_small_disk("{}") else {
+        return;
+    };
+    mesh.cli(&["compliance", "hold", "case-17", "--reason", "litigation"])
+        .ended(0);
+    call_until_full(&mesh, &disk);
+    mesh.write("mesh.yaml", "audit: {retention: 5s, seal_after: 1s}");
+    // No start may use up the reserve.
+    for _ in 0..2 {
+        mesh.stop();
+        disk.fill();
+        mesh.up();
+    }
+    // Longer than the retention.
+    std::thread::sleep(std::time::Duration::from_secs(7));
+    assert!(!mesh.data().join("audit/retention").exists());
+    mesh.stop();
+    fs::remove_file(mesh.data().join("holds.json")).unwrap();
+    disk.fill();
+    mesh.up();
+    until("the expiry", || {
+        mesh.data().join("audit/retention").exists().then_some(())
+    });
+    assert_retention_frees_space(&mut mesh);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_store_works_again_after_a_commit_found_the_disk_full() {
+    let Some(disk) = SmallDisk::mount() else {
+        println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
+        return;
+    };
+    let _folder = kgents_tests::keep_state_in_folder();
+    let mut mesh = Mesh::folders(Setup::default());
+    // Only the store is on the small disk, so that the audit trail does not refuse the request first.
+    mesh.up();
+    mesh.stop();
+    let (link, file) = (
+        mesh.data().join("state.redb"),
+        disk.path().join("state.redb"),
+    );
+    fs::copy(&link, &file).unwrap();
+    fs::remove_file(&link).unwrap();
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    mesh.up();
+    let client = mesh.client();
+    let body = serde_json::json!({ "user": "sam", "description": "x".repeat(200) });
+    let create = || client.post("/v1/keys", &body).status;
+    let filler = disk.fill();
+    assert!((0..10_000).any(|_| create() == 503));
+    fs::remove_file(filler).unwrap();
+    assert!(create() < 300, "{}", mesh.log());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_disk_that_is_nearly_full_raises_an_alert_while_calls_still_work() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let Some((mesh, disk)) = mesh_on_small_disk("{}") else {
+        return;
+    };
+    let client = mesh.client();
+    let fires = || {
+        mesh.json(&["status"])["alerts"]
+            .to_string()
+            .contains("DiskFilling")
+    };
+    assert!(!fires());
+    let filler = File::options().write(true).open(disk.fill()).unwrap();
+    filler
+        .set_len(filler.metadata().unwrap().len() - 800_000)
+        .unwrap();
+    until("the alert", || fires().then_some(()));
+    assert_eq!(client.say("/agents/echo", "hello").status, 200);
+    assert_has(mesh.log(), "less than 15 % free");
+    assert_has(mesh.cli(&["check"]).stdout, "less than 15 % free");
+    filler.set_len(0).unwrap();
+    until("the alert to end", || (!fires()).then_some(()));
 }
 
 #[track_caller]

@@ -1,6 +1,7 @@
 //! Opens a mesh's storage, in its data folder or in PostgreSQL. [`State`] offers either through the
 //! traits of `kgents-storage-api`. [`postgres`] implements them for the database, and elects the
-//! one replica that may write. `kgents-records` defines what the rows hold.
+//! one replica that may write. `kgents-records` defines what the rows hold. [`space`] keeps a
+//! reserve for a full disk.
 //!
 //! Invariants:
 //! - A data folder that uses a database says so in [`LINK_FILE`], so no command mistakes it for an
@@ -11,6 +12,7 @@
 mod caches;
 mod error;
 pub mod postgres;
+pub mod space;
 mod state;
 
 pub use error::Error;

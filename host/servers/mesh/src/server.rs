@@ -106,6 +106,7 @@ impl Mesh {
             mut metrics,
             telemetry,
             lock,
+            loan,
             shared,
             candidacy,
             preloaded,
@@ -193,6 +194,8 @@ impl Mesh {
             run.write(&config.data_dir)
                 .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
         }
+        // Before the first call, which would use up the space.
+        block_in_place(|| drop(loan));
 
         let leadership = match (lease, routes, front, candidacy) {
             (Some(lease), Some(routes), Some(front), Some(candidacy)) => Some(Leadership {

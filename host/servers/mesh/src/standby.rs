@@ -15,6 +15,7 @@ use kgents_listener::shutdown::CLOSING_TIME;
 use kgents_otlp::Telemetry;
 use kgents_standby::Key;
 use kgents_storage_backend::postgres::{Database, Leader, Lease};
+use kgents_storage_backend::space::Loan;
 use kgents_storage_backend::{Link, State};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry as Metrics;
@@ -49,6 +50,8 @@ pub struct Standby {
     pub(crate) config: Config,
     /// Set on a database.
     pub(crate) shared: Option<Arc<SharedConfig>>,
+    /// Lets the mesh start on a full disk.
+    pub(crate) loan: Loan,
     pub(crate) lock: std::fs::File,
     pub(crate) candidacy: Option<Candidacy>,
     pub(crate) preloaded: Preloaded,
@@ -69,6 +72,7 @@ impl Standby {
             let state =
                 block_in_place(|| State::for_mesh(&config.data_dir, options.database.as_ref()))
                     .map_err(Failure::from)?;
+            let loan = block_in_place(|| Loan::for_start(&config.data_dir));
             let drain_timeout = config.mesh.drain_timeout.get();
             let (mut candidacy, mut front, mut key) = (None, None, None);
             let (mut config, mut shared) = (config.clone(), None);
@@ -112,6 +116,7 @@ impl Standby {
                 own_metrics: Arc::default(),
                 config,
                 shared,
+                loan,
                 lock,
                 candidacy,
                 preloaded: block_in_place(Preloaded::load)?,

@@ -96,6 +96,7 @@ impl Announcer<'_> {
     }
 
     fn write_run_file(&self, run: &Run) -> anyhow::Result<()> {
+        let _loan = kgents_storage_backend::space::Loan::for_start(&self.config.data_dir);
         let written = run.write(&self.config.data_dir);
         written.with_context(|| format!("cannot write `{RUN_FILE}`"))
     }

@@ -10,6 +10,7 @@ use kgents_audit::Trail;
 use kgents_audit::segment::{Part, file_name};
 use kgents_compliance::{Trails, export};
 use kgents_ports::blocking;
+use kgents_storage_backend::space::Loan;
 use kgents_types::Failure;
 use object_store::path::Path;
 
@@ -80,7 +81,9 @@ impl Archive {
             self.put(&format!("events/{:020}.parquet", segment.number), parquet)
                 .await?;
             let (documents, progress) = (state.documents(), format!("{}\n{end}", self.url));
+            let data_dir = state.data_dir().to_owned();
             blocking(move || {
+                let _loan = Loan::for_retention(&data_dir);
                 documents
                     .write(PROGRESS, progress.as_bytes())
                     .map_err(unavailable)

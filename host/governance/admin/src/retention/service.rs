@@ -9,10 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::context::{AdminEvent, unavailable};
+use kgents_audit::retention::Segment;
 use kgents_audit::{Log, Position, Record};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
+use kgents_storage_backend::space::Loan;
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, Payload};
 
@@ -66,6 +68,13 @@ pub struct HoldList {
     holds: Vec<Hold>,
 }
 
+/// How a round of retention ended.
+enum Round {
+    Done,
+    /// It used the disk reserve to make the oldest segment ready for expiry.
+    Unblocked,
+}
+
 /// Applies the retention settings to the audit trail, and serves holds and erasures.
 pub struct Retention {
     handles: Arc<Handles>,
@@ -116,11 +125,12 @@ impl Retention {
         let (clock, mut expiry) = (self.handles.context.clock(), ExpiryClock::default());
         while audit.retention.is_some() || self.archive.is_some() {
             let now_ms = expiry.now_ms(clock.now_ms(), clock.instant());
-            let problem = self
-                .round(now_ms)
-                .await
-                .err()
-                .map(|failure| failure.message);
+            let mut result = self.round(now_ms).await;
+            // Calls are refused meanwhile, so this does not wait for the next period.
+            if matches!(result, Ok(Round::Unblocked)) {
+                result = self.round(now_ms).await;
+            }
+            let problem = result.err().map(|failure| failure.message);
             if problem.is_none() {
                 logged = None;
             } else if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
@@ -137,71 +147,85 @@ impl Retention {
         }
     }
 
-    async fn round(&self, now_ms: u64) -> Result<(), Failure> {
-        let handles = &self.handles;
-        let (log, audit) = (&handles.log, &handles.audit);
-        let is_older =
-            |at_ms: u64, age: Duration| u128::from(now_ms.saturating_sub(at_ms)) >= age.as_millis();
-        let shared = log.clone();
-        let first_call = blocking(move || first_call_ms(&shared)).await?;
-        if first_call.is_some_and(|at| is_older(at, audit.seal_after.get())) {
-            log.seal();
-            handles
-                .context
-                .record(AdminEvent {
-                    method: METHOD,
-                    kind: "SEAL",
-                    actor: None,
-                    target: "audit",
-                    operation: "began a new segment",
-                })
-                .await?;
-        }
+    async fn round(&self, now_ms: u64) -> Result<Round, Failure> {
+        let (log, audit) = (self.handles.log.clone(), &self.handles.audit);
+        let first_call = blocking(move || first_call_ms(&log)).await?;
+        // Sealing fails on a full disk, which only expiry can end.
+        let sealed = match first_call {
+            Some(at_ms) if is_older(now_ms, at_ms, audit.seal_after.get()) => self.seal().await,
+            _ => Ok(()),
+        };
+        let sealed = sealed.map(|()| Round::Done);
         let archived = match &self.archive {
             Some(archive) => archive.catch_up().await?,
             None => u64::MAX,
         };
         let _holding = self.holding.lock().await;
         let Some(age) = audit.retention else {
-            return Ok(());
+            return sealed;
         };
-        let mut until = None;
-        let shared = Arc::clone(handles);
-        let holds = blocking(move || read_holds(&shared)).await?;
-        let limit = if holds.is_empty() {
-            archived.min(handles.journal.checkpointed())
-        } else {
-            0
-        };
-        for (number, end) in log
-            .segments()
-            .iter()
-            .map_while(|segment| Some((segment.number, segment.end.filter(|end| *end <= limit)?)))
-        {
-            let log = log.clone();
-            if !blocking(move || log.signed_ms(number).map_err(unavailable))
-                .await?
-                .is_some_and(|at| is_older(at, age.0))
-            {
-                break;
+        let handles = Arc::clone(&self.handles);
+        let due = blocking(move || due_segments(&handles, now_ms, age.0)).await?;
+        let checkpointed = self.handles.journal.checkpointed();
+        let ends = due.iter().map_while(|segment| segment.end);
+        let until = ends.take_while(|end| *end <= archived.min(checkpointed));
+        if let Some(index) = until.last() {
+            return self.expire(index).await.and(sealed);
+        }
+        let is_blocked = due.first().is_some_and(|oldest| match oldest.end {
+            Some(end) => end > checkpointed,
+            None => first_call.is_some(),
+        });
+        if is_blocked && self.handles.log.is_failing() {
+            // The oldest segment lacks a seal or a checkpoint, and there is no space for them.
+            // A checkpoint needs a new record, which the seal's event is.
+            let _loan = self.borrow_reserve().await?;
+            self.seal().await?;
+            let checkpoint = self.handles.journal.write_checkpoint().await;
+            return checkpoint.map(|_| Round::Unblocked).map_err(unavailable);
+        }
+        sealed
+    }
+
+    async fn seal(&self) -> Result<(), Failure> {
+        self.handles.log.seal();
+        self.record("SEAL", "began a new segment").await
+    }
+
+    /// Deletes the records before `index`. Feedback on data subjects' calls goes first, since an
+    /// erasure finds it only through their events.
+    async fn expire(&self, index: u64) -> Result<(), Failure> {
+        // The slow read comes before the loan, during which calls can take the space.
+        let log = self.handles.log.clone();
+        let events = blocking(move || events_of_subjects(&log, index)).await?;
+        let loan = self.borrow_reserve().await?;
+        self.record("EXPIRE", &format!("the first {index} records"))
+            .await?;
+        let handles = Arc::clone(&self.handles);
+        blocking(move || {
+            let _loan = loan;
+            if !events.is_empty() {
+                handles.trainer.erase("", &events)?;
             }
-            until = Some(end);
-        }
-        if let Some(index) = until {
-            handles
-                .context
-                .record(AdminEvent {
-                    method: METHOD,
-                    kind: "EXPIRE",
-                    actor: None,
-                    target: "audit",
-                    operation: &format!("the first {index} records"),
-                })
-                .await?;
-            let handles = Arc::clone(handles);
-            blocking(move || expire(&handles, index)).await?;
-        }
-        Ok(())
+            handles.log.expire_before(index).map_err(unavailable)
+        })
+        .await
+    }
+
+    async fn borrow_reserve(&self) -> Result<Loan, Failure> {
+        let data_dir = self.handles.context.state.data_dir().to_owned();
+        blocking(move || Ok(Loan::for_retention(&data_dir))).await
+    }
+
+    async fn record(&self, kind: &'static str, operation: &str) -> Result<(), Failure> {
+        let event = AdminEvent {
+            method: METHOD,
+            kind,
+            actor: None,
+            target: "audit",
+            operation,
+        };
+        self.handles.context.record(event).await.map(drop)
     }
 
     /// Lists the holds.
@@ -302,11 +326,29 @@ pub(crate) fn read_holds(handles: &Handles) -> Result<BTreeMap<String, Hold>, Fa
     }
 }
 
-/// Deletes the records before `index`. Feedback on data subjects' calls goes first, since an erasure
-/// finds it only through their events. Blocks.
-fn expire(handles: &Handles, index: u64) -> Result<(), Failure> {
+fn is_older(now_ms: u64, at_ms: u64, age: Duration) -> bool {
+    u128::from(now_ms.saturating_sub(at_ms)) >= age.as_millis()
+}
+
+/// Returns the oldest segments whose last head is older than `age`; none during a legal hold. Blocks.
+fn due_segments(handles: &Handles, now_ms: u64, age: Duration) -> Result<Vec<Segment>, Failure> {
+    let mut due = Vec::new();
+    if read_holds(handles)?.is_empty() {
+        for segment in handles.log.segments() {
+            let signed_ms = handles.log.signed_ms(segment.number).map_err(unavailable)?;
+            if !signed_ms.is_some_and(|at_ms| is_older(now_ms, at_ms, age)) {
+                break;
+            }
+            due.push(segment);
+        }
+    }
+    Ok(due)
+}
+
+/// Returns the names of the events before `index` that have a data subject. Blocks.
+fn events_of_subjects(log: &Log, index: u64) -> Result<HashSet<String>, Failure> {
     let mut events = HashSet::new();
-    for item in handles.log.replay(Position::START) {
+    for item in log.replay(Position::START) {
         match item.map_err(unavailable)? {
             (position, _) if position.index() >= index => break,
             (_, Record::Outcome(outcome)) if outcome.event.spec.processing.subject.is_some() => {
@@ -315,8 +357,5 @@ fn expire(handles: &Handles, index: u64) -> Result<(), Failure> {
             _ => {}
         }
     }
-    if !events.is_empty() {
-        handles.trainer.erase("", &events)?;
-    }
-    handles.log.expire_before(index).map_err(unavailable)
+    Ok(events)
 }
