@@ -4,6 +4,7 @@ mod anomalies;
 mod archive;
 mod breakdown;
 mod erasure;
+mod expiry;
 pub mod inference;
 mod ledger;
 mod policies;

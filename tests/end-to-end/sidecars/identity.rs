@@ -32,7 +32,7 @@ pub fn authorities(mesh: &Mesh) -> Authorities {
         .unwrap()
 }
 
-fn bundle(authorities: &Authorities) -> Vec<Vec<u8>> {
+pub fn bundle(authorities: &Authorities) -> Vec<Vec<u8>> {
     authorities
         .bundle(HOUR, now_ms())
         .into_iter()

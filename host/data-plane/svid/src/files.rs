@@ -76,6 +76,20 @@ pub fn certificates(path: &Path) -> Result<Vec<Vec<u8>>, Error> {
     Ok(all.iter().map(|one| one.to_vec()).collect())
 }
 
+/// The validity of each certificate of a PEM file, in milliseconds since the epoch.
+///
+/// # Errors
+/// As [`certificates`].
+pub fn validities(path: &Path) -> Result<Vec<std::ops::Range<u64>>, Error> {
+    let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1000);
+    let validity = |der: &Vec<u8>| {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        let validity = parsed.validity();
+        Some(ms(validity.not_before.timestamp())..ms(validity.not_after.timestamp()))
+    };
+    Ok(certificates(path)?.iter().filter_map(validity).collect())
+}
+
 /// A server configuration for a certificate chain and key in PEM. It asks for no client
 /// certificate.
 ///

@@ -88,7 +88,7 @@ struct Slot {
 
 /// The hosts of a database.
 pub(super) struct Hosts {
-    servers: Arc<Servers>,
+    pub servers: Arc<Servers>,
     pub place: String,
     runtime: Handle,
     /// The index of the host that last was the primary.

@@ -13,6 +13,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 
+use super::CertificateFiles;
 use super::conninfo::{find_password, invalid};
 use super::settings::{Mode, Server, Servers};
 use super::verifier::{Verifier, public_key};
@@ -64,6 +65,17 @@ impl Servers {
     fn root_file(&self) -> Option<PathBuf> {
         self.file("sslrootcert", ".postgresql/root.crt")
             .filter(|path| path != Path::new("system"))
+    }
+
+    pub fn certificate_files(&self) -> CertificateFiles {
+        let has_tls = self.list.iter().any(|server| server.mode != Mode::Disable);
+        let has_client = has_tls && self.conninfo.get("sslcertmode") != Some("disable");
+        CertificateFiles {
+            client: self
+                .file("sslcert", ".postgresql/postgresql.crt")
+                .filter(|_| has_client),
+            roots: self.root_file().filter(|_| has_tls),
+        }
     }
 
     pub fn password(&self, server: &Server) -> Result<Option<Vec<u8>>, Error> {

@@ -75,6 +75,15 @@ pub struct Durability {
     pub has_synchronous_standby: bool,
 }
 
+/// The PEM files that logins at a database use.
+#[derive(Debug, Default)]
+pub struct CertificateFiles {
+    /// `sslcert`.
+    pub client: Option<std::path::PathBuf>,
+    /// `sslrootcert`.
+    pub roots: Option<std::path::PathBuf>,
+}
+
 /// A mesh's database. Cheap to clone. All functions block.
 #[derive(Clone)]
 pub struct Database(Arc<Pool>);
@@ -91,6 +100,11 @@ impl Database {
     /// The hosts and the database's name, without the password.
     pub fn place(&self) -> &str {
         &self.0.hosts.place
+    }
+
+    /// The certificate files that its logins use.
+    pub fn certificate_files(&self) -> CertificateFiles {
+        self.0.hosts.servers.certificate_files()
     }
 
     /// Why this process is not ready: a refused login, or an outage of 30 s. Does not block.

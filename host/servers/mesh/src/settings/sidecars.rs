@@ -2,10 +2,11 @@
 
 use super::cards;
 use crate::Failure;
+use kgents_admin::monitor::upkeep::Certificates;
 use kgents_config::Config;
 use kgents_sidecar_api::Settings;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Validates and converts the settings of a mesh that listens at `listen`.
@@ -13,13 +14,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
     let (mesh, invalid) = (&config.mesh, |message: &str| {
         Failure::new("MESH_FILE", format!("mesh.yaml: {message}"))
     });
-    let path = |file: &String| {
-        config
-            .mesh_dir
-            .as_deref()
-            .unwrap_or(Path::new("."))
-            .join(file)
-    };
+    let path = |file: &String| in_mesh_folder(config, file);
     if mesh.tls.certificate.is_some() != mesh.tls.key.is_some() {
         return Err(invalid(
             "set both `tls.certificate` and `tls.key`, or neither",
@@ -88,4 +83,18 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             delegation: mesh.delegation.settings(),
         },
     })
+}
+
+/// The certificate files whose expiry the mesh watches.
+pub(crate) fn certificates(config: &Config) -> Certificates {
+    let path = |file: &String| in_mesh_folder(config, file);
+    Certificates {
+        listener: config.mesh.tls.certificate.as_ref().map(path),
+        trust: config.mesh.sidecars.trust.iter().map(path).collect(),
+    }
+}
+
+fn in_mesh_folder(config: &Config, file: &str) -> PathBuf {
+    let folder = config.mesh_dir.as_deref();
+    folder.unwrap_or(Path::new(".")).join(file)
 }

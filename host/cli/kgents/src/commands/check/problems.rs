@@ -30,6 +30,8 @@ fn finding(problem: Problem) -> Finding {
         Subject::Encoder => "encoder",
         Subject::Reflexes => "reflexes",
         Subject::Gateway => "gateway",
+        Subject::Disk => "disk",
+        Subject::Credentials => "expiry",
     };
     match problem.is_error {
         true => Finding::fail(subject, problem.message, problem.fix),

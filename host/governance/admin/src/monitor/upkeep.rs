@@ -1,0 +1,263 @@
+//! Warns of a disk that is nearly full, and of API keys and certificates that are about to expire.
+//!
+//! The mesh renews its own CA, SVIDs and tokens, so only what an operator supplies is checked.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_api_keys::{ApiKey, Status};
+use kgents_audit::timestamp;
+use kgents_ports::blocking;
+use kgents_storage_backend::space::{self, Space};
+use parking_lot::Mutex;
+
+use crate::monitor::Handles;
+
+const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+const DAY_MS: u64 = 24 * 3_600_000;
+/// Above the 10 % at which a kubelet evicts pods.
+const FREE_PERCENT_MIN: u64 = 15;
+/// A large disk with this much room holds millions of further calls.
+const FREE_BYTES_ENOUGH: u64 = 10 << 30;
+/// Time to hand out a new key, also over a holiday.
+const KEY_NOTICE_MS: u64 = 14 * DAY_MS;
+/// Time to get a certificate from a CA.
+const CERTIFICATE_NOTICE_MS: u64 = 30 * DAY_MS;
+/// A notice is at most one part in this many of a lifetime. cert-manager and ACME clients renew
+/// with a third left, so they raise no warning while they work.
+const LIFETIME_PARTS: u64 = 4;
+/// A key that was used within this time is in use, which includes monthly jobs.
+const IN_USE_MS: u64 = 31 * DAY_MS;
+
+/// The certificate files that mesh.yaml names.
+#[derive(Debug, Default)]
+pub struct Certificates {
+    /// `tls.certificate`.
+    pub listener: Option<PathBuf>,
+    /// `sidecars.trust`.
+    pub trust: Vec<PathBuf>,
+}
+
+/// The cause of a [`Warning`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The data folder's disk is nearly full.
+    Disk,
+    /// An API key that is in use expires soon.
+    Key,
+    /// A certificate expires soon, or has expired.
+    Certificate,
+}
+
+/// A condition that will stop calls unless an operator acts.
+#[derive(Clone, Debug)]
+pub struct Warning {
+    /// Its cause.
+    pub cause: Cause,
+    /// Names the folder, key or file, so it is not for every viewer of the status.
+    pub message: String,
+    /// How to end it.
+    pub fix: &'static str,
+}
+
+/// Returns the present warnings. Blocks.
+pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
+    let (state, now_ms) = (&handles.context.state, handles.context.now_ms());
+    let space = Space::of(state.data_dir()).ok();
+    let disk = space.and_then(|space| of_disk(state.data_dir(), space));
+    let keys = handles.api_keys.list(now_ms);
+    let keys = keys.iter().filter_map(|key| of_key(key, now_ms));
+
+    let database = state.database().map(|it| it.certificate_files());
+    let database = database.unwrap_or_default();
+    let chains = handles.certificates.listener.iter().chain(&database.client);
+    // A chain ends with its first certificate to expire.
+    let chains = chains.filter_map(|path| {
+        let all = kgents_svid::files::validities(path).ok()?;
+        of_certificate(path, all.into_iter().min_by_key(|one| one.end)?, now_ms)
+    });
+    let directory = handles.registry.directory();
+    let of_agents = directory.agents().filter(|agent| !agent.is_remote());
+    let of_agents = of_agents.filter_map(|agent| agent.card.call_settings.ca_file.as_deref());
+    let bundles = handles.certificates.trust.iter().chain(&database.roots);
+    let bundles = bundles
+        .map(PathBuf::as_path)
+        .chain(of_agents.map(Path::new));
+    // A bundle keeps an old CA beside its successor, so it ends with its last.
+    let bundles = BTreeSet::from_iter(bundles).into_iter().filter_map(|path| {
+        let all = kgents_svid::files::validities(path).ok()?;
+        of_certificate(path, all.into_iter().max_by_key(|one| one.end)?, now_ms)
+    });
+    disk.into_iter()
+        .chain(keys)
+        .chain(chains)
+        .chain(bundles)
+        .collect()
+}
+
+fn of_disk(data_dir: &Path, space: Space) -> Option<Warning> {
+    // Some network file systems report no size.
+    let percent = space
+        .free_bytes
+        .saturating_mul(100)
+        .checked_div(space.total_bytes)?;
+    (percent < FREE_PERCENT_MIN && space.free_bytes < FREE_BYTES_ENOUGH).then(|| Warning {
+        cause: Cause::Disk,
+        message: format!(
+            "the disk of `{}` has less than {FREE_PERCENT_MIN} % free",
+            data_dir.display()
+        ),
+        fix: "free or add space, or shorten `audit.retention`; calls are refused on a full disk",
+    })
+}
+
+fn of_key(key: &ApiKey, now_ms: u64) -> Option<Warning> {
+    let is_in_use =
+        key.status == Status::Active && now_ms.saturating_sub(key.last_used_ms?) < IN_USE_MS;
+    (is_in_use && is_ending(key.created_ms..key.expires_ms, KEY_NOTICE_MS, now_ms)).then(|| Warning {
+        cause: Cause::Key,
+        message: format!("the API key {} is in use, and expires at {}", key.id, timestamp(key.expires_ms)),
+        fix: "find its holder with `kgents keys list`, give them a new key, and revoke this one",
+    })
+}
+
+fn of_certificate(path: &Path, validity: Range<u64>, now_ms: u64) -> Option<Warning> {
+    let verb = if now_ms < validity.end {
+        "expires"
+    } else {
+        "expired"
+    };
+    is_ending(validity.clone(), CERTIFICATE_NOTICE_MS, now_ms).then(|| Warning {
+        cause: Cause::Certificate,
+        message: format!(
+            "the certificate in `{}` {verb} at {}",
+            path.display(),
+            timestamp(validity.end)
+        ),
+        fix: "replace the file with a renewed certificate",
+    })
+}
+
+fn is_ending(validity: Range<u64>, notice_ms_max: u64, now_ms: u64) -> bool {
+    let lifetime_ms = validity.end.saturating_sub(validity.start);
+    validity.end.saturating_sub(now_ms) <= notice_ms_max.min(lifetime_ms / LIFETIME_PARTS)
+}
+
+/// Keeps `latest` current, and logs each warning when it begins and then daily. Never returns.
+pub(crate) async fn sample(handles: &Arc<Handles>, latest: &Mutex<Vec<Warning>>) {
+    let mut logged_ms = HashMap::<String, u64>::new();
+    loop {
+        let shared = Arc::clone(handles);
+        let sampling = blocking(move || {
+            // The next sample tries again.
+            let _ = space::top_up(shared.context.state.data_dir());
+            Ok(warnings(&shared))
+        });
+        if let Ok(found) = sampling.await {
+            let now_ms = handles.context.now_ms();
+            logged_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < DAY_MS);
+            for Warning { message, fix, .. } in &found {
+                if !logged_ms.contains_key(message) {
+                    tracing::warn!("{message}; {fix}");
+                    logged_ms.insert(message.clone(), now_ms);
+                }
+            }
+            *latest.lock() = found;
+        }
+        tokio::time::sleep(SAMPLE_EVERY).await;
+    }
+}
+
+/// The alerts about these warnings: their names, whether they fire, and their messages.
+pub(crate) fn alerts(warnings: &[Warning]) -> [(&'static str, bool, String); 2] {
+    let count = |cause| warnings.iter().filter(|one| one.cause == cause).count();
+    let (keys, certificates) = (count(Cause::Key), count(Cause::Certificate));
+    [
+        (
+            "CredentialsExpiring",
+            keys + certificates > 0,
+            format!("API keys: {keys}, certificates: {certificates}; see `kgents check`"),
+        ),
+        (
+            "DiskFilling",
+            count(Cause::Disk) > 0,
+            format!("the data folder's disk has less than {FREE_PERCENT_MIN} % free"),
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_warns_below_a_share_unless_it_has_much_room() {
+        for (free_gib, total_gib, warns) in [
+            (2, 10, false),
+            (1, 10, true),
+            (50, 1000, false),
+            (9, 1000, true),
+            (0, 0, false),
+        ] {
+            let space = Space {
+                free_bytes: free_gib << 30,
+                total_bytes: total_gib << 30,
+            };
+            assert_eq!(
+                of_disk(Path::new("/data"), space).is_some(),
+                warns,
+                "{space:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_key_warns_near_its_end_and_only_while_it_is_in_use() {
+        for (lifetime, used, today, status, warns) in [
+            (90, Some(75), 75, Status::Active, false),
+            (90, Some(75), 77, Status::Active, true),
+            (90, None, 77, Status::Active, false),
+            (90, Some(40), 77, Status::Active, false),
+            (90, Some(75), 77, Status::Revoked, false),
+            (90, Some(89), 91, Status::Expired, false),
+            (8, Some(5), 5, Status::Active, false),
+            (8, Some(5), 7, Status::Active, true),
+        ] {
+            let key = ApiKey {
+                id: String::new(),
+                subject: String::new(),
+                groups: Vec::new(),
+                description: String::new(),
+                status,
+                created_by: String::new(),
+                created_ms: 0,
+                expires_ms: lifetime * DAY_MS,
+                last_used_ms: used.map(|day| day * DAY_MS),
+                revoked_ms: None,
+            };
+            assert_eq!(
+                of_key(&key, today * DAY_MS).is_some(),
+                warns,
+                "{lifetime} {used:?} {today}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_certificate_warns_once_its_renewal_is_overdue_and_after_its_end() {
+        for (lifetime, today, warns) in [
+            (90, 61, false),
+            (90, 70, true),
+            (90, 99, true),
+            (365, 330, false),
+            (365, 340, true),
+        ] {
+            let warning =
+                of_certificate(Path::new("tls.crt"), 0..lifetime * DAY_MS, today * DAY_MS);
+            assert_eq!(warning.is_some(), warns, "{lifetime} {today}");
+        }
+    }
+}
