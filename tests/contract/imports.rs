@@ -31,7 +31,8 @@ fn declared(name: &str) -> (Resolve, WorldId) {
     let (package, _) = resolve.push_dir(root().join("wit").join(name)).unwrap();
     let name = match name {
         "policy" => "policy-with-tools",
-        "router" => "contextual-router",
+        "router" => "steering-router",
+        "health" => "health-with-outcomes",
         name => name,
     };
     let world = resolve.select_world(&[package], Some(name)).unwrap();
@@ -87,6 +88,7 @@ fn decide_imports_only_its_four_deciders_and_wasi() {
         deciders,
         [
             "kgents:health/judging@0.1.0",
+            "kgents:health/outcomes@0.1.0",
             "kgents:pheromone/sensing@0.1.0",
             "kgents:policy/authorization@0.1.0",
             "kgents:router/contextual@0.1.0",

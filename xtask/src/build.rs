@@ -29,7 +29,7 @@ const REMOTE_DECIDERS: [(&str, &[&str]); 4] = [
     ("router", &["routing", "contextual"]),
     ("policy", &["authorization"]),
     ("pheromone", &["sensing"]),
-    ("health", &["judging"]),
+    ("health", &["judging", "outcomes"]),
 ];
 /// Spin components that only tests and benchmarks run, in the same form.
 const TEST_GUESTS: [(&str, &str); 2] = [

@@ -146,6 +146,17 @@ pub enum HealthAsk {
         /// Milliseconds since the Unix epoch.
         now_ms: u64,
     },
+    /// Combines an agent's probes and calls, and decides whose questions avoid the agent.
+    Assess {
+        /// The result of `judge`.
+        probed: health::Verdict,
+        /// The agent's recent probes, oldest first.
+        probes: Vec<health::Probe>,
+        /// The latest calls of each caller, oldest first.
+        callers: Vec<Vec<health::Call>>,
+        /// Milliseconds since the Unix epoch.
+        now_ms: u64,
+    },
 }
 
 /// The health decider's response.
@@ -154,4 +165,6 @@ pub enum HealthAsk {
 pub enum HealthAnswer {
     /// The status with its reason.
     Judge(health::Verdict),
+    /// The ejections, and what the calls change about the status.
+    Assess(health::Assessment),
 }

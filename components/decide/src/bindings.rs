@@ -18,6 +18,7 @@ macro_rules! bindings {
                     import kgents:policy/authorization@0.1.0;
                     import kgents:pheromone/sensing@0.1.0;
                     import kgents:health/judging@0.1.0;
+                    import kgents:health/outcomes@0.1.0;
                 }
             ",
             path: [

@@ -10,7 +10,7 @@ use spin_sdk::http::{
 use spin_sdk::http_component;
 
 use crate::ask::{Judged, Loaded};
-use crate::bindings::kgents::health::judging;
+use crate::bindings::kgents::health::{judging, outcomes};
 use crate::bindings::kgents::pheromone::sensing;
 use crate::bindings::kgents::policy::authorization::{self, PolicySet};
 use crate::bindings::kgents::router::{contextual, routing};
@@ -190,5 +190,15 @@ impl Deciders for Composed {
         now_ms: u64,
     ) -> judging::Verdict {
         judging::judge(probes, limits, now_ms)
+    }
+
+    fn assess(
+        &self,
+        probed: &judging::Verdict,
+        probes: &[judging::Probe],
+        callers: &[Vec<outcomes::Call>],
+        now_ms: u64,
+    ) -> outcomes::Assessment {
+        outcomes::assess(probed, probes, callers, now_ms)
     }
 }

@@ -64,6 +64,15 @@ pub trait Deciders {
         limits: health::Limits,
         now_ms: u64,
     ) -> health::Verdict;
+
+    /// Combines an agent's probes and calls.
+    fn assess(
+        &self,
+        probed: &health::Verdict,
+        probes: &[health::Probe],
+        callers: &[Vec<health::Call>],
+        now_ms: u64,
+    ) -> health::Assessment;
 }
 
 /// Dispatches a request to the router.
@@ -120,5 +129,11 @@ pub fn health(deciders: &impl Deciders, request: &HealthAsk) -> HealthAnswer {
             limits,
             now_ms,
         } => HealthAnswer::Judge(deciders.judge(probes, *limits, *now_ms)),
+        HealthAsk::Assess {
+            probed,
+            probes,
+            callers,
+            now_ms,
+        } => HealthAnswer::Assess(deciders.assess(probed, probes, callers, *now_ms)),
     }
 }

@@ -26,4 +26,5 @@ pub mod pheromone {
 /// Records of the health decider.
 pub mod health {
     pub use crate::bindings::kgents::health::judging::{Limits, Outcome, Probe, Status, Verdict};
+    pub use crate::bindings::kgents::health::outcomes::{Assessment, Call, Ejection, Fault};
 }

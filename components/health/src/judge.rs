@@ -8,7 +8,6 @@ use crate::probe::{Limits, Outcome, Probe, Status, Verdict};
 ///
 /// The last probe determines the status:
 /// - A timely response is healthy and a slow one is degraded. Both reset the failure count.
-/// - A timeout is degraded and leaves the failure count unchanged.
 /// - Any other outcome is degraded and increments the failure count.
 ///
 /// The status is failed once the failure count reaches the limit. A probe with a future
@@ -40,16 +39,11 @@ pub fn judge(probes: &[Probe], limits: Limits, now_ms: u64) -> Verdict {
             Status::Degraded,
             format!("{how}, slower than {}", duration(slow_ms.into())),
         ),
-        _ if failures >= failures_max => verdict(
-            Status::Failed,
-            format!(
-                "{how}; {} since it last answered well, failed at {failures_max}",
-                times(failures)
-            ),
-        ),
-        Outcome::TimedOut(_) => verdict(Status::Degraded, how),
         _ => verdict(
-            Status::Degraded,
+            match failures >= failures_max {
+                true => Status::Failed,
+                false => Status::Degraded,
+            },
             format!(
                 "{how}; {} since it last answered well, failed at {failures_max}",
                 times(failures)
@@ -62,13 +56,12 @@ fn verdict(status: Status, reason: String) -> Verdict {
     Verdict { status, reason }
 }
 
-/// Counts the failures since the last successful response, excluding timeouts.
+/// Counts the failures since the last successful response.
 fn failures_since_answer(ordered: &[&Probe]) -> usize {
     ordered
         .iter()
         .rev()
         .take_while(|probe| !matches!(probe.outcome, Outcome::Answered(_)))
-        .filter(|probe| !matches!(probe.outcome, Outcome::TimedOut(_)))
         .count()
 }
 
@@ -166,11 +159,6 @@ mod tests {
             Status::Degraded,
             "it answered in 12 s, slower than 5000 ms",
         );
-        check(
-            &[TimedOut(10_000); 9],
-            Status::Degraded,
-            "it did not answer within 10 s",
-        );
     }
 
     #[test]
@@ -193,17 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_leaves_the_failure_count_unchanged() {
-        let streak = [Unreachable, TimedOut(900), Unreachable];
+    fn probes_that_keep_timing_out_fail_an_agent() {
         check(
-            &streak,
+            &[Answered(1), TimedOut(900)],
             Status::Degraded,
-            "it could not be reached; 2 failures since it last answered well, failed at 3",
+            "it did not answer within 900 ms; 1 failure since it last answered well, failed at 3",
         );
         check(
-            &[Unreachable, Unreachable, Unreachable, TimedOut(900)],
+            &[TimedOut(900), Unreachable, TimedOut(10_000)],
             Status::Failed,
-            "it did not answer within 900 ms; 3 failures since it last answered well, failed at 3",
+            "it did not answer within 10 s; 3 failures since it last answered well, failed at 3",
         );
     }
 
@@ -318,7 +305,7 @@ mod tests {
         ) {
             let limits = Limits { slow_ms, failures, stale_ms: u64::MAX };
             let status = judge(&probes(&outcomes), limits, 0).status;
-            let hard = outcomes.iter().filter(|o| !matches!(o, Answered(_) | TimedOut(_))).count();
+            let hard = outcomes.iter().filter(|o| !matches!(o, Answered(_))).count();
             let last_answered = matches!(outcomes.last(), Some(Answered(_)));
             prop_assert_ne!(status, Status::Unknown);
             prop_assert!(status != Status::Failed || (!last_answered && hard >= limits.failures.max(1) as usize));

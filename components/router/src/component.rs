@@ -7,11 +7,12 @@
 
 mod classifier;
 mod contextual;
+mod steering;
 
 use crate::{locality, question as pure};
 use exports::kgents::router::routing as wit;
 
-wit_bindgen::generate!({ world: "contextual-router", path: "../../wit/router" });
+wit_bindgen::generate!({ world: "steering-router", path: "../../wit/router" });
 
 /// Implements `From` between two records with the same fields.
 macro_rules! same {

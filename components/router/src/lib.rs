@@ -8,7 +8,8 @@
 //! [`stages`], [`conversation`], [`excerpt`] (pasted text), [`search`] with [`features`] and
 //! [`calibration`]; the classifier in [`model`], [`rank`], [`classify`], `equivalence`, `confidence` and
 //! `neighbours`; [`fast_path`] (classifier and cascade in one call); [`reason`] (explanations);
-//! [`locality`] (other clusters); [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
+//! [`locality`] (other clusters); [`steer`] (failures and pheromones);
+//! [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
 //! [`sort`]; `allocator`.
 //!
 //! Design:
@@ -44,6 +45,7 @@ pub mod search;
 mod softmax;
 pub mod sort;
 pub mod stages;
+pub mod steer;
 mod ties;
 mod top_k;
 

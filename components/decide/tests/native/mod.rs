@@ -161,15 +161,57 @@ impl Deciders for Native {
             failures: limits.failures,
             stale_ms: limits.stale_ms,
         };
-        let verdict = kgents_health::judge(&probes, limits, now_ms);
-        health::Verdict {
-            status: match verdict.status {
-                kgents_health::Status::Unknown => health::Status::Unknown,
-                kgents_health::Status::Healthy => health::Status::Healthy,
-                kgents_health::Status::Degraded => health::Status::Degraded,
-                kgents_health::Status::Failed => health::Status::Failed,
-            },
-            reason: verdict.reason,
+        health_verdict(kgents_health::judge(&probes, limits, now_ms))
+    }
+
+    fn assess(
+        &self,
+        probed: &health::Verdict,
+        probes: &[health::Probe],
+        callers: &[Vec<health::Call>],
+        now_ms: u64,
+    ) -> health::Assessment {
+        use kgents_health::{Fault, Status};
+        let statuses = [
+            Status::Unknown,
+            Status::Healthy,
+            Status::Degraded,
+            Status::Failed,
+        ];
+        let faults = [
+            Fault::Unreachable,
+            Fault::Timeout,
+            Fault::ServerError,
+            Fault::Credentials,
+            Fault::InternalError,
+            Fault::Malformed,
+        ];
+        let probed = kgents_health::Verdict {
+            status: statuses
+                .into_iter()
+                .nth(probed.status as usize)
+                .unwrap_or(Status::Unknown),
+            reason: probed.reason.clone(),
+        };
+        let probes: Vec<_> = probes.iter().map(probe).collect();
+        let call = |call: &health::Call| kgents_health::Call {
+            at_ms: call.at_ms,
+            fault: call
+                .fault
+                .and_then(|fault| faults.get(fault as usize).copied()),
+        };
+        let calls = |calls: &Vec<health::Call>| calls.iter().map(call).collect();
+        let callers: Vec<_> = callers.iter().map(calls).collect();
+        let assessment = kgents_health::assess(&probed, &probes, &callers, now_ms);
+        let ejection = |one: kgents_health::Ejection| health::Ejection {
+            caller: one.caller,
+            until_ms: one.until_ms,
+            pause_ms: one.pause_ms,
+        };
+        health::Assessment {
+            verdict: assessment.verdict.map(health_verdict),
+            failing: assessment.failing,
+            ejections: assessment.ejections.into_iter().map(ejection).collect(),
         }
     }
 }
@@ -251,4 +293,16 @@ fn attributes(attributes: &[policy::Attribute]) -> Vec<kgents_policy::Attribute>
         value: value(&attribute.value),
     };
     attributes.iter().map(attribute).collect()
+}
+
+fn health_verdict(verdict: kgents_health::Verdict) -> health::Verdict {
+    health::Verdict {
+        status: match verdict.status {
+            kgents_health::Status::Unknown => health::Status::Unknown,
+            kgents_health::Status::Healthy => health::Status::Healthy,
+            kgents_health::Status::Degraded => health::Status::Degraded,
+            kgents_health::Status::Failed => health::Status::Failed,
+        },
+        reason: verdict.reason,
+    }
 }

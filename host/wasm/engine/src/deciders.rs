@@ -46,6 +46,9 @@ pub mod router {
         Question, Ranked, Remembered, Route, Ruled, Rung, Sentences, Settled, Sides, Similar, Step,
         Tables, Tier, Vectors,
     };
+    pub use super::bindings::router::exports::kgents::router::steering::{
+        Contender, Ejection, Steered,
+    };
 }
 
 /// Records of the policy decider (`wit/policy`).
@@ -84,6 +87,9 @@ pub mod pheromone {
 pub mod health {
     pub use super::bindings::health::exports::kgents::health::judging::{
         Limits, Outcome, Probe, Status, Verdict,
+    };
+    pub use super::bindings::health::exports::kgents::health::outcomes::{
+        Assessment, Call, Ejection, Fault,
     };
 }
 

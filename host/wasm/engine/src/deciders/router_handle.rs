@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::remote::{Remote, RemoteClient};
 use super::router::{
-    Context, Decision, Evidence, Locality, Located, Outcome, Question, Step, Tables,
+    Contender, Context, Decision, Evidence, Locality, Located, Outcome, Question, Steered, Step,
+    Tables,
 };
 use super::router_model::{Factory, LoadModelError, RouterModel};
 use super::router_world::World;
@@ -179,6 +180,16 @@ impl Router {
             let contextual = guest.contextual.as_ref();
             contextual
                 .map(|guest| guest.call_localize(store, question, decision, cluster, locality))
+                .transpose()
+        })
+    }
+
+    /// Chooses among equivalent agents. `None` if the router does not have this function.
+    pub fn steer(&self, contenders: &[Contender], accept: f32) -> Result<Option<Steered>, Error> {
+        self.local.pool.call(|store, guest| {
+            let steering = guest.steering.as_ref();
+            steering
+                .map(|guest| guest.call_steer(store, contenders, accept))
                 .transpose()
         })
     }

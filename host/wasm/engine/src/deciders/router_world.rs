@@ -1,15 +1,16 @@
-//! Binds the router's interfaces one by one, because a router need not export `contextual`.
+//! Binds the router's interfaces one by one, because a router need only export `routing`.
 
 use wasmtime::component::InstancePre;
 use wasmtime::{Result, Store};
 
-use super::bindings::router::exports::kgents::router::{contextual, routing};
+use super::bindings::router::exports::kgents::router::{contextual, routing, steering};
 use crate::store::StoreData;
 
 /// A router instance.
 pub(super) struct World {
     pub(super) routing: routing::Guest,
     pub(super) contextual: Option<contextual::Guest>,
+    pub(super) steering: Option<steering::Guest>,
 }
 
 /// A router component whose exports have been looked up.
@@ -17,6 +18,7 @@ pub(super) struct WorldPre {
     component: InstancePre<StoreData>,
     routing: routing::GuestIndices,
     contextual: Option<contextual::GuestIndices>,
+    steering: Option<steering::GuestIndices>,
 }
 
 impl WorldPre {
@@ -24,6 +26,7 @@ impl WorldPre {
         Ok(Self {
             routing: routing::GuestIndices::new(&component)?,
             contextual: contextual::GuestIndices::new(&component).ok(),
+            steering: steering::GuestIndices::new(&component).ok(),
             component,
         })
     }
@@ -32,7 +35,10 @@ impl WorldPre {
         let instance = self.component.instantiate(&mut *store)?;
         let contextual = self.contextual.as_ref();
         let contextual = contextual.map(|indices| indices.load(&mut *store, &instance));
+        let steering = self.steering.as_ref();
+        let steering = steering.map(|indices| indices.load(&mut *store, &instance));
         Ok(World {
+            steering: steering.transpose()?,
             contextual: contextual.transpose()?,
             routing: self.routing.load(store, &instance)?,
         })
