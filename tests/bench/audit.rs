@@ -202,6 +202,8 @@ fn outcome(number: usize) -> (usize, Record) {
             reason: None,
             shadow: None,
             audit_required: false,
+            fault: None,
+            retry_after_seconds: None,
         },
         routing: Some(Routing {
             latency_us: None,

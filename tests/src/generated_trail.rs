@@ -89,6 +89,8 @@ impl TrailWriter {
                 reason: None,
                 shadow: None,
                 audit_required: false,
+                fault: None,
+                retry_after_seconds: None,
             },
             routing: None,
             trace: Trace {

@@ -360,6 +360,14 @@ pub struct Decision {
     /// Whether a policy with `@audit` applied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub audit_required: bool,
+    /// How the agent failed, if it caused the failure: `UNREACHABLE`, `TIMEOUT`, `SERVER_ERROR`,
+    /// `CREDENTIALS`, `INTERNAL_ERROR`, `MALFORMED` or `OVERLOADED`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub fault: Option<SmolStr>,
+    /// The `Retry-After` that the agent sent with its fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_after_seconds: Option<u32>,
 }
 
 /// A decision that was not enforced.

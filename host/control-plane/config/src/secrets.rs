@@ -1,4 +1,4 @@
-//! The paths that an AgentCard resource names: files of secrets, and a program's working
+//! The paths that an AgentCard resource names: files of secrets and CAs, and a program's working
 //! directory.
 
 use std::path::{Path, PathBuf};
@@ -18,13 +18,17 @@ pub fn files(json: &str) -> Vec<PathBuf> {
 /// started in any folder. Plain A2A cards have no paths and are returned unchanged.
 pub fn placed(json: String, dir: &Path) -> String {
     let card = serde_json::from_str::<AgentCard>(&json).ok();
-    let has_paths =
-        |card: &AgentCard| card.spec.credentials.is_some() || card.spec.program.is_some();
+    let has_paths = |card: &AgentCard| {
+        card.spec.credentials.is_some()
+            || card.spec.ca_file.is_some()
+            || card.spec.program.is_some()
+    };
     let Some(mut card) = card.filter(has_paths) else {
         return json;
     };
     let resolve = |path: &mut String| *path = dir.join(&*path).to_string_lossy().into_owned();
     credential_files(card.spec.credentials.as_mut()).for_each(resolve);
+    card.spec.ca_file.iter_mut().for_each(resolve);
     if let Some(program) = &mut card.spec.program {
         for value in program.env.values_mut() {
             if let EnvValue::File { file } = value {

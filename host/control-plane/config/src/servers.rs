@@ -20,7 +20,7 @@ pub struct Server {
     /// The server's URL.
     pub url: Option<HttpUrl>,
     /// The program and its arguments. The mesh starts it, uses the stdio transport, and
-    /// restarts it when it exits.
+    /// restarts it when it exits or hangs.
     pub command: Command,
     /// More arguments, after those in `command`.
     pub args: Vec<String>,
@@ -42,6 +42,14 @@ pub struct Server {
     pub credentials: Option<CredentialList>,
     /// Whether new and changed tools stay hidden until they are approved.
     pub pin: bool,
+    /// How long to wait for a tool, such as `90s` or `5m`; at most `1h`. Default `upstreams.timeout`.
+    pub timeout: Option<String>,
+    /// A PEM file with the only CAs that may sign the certificate of `url`; default the system's.
+    #[serde(rename = "caFile")]
+    pub ca_file: Option<String>,
+    /// The caller's headers that it gets, such as `X-Request-Id`; default none.
+    #[serde(rename = "forwardHeaders")]
+    pub forward_headers: Vec<String>,
 }
 
 /// A program, alone or with its arguments.
@@ -114,6 +122,9 @@ pub fn resource(name: &Label, server: &Server) -> Result<AgentCard, Mistake> {
             program,
             credentials: credentials(server),
             pin: server.pin,
+            timeout: server.timeout.clone(),
+            ca_file: server.ca_file.clone(),
+            forward_headers: server.forward_headers.clone(),
             ..Spec::default()
         },
     })

@@ -8,7 +8,7 @@ use kgents_search::Availability;
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -97,7 +97,7 @@ impl Origin {
     }
 }
 
-/// Whether an agent answers its probes.
+/// Whether an agent answers its probes and calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "Health")]
@@ -106,7 +106,7 @@ pub enum Status {
     Unknown,
     /// It answers.
     Healthy,
-    /// It answers, but slowly.
+    /// It is slow, or some of its probes or calls fail.
     Degraded,
     /// It does not answer; it is not routed to.
     Failed,
@@ -147,8 +147,9 @@ pub struct Agent {
     /// The refresh schedule of a card that was fetched from a URL.
     pub renewal: Renewal,
     /// Set if the agent turned out to use A2A 0.3, although its card declares 1.0.
-    pub uses_a2a_03: std::sync::atomic::AtomicBool,
+    pub uses_a2a_03: AtomicBool,
     status: AtomicU8,
+    is_paused: AtomicBool,
     number: u64,
     content: Content,
     language: OnceLock<Option<&'static str>>,
@@ -181,6 +182,7 @@ impl Agent {
             renewal: Renewal::new(Instant::now()),
             uses_a2a_03: false.into(),
             status: AtomicU8::new(status as u8),
+            is_paused: false.into(),
             number: CREATED.fetch_add(1, Ordering::Relaxed) + 1,
         }
     }
@@ -243,8 +245,34 @@ impl Agent {
             .unwrap_or(RESERVE_TOKENS)
     }
 
-    /// Its health, as of the last probes.
+    /// Its health as routing sees it. A paused agent counts as failed.
     pub fn status(&self) -> Status {
+        match self.is_paused() {
+            true => Status::Failed,
+            false => self.health(),
+        }
+    }
+
+    /// Why routing leaves it out while its status is failed, as a phrase that follows its name.
+    pub fn outage(&self) -> &'static str {
+        match self.is_paused() {
+            true => "is paused",
+            false => "fails its probes",
+        }
+    }
+
+    /// Whether an operator has paused it.
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
+    }
+
+    /// Pauses or resumes it. Returns whether that changed anything.
+    pub fn set_paused(&self, is_paused: bool) -> bool {
+        self.is_paused.swap(is_paused, Ordering::Relaxed) != is_paused
+    }
+
+    /// Its health, as of the last probes and calls.
+    pub fn health(&self) -> Status {
         match self.status.load(Ordering::Relaxed) {
             1 => Status::Healthy,
             2 => Status::Degraded,

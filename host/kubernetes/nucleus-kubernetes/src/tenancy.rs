@@ -71,6 +71,12 @@ impl Tenancy<'_> {
                  secrets or clients"
             ));
         }
+        if card.call_settings.ca_file.is_some() {
+            return refuse(format!(
+                "spec.caFile: it names a file in the nucleus's pod, so it is allowed only in the \
+                 namespace `{mesh}`"
+            ));
+        }
         match card.interfaces.iter().find(|one| !self.may_call(&one.url)) {
             Some(foreign) => refuse(format!(
                 "spec.interfaces: `{}` is neither a Service of the namespace `{}` nor an https \

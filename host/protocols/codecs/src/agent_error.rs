@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::StatusCode;
 use kgents_types::error_codes::{DOMAIN_A2A, code_of_rpc_name, kind_of_reason};
+use kgents_types::fault::AGENT_STATUS;
 use kgents_types::json::{clip, is_null};
 use kgents_types::{AgentError, Failure, FailureKind, Payload};
 use serde::Deserialize;
@@ -42,7 +43,12 @@ pub(crate) fn by_status(status: StatusCode) -> Failure {
             "the message is too large for the agent",
             "send a smaller message",
         ),
-        429 | 502 | 503 => (
+        429 => (
+            FailureKind::RateLimited,
+            "the agent is limiting its rate",
+            "try again later",
+        ),
+        502 | 503 => (
             FailureKind::Unreachable,
             "the agent is overloaded or down",
             "try again later",
@@ -60,7 +66,17 @@ pub(crate) fn by_status(status: StatusCode) -> Failure {
     };
     Failure::new(kind, format!("{message} (HTTP {code})"))
         .hint(hint)
-        .fact("agentStatus", code.to_string())
+        .fact(AGENT_STATUS, code.to_string())
+}
+
+/// Adds the HTTP status of an agent's own error, where it shows who caused the error and the code
+/// does not.
+pub(crate) fn with_status(failure: Failure, status: StatusCode) -> Failure {
+    let is_unclear = failure.kind == FailureKind::Agent && failure.codes().status >= 500;
+    match is_unclear && status.as_u16() >= 400 {
+        true => failure.fact(AGENT_STATUS, status.as_str()),
+        false => failure,
+    }
 }
 
 /// Converts a JSON-RPC error object.
@@ -156,7 +172,8 @@ pub(crate) fn rpc_status_failure(status: &crate::protobuf::Status) -> Failure {
         "PERMISSION_DENIED" => 403,
         "UNIMPLEMENTED" if code.is_none() => 404,
         "DEADLINE_EXCEEDED" if code.is_none() => 504,
-        "RESOURCE_EXHAUSTED" | "UNAVAILABLE" if code.is_none() => 503,
+        "RESOURCE_EXHAUSTED" if code.is_none() => 429,
+        "UNAVAILABLE" if code.is_none() => 503,
         _ => {
             let code = code.unwrap_or_else(|| code_of_rpc_name(name));
             return agent_failure(code, &status.message, Some(status.details.clone()));

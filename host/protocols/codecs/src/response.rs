@@ -47,7 +47,8 @@ pub fn answer(
     body: Bytes,
 ) -> Result<Payload, Failure> {
     // The agent rejected the mesh's credentials, not the caller's, so its body is not passed on.
-    if matches!(status.as_u16(), 401 | 403 | 407) {
+    // A 429 gets the mesh's own form, which callers know to retry.
+    if matches!(status.as_u16(), 401 | 403 | 407 | 429) {
         return Err(by_status(status));
     }
     let text = match json::text(&body) {
@@ -56,7 +57,7 @@ pub fn answer(
         Err(ReadError::Syntax(detail)) => return Err(not_json(content_type, &detail)),
         Err(ReadError::Fault(_)) => return Err(not_json(content_type, "ambiguous")),
     };
-    match expect.binding {
+    let result = match expect.binding {
         Binding::JsonRpc => match rpc_answer(expect, &body, text) {
             Err(failure) if failure.kind != FailureKind::Agent && !status.is_success() => {
                 Err(by_status(status))
@@ -80,7 +81,8 @@ pub fn answer(
             Err(old_failure(&body, text, status))
         }
         _ => Err(status_failure(&body, text, status)),
-    }
+    };
+    result.map_err(|failure| crate::agent_error::with_status(failure, status))
 }
 
 fn looks_like_json(text: &str) -> bool {

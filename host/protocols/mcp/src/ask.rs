@@ -94,6 +94,8 @@ pub struct Client {
     pub has_ended: bool,
     /// The state of a legacy client's session, in the process that the client talks to.
     pub state: Option<Arc<SessionState>>,
+    /// The client's HTTP headers that are forwarded to the server.
+    pub headers: Vec<(http::HeaderName, http::HeaderValue)>,
 }
 
 impl Client {

@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use http::StatusCode;
 use kgents_codecs::reply::RETRY_AFTER_FACT;
+use kgents_types::fault::AGENT_STATUS;
+pub use kgents_types::fault::USER_TOKEN;
 use kgents_types::{AgentError, Failure, FailureKind, McpCall, Payload};
 
 use crate::ask::{Ask, Client, Event};
@@ -19,8 +21,6 @@ pub const REFUSED_ITEM: &str = "refusedItem";
 /// The hint for a call whose request ends while its approval is pending.
 pub const REPEAT_HELD_CALL: &str = "the call has not run, and its approval stays pending; tell the \
     user, and repeat the call with the same arguments to wait again or once it is approved";
-/// The metadata key of a failure that concerns one user's token, and says nothing about the agent.
-pub const USER_TOKEN: &str = "userToken";
 
 /// Builds the result of a tool call that failed.
 pub(crate) fn tool_error(text: &str) -> Object {
@@ -43,6 +43,7 @@ pub fn call(ask: Ask) -> McpCall {
         must_continue,
         has_ended,
         state: _,
+        headers: _,
     } = ask.client;
     let mut client = Object::default();
     client.set("capabilities", &capabilities);
@@ -107,6 +108,7 @@ pub fn ask(call: &McpCall) -> Ask {
             must_continue: client.read("mustContinue").unwrap_or_default(),
             has_ended: client.read("hasEnded").unwrap_or_default(),
             state: None,
+            headers: Vec::new(),
         },
         mirrored: call.mirrored.clone(),
     }
@@ -142,6 +144,12 @@ pub fn failure(fault: Fault) -> Failure {
             is_undelivered: fault.is_undelivered,
             ..Failure::new(FailureKind::Denied, fault.message).fact(USER_TOKEN, "REJECTED")
         };
+    }
+    if fault.status == Some(StatusCode::TOO_MANY_REQUESTS) {
+        let mut failure = Failure::new(FailureKind::RateLimited, fault.message);
+        let seconds = fault.data.map(|data| data.get().to_owned());
+        (failure.metadata).extend(seconds.map(|it| (RETRY_AFTER_FACT.to_owned(), it)));
+        return failure.fact(AGENT_STATUS, "429");
     }
     let data = fault.data.map(|data| {
         let text = Box::<str>::from(data).into_string();
@@ -236,6 +244,7 @@ pub(crate) fn fault_of(failure: Failure) -> Fault {
         _ => fault::INTERNAL,
     };
     let text = match &failure.hint {
+        _ if failure.kind == FailureKind::RateLimited => failure_text(&failure),
         Some(hint) => format!("{} ({hint})", failure.message),
         None => failure.message.clone(),
     };

@@ -83,6 +83,17 @@ impl Fault {
         Self::new(INTERNAL, message).status(StatusCode::MISDIRECTED_REQUEST)
     }
 
+    /// Creates the error for a server's HTTP status 429, with its `Retry-After`.
+    #[must_use]
+    pub fn rate_limited(retry_after_seconds: Option<u32>) -> Self {
+        let fault = Self::new(INTERNAL, "the agent is limiting its rate (HTTP 429)");
+        let fault = fault.status(StatusCode::TOO_MANY_REQUESTS);
+        match retry_after_seconds {
+            Some(seconds) => fault.data(&seconds),
+            None => fault,
+        }
+    }
+
     /// Whether nothing of the request was sent.
     #[must_use]
     pub fn is_unsent(&self) -> bool {

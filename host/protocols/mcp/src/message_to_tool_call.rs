@@ -28,6 +28,8 @@ pub struct Context<'a> {
     pub is_routed: bool,
     /// The `_meta` of the tool call.
     pub meta: Object,
+    /// See [`Client::headers`].
+    pub headers: Vec<(http::HeaderName, http::HeaderValue)>,
 }
 
 /// Runs the tool that an A2A message selects, and returns an A2A response.
@@ -54,6 +56,7 @@ pub async fn answer(
         params,
         client: Client {
             session: context.session,
+            headers: context.headers,
             ..Client::default()
         },
         mirrored: header_params::arguments(&tool.object("inputSchema"), &arguments),
@@ -297,6 +300,7 @@ mod tests {
             session: String::new(),
             is_routed: false,
             meta: Object::default(),
+            headers: Vec::new(),
         };
         let answered = answer(&Mirror, &offer, &message, context).await;
         match (answered, expected) {

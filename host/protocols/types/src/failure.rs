@@ -102,7 +102,7 @@ pub enum FailureKind {
     NobodyFound,
     /// The caller's budget is exhausted: 429.
     BudgetExhausted,
-    /// Throttled by a rule of the operator: 429.
+    /// Throttled by a rule of the operator, or by the agent: 429.
     RateLimited,
     /// The request's chain is too deep, or repeats itself too often: 422.
     LoopDetected,

@@ -9,6 +9,7 @@ pub mod admin;
 mod call;
 pub mod error_codes;
 mod failure;
+pub mod fault;
 mod feedback;
 mod forwarding;
 mod inference;

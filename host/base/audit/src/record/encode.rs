@@ -174,6 +174,8 @@ impl Json<'_> {
             reason,
             shadow,
             audit_required,
+            fault,
+            retry_after_seconds,
         } = decision;
         self.value(r#","decision":{"outcome":"#, outcome)?;
         self.text(r#","policy":"#, policy)?;
@@ -182,6 +184,8 @@ impl Json<'_> {
         self.optional(r#","reason":"#, reason.as_ref())?;
         self.optional(r#","shadow":"#, shadow.as_ref())?;
         self.optional(r#","audit_required":"#, audit_required.then_some(true))?;
+        self.optional(r#","fault":"#, fault.as_ref())?;
+        self.optional(r#","retry_after_seconds":"#, *retry_after_seconds)?;
         self.raw("}");
         Ok(())
     }

@@ -78,6 +78,8 @@ pub(crate) fn outcome(number: usize) -> Record {
             reason: None,
             shadow: None,
             audit_required: false,
+            fault: None,
+            retry_after_seconds: None,
         },
         routing: Some(Routing {
             latency_us: None,

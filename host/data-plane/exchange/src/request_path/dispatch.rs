@@ -10,9 +10,13 @@ use futures_util::FutureExt;
 use kgents_codecs::Address;
 use kgents_ports::activity::until_idle;
 use kgents_ports::boxed::pin_in_place;
-use kgents_ports::{Action, bug, stopping};
+use kgents_ports::{Action, RAISE_TIMEOUT, bug, stopping};
 use kgents_types::{Call, Failure, FailureKind, Operation};
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -40,17 +44,31 @@ impl Exchange {
             interaction.context.activity.clone(),
             interaction.reauthorization.clone(),
         );
+        let agent_timeout = Arc::clone(&interaction.context.agent_timeout);
         // Boxed, since each wrapper below would hold and copy several kilobytes.
         let dispatching = pin_in_place(|| self.dispatch_by_operation(interaction, call, base_url));
         let performing = AssertUnwindSafe(dispatching).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
         } else {
+            let timed = async {
+                let (activity, mut performing) = (activity.as_ref(), pin!(performing));
+                // Needs no waker: only `performing` sets the timeout, and that is polled first.
+                let replaced = poll_fn(|_| agent_timeout.get().map_or(Poll::Pending, Poll::Ready));
+                let &(deadline, timeout) = tokio::select! {
+                    biased;
+                    performed = until_idle(activity, deadline, idle, &mut performing) => {
+                        return performed.map_err(|_| self.limits.answer);
+                    }
+                    replaced = replaced => replaced,
+                };
+                until_idle(activity, deadline, timeout, performing)
+                    .await
+                    .map_err(|_| timeout)
+            };
             tokio::select! {
                 biased;
-                performed = until_idle(activity.as_ref(), deadline, idle, performing) => {
-                    performed.unwrap_or_else(|_| Ok(Err(self.timed_out())))
-                }
+                performed = timed => performed.unwrap_or_else(|timeout| Ok(Err(timed_out(timeout)))),
                 () = self.stopped() => Ok(Err(stopping())),
                 refusal = reauthorization.revoked() => Ok(Err(interaction.revoke(refusal))),
             }
@@ -81,7 +99,10 @@ impl Exchange {
     }
 
     fn idle_timeout(&self, interaction: &Interaction) -> Duration {
-        self.limits.idle.max(timeout_min(&interaction.context))
+        match interaction.context.agent_timeout.get() {
+            Some((_, timeout)) => *timeout,
+            None => self.limits.idle.max(timeout_min(&interaction.context)),
+        }
     }
 
     async fn dispatch_by_operation(
@@ -148,15 +169,17 @@ impl Exchange {
     /// The time at which the request times out.
     pub fn deadline(&self, interaction: &Interaction) -> Instant {
         let context = &interaction.context;
-        context.started + self.limits.answer.max(timeout_min(context))
+        match context.agent_timeout.get() {
+            Some((deadline, _)) => *deadline,
+            None => context.started + self.limits.answer.max(timeout_min(context)),
+        }
     }
+}
 
-    fn timed_out(&self) -> Failure {
-        let seconds = self.limits.answer.as_secs_f32();
-        let message = format!("timed out after {seconds} s waiting for a response");
-        Failure::new(FailureKind::TimedOut, message)
-            .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
-    }
+fn timed_out(timeout: Duration) -> Failure {
+    let seconds = timeout.as_secs_f32();
+    let message = format!("timed out after {seconds} s waiting for a response");
+    Failure::new(FailureKind::TimedOut, message).hint(RAISE_TIMEOUT)
 }
 
 /// The lower limit of a request's timeouts. A sidecar leaves the timeout of a model call to the

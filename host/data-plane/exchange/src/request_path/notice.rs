@@ -65,6 +65,8 @@ impl Exchange {
                 reason: notice.reason.map(str::to_owned),
                 shadow: None,
                 audit_required: false,
+                fault: None,
+                retry_after_seconds: None,
             },
             routing: None,
             trace: Trace { trace_id, span_id },

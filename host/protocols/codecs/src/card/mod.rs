@@ -3,6 +3,7 @@
 
 pub(crate) mod address;
 pub mod builtin;
+mod call_settings;
 mod credentials;
 pub mod declarations;
 pub mod deprecation;
@@ -27,6 +28,7 @@ use crate::card::deprecation::Deprecation;
 use crate::card::fields::{Fields, LINES, ONE_LINE, refused};
 use crate::card::interface::{Interface, interfaces, mesh_interfaces};
 
+pub use call_settings::CallSettings;
 pub use resource::LABELS_MAX;
 
 /// The size limit of a card.
@@ -115,6 +117,8 @@ pub struct Card {
     /// The command that starts the agent. Set only by an AgentCard resource, so that a fetched card
     /// cannot start programs.
     pub program: Option<Program>,
+    /// Its own timeout, CAs and forwarded headers.
+    pub call_settings: CallSettings,
     /// The endpoint that was given at registration in place of the card's own. It is applied
     /// again whenever the card is fetched again.
     pub endpoint: Option<String>,
@@ -212,6 +216,7 @@ impl Card {
             has_extended: capabilities.has_extended,
             labels: BTreeMap::new(),
             credentials: Vec::new(),
+            call_settings: CallSettings::default(),
             program: None,
             endpoint: None,
             deprecated: deprecated.flatten(),
@@ -318,12 +323,14 @@ impl Card {
         ))
     }
 
-    pub(crate) fn with_resource(self, raw: Payload, resource: AgentCard) -> Self {
+    pub(crate) fn with_resource(self, raw: Payload, resource: AgentCard) -> Result<Self, Failure> {
+        let call_settings = CallSettings::of(&resource.spec)?;
         let (mut labels, spec) = (resource.metadata.labels, resource.spec);
         labels.extend(spec.labels);
         labels.extend(spec.pin.then(|| (PIN_LABEL.to_owned(), "true".to_owned())));
-        Self {
+        Ok(Self {
             is_resource: true,
+            call_settings,
             raw,
             labels,
             credentials: spec
@@ -332,7 +339,7 @@ impl Card {
                 .unwrap_or_default(),
             program: spec.program,
             ..self
-        }
+        })
     }
 }
 

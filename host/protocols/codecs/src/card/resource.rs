@@ -54,7 +54,7 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
         streaming: resource.spec.streaming,
     });
     let card = Card::parse(card).map_err(with_resource_names)?;
-    Ok(card.with_resource(raw, resource))
+    card.with_resource(raw, resource)
 }
 
 /// Rewrites the A2A field names in an error to the names that the resource uses.

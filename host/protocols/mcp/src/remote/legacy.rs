@@ -215,6 +215,7 @@ async fn request(
     };
     let mut headers = session.headers();
     headers.extend(crate::trace::headers(&params));
+    headers.extend(client.iter().flat_map(|client| client.headers.clone()));
     let out = Outgoing {
         body: Some(message::request(Some(&id), method, &params)),
         id: Some(id),

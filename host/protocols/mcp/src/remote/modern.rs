@@ -89,7 +89,10 @@ fn outgoing(id: Id, ask: Ask) -> Outgoing {
         let name = HeaderName::try_from(name).ok()?;
         Some((name, HeaderValue::try_from(value).ok()?))
     });
-    let headers: HeaderMap = headers.chain(crate::trace::headers(&params)).collect();
+    let headers: HeaderMap = headers
+        .chain(crate::trace::headers(&params))
+        .chain(client.headers)
+        .collect();
     Outgoing {
         body: Some(message::request(Some(&id), &method, &params)),
         id: Some(id),

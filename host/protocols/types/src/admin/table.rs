@@ -21,6 +21,15 @@ macro_rules! admin_operations {
         GetStatus: "GET" "/v1/status" query ClusterQuery -> MeshStatus, "OBSERVE" needs "observe";
         /// List the budgets whose balance the caller may read
         ListBudgets: "GET" "/v1/budgets" -> BudgetList, "OBSERVE";
+        /// Route around an agent and refuse new calls to it, until it is resumed
+        PauseAgent: "POST" "/v1/agents/{id}/pause" ("The agent's name in this mesh")
+            body Empty -> AgentState, "PAUSE_AGENT" fails [UnknownAgent, Refused];
+        /// End an agent's pause, and forget its failed calls
+        ResumeAgent: "POST" "/v1/agents/{id}/resume" ("The agent's name in this mesh")
+            body Empty -> AgentState, "RESUME_AGENT" fails [UnknownAgent, Refused];
+        /// Restart an MCP server that the mesh runs as a program
+        RestartAgent: "POST" "/v1/agents/{id}/restart" ("The agent's name in this mesh")
+            body Empty -> AgentState, "RESTART_AGENT" fails [UnknownAgent, Refused, Unreachable];
         /// Find the latest audit events
         SearchEvents: "GET" "/v1/audit/events" query EventQuery -> EventList, "AUDIT" needs "audit";
         /// Get the calls of the request that an event is part of, as a tree

@@ -98,6 +98,21 @@ pub struct Spec {
     /// Credentials that the mesh sends to the agent: one or a list; default none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<CredentialList>,
+    /// How long to wait for its answer or its next event, such as `90s` or `5m`; at most `1h`.
+    /// Default `upstreams.timeout`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
+    /// A PEM file with the only CAs that may sign its certificate, relative to the mesh folder;
+    /// default the system's.
+    #[serde(default, rename = "caFile", skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<String>,
+    /// The caller's headers that it gets, such as `X-Request-Id`; default none.
+    #[serde(
+        default,
+        rename = "forwardHeaders",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub forward_headers: Vec<String>,
 }
 
 /// An endpoint of the agent.

@@ -123,6 +123,7 @@ impl Exchange {
         let call = changed.as_deref().unwrap_or(original);
         interaction.context.agent = agent.map(|agent| agent.name.as_str().into());
         target::check_protocol(call, agent)?;
+        target::check_not_paused(call, agent)?;
         if case.needs(Step::Chain) {
             self.check_chain(interaction, agent.map(Arc::as_ref), case)?;
         }

@@ -219,6 +219,28 @@ pub(super) fn check_protocol(call: &Call, agent: Option<&Arc<Agent>>) -> Result<
     }
 }
 
+/// Refuses new work for a paused agent. Its tasks can be continued, and its tools listed.
+pub(super) fn check_not_paused(call: &Call, agent: Option<&Arc<Agent>>) -> Result<(), Failure> {
+    let is_new_work = || match &call.operation {
+        Operation::Mcp(request) => matches!(
+            &*request.method,
+            "tools/call" | "prompts/get" | "resources/read"
+        ),
+        _ => message_of(call).is_some_and(|message| message.task_id.is_none()),
+    };
+    let Some(agent) = agent.filter(|agent| agent.is_paused() && is_new_work()) else {
+        return Ok(());
+    };
+    let name = &agent.name;
+    Err(
+        Failure::new(FailureKind::Unavailable, format!("`{name}` is paused"))
+            .hint(format!(
+                "an operator can end the pause: kgents agents resume {name}"
+            ))
+            .undelivered(),
+    )
+}
+
 /// Tells the sender of a message that its agent is deprecated.
 pub(super) fn note_deprecation(
     interaction: &mut Interaction,

@@ -357,7 +357,7 @@ fn timed_out(agent: &str) -> Failure {
     let message = format!("`{agent}` did not answer in time");
     Failure::new(FailureKind::TimedOut, message).hint(
         "it may still be working: once it responds, ListTasks shows the task; to wait longer, \
-         raise `upstreams.timeout` in mesh.yaml",
+         raise the `timeout` in its card, or `upstreams.timeout` in mesh.yaml",
     )
 }
 

@@ -114,6 +114,7 @@ impl Exchange {
             self,
             AuditContext {
                 started: failed.started,
+                agent_timeout: Arc::clone(&failed.agent_timeout),
                 activity: failed.activity.clone(),
                 caller_event: failed.caller_event.clone(),
                 lineage: failed.lineage.clone(),

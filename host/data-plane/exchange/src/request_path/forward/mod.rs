@@ -159,6 +159,13 @@ impl Exchange {
         let mut affinity = self.affinity(principal, agent, &call.operation, conversation);
         affinity.home = interaction.replica.or(affinity.home);
         interaction.note_upstream_call(span.clone());
+        if let Some(timeout) = agent.card.call_settings.timeout() {
+            let deadline = tokio::time::Instant::now() + timeout;
+            interaction
+                .context
+                .agent_timeout
+                .get_or_init(|| (deadline, timeout));
+        }
         interaction
             .reauthorization
             .calls_agent(call, agent, &interaction.context.items);

@@ -12,11 +12,12 @@ use kgents_ports::principal::Principal;
 use kgents_ports::spans::{Step, Timings, sink};
 use kgents_ports::trace::{Propagators, TraceContext};
 use kgents_ports::{PolicyDecision, Random};
+use kgents_types::fault::AgentFault;
 use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
 use parking_lot::Mutex;
 use smol_str::SmolStr;
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 /// The caller's name in the audit event of an unauthenticated request.
@@ -98,6 +99,10 @@ pub struct AuditContext {
     pub(crate) timings: Option<Box<Mutex<Timings>>>,
     /// The time that the router took, in microseconds.
     pub(crate) routing_us: Option<u64>,
+    /// How the agent failed, and its `Retry-After` in seconds.
+    pub(crate) fault: Option<(AgentFault, Option<u32>)>,
+    /// Set when an agent with its own timeout is called: the deadline, and that timeout.
+    pub(crate) agent_timeout: Arc<OnceLock<(Instant, Duration)>>,
 }
 
 impl AuditContext {
@@ -166,6 +171,8 @@ impl AuditContext {
                 }))
             }),
             routing_us: None,
+            fault: None,
+            agent_timeout: Arc::default(),
             trace,
             activity: (call.operation.streams()
                 || matches!(call.operation, Operation::Mcp(_) | Operation::Infer(_)))
@@ -246,6 +253,10 @@ impl AuditContext {
                     reason: reason.map(|reason| with_count(reason, self.left_out)),
                     shadow: judgement.and_then(|j| j.shadow.as_deref().cloned()),
                     audit_required: judgement.is_some_and(|j| j.audit_required),
+                    fault: self
+                        .fault
+                        .map(|(fault, _)| SmolStr::new_static(fault.name())),
+                    retry_after_seconds: self.fault.and_then(|(_, seconds)| seconds),
                 },
                 routing: self.routing.clone(),
                 trace: Trace {

@@ -9,6 +9,7 @@ mod results;
 use crate::request_path::response::McpResponse;
 use crate::request_path::{ActionType, AuditContext, Exchange, Reauthorization, Refusal};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::delegation::{Amount, CallGuard, ChainEffects, Reserved};
 use kgents_ports::metrics::Interaction as Labels;
@@ -192,6 +193,12 @@ impl Interaction {
         if is_abandoned && !failure.is_undelivered {
             self.charge_reservation();
         }
+        if self.called_upstream && self.context.kind != ActionType::Infer {
+            let seconds = failure
+                .find_fact(RETRY_AFTER_FACT)
+                .and_then(|it| it.parse().ok());
+            self.context.fault = failure.agent_fault().map(|fault| (fault, seconds));
+        }
         let outcome = outcome_of(&self.context, failure);
         self.close(outcome, Some(failure.codes().reason))
     }
@@ -339,8 +346,10 @@ impl Drop for Interaction {
 
 fn outcome_of(audit_context: &AuditContext, failure: &Failure) -> DecisionOutcome {
     match failure.kind {
-        // A provider's rate limit is no decision of the mesh.
-        _ if failure.provider_error.is_some() => DecisionOutcome::Failed,
+        // The rate limit of a provider or an agent is no decision of the mesh.
+        _ if failure.provider_error.is_some() || audit_context.fault.is_some() => {
+            DecisionOutcome::Failed
+        }
         FailureKind::Unauthenticated
         | FailureKind::Denied
         | FailureKind::BudgetExhausted

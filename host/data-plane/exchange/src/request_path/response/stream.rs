@@ -325,8 +325,7 @@ impl Relay {
         let seconds = self.options.idle.as_secs_f32();
         let message =
             format!("timed out after {seconds} s waiting for the next event from `{agent}`");
-        Failure::new(FailureKind::TimedOut, message)
-            .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
+        Failure::new(FailureKind::TimedOut, message).hint(kgents_ports::RAISE_TIMEOUT)
     }
 }
 
