@@ -13,6 +13,7 @@ use http::{Request, Response};
 use hyper::body::{Body as _, Incoming};
 use kgents_codecs::exchange_reader::{ExchangeReader, Step};
 use kgents_codecs::exchange_wire::{ExchangeRequest, LINE_BYTES_MAX};
+use kgents_directory::Agent;
 use kgents_exchange::{InboundCall, Peer};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_ports::activity::{Activity, until_idle};
@@ -75,6 +76,9 @@ pub struct Delivery {
     pub is_routed: bool,
     /// The headers to propagate.
     pub context: Context,
+    /// The caller's headers that the agent's card lets through.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<(String, String)>,
 }
 
 /// The headers that travel with a call.
@@ -104,9 +108,16 @@ impl Context {
 
 impl Delivery {
     /// Builds a call from the nucleus to `agent`.
-    pub fn new(agent: &str, operation: &Operation, call_context: &CallContext<'_>) -> Self {
+    pub fn new(agent: &Agent, operation: &Operation, call_context: &CallContext<'_>) -> Self {
+        let headers = call_context.origin.map_or(&[][..], |origin| origin.headers);
         Self {
-            agent: agent.to_owned(),
+            agent: agent.name.clone(),
+            headers: agent
+                .card
+                .call_settings
+                .forwarded(headers)
+                .cloned()
+                .collect(),
             operation: operation.clone(),
             caller: call_context
                 .who

@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kgents_card_signing::{Algorithm, Form, Verified};
 use kgents_classifier::Tables;
+use kgents_codecs::card::CallSettings;
 use kgents_codecs::{Card, Interface};
 use kgents_directory::{Agent, Origin, SignatureStatus};
 use kgents_engine::reflexes::Precompiled;
@@ -33,6 +34,10 @@ pub const AGENT: &str = "agent/";
 pub const ENDPOINT: &str = "endpoint/";
 /// The health state of each agent that is `failed` or `degraded`.
 pub const HEALTH: &str = "health";
+/// The part of the `steering::Table` that applies to the sidecar's identity.
+pub const STEERING: &str = "steering";
+/// The names of the paused agents. [`HEALTH`] lists them as `failed`.
+pub const PAUSED: &str = "paused";
 /// The bytes of the encoder's whitening, if it has one.
 pub const WHITENING: &str = "whitening";
 /// [`ModelItem`]; postcard.
@@ -103,6 +108,8 @@ pub struct AgentItem {
     vectors: Vec<Option<String>>,
     /// Its catalog, if it is an MCP server.
     pub offer: Option<Payload>,
+    #[serde(default, skip_serializing_if = "CallSettings::is_default")]
+    call_settings: CallSettings,
 }
 
 impl AgentItem {
@@ -148,6 +155,7 @@ impl AgentItem {
             revision: agent.revision,
             vectors: vectors.map(|one| Some(STANDARD.encode(one?))).collect(),
             offer,
+            call_settings: agent.card.call_settings.clone(),
         }
     }
 
@@ -166,6 +174,7 @@ impl AgentItem {
         let mut card = Card::parse_stored(self.card.clone())?;
         card.interfaces.clone_from(&self.interfaces);
         card.labels.clone_from(&self.labels);
+        card.call_settings.clone_from(&self.call_settings);
         let signature_status = match self.signature.clone() {
             Some((signer, form, algorithm, key_id)) => SignatureStatus::Verified(Verified {
                 signer: signer.into(),

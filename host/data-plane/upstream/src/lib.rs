@@ -3,7 +3,7 @@
 //! replicas, and [`endpoint`] resolves the URLs in agent cards.
 //!
 //! Invariant: every connection to an agent or webhook passes the egress allowlist, after DNS
-//! resolution.
+//! resolution. A proxy gets only public names, and those that this machine cannot resolve.
 //!
 //! Design:
 //! - A task must return to the replica that has it, and callers must see the agent's own ids. So the
@@ -19,5 +19,7 @@ pub mod balancer;
 pub mod dial;
 pub mod endpoint;
 mod probe;
+mod retry_after;
 
 pub use probe::Probe;
+pub use retry_after::retry_after;

@@ -45,7 +45,7 @@ pub fn verdict(failure: &Failure) -> Verdict {
         | Kind::TimedOut
         | Kind::InvalidAgentResponse
         | Kind::Internal => Verdict::Failed,
-        _ if code == Some(INTERNAL_ERROR) => Verdict::Failed,
+        _ if code == Some(INTERNAL_ERROR) || failure.agent_fault().is_some() => Verdict::Failed,
         _ => Verdict::Answered,
     }
 }

@@ -1,6 +1,6 @@
 //! The stdio transport for MCP servers that the mesh runs as child processes. A process starts
-//! on the first request and is restarted after it exits. It gets only its configured
-//! environment variables and the few that `launch` passes on.
+//! on the first request and is restarted after it exits, hangs, or gets a new secret. It gets only
+//! its configured environment variables and the few that `launch` passes on.
 
 use super::launch::{self, LastOutput};
 use super::multiplexer::{PendingRequests, QUEUE_CAPACITY, is_handshake};
@@ -31,8 +31,13 @@ const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A process that ran this long resets the backoff.
 const HEALTHY_UPTIME: Duration = Duration::from_secs(30);
+/// A process may download its packages before it first answers.
+const STARTUP_MAX: Duration = Duration::from_secs(300);
+/// How often a replaced process is checked for its last call.
+const DRAIN_POLL: Duration = Duration::from_millis(100);
 
 /// The transport to an MCP server that runs as a child process.
+#[derive(Clone)]
 pub(super) struct StdioTransport(Arc<Supervisor>);
 
 struct Supervisor {
@@ -61,6 +66,8 @@ struct Running {
     input: AbortHandle,
     /// `None` once it is being stopped.
     process: Option<ProcessGroup>,
+    /// See [`launch::file_values`].
+    file_values: Option<Vec<String>>,
 }
 
 impl Running {
@@ -104,6 +111,51 @@ impl StdioTransport {
             started,
             output,
         }))
+    }
+
+    /// Stops the process. The next request starts a new one, without a backoff.
+    pub async fn stop(&self, why: &str) {
+        self.stop_if(why, Duration::ZERO, |_| true).await;
+        self.0.state.lock().await.started = None;
+    }
+
+    /// Stops a process that has sent nothing for `timeout`. No call can still be waiting for it then.
+    pub async fn stop_if_hung(&self, timeout: Duration) {
+        let is_hung = |running: &Running| match running.pending.has_answered() {
+            true => running.pending.silence() >= Some(timeout),
+            false => running.pending.silence() >= Some(timeout.max(STARTUP_MAX)),
+        };
+        self.stop_if("it hangs", Duration::ZERO, is_hung).await;
+    }
+
+    /// Replaces a process whose secret files have changed. Its calls get `timeout` to end.
+    pub async fn stop_if_secrets_changed(&self, timeout: Duration) {
+        let is_stale = |running: &Running| {
+            let values = launch::file_values(&self.0.program);
+            values.is_some() && values != running.file_values
+        };
+        self.stop_if("a secret file has changed", timeout, is_stale)
+            .await;
+    }
+
+    async fn stop_if(&self, why: &str, grace: Duration, condition: impl FnOnce(&Running) -> bool) {
+        let mut state = self.0.state.lock().await;
+        let Some(mut running) = state.running.take_if(|running| condition(running)) else {
+            return;
+        };
+        tracing::warn!(server = self.0.name, "restarting the MCP server: {why}");
+        state.started = None;
+        if grace.is_zero() || !running.pending.is_busy() {
+            // Under the lock, since the next process may need this one's port or files.
+            return running.end().await;
+        }
+        let deadline = Instant::now() + grace;
+        tokio::spawn(async move {
+            while running.pending.is_busy() && Instant::now() < deadline {
+                tokio::time::sleep(DRAIN_POLL).await;
+            }
+            running.end().await;
+        });
     }
 }
 
@@ -186,6 +238,8 @@ impl Supervisor {
             self.output.push(why.to_string(), true);
             not_running(&self.name)
         };
+        // Read first, so that a change during the start is noticed later.
+        let file_values = launch::file_values(&self.program);
         let (mut command, secrets) = launch::command(&self.program).map_err(|why| failed(&why))?;
         let mut process = ProcessGroup::start(&mut command).map_err(|error| {
             let program = command.as_std().get_program().display();
@@ -220,6 +274,7 @@ impl Supervisor {
             streams,
             input,
             process: Some(process),
+            file_values,
         })
     }
 }

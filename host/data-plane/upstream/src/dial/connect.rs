@@ -2,12 +2,15 @@
 //! address that was checked is the one connected to.
 
 use super::Allow;
-use super::egress_allowlist::EgressError;
+use super::egress_allowlist::{EgressError, port_of};
 use super::pool::Error;
+use super::proxy::proxy_for;
 use http::Uri;
 use hyper_rustls::MaybeHttpsStream;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use kgents_http_client::{Roots, client_config};
 use rustls::ClientConfig;
@@ -35,6 +38,15 @@ pub(super) struct Connector {
     allow: Arc<Allow>,
     /// For the TCP handshake, and again for that of TLS.
     timeout: Duration,
+    version: HttpVersion,
+    proxies: Option<Matcher>,
+}
+
+/// A new connection.
+pub(super) struct Connected {
+    pub socket: Socket,
+    /// Set if the socket ends at a proxy, which needs requests with absolute URLs.
+    pub proxy: Option<Intercept>,
 }
 
 /// A TCP or TLS stream.
@@ -80,35 +92,106 @@ pub(super) fn connector_with_roots(
     http.set_nodelay(true);
     http.set_connect_timeout(Some(connect));
     let server_name = roots.as_ref().and_then(|(_, name)| *name);
-    let mut config = match roots {
+    let config = match roots {
         Some((config, _)) => config,
         None => client_config(Roots::System).or_else(|error| {
             tracing::warn!(%error, "no CA certificates found, so HTTPS agents cannot be called; install ca-certificates");
             client_config(Roots::Empty)
         })?,
     };
-    if version == HttpVersion::Http2 {
-        config.alpn_protocols = vec![b"h2".to_vec()];
-    }
     Ok(Connector {
         tcp: http,
-        tls: Arc::new(config).into(),
+        tls: tls_connector(config, version),
         server_name,
         allow,
         timeout: connect,
+        version,
+        proxies: None,
     })
 }
 
+fn tls_connector(mut config: ClientConfig, version: HttpVersion) -> TlsConnector {
+    if version == HttpVersion::Http2 {
+        config.alpn_protocols = vec![b"h2".to_vec()];
+    }
+    Arc::new(config).into()
+}
+
+/// Builds a TLS configuration that trusts only the CAs in a PEM file.
+///
+/// # Errors
+/// When the file cannot be read, or has no certificate.
+pub fn trusting_ca_file(path: &str) -> io::Result<ClientConfig> {
+    client_config(Roots::Pem(super::secret_file(path)?.as_bytes()))
+}
+
 impl Connector {
+    /// The same connector, which uses the proxies that the environment names.
+    pub fn through_proxies(self) -> Self {
+        let proxies = Some(Matcher::from_env());
+        Self { proxies, ..self }
+    }
+
     /// Connects to the origin `uri`, or to one `pod` behind it. The origin's name is verified in
-    /// both cases.
-    pub async fn connect(&self, uri: &Uri, pod: Option<SocketAddr>) -> Result<Socket, Error> {
-        let (mut tcp, mut target, mut timeout) = (self.tcp.clone(), uri.clone(), self.timeout);
+    /// both cases, with the CAs in `ca_file` if there is one. That file is read each time, since it
+    /// may be replaced.
+    pub async fn connect(
+        &self,
+        uri: &Uri,
+        pod: Option<SocketAddr>,
+        ca_file: Option<&str>,
+    ) -> Result<Connected, Error> {
+        let is_tls = uri.scheme_str() == Some("https");
+        let timeout = pod.map_or(self.timeout, |_| self.timeout.min(POD_TIMEOUT));
+        let mut proxy = match self.proxies.as_ref().filter(|_| pod.is_none()) {
+            Some(proxies) => proxy_for(proxies, uri, timeout).await,
+            None => None,
+        };
+        let socket = match &proxy {
+            Some(through) => {
+                // Many proxies open tunnels only to port 443.
+                let is_tunnel = is_tls || self.version == HttpVersion::Http2;
+                let connecting = open_proxy(through, is_tunnel.then_some(uri));
+                let socket = tokio::time::timeout(timeout, connecting).await;
+                proxy.take_if(|_| is_tunnel);
+                socket
+                    .map_err(|error| Error::Proxy(error.into()))?
+                    .map_err(Error::Proxy)?
+            }
+            None => self.open_direct(uri, pod, timeout).await?,
+        };
+        if !is_tls {
+            let socket = MaybeHttpsStream::Http(socket);
+            return Ok(Connected { socket, proxy });
+        }
+        let tls = match ca_file {
+            Some(path) => {
+                tls_connector(trusting_ca_file(path).map_err(Error::CaFile)?, self.version)
+            }
+            None => self.tls.clone(),
+        };
+        let name = self.server_name.or(uri.host()).unwrap_or_default();
+        let name =
+            ServerName::try_from(name.trim_matches(['[', ']']).to_owned()).map_err(failed)?;
+        let handshake = tls.connect(name, TokioIo::new(socket));
+        let tls = tokio::time::timeout(timeout, handshake)
+            .await
+            .map_err(failed)?;
+        let socket = MaybeHttpsStream::Https(TokioIo::new(tls.map_err(failed)?));
+        Ok(Connected { socket, proxy })
+    }
+
+    async fn open_direct(
+        &self,
+        uri: &Uri,
+        pod: Option<SocketAddr>,
+        timeout: Duration,
+    ) -> Result<TokioIo<TcpStream>, Error> {
+        let (mut tcp, mut target) = (self.tcp.clone(), uri.clone());
         if let Some(pod) = pod {
             if !self.allow.permits(pod.ip()) {
                 return Err(EgressError::Address(pod.ip()).into());
             }
-            timeout = timeout.min(POD_TIMEOUT);
             tcp.set_connect_timeout(Some(timeout));
             target = format!("http://{pod}/").parse().map_err(failed)?;
         }
@@ -119,18 +202,30 @@ impl Connector {
         if let (Ok(peer), Ok(local)) = (socket.inner().peer_addr(), socket.inner().local_addr()) {
             self.allow.check_peer(peer, local)?;
         }
-        if uri.scheme_str() != Some("https") {
-            return Ok(MaybeHttpsStream::Http(socket));
-        }
-        let name = self.server_name.or(uri.host()).unwrap_or_default();
-        let name =
-            ServerName::try_from(name.trim_matches(['[', ']']).to_owned()).map_err(failed)?;
-        let handshake = self.tls.connect(name, TokioIo::new(socket));
-        let tls = tokio::time::timeout(timeout, handshake)
-            .await
-            .map_err(failed)?;
-        Ok(MaybeHttpsStream::Https(TokioIo::new(tls.map_err(failed)?)))
+        Ok(socket)
     }
+}
+
+/// Connects to a proxy, and through it to `tunnel_to`. The operator has chosen the proxy, so the
+/// allowlist does not apply to it.
+async fn open_proxy(
+    proxy: &Intercept,
+    tunnel_to: Option<&Uri>,
+) -> Result<TokioIo<TcpStream>, Box<dyn std::error::Error + Send + Sync>> {
+    if proxy.uri().scheme_str() != Some("http") {
+        return Err("only a proxy with an http:// URL is supported".into());
+    }
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
+    let Some(uri) = tunnel_to else {
+        return Ok(tcp.call(proxy.uri().clone()).await?);
+    };
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), tcp);
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    let target = format!("{}:{}", uri.host().unwrap_or_default(), port_of(uri));
+    Ok(tunnel.call(target.parse()?).await?)
 }
 
 fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Error {

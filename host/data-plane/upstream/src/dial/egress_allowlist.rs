@@ -122,7 +122,7 @@ impl Allow {
     }
 }
 
-fn port_of(uri: &http::Uri) -> u16 {
+pub(super) fn port_of(uri: &http::Uri) -> u16 {
     let default_port = if uri.scheme_str() == Some("https") {
         443
     } else {
@@ -174,7 +174,7 @@ fn is_private(address: IpAddr) -> bool {
     }
 }
 
-fn is_public(address: IpAddr) -> bool {
+pub(super) fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => {
             let [a, b, c, _] = v4.octets();

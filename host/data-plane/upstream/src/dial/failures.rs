@@ -12,6 +12,10 @@ pub(super) fn request_failed(agent: &Agent, error: &Error) -> Failure {
             let message = format!("agent `{}`: {reason}", agent.name);
             Failure::new(FailureKind::Unreachable, message).hint(reason.hint())
         }
+        Error::Proxy(_) | Error::CaFile(_) => Failure::new(
+            FailureKind::Unreachable,
+            format!("agent `{}`: {error}", agent.name),
+        ),
         error => unreachable(&agent.name, error),
     };
     match error {
@@ -37,7 +41,7 @@ pub(super) fn no_interface(agent: &Agent) -> Failure {
 
 pub(super) fn timed_out(agent: &str) -> Failure {
     Failure::new(FailureKind::TimedOut, format!("`{agent}` timed out"))
-        .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
+        .hint(kgents_ports::RAISE_TIMEOUT)
 }
 
 pub(super) fn no_user_token(agent: &str) -> Failure {

@@ -53,9 +53,13 @@ impl UpstreamClient {
         );
         let authorization = headers.get(header::AUTHORIZATION).cloned();
         let call = async {
-            let request = self
-                .http2_pool
-                .post(&interface.url, pod, &path, headers, body);
+            let request = self.http2_pool.post(
+                &interface.url,
+                (pod, agent.card.call_settings.ca_file.clone()),
+                &path,
+                headers,
+                body,
+            );
             let mut reply = request
                 .await
                 .map_err(|error| request_failed(agent, &error))?;

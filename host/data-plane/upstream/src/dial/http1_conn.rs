@@ -32,6 +32,8 @@ pub(super) struct Http1Connection {
     relay: Arc<WakerRelay>,
     /// Wakes the relay.
     waker: Waker,
+    /// Set if the connection ends at a proxy.
+    pub proxy: Option<Box<hyper_util::client::proxy::matcher::Intercept>>,
 }
 
 impl Http1Connection {
@@ -42,6 +44,7 @@ impl Http1Connection {
         Ok(Self {
             sender,
             connection: Some(connection),
+            proxy: None,
             waker: Waker::from(Arc::clone(&relay)),
             relay,
         })

@@ -34,6 +34,7 @@ struct Origin {
     uri: Uri,
     /// The pod to connect to in place of the host.
     pod: Option<SocketAddr>,
+    ca_file: Option<Arc<str>>,
 }
 
 /// The connections to all agents that speak gRPC.
@@ -72,7 +73,7 @@ impl Http2Pool {
     pub async fn post(
         &self,
         url: &str,
-        pod: Option<SocketAddr>,
+        (pod, ca_file): (Option<SocketAddr>, Option<Arc<str>>),
         path: &str,
         headers: HeaderMap,
         body: Bytes,
@@ -85,7 +86,7 @@ impl Http2Pool {
             Uri::from_parts(parts).ok()
         };
         let uri = with_path("/").ok_or(Error::Path)?;
-        let origin = Origin { uri, pod };
+        let origin = Origin { uri, pod, ca_file };
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = Method::POST;
         *request.version_mut() = Version::HTTP_2;
@@ -127,7 +128,12 @@ impl Http2Pool {
     }
 
     async fn connect(&self, origin: &Origin) -> Result<(SendRequest<Full<Bytes>>, Arc<()>), Error> {
-        let socket = self.connector.connect(&origin.uri, origin.pod).await?;
+        let ca_file = origin.ca_file.as_deref();
+        let socket = self
+            .connector
+            .connect(&origin.uri, origin.pod, ca_file)
+            .await?
+            .socket;
         let (sender, connection) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(CHECK_INTERVAL)

@@ -84,7 +84,7 @@ impl InternalHttpClient {
             roots.map(|roots| (roots, None)),
         )?;
         Ok(Self {
-            pool: Pool::new(connector, allow, PoolLimits::default()),
+            pool: Pool::new(connector.through_proxies(), allow, PoolLimits::default()),
         })
     }
 
@@ -100,6 +100,7 @@ impl InternalHttpClient {
             headers: head.headers,
             body,
             pod: None,
+            ca_file: None,
         };
         self.request(head.uri.to_string(), outgoing, bytes_max)
             .await
@@ -118,6 +119,7 @@ impl InternalHttpClient {
             headers,
             body,
             pod: None,
+            ca_file: None,
         };
         self.request(url, outgoing, bytes_max).await
     }

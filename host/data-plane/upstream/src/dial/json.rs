@@ -5,9 +5,11 @@ use super::credentials::Callee;
 use super::failures::{request_failed, timed_out, user_rejected};
 use super::pool::{Outgoing, Reply};
 use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, redirect};
+use crate::retry_after::retry_after_seconds;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_codecs::upstream::{self, Events, UpstreamRequest};
 use kgents_codecs::{Interface, head};
 use kgents_directory::Agent;
@@ -114,10 +116,17 @@ impl UpstreamClient {
                 let activity = call_context.activity.cloned().unwrap_or_default();
                 return Ok(Answer::Events(events(agent, reply, reader, activity)));
             }
+            let retry_after = retry_after_seconds(status, &reply.headers);
             let body = read_body(reply, ANSWER_BYTES_MAX)
                 .await
                 .map_err(|problem| invalid_response(&agent.name, &problem))?;
-            upstream::answer(&expect, status, content_type, body).map(Answer::Once)
+            let answer = upstream::answer(&expect, status, content_type, body);
+            answer
+                .map(Answer::Once)
+                .map_err(|failure| match retry_after {
+                    Some(seconds) => failure.fact(RETRY_AFTER_FACT, seconds.to_string()),
+                    None => failure,
+                })
         };
         tokio::time::timeout_at(call_context.deadline, call)
             .await
@@ -143,6 +152,7 @@ impl UpstreamClient {
                 headers,
                 body: request.body.clone(),
                 pod,
+                ca_file: agent.card.call_settings.ca_file.clone(),
             })
         };
         let (callee, outgoing) = (Callee::agent(agent, call_context), build().await?);

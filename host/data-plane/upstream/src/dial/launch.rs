@@ -46,6 +46,15 @@ pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), Strin
     Ok((command, values))
 }
 
+/// The contents of the files that a program's variables come from. `None` while one is missing or
+/// empty, as it is for a moment when it is rewritten.
+pub(super) fn file_values(program: &Program) -> Option<Vec<String>> {
+    let files = (program.env.values()).filter(|value| matches!(value, EnvValue::File { .. }));
+    files
+        .map(|file| resolve(file).ok().filter(|text| !text.is_empty()))
+        .collect()
+}
+
 fn resolve(value: &EnvValue) -> Result<String, String> {
     match value {
         EnvValue::Text(text) => from_environment(text),

@@ -1,10 +1,10 @@
 //! Calls MCP servers, with the client that has the callers' credentials.
 
-use super::UpstreamClient;
 use super::backends::Backend;
 use super::credentials::Callee;
 use super::failures::timed_out;
 use super::user_login::LoginServer;
+use super::{UpstreamClient, forwarded_headers};
 use futures_util::stream::StreamExt;
 use http::HeaderMap;
 use kgents_directory::Agent;
@@ -64,6 +64,7 @@ impl UpstreamClient {
         if let Some(principal) = call_context.who {
             keep_one_prefix(&mut ask.client.session, &session(principal, ""));
         }
+        ask.client.headers = forwarded_headers(agent, call_context).collect();
         let is_tool_call = ask.method == "tools/call";
         let refused = move |failure: Failure| without_http_error(failure, is_tool_call);
         let listing = self.servers.of(agent, backend);
@@ -176,6 +177,7 @@ impl UpstreamClient {
             server: &agent.name,
             session: session.unwrap_or_default(),
             is_routed: call_context.is_routed,
+            headers: forwarded_headers(agent, call_context).collect(),
             meta: trace::inject(Object::default(), call_context.trace.headers()),
         };
         let remote = remote.unwrap_or(listing);

@@ -7,6 +7,7 @@ use super::pool::{Error, Outgoing, Pool, Reply};
 use super::redirect;
 use super::token_mask::masked;
 use super::user_login::{LoginServer, UserTokens};
+use crate::retry_after::retry_after_seconds;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
@@ -39,6 +40,7 @@ pub(super) struct ServerClient {
     pub url: String,
     /// The pod to connect to in place of the URL's host.
     pub pod: Option<SocketAddr>,
+    pub ca_file: Option<Arc<str>>,
     pub credentials: Vec<Credentials>,
     /// The chain of callers that all its requests are for, if it has one.
     pub chain: Option<LatestHop>,
@@ -49,7 +51,7 @@ pub(super) struct ServerClient {
 impl ServerClient {
     /// Sends a request to `url`, which is within the server's origin.
     pub async fn send_to(&self, url: String, mut outgoing: Outgoing) -> Result<Sending, Fault> {
-        outgoing.pod = self.pod;
+        (outgoing.pod, outgoing.ca_file) = (self.pod, self.ca_file.clone());
         // A GET only accompanies a request, and says nothing about it.
         let is_post = outgoing.method == Method::POST;
         let hop = self.chain.as_ref().map(LatestHop::get);
@@ -140,6 +142,12 @@ fn received(reply: Reply) -> Result<Sending, Fault> {
             "it redirects to `{to}`; register that URL"
         )));
     }
+    if reply.status == StatusCode::TOO_MANY_REQUESTS {
+        return Err(Fault::rate_limited(retry_after_seconds(
+            reply.status,
+            &reply.headers,
+        )));
+    }
     let (status, headers) = (reply.status, reply.headers.clone());
     let body = stream::unfold(reply, |mut reply| async move {
         let piece = reply.data().await?;
@@ -188,7 +196,7 @@ impl Http for ServerClient {
             method,
             headers,
             body,
-            pod: None,
+            ..Outgoing::default()
         };
         Box::pin(async move { client.send_to(client.url.clone(), outgoing).await })
     }

@@ -22,7 +22,7 @@ impl UpstreamClient {
                 .iter()
                 .map(|backend| backend.replica)
                 .collect::<Vec<_>>(),
-            probe: &|index| Some(self.responds(*backends.get(index)?)),
+            probe: &|index| Some(self.responds(agent, *backends.get(index)?)),
         };
         let read = |index: usize| -> BoxFuture<'_, _> {
             let backend = backends.get(index).copied();

@@ -254,7 +254,7 @@ impl Writer {
             method: Method::POST,
             headers: HeaderMap::from_iter([json]),
             body,
-            pod: None,
+            ..Request::default()
         };
         let Ok(mut reply) = self.client.send_to(self.endpoint.clone(), request).await else {
             return false;

@@ -28,6 +28,7 @@ mod oauth;
 mod pool;
 mod probing;
 mod process_group;
+mod proxy;
 mod redirect;
 mod servers;
 mod service_endpoints;
@@ -37,6 +38,7 @@ mod user_login;
 pub mod variables;
 mod webhook;
 
+pub use connect::trusting_ca_file;
 pub use credentials::{secret, secret_file, stored_header};
 pub use detour::AgentTransport;
 pub use egress_allowlist::{Allow, Rule};
@@ -130,8 +132,8 @@ impl UpstreamClient {
         let allow = Arc::new(allow);
         let connector = |version| connect::connector(Arc::clone(&allow), timeouts.connect, version);
         let (http1, http2) = (
-            connector(HttpVersion::Http1)?,
-            connector(HttpVersion::Http2)?,
+            connector(HttpVersion::Http1)?.through_proxies(),
+            connector(HttpVersion::Http2)?.through_proxies(),
         );
         let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), PoolLimits::default()));
         let credentials = Arc::new(CredentialProvider::new(authority, Arc::clone(&pool)));
@@ -191,12 +193,23 @@ impl UpstreamClient {
             .map_or_else(|| self.servers.offer(agent), |detour| detour.offer(agent))
     }
 
+    /// Stops the program of an MCP server. The next request starts it again.
+    pub async fn stop_program(&self, agent: &Agent) {
+        if let Some(program) = self.servers.program(agent) {
+            program.stop("an operator asked for it").await;
+        }
+    }
+
     /// Installs one of at most two detours. An earlier one is asked first.
     pub fn divert(&self, detour: Arc<dyn AgentTransport>) {
         let _ = self
             .detours
             .iter()
             .any(|slot| slot.set(Arc::clone(&detour)).is_ok());
+    }
+
+    fn timeout_of(&self, agent: &Agent) -> Duration {
+        (agent.card.call_settings.timeout()).unwrap_or(self.timeouts.answer)
     }
 
     fn detour(&self, agent: &Agent) -> Option<&Arc<dyn AgentTransport>> {
@@ -228,6 +241,7 @@ impl UpstreamClient {
             Failure::new(FailureKind::Unreachable, message)
         };
         let mut headers = HeaderMap::with_capacity(HEADERS_CAPACITY);
+        headers.extend(forwarded_headers(agent, call_context));
         headers.insert(header::ACCEPT, media_type(accept));
         for (name, value) in call_context.trace.headers() {
             if let Ok(value) = value.try_into() {
@@ -282,7 +296,7 @@ impl UpstreamClient {
                         .iter()
                         .map(|backend| backend.replica)
                         .collect::<Vec<_>>(),
-                    probe: &|index| Some(self.responds(*backends.get(index)?)),
+                    probe: &|index| Some(self.responds(agent, *backends.get(index)?)),
                 };
                 let send = |index: usize| -> BoxFuture<'_, _> {
                     let backend = backends.get(index).copied();
@@ -506,7 +520,10 @@ impl Upstream for UpstreamClient {
             return detour.read_offer(agent);
         }
         Box::pin(async move {
-            let reading = tokio::time::timeout(self.timeouts.answer, self.read_any_offer(agent));
+            let reading = tokio::time::timeout(
+                self.timeout_of(agent).max(self.timeouts.answer),
+                self.read_any_offer(agent),
+            );
             reading.await.map_err(|_| timed_out(&agent.name))?
         })
     }
@@ -515,6 +532,16 @@ impl Upstream for UpstreamClient {
 /// Whether a URL has something before an `@` in its authority.
 fn has_userinfo(url: &str) -> bool {
     backends::authority_of(url).contains('@')
+}
+
+/// The caller's headers that the agent's card lets through.
+fn forwarded_headers<'a>(
+    agent: &'a Agent,
+    call_context: &CallContext<'a>,
+) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<'a> {
+    let headers = call_context.origin.map_or(&[][..], |origin| origin.headers);
+    let forwarded = agent.card.call_settings.forwarded(headers);
+    forwarded.filter_map(|(name, value)| Some((name.try_into().ok()?, value.try_into().ok()?)))
 }
 
 /// Records the extensions that the response headers list as activated.

@@ -36,6 +36,9 @@ pub(super) struct PendingRequests {
     abandoned: Mutex<AbandonedCalls>,
     listening: Mutex<Vec<mpsc::Sender<Message>>>,
     is_closed: AtomicBool,
+    /// When the first request since the server's last message was sent.
+    silent_since: Mutex<Option<Instant>>,
+    has_answered: AtomicBool,
 }
 
 struct Waiter {
@@ -44,6 +47,8 @@ struct Waiter {
     call: Option<Call>,
     /// The caller's progress token. The server sees the request id instead.
     token: Option<Raw>,
+    /// A subscription has no end to wait for.
+    is_subscription: bool,
 }
 
 /// A request in flight. Dropping it sends `notifications/cancelled` to the server.
@@ -66,6 +71,21 @@ impl Drop for PendingRequest {
 }
 
 impl PendingRequests {
+    /// How long the server has sent nothing, although it was sent a request.
+    pub fn silence(&self) -> Option<std::time::Duration> {
+        self.silent_since.lock().map(|since| since.elapsed())
+    }
+
+    /// Whether the server has ever sent a message.
+    pub fn has_answered(&self) -> bool {
+        self.has_answered.load(Ordering::Relaxed)
+    }
+
+    /// Whether a request waits for its response.
+    pub fn is_busy(&self) -> bool {
+        self.waiting.lock().values().any(|one| !one.is_subscription)
+    }
+
     /// Whether the server has gone.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::SeqCst)
@@ -106,6 +126,7 @@ impl PendingRequests {
             return None;
         }
         let at = Instant::now();
+        self.silent_since.lock().get_or_insert(at);
         let call = caller.map(|caller| Call { caller, at });
         waiting.insert(
             id.as_str().to_owned(),
@@ -113,6 +134,7 @@ impl PendingRequests {
                 sender,
                 call,
                 token,
+                is_subscription: memchr::memmem::find(&body, b"\"subscriptions/listen\"").is_some(),
             },
         );
         let pending = Arc::clone(self);
@@ -142,6 +164,8 @@ impl PendingRequests {
 
     /// Routes a message from the server to its recipient.
     pub fn take(&self, message: Message, lines: &mpsc::Sender<Bytes>) {
+        *self.silent_since.lock() = None;
+        self.has_answered.store(true, Ordering::Relaxed);
         match message {
             Message::Response {
                 id: Some(id),

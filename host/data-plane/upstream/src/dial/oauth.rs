@@ -134,6 +134,7 @@ impl TokenCache {
             headers,
             body: form.into(),
             pod: None,
+            ca_file: None,
         };
         let failed = |why: &dyn std::fmt::Display| {
             // The URL and the details go to the log only, not to callers.

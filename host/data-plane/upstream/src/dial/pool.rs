@@ -16,6 +16,7 @@ use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
+use hyper_util::client::proxy::matcher::Intercept;
 use parking_lot::{Mutex, RwLock};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,6 +67,12 @@ pub(super) enum Error {
     /// The connection could not be established.
     #[error("cannot connect")]
     Connect(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The proxy cannot be reached, or refused the tunnel.
+    #[error("cannot connect through the proxy that `HTTPS_PROXY` or `HTTP_PROXY` names: {0}")]
+    Proxy(Box<dyn std::error::Error + Send + Sync>),
+    /// The agent's `caFile` is unusable.
+    #[error("cannot use its `caFile`: {0}")]
+    CaFile(std::io::Error),
     /// The connection closed, or the response is not HTTP.
     #[error("the connection was lost")]
     Broken(#[source] hyper::Error),
@@ -77,6 +84,7 @@ struct Origin {
     uri: Uri,
     /// The pod to connect to in place of the URL's host.
     pod: Option<SocketAddr>,
+    ca_file: Option<Arc<str>>,
     host: HeaderValue,
     limits: PoolLimits,
     /// A stack: the most recently used connection is reused first.
@@ -99,6 +107,8 @@ pub(super) struct Outgoing {
     pub body: Bytes,
     /// The pod to connect to in place of the URL's host.
     pub pod: Option<SocketAddr>,
+    /// The CAs to trust in place of the system's.
+    pub ca_file: Option<Arc<str>>,
 }
 
 /// Idle connections by origin.
@@ -111,7 +121,7 @@ pub(super) struct Pool {
     sweeping: AtomicBool,
 }
 
-/// Keyed by the URL text before the path, followed by the pod if there is one.
+/// Keyed by the URL text before the path, followed by the pod and the CA file if there are any.
 #[derive(Default)]
 struct Origins(RwLock<HashMap<Box<str>, Arc<Origin>>>);
 
@@ -131,7 +141,7 @@ impl Pool {
     /// only if a pooled connection was closed before anything was sent.
     pub async fn send_pooled(&self, url: String, outgoing: Outgoing) -> Result<Reply, Error> {
         self.start_sweeping();
-        let (origin, path) = self.origin(&url, outgoing.pod)?;
+        let (origin, path) = self.origin(&url, outgoing.pod, outgoing.ca_file.as_ref())?;
         let mut request = request(&origin, target(url, path).ok_or(Error::Path)?, outgoing);
         loop {
             let (mut connection, is_new) = match origin.take() {
@@ -139,6 +149,10 @@ impl Pool {
                 // The future is boxed, so that it does not enlarge that of every call.
                 None => (Box::new(Box::pin(self.connect(&origin)).await?), true),
             };
+            if connection.proxy.is_some() || request.uri().scheme().is_some() {
+                address_to(connection.proxy.as_deref(), &origin, &mut request)
+                    .ok_or(Error::Path)?;
+            }
             match connection.round_trip(request).await {
                 Ok(response) => return Ok(Reply::new(response, connection, origin)),
                 Err(SendError {
@@ -153,14 +167,21 @@ impl Pool {
     /// Opens a connection and keeps it for the next request.
     pub async fn open(&self, url: &str) -> Result<(), Error> {
         self.start_sweeping();
-        let (origin, _) = self.origin(url, None)?;
+        let (origin, _) = self.origin(url, None, None)?;
         origin.return_to_pool(Box::new(self.connect(&origin).await?));
         Ok(())
     }
 
     async fn connect(&self, origin: &Origin) -> Result<Http1Connection, Error> {
-        let socket = self.connector.connect(&origin.uri, origin.pod).await?;
-        Http1Connection::open(socket).await.map_err(Error::Broken)
+        let ca_file = origin.ca_file.as_deref();
+        let connected = self
+            .connector
+            .connect(&origin.uri, origin.pod, ca_file)
+            .await?;
+        let opening = Http1Connection::open(connected.socket);
+        let mut connection = opening.await.map_err(Error::Broken)?;
+        connection.proxy = connected.proxy.map(Box::new);
+        Ok(connection)
     }
 
     /// The origin of a URL, and where in it the path begins.
@@ -168,17 +189,21 @@ impl Pool {
         &self,
         url: &str,
         pod: Option<SocketAddr>,
+        ca_file: Option<&Arc<str>>,
     ) -> Result<(Arc<Origin>, usize), EgressError> {
         let path = authority_range(url).end;
         let key = url.get(..path).unwrap_or(url);
         let key_with_pod = pod.map(|pod| format!("{key}/{pod}"));
         let key = key_with_pod.as_deref().unwrap_or(key);
+        let key_with_ca = ca_file.map(|file| format!("{key}#{file}"));
+        let key = key_with_ca.as_deref().unwrap_or(key);
         if let Some(origin) = self.origins.0.read().get(key) {
             return Ok((Arc::clone(origin), path));
         }
         self.allow.check_url(url)?;
-        let origin =
+        let mut origin =
             Origin::of(url, pod, self.limits).ok_or_else(|| EgressError::Url(url.to_owned()))?;
+        origin.ca_file = ca_file.cloned();
         let mut origins = self.origins.0.write();
         let origin = origins
             .entry(key.into())
@@ -247,6 +272,7 @@ impl Origin {
         }
         Some(Self {
             pod,
+            ca_file: None,
             host: HeaderValue::try_from(host).ok()?,
             uri: Uri::builder()
                 .scheme(scheme.clone())
@@ -312,6 +338,21 @@ fn request(origin: &Origin, target: Uri, outgoing: Outgoing) -> FullRequest {
     let host = request.headers_mut().entry(header::HOST);
     host.or_insert_with(|| origin.host.clone());
     request
+}
+
+/// Gives a request the form that its connection needs: an absolute URL and the proxy's credentials
+/// for a proxy (RFC 9112 §3.2.2), and neither for an origin.
+fn address_to(proxy: Option<&Intercept>, origin: &Origin, request: &mut FullRequest) -> Option<()> {
+    let mut parts = proxy.map_or_else(Default::default, |_| origin.uri.clone().into_parts());
+    parts.path_and_query = request.uri().path_and_query().cloned();
+    *request.uri_mut() = Uri::from_parts(parts).ok()?;
+    match proxy.and_then(Intercept::basic_auth) {
+        Some(credentials) => request
+            .headers_mut()
+            .insert(header::PROXY_AUTHORIZATION, credentials.clone()),
+        None => request.headers_mut().remove(header::PROXY_AUTHORIZATION),
+    };
+    Some(())
 }
 
 /// A response whose body is unread. Reading it to the end returns the connection to the pool;
@@ -502,7 +543,7 @@ mod tests {
         }
 
         fn idle(&self, url: &str) -> usize {
-            let (origin, _) = self.origin(url, None).unwrap();
+            let (origin, _) = self.origin(url, None, None).unwrap();
             origin.idle.lock().len()
         }
     }
@@ -583,7 +624,7 @@ mod tests {
         let pool = pool(PoolLimits::default());
         assert_eq!(pool.read(&server.url).await, "hi");
         server.hang_up.notify_one();
-        let (origin, _) = pool.origin(&server.url, None).unwrap();
+        let (origin, _) = pool.origin(&server.url, None, None).unwrap();
         until(|| {
             origin
                 .idle

@@ -29,6 +29,12 @@ impl Probe for UpstreamClient {
         Box::pin(async move {
             let backends = self.backends(agent, None);
             if let Some(backend) = backends.first().filter(|_| agent.card.program.is_some()) {
+                if let Some(program) = self.servers.program(agent) {
+                    program.stop_if_hung(self.timeout_of(agent)).await;
+                    program
+                        .stop_if_secrets_changed(self.timeout_of(agent))
+                        .await;
+                }
                 let (timeout, started) = (self.timeouts.probe, Instant::now());
                 let ping = self.is_responsive(agent, *backend);
                 return match tokio::time::timeout(timeout, ping).await {
@@ -42,7 +48,9 @@ impl Probe for UpstreamClient {
             if status.is_some_and(|status| status.tools.is_none() && status.error.is_some()) {
                 return Outcome::Unreachable;
             }
-            let probes = backends.iter().map(|backend| self.probe_backend(*backend));
+            let probes = backends
+                .iter()
+                .map(|backend| self.probe_backend(agent, *backend));
             let mut probes: FuturesUnordered<_> = probes.collect();
             let mut outcome = Outcome::Unreachable;
             while !matches!(outcome, Outcome::Answered(_))
@@ -71,8 +79,8 @@ impl UpstreamClient {
     }
 
     /// Whether one replica passes a probe.
-    pub(super) fn responds(&self, backend: Backend<'_>) -> BoxFuture<'static, bool> {
-        let probing = self.probe_backend(backend);
+    pub(super) fn responds(&self, agent: &Agent, backend: Backend<'_>) -> BoxFuture<'static, bool> {
+        let probing = self.probe_backend(agent, backend);
         Box::pin(async move { matches!(probing.await, Outcome::Answered(_)) })
     }
 
@@ -82,18 +90,23 @@ impl UpstreamClient {
             return Outcome::Unreachable;
         };
         let url = format!("{scheme}://{authority}/.well-known/agent-card.json");
-        self.probe_url(url, None, Binding::JsonRpc).await
+        self.probe_url(url, (None, None), Binding::JsonRpc).await
     }
 
-    fn probe_backend(&self, backend: Backend<'_>) -> BoxFuture<'static, Outcome> {
+    fn probe_backend(&self, agent: &Agent, backend: Backend<'_>) -> BoxFuture<'static, Outcome> {
         let interface = backend.interface;
-        self.probe_url(interface.url.clone(), backend.pod, interface.binding)
+        let ca_file = agent.card.call_settings.ca_file.clone();
+        self.probe_url(
+            interface.url.clone(),
+            (backend.pod, ca_file),
+            interface.binding,
+        )
     }
 
     fn probe_url(
         &self,
         url: String,
-        pod: Option<SocketAddr>,
+        (pod, ca_file): (Option<SocketAddr>, Option<Arc<str>>),
         binding: Binding,
     ) -> BoxFuture<'static, Outcome> {
         let (pool, http2_pool) = (Arc::clone(&self.pool), Arc::clone(&self.http2_pool));
@@ -105,11 +118,19 @@ impl UpstreamClient {
                 let headers = [(header::CONTENT_TYPE, content), (header::TE, trailers)];
                 let empty_message = grpc::frame(&[]).unwrap_or_default();
                 let headers = HeaderMap::from_iter(headers);
-                let reply = http2_pool.post(&url, pod, GRPC_HEALTH, headers, empty_message);
+                let reply =
+                    http2_pool.post(&url, (pod, ca_file), GRPC_HEALTH, headers, empty_message);
                 return Some(reply.await.ok()?.response.status());
             }
             let reply = pool
-                .send_pooled(url, Outgoing { pod, ..get() })
+                .send_pooled(
+                    url,
+                    Outgoing {
+                        pod,
+                        ca_file,
+                        ..get()
+                    },
+                )
                 .await
                 .ok()?;
             let status = reply.status;

@@ -59,6 +59,8 @@ struct ServerState {
     /// Without `output`.
     status: ServerStatus,
     output: Arc<LastOutput>,
+    /// The transport to its process, if the mesh runs one.
+    program: Option<StdioTransport>,
 }
 
 /// The client of one replica, with its sessions there.
@@ -83,6 +85,7 @@ struct ServerTarget {
     /// How the mesh starts it, if it does.
     program: Option<Program>,
     login: Option<Arc<LoginServer>>,
+    ca_file: Option<Arc<str>>,
 }
 
 impl Servers {
@@ -123,6 +126,7 @@ impl Servers {
             listed: watch::Sender::default(),
             status: ServerStatus::default(),
             output: Arc::default(),
+            program: None,
         };
         let mut known = self.known.lock();
         let server = known.entry(agent.name.clone()).or_insert_with(new);
@@ -151,10 +155,17 @@ impl Servers {
         server
             .replicas
             .retain(|replica| replica.used.elapsed() < CLIENT_UNUSED);
+        server.program = target.program.clone().map(|program| {
+            let (started, output) = (server.started.clone(), Arc::clone(&server.output));
+            StdioTransport::new(target.name.clone(), program, started, output)
+        });
         let mut replica = ReplicaClient {
             url: url.clone(),
             pod,
-            remote: self.connect(target.clone(), pod, &server.started, &server.output),
+            remote: match server.program.clone() {
+                Some(program) => Remote::new(Arc::new(program)),
+                None => self.over_http(target.clone(), pod, None),
+            },
             chains: ChainClients::default(),
             used,
         };
@@ -171,8 +182,9 @@ impl Servers {
             credentials: Vec::new(),
             program: None,
             login: None,
+            ca_file: None,
         };
-        let remote = self.connect(target, None, &watch::Sender::default(), &Arc::default());
+        let remote = self.over_http(target, None, None);
         let offer = Offer::read(&remote).await;
         Ok(offer.map_err(|fault| failed(url, fault))?.card(url))
     }
@@ -205,19 +217,9 @@ impl Servers {
         join_all(closing).await;
     }
 
-    fn connect(
-        &self,
-        target: ServerTarget,
-        pod: Option<SocketAddr>,
-        started: &watch::Sender<()>,
-        output: &Arc<LastOutput>,
-    ) -> Remote {
-        if let Some(program) = target.program {
-            let wire =
-                StdioTransport::new(target.name, program, started.clone(), Arc::clone(output));
-            return Remote::new(Arc::new(wire));
-        }
-        self.over_http(target, pod, None)
+    /// The transport to a server's process, once the server has been called.
+    pub fn program(&self, agent: &Agent) -> Option<StdioTransport> {
+        self.known.lock().get(&agent.name)?.program.clone()
     }
 
     /// `chain` has the key and the callers of the only chain that the client serves.
@@ -242,6 +244,7 @@ impl Servers {
             name: target.name,
             url: target.url,
             pod,
+            ca_file: target.ca_file,
             credentials: target.credentials,
             chain,
             login: target.login.zip(self.user_tokens.clone()),
@@ -261,6 +264,7 @@ fn target_of(agent: &Agent) -> ServerTarget {
         credentials: agent.card.credentials.clone(),
         program: agent.card.program.clone(),
         login: LoginServer::of(agent).map(Arc::new),
+        ca_file: agent.card.call_settings.ca_file.clone(),
     }
 }
 

@@ -49,6 +49,7 @@ impl WebhookClient {
             headers: headers(target).map_err(|_| DeliveryError::Refused)?,
             body: event.as_bytes().clone(),
             pod: None,
+            ca_file: None,
         };
         let request = self.pool.send_pooled(target.url.clone(), outgoing);
         let reply = match tokio::time::timeout(TIMEOUT, request).await {
