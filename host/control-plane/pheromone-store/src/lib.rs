@@ -5,6 +5,7 @@
 mod declared;
 mod record;
 mod rows;
+mod steering;
 mod views;
 
 pub use declared::{Declared, DeclaredBy};
@@ -46,7 +47,7 @@ pub struct ActivePheromone {
     pub intensity: f64,
     /// Milliseconds since the Unix epoch.
     pub emitted_at_ms: u64,
-    /// The chain of reflexes that caused it.
+    /// The chain of reflexes that caused it, with the callers that it steers.
     pub reflexes: Lineage,
 }
 
@@ -64,6 +65,8 @@ pub struct Pheromones {
     history: Option<History>,
     /// The declared pheromones, each with its source and row number.
     declared: Mutex<Vec<(DeclaredBy, Declared, u64)>>,
+    /// Notified of each new row.
+    added: tokio::sync::Notify,
 }
 
 impl Pheromones {
@@ -88,6 +91,7 @@ impl Pheromones {
             is_failing: AtomicBool::new(false),
             history: None,
             declared: Mutex::default(),
+            added: tokio::sync::Notify::new(),
         })
     }
 
@@ -115,10 +119,8 @@ impl Pheromones {
         now_ms: u64,
     ) -> Result<Payload, Failure> {
         let signal = self.accept(source, draft, now_ms)?;
-        let row = Row {
-            origin,
-            ..Row::new(&signal, draft.payload.clone(), reflexes)
-        };
+        let mut row = Row::new(&signal, draft.payload.clone(), reflexes);
+        row.origin = origin;
         let _write_guard = self.emitting.lock();
         let (expired, count, number) = {
             let rows = self.rows.read();
@@ -152,6 +154,7 @@ impl Pheromones {
         rows.next = number.saturating_add(1);
         rows.remove(&expired);
         rows.push(number, row);
+        self.added.notify_one();
         Ok(payload)
     }
 
@@ -294,7 +297,7 @@ impl Pheromones {
             target: row.target.clone(),
             intensity,
             emitted_at_ms: row.emitted_at_ms,
-            reflexes: row.reflexes.clone(),
+            reflexes: row.reflexes.clone().steering(row.audience().clone()),
         };
         Ok(sensed.map(active).collect())
     }

@@ -2,6 +2,7 @@
 
 use crate::record::PheromoneRecord;
 use kgents_engine::deciders::pheromone::Pheromone;
+use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_types::Payload;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,9 @@ pub(super) struct Row {
     /// `None` if the mesh emitted it, or an earlier release stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+    /// `None` if an earlier release stored it.
+    #[serde(default)]
+    audience: Option<Audience>,
 }
 
 /// The request that emitted a pheromone, by which an erasure finds it.
@@ -92,9 +96,16 @@ impl Row {
             target: signal.target.clone(),
             ttl_ms: signal.ttl_ms,
             payload,
+            audience: Some(reflexes.audience().clone()),
             reflexes,
             origin: None,
         }
+    }
+
+    /// The callers that it steers.
+    pub fn audience(&self) -> &Audience {
+        static NOBODY: Audience = Audience::NOBODY;
+        self.audience.as_ref().unwrap_or(&NOBODY)
     }
 
     pub fn to_record((number, row): &(u64, Self)) -> PheromoneRecord {

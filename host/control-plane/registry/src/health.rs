@@ -1,6 +1,11 @@
 //! The health prober: probes each agent's interface and lets the decider classify the results.
 //! Any response below 500 counts as reachable; its content is ignored. A reflex can override an
-//! agent's health for a limited time.
+//! agent's health for a limited time. `calls` adds the outcomes of calls, which `outcomes` stores.
+
+mod calls;
+mod outcomes;
+
+pub use calls::CallOutcome;
 
 use crate::Registry;
 use futures_util::StreamExt;
@@ -8,9 +13,10 @@ use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::health::{Limits, Outcome, Probe as Judged, Status as Verdict};
 use kgents_ports::clock::Clock;
 use kgents_ports::lineage::Lineage;
+use kgents_ports::steering::Steering;
 use kgents_upstream::Probe;
 use parking_lot::Mutex;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -40,6 +46,10 @@ pub struct Health {
     listener: OnceLock<Listener>,
     changed: Notify,
     changes: AtomicU64,
+    steering: Arc<Steering>,
+    /// The decider's reports that calls fail, by [`Agent::number`]. Not in `known`, which is locked
+    /// while a remote decider is asked.
+    failing: Mutex<HashMap<u64, String>>,
 }
 
 /// A callback for health changes. It must not block or call back into [`Health`].
@@ -77,12 +87,15 @@ pub struct Mark {
 
 #[derive(Default)]
 struct AgentHealth {
-    /// The revision of the probed card. A new revision resets the probe results.
+    /// The revision of the probed card. A new revision resets the probes and calls.
     revision: u64,
     probes: VecDeque<Judged>,
     /// The decider's status and explanation for the probe results.
     verdict: Option<(Status, String)>,
     mark: Option<Mark>,
+    outcomes: outcomes::Outcomes,
+    /// Replaces `verdict`, because of the calls.
+    assessed: Option<(Status, String)>,
 }
 
 impl Health {
@@ -104,7 +117,20 @@ impl Health {
             listener: OnceLock::new(),
             changed: Notify::new(),
             changes: AtomicU64::new(0),
+            steering: Arc::default(),
+            failing: Mutex::default(),
         }
+    }
+
+    /// Publishes the decider's ejections in `steering`.
+    #[must_use]
+    pub fn with_steering(self, steering: Arc<Steering>) -> Self {
+        Self { steering, ..self }
+    }
+
+    /// Where the decider's ejections are published.
+    pub fn steering(&self) -> &Steering {
+        &self.steering
     }
 
     /// Sets the listener for health changes. Only the first call has an effect.
@@ -112,9 +138,9 @@ impl Health {
         let _ = self.listener.set(listener);
     }
 
-    /// Returns the total number of health changes.
+    /// Returns the total number of health changes and pauses.
     pub fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Relaxed)
+        self.changes.load(Ordering::Relaxed) + self.registry.pause_changes()
     }
 
     /// How often each agent is probed.
@@ -127,10 +153,20 @@ impl Health {
         let known = self.known.lock();
         // The stored state may belong to the agent's previous card.
         let state = known.get(&agent.name).map(|known| known.state(agent));
-        let state = state.filter(|(status, _)| *status == agent.status());
+        let state = state.filter(|(status, _)| *status == agent.health());
         state
             .unwrap_or_else(|| AgentHealth::default().state(agent))
             .1
+    }
+
+    /// An agent's health as operators see it, with the reason. Calls that fail make it degraded, even
+    /// if they are those of one caller and so leave its status for routing unchanged.
+    pub fn shown(&self, agent: &Agent) -> (Status, String) {
+        let failing = self.failing.lock().get(&agent.number()).cloned();
+        match failing.filter(|_| agent.health() != Status::Failed) {
+            Some(reason) => (Status::Degraded, reason),
+            None => (agent.health(), self.reason(agent)),
+        }
     }
 
     /// Overrides an agent's health temporarily. `is_allowed` is checked under the lock, so that a
@@ -155,8 +191,11 @@ impl Health {
     /// Sets the health of an agent of another cluster, which is not probed from here.
     pub fn report(&self, agent: &Agent, status: Status, reason: String) {
         let mut known = self.known.lock();
-        let health = known.entry(agent.name.clone()).or_default();
-        health.verdict = Some((status, reason));
+        let health = AgentHealth::of(&mut known, agent);
+        let before = health.verdict.replace((status, reason));
+        if before.is_none_or(|(was, _)| was != status) {
+            self.assess(agent, health);
+        }
         let change = self.update_status(agent, health, Lineage::default());
         drop(known);
         self.notify(change);
@@ -207,6 +246,18 @@ impl Health {
         self.known
             .lock()
             .retain(|name, _| directory.agent(name).is_some());
+        self.steering.update(|table| {
+            let count = table.ejections.len();
+            table
+                .ejections
+                .retain(|name, _| directory.agent(name).is_some());
+            table.ejections.len() != count
+        });
+        let numbers: HashSet<u64> = directory.agents().map(|agent| agent.number()).collect();
+        (self.failing.lock()).retain(|number, _| numbers.contains(number));
+        // No probe reviews the calls of another cluster's agents as they age.
+        let remote = directory.agents().filter(|agent| agent.is_remote());
+        remote.for_each(|agent| self.review(agent));
         let names: Vec<String> = directory
             .agents()
             .filter(|agent| !agent.is_builtin() && !agent.is_remote())
@@ -240,15 +291,7 @@ impl Health {
         }
         let now = self.clock.now_ms();
         let mut all = self.known.lock();
-        let known = all.entry(agent.name.clone()).or_default();
-        if known.revision != agent.revision {
-            // A mark applies to the agent, so it survives a card change.
-            *known = AgentHealth {
-                revision: agent.revision,
-                mark: known.mark.take(),
-                ..AgentHealth::default()
-            };
-        }
+        let known = AgentHealth::of(&mut all, agent);
         // After the clock is set back, earlier probes must not count as the newest.
         for probe in &mut known.probes {
             probe.at_ms = probe.at_ms.min(now);
@@ -276,13 +319,8 @@ impl Health {
                 return false;
             }
         };
-        let status = match verdict.status {
-            Verdict::Unknown => Status::Unknown,
-            Verdict::Healthy => Status::Healthy,
-            Verdict::Degraded => Status::Degraded,
-            Verdict::Failed => Status::Failed,
-        };
-        known.verdict = Some((status, verdict.reason));
+        known.verdict = Some((from_wit(verdict.status), verdict.reason));
+        self.assess(agent, known);
         let change = self.update_status(agent, known, Lineage::default());
         drop(all);
         self.notify(change)
@@ -296,7 +334,7 @@ impl Health {
         reflexes: Lineage,
     ) -> Option<Change> {
         let (status, reason) = known.state(agent);
-        let was = agent.status();
+        let was = agent.health();
         agent.set_status(status).then(|| Change {
             agent: agent.name.clone(),
             was,
@@ -331,13 +369,36 @@ fn probe_offset(index: usize, count: usize, every: Duration) -> Duration {
     every.mul_f64((index / GROUP_SIZE) as f64 / groups as f64)
 }
 
+const fn from_wit(status: Verdict) -> Status {
+    match status {
+        Verdict::Unknown => Status::Unknown,
+        Verdict::Healthy => Status::Healthy,
+        Verdict::Degraded => Status::Degraded,
+        Verdict::Failed => Status::Failed,
+    }
+}
+
 impl AgentHealth {
+    /// Returns the entry for the agent's current card.
+    fn of<'a>(all: &'a mut HashMap<String, Self>, agent: &Agent) -> &'a mut Self {
+        let known = all.entry(agent.name.clone()).or_default();
+        if known.revision != agent.revision {
+            // A mark applies to the agent, so it survives a card change.
+            *known = Self {
+                revision: agent.revision,
+                mark: known.mark.take(),
+                ..Self::default()
+            };
+        }
+        known
+    }
+
     /// Returns the agent's status and the reason for it.
     fn state(&self, agent: &Agent) -> (Status, String) {
         if let Some(mark) = &self.mark {
             return (mark.status, mark.reason.clone());
         }
-        match &self.verdict {
+        match self.assessed.as_ref().or(self.verdict.as_ref()) {
             Some(verdict) => verdict.clone(),
             None if agent.is_builtin() => (Status::Healthy, "part of the mesh".to_owned()),
             None => (Status::Unknown, "not probed yet".to_owned()),

@@ -20,6 +20,7 @@ mod encode;
 pub mod endpoint;
 pub mod health;
 pub mod metrics;
+mod pauses;
 pub mod registrar;
 mod remote;
 pub mod trust;
@@ -77,6 +78,7 @@ pub struct Registry {
     listeners: Mutex<Vec<Listener>>,
     /// URLs of cards that mesh.yaml lists.
     listed: Mutex<Vec<String>>,
+    pauses: Mutex<pauses::Pauses>,
 }
 
 /// A callback for directory changes. It must not block or change the registry.
@@ -150,6 +152,7 @@ impl Registry {
             waiting,
             listeners: Mutex::default(),
             listed: Mutex::default(),
+            pauses: Mutex::default(),
         })
     }
 
@@ -164,7 +167,10 @@ impl Registry {
     }
 
     fn replace(&self, directory: Directory) {
+        let pauses = self.pauses.lock();
+        pauses.apply(&directory);
         self.directory.store(Arc::new(directory));
+        drop(pauses);
         for listener in self.listeners.lock().iter() {
             listener();
         }

@@ -48,7 +48,7 @@ impl Registry {
                 revision,
                 &self.cluster,
             );
-            agent.set_status(old.status());
+            agent.set_status(old.health());
             Arc::new(agent)
         };
         if self.rebuild_agents(&changed, rebuild) {

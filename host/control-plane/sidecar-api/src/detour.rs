@@ -79,7 +79,7 @@ impl AgentTransport for ToSidecars {
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         Box::pin(async move {
             let (certificates, to) = self.route(agent)?;
-            let delivery = Delivery::new(&agent.name, operation, context).with_chain(
+            let delivery = Delivery::new(agent, operation, context).with_chain(
                 &certificates.peers,
                 &to,
                 context,

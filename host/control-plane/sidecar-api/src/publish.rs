@@ -43,6 +43,8 @@ pub(crate) struct Snapshot {
     pub namespaces: Arc<BTreeMap<String, Vec<Arc<str>>>>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
     pub unhealthy: Arc<BTreeMap<String, Status>>,
+    pub paused: Arc<Vec<String>>,
+    pub steering: Arc<kgents_ports::steering::Table>,
     /// By namespace. The mesh folder's policies have the empty key.
     pub policies: Arc<BTreeMap<String, Arc<PolicySet>>>,
     /// Evaluates exactly `policies`.
@@ -82,6 +84,7 @@ pub(crate) struct Published {
     policies: Option<u64>,
     versions: Versions,
     health: Option<(u64, u64)>,
+    steering: u64,
     overrides: Option<Arc<Overrides>>,
 }
 
@@ -157,10 +160,18 @@ impl Published {
             let unhealthy = directory.agents().filter(is_unhealthy);
             let unhealthy = unhealthy.map(|agent| (agent.name.clone(), agent.status()));
             let unhealthy: BTreeMap<String, Status> = unhealthy.collect();
-            if *self.next.unhealthy != unhealthy {
-                self.next.unhealthy = Arc::new(unhealthy);
+            let paused = directory.agents().filter(|agent| agent.is_paused());
+            let paused: Vec<String> = paused.map(|agent| agent.name.clone()).collect();
+            if *self.next.unhealthy != unhealthy || *self.next.paused != paused {
+                (self.next.unhealthy, self.next.paused) = (Arc::new(unhealthy), Arc::new(paused));
                 self.next.number += 1;
             }
+        }
+        let steering = services.health.steering();
+        let changes = steering.changes();
+        if std::mem::replace(&mut self.steering, changes) != changes {
+            self.next.steering = Arc::new(steering.table());
+            self.next.number += 1;
         }
         if !self.versions.have_agents_changed(&directory, offers) {
             return;

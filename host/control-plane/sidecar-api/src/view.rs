@@ -149,6 +149,14 @@ impl View {
                 .filter(|item| self.has_agent(item.0));
             let unhealthy = json(&unhealthy.collect::<BTreeMap<_, _>>());
             self.publisher.set(items::HEALTH, Some(unhealthy));
+            let paused = current.paused.iter().filter(|name| self.has_agent(name));
+            let paused = json(&paused.collect::<Vec<_>>());
+            self.publisher.set(items::PAUSED, Some(paused));
+        }
+        if is_new || !Arc::ptr_eq(&before.steering, &current.steering) {
+            let own =
+                (current.steering).for_caller(self.principal.svid(), |name| self.has_agent(name));
+            self.publisher.set(items::STEERING, Some(json(&own)));
         }
         if is_new || !Arc::ptr_eq(&before.limits, &current.limits) {
             let limits = current

@@ -3,6 +3,10 @@
 use kgents_types::{Failure, FailureKind};
 use std::panic::Location;
 
+/// The hint of a call that an agent did not answer in time.
+pub const RAISE_TIMEOUT: &str =
+    "if it needs longer, raise the `timeout` in its card, or `upstreams.timeout` in mesh.yaml";
+
 /// The failure for a state that the code should never reach. Logs the caller's location, so call
 /// it only once that state is reached. Write `|| bug()`: passed by name, it logs a place in `core`.
 #[track_caller]

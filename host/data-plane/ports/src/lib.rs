@@ -10,6 +10,7 @@
 mod accounts;
 pub mod activity;
 pub mod affinity;
+pub mod audience;
 pub mod boxed;
 pub mod clock;
 pub mod delegation;
@@ -25,13 +26,14 @@ pub mod principal;
 pub mod resilience;
 mod router;
 pub mod spans;
+pub mod steering;
 pub mod successor;
 pub mod task_page;
 pub mod trace;
 mod upstream;
 
 pub use accounts::{Accounts, Available, Balance};
-pub use failures::{blocking, bug, stopping};
+pub use failures::{RAISE_TIMEOUT, blocking, bug, stopping};
 pub use interceptor::{
     Canary, Ending, InterceptedCall, Interceptor, LimitedCall, ResponseOutcome, ResponseRules,
     RouteOverride, RuleDenial, Throttled, Verdict,

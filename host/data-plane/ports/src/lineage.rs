@@ -1,6 +1,7 @@
 //! The chain of reflexes that caused a pheromone, message or health change. It travels with
 //! each effect, so that reflexes that trigger each other in a cycle are detected.
 
+use crate::audience::Audience;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -9,10 +10,10 @@ use std::fmt;
 pub const HOPS_MAX: usize = 16;
 
 /// The names of the reflexes that caused an effect, oldest first, at most [`HOPS_MAX`]. Empty if
-/// a caller caused it.
+/// a caller caused it. It also carries the [`Audience`] of the first cause, which is not serialized.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Lineage(Vec<String>);
+pub struct Lineage(Vec<String>, #[serde(skip)] Audience);
 
 /// A cycle of reflexes that trigger each other.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +23,26 @@ impl Lineage {
     /// Whether no reflex led to it.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The callers whose routes its effects may steer.
+    pub const fn audience(&self) -> &Audience {
+        &self.1
+    }
+
+    /// The same lineage, for effects that may steer only `audience`.
+    #[must_use]
+    pub fn steering(self, audience: Audience) -> Self {
+        Self(self.0, audience)
+    }
+
+    /// The lineage of the reactions to a request of `caller`, which may be a reflex with this lineage.
+    #[must_use]
+    pub fn of_request(&self, caller: &str) -> Self {
+        match self.is_empty() {
+            true => Self(Vec::new(), Audience::only(caller)),
+            false => self.clone(),
+        }
     }
 
     /// The reflex that directly caused the effect.
@@ -48,7 +69,7 @@ impl Lineage {
             names.drain(..=names.len() - HOPS_MAX);
         }
         names.push(reflex.to_owned());
-        Ok(Self(names))
+        Ok(Self(names, self.1.clone()))
     }
 
     fn contains(&self, reflex: &str) -> bool {
@@ -109,7 +130,12 @@ mod tests {
 
     #[test]
     fn the_lineage_that_contains_the_reflex_is_preferred() {
-        let of = |names: &[&str]| Lineage(names.iter().map(|n| (*n).to_owned()).collect());
+        let of = |names: &[&str]| {
+            Lineage(
+                names.iter().map(|n| (*n).to_owned()).collect(),
+                Audience::Everyone,
+            )
+        };
         let all = [of(&["x", "y", "z"]), of(&["a"]), of(&[])];
         assert_eq!(Lineage::longest_through(all.iter(), "a"), of(&["a"]));
         assert_eq!(

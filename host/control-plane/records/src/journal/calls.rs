@@ -74,6 +74,7 @@ impl Journal {
         standby: Option<Origin>,
     ) -> Result<LogPosition, Failure> {
         let _span = tracing::debug_span!("audit.append", record = "outcome").entered();
+        self.steering.note(&event);
         let at_ms = self.clock.now_ms();
         let mut state = self.state.lock();
         if state.handover.is_some() {

@@ -96,6 +96,8 @@ pub struct Journal {
     /// Held during a checkpoint, so that an older one cannot overwrite a newer one.
     checkpointing: tokio::sync::Mutex<()>,
     handover: handover::Handover,
+    /// Learns of each fault as its outcome is appended.
+    pub steering: Arc<kgents_ports::steering::Steering>,
 }
 
 /// A ledger change whose record is appended but not yet durable. Pass it to [`Journal::keep`].
@@ -180,6 +182,7 @@ impl Journal {
         Ok(Self {
             log,
             store,
+            steering: Arc::new(kgents_ports::steering::Steering::new(Arc::clone(&clock))),
             clock,
             state: Mutex::new(state),
             tasks,

@@ -30,7 +30,7 @@ const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Maximum number of unfinished pheromones and messages per reflex, so that an agent that hangs
 /// cannot block the calls of other reflexes.
-const IN_FLIGHT_MAX: usize = 32;
+pub(super) const IN_FLIGHT_MAX: usize = 32;
 
 /// Executes reflex actions against the rest of the mesh.
 pub(super) struct Executor {
@@ -78,6 +78,16 @@ impl Refusal {
 /// Whether an action is visible outside the reflex, and is therefore rate-limited.
 fn has_external_effect(action: &Action) -> bool {
     matches!(action, Action::Emit(_) | Action::Call(_) | Action::Log(_))
+}
+
+/// Whether a reflex is the operator's, and only emits when an agent's health changes. The number of
+/// agents then limits its rate, unless another reflex has caused the change.
+pub(super) fn follows_probes(reflex: &Deployed) -> bool {
+    let version = reflex.current();
+    let manifest = version.manifest();
+    matches!(manifest.trigger, wit::Trigger::Health { .. })
+        && manifest.may == [wit::ReflexAction::Emit]
+        && version.owner.tenant().is_none()
 }
 
 impl Executor {
@@ -201,7 +211,9 @@ impl Executor {
             .iter()
             .filter(|action| has_external_effect(action))
             .count();
-        if !reflex.supervisor.allows(external, activation.now.steady) {
+        let is_exempt =
+            external > 0 && follows_probes(reflex) && (activation.lineage)(&reflex.name).is_empty();
+        if !is_exempt && !reflex.supervisor.allows(external, activation.now.steady) {
             return Err(Refusal::violation(
                 "rate limit for emit, call and log actions exceeded",
             ));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum queue length. Later events are dropped; an agent's current status is still available.
-const QUEUE_MAX: usize = 10_000;
+const QUEUE_MAX: usize = 100_000;
 
 /// An event for the scheduler.
 #[derive(Clone, Debug)]

@@ -170,7 +170,9 @@ impl Interceptor for Reflexes {
             executor: Arc::clone(&self.executor),
             clock: Arc::clone(&self.clock),
             started: self.started,
-            lineage: intercepted.lineage.clone(),
+            lineage: intercepted
+                .lineage
+                .of_request(intercepted.who.origin().svid()),
             subject: facts.subject,
         };
         Some(Box::new(Pipeline {
@@ -315,7 +317,7 @@ impl Reflexes {
         seen: &InterceptedCall<'_>,
         facts: &Facts<'_>,
     ) -> Result<Option<(RequestDecision, call_rule::Changed)>, kgents_content::Error> {
-        let lineage = |_: &str| seen.lineage.clone();
+        let lineage = |_: &str| seen.lineage.of_request(seen.who.origin().svid());
         let run = |bytes, activation: Activation<'_>| {
             let act = |manifest: &_, reaction: &_| {
                 self.executor.act(reflex, manifest, &activation, reaction)

@@ -3,21 +3,27 @@
 
 use super::Reflexes;
 use super::deployed::{Activation, Deployed, Now};
+use super::executor::{IN_FLIGHT_MAX, follows_probes};
 use super::inbox::{Event, Inbox};
 use super::rule::moment;
 use super::schedule::{Timer, TimerTrigger};
 use super::signal_snapshot::{Group, SignalSnapshot};
 use kgents_directory::Status;
 use kgents_engine::reflexes::{self as wit, Cause, Stimulus, Trigger};
+use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_registry::health::Change;
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How often expired rate limits and health marks are removed.
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
+/// How often, and how many times, a reflex is checked for room. Storing a pheromone takes one sync.
+const WATCHER_POLL: Duration = Duration::from_millis(2);
+const WATCHER_POLLS_MAX: u32 = 1000;
 
 /// Runs the scheduler until `reflexes` is dropped.
 pub(super) fn run_loop(reflexes: &Weak<Reflexes>, inbox: &Inbox) {
@@ -28,6 +34,9 @@ pub(super) fn run_loop(reflexes: &Weak<Reflexes>, inbox: &Inbox) {
             return;
         };
         for event in events {
+            if reflexes.wait_for_watchers() {
+                reflexes.run_due_timers(reflexes.now());
+            }
             reflexes.handle_event(event);
         }
         timeout = reflexes.run_due_timers(reflexes.now());
@@ -58,6 +67,17 @@ impl Reflexes {
         for event in self.inbox.take(Duration::ZERO) {
             self.handle_event(event);
         }
+    }
+
+    /// Waits until the reflexes that [follow probes](follows_probes) have room for more pheromones, so
+    /// that none is lost when many agents fail together. Returns whether it had to wait.
+    fn wait_for_watchers(&self) -> bool {
+        let is_full = |reflex: &Arc<Deployed>| {
+            reflex.in_flight.load(Ordering::Relaxed) >= IN_FLIGHT_MAX && follows_probes(reflex)
+        };
+        let has_full = || self.health_watchers.load().iter().any(is_full);
+        let polls = (0..WATCHER_POLLS_MAX).take_while(|_| has_full());
+        polls.inspect(|_| std::thread::sleep(WATCHER_POLL)).count() > 0
     }
 
     fn expire(&self, now: Now) {
@@ -227,5 +247,6 @@ pub(super) fn to_wit_change(change: Change) -> (wit::Change, Lineage) {
         status: status(change.status),
         reason: change.reason,
     };
-    (converted, change.reflexes)
+    let audience = Audience::WhileUnhealthy.and(change.reflexes.audience());
+    (converted, change.reflexes.steering(audience))
 }

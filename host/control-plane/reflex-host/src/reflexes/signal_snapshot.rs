@@ -4,6 +4,7 @@
 use super::rule::moment;
 use kgents_engine::reflexes::{Cause, GroupBy, Pheromone, SENSED_MAX, Stimulus};
 use kgents_pheromone_store::{ActivePheromone, Pheromones};
+use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_types::Failure;
 use std::cell::OnceCell;
@@ -35,6 +36,8 @@ pub(super) struct Group {
     pub memory_key: String,
     /// The lineages of the group's recent pheromones.
     lineages: Vec<Lineage>,
+    /// The callers that a reaction to these pheromones may steer.
+    audience: Audience,
     pub seen: usize,
 }
 
@@ -120,6 +123,9 @@ impl SignalSnapshot {
         Group {
             memory_key: String::new(),
             lineages: lineages.collect(),
+            audience: (members.iter()).fold(Audience::Everyone, |all, one| {
+                all.and(one.reflexes.audience())
+            }),
             seen: members.len(),
             stimulus: Stimulus {
                 now: moment(self.now_ms),
@@ -133,7 +139,7 @@ impl SignalSnapshot {
 impl Group {
     /// Returns the lineage that matters for the cycle check of `reflex`.
     pub fn lineage(&self, reflex: &str) -> Lineage {
-        Lineage::longest_through(self.lineages.iter(), reflex)
+        Lineage::longest_through(self.lineages.iter(), reflex).steering(self.audience.clone())
     }
 }
 

@@ -339,7 +339,8 @@ async fn post(
         PostError::TooLarge => EncodeError::TooLarge(ANSWER_BYTES_MAX),
         error => EncodeError::Unreachable(error.to_string()),
     })?;
-    if let Some(wait) = retry_after(&answer) {
+    let wait = kgents_upstream::retry_after(answer.status(), answer.headers());
+    if let Some(wait) = wait.map(|wait| wait.min(RETRY_AFTER_MAX)) {
         return Err(EncodeError::Throttled(wait));
     }
     let status = answer.status();
@@ -351,25 +352,4 @@ async fn post(
         | StatusCode::UNPROCESSABLE_ENTITY => Err(EncodeError::Input(status.as_u16())),
         status => Err(EncodeError::Status(status.as_u16())),
     }
-}
-
-/// Parses the `Retry-After` of a 429 or 503 response. Source: RFC 9110 §10.2.3.
-fn retry_after(answer: &http::Response<Bytes>) -> Option<Duration> {
-    let is_busy = matches!(
-        answer.status(),
-        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
-    );
-    let value = answer
-        .headers()
-        .get(header::RETRY_AFTER)
-        .filter(|_| is_busy)?;
-    let value = value.to_str().ok()?;
-    let wait = match value.parse() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok()?,
-        Err(_) => httpdate::parse_http_date(value)
-            .ok()?
-            .duration_since(std::time::SystemTime::now())
-            .ok()?,
-    };
-    Some(wait.min(RETRY_AFTER_MAX))
 }

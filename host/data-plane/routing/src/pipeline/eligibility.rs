@@ -65,7 +65,7 @@ impl Routing {
         } else if !route.allowed {
             format!("you may not be routed to `{name}`")
         } else if agent.status() == Status::Failed {
-            format!("`{name}` fails its probes")
+            format!("`{name}` {}", agent.outage())
         } else {
             return Ok(None);
         };
@@ -231,7 +231,7 @@ impl Routing {
             }
             Some(last) if last.card.deprecated().is_some() => MISSING.to_owned(),
             Some(last) if last.status() == Status::Failed => {
-                format!("its successor `{}` fails its probes", last.name)
+                format!("its successor `{}` {}", last.name, last.outage())
             }
             Some(last) => format!("policies deny you its successor `{}`", last.name),
             None => MISSING.to_owned(),

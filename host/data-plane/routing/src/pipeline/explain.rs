@@ -30,7 +30,8 @@ pub struct Explanation {
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Rung")]
 struct StageReport {
-    /// Name of the stage, as in a decision's `method`.
+    /// Name of the stage, as in a decision's `method`; or `steering`, which chooses among
+    /// equivalent agents and is listed only if the chosen one has failures or pheromones.
     rung: &'static str,
     /// Whether this stage would have decided.
     decided: bool,
@@ -49,6 +50,22 @@ impl Explanation {
     pub(super) fn stages_mut(&mut self) -> impl Iterator<Item = (&mut String, &mut Value)> {
         let stages = self.rungs.iter_mut();
         stages.map(|stage| (&mut stage.says, &mut stage.evidence))
+    }
+
+    /// Appends the step that follows the stages. `replaced` is the agent that they chose, if another
+    /// takes over.
+    pub(super) fn add_steering(&mut self, says: &str, replaced: Option<&str>) {
+        if let Some(agent) = replaced {
+            self.otherwise = vec![format!(
+                "without failures and pheromones: routed to `{agent}`"
+            )];
+        }
+        self.rungs.push(StageReport {
+            rung: "steering",
+            decided: replaced.is_some(),
+            says: says.to_owned(),
+            evidence: Value::Null,
+        });
     }
 
     /// Inserts the federated stage before the fallback. `joint` is the decision among all clusters.

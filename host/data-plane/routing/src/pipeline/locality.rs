@@ -67,8 +67,10 @@ impl Routing {
             && self.permitted(&state.input, &[twin])? == [true]
         {
             why = format!(
-                "`{}` fails its probes here, so its twin `{}` takes over",
-                twin.name, agent.name
+                "`{}` {} here, so its twin `{}` takes over",
+                twin.name,
+                twin.outage(),
+                agent.name
             );
             routed.decision.reason = format!("{}; {why}", decision.reason);
             routed.degraded = Some(TWIN);

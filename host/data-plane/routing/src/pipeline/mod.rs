@@ -2,7 +2,7 @@
 //! omits every candidate that the caller may not list, be routed to and invoke.
 //!
 //! `state` holds the state of one request, `eligibility` filters the candidates, and
-//! `routed` builds the result.
+//! `routed` builds the result. `steering` may then replace its agent by an equivalent one.
 
 mod authz_cache;
 mod cache_lookup;
@@ -26,6 +26,7 @@ mod routed;
 mod skill;
 mod stale_model;
 mod state;
+mod steering;
 
 pub use candidates::CANDIDATES;
 pub use eligibility::NEEDED;
@@ -120,6 +121,7 @@ pub struct Routing {
     authz_caches: AuthzCaches,
     history: Option<HistoryConfig>,
     locality: Locality,
+    steering: Arc<ports::steering::Steering>,
 }
 
 impl Routing {
@@ -132,6 +134,7 @@ impl Routing {
             authz_caches: AuthzCaches::default(),
             history: None,
             locality: Locality::default(),
+            steering: Arc::default(),
         }
     }
 

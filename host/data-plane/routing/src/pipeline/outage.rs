@@ -79,7 +79,10 @@ impl RoutingState {
         }
         self.degraded = self.degraded.or(Some(DEGRADED));
         Some(SkippedAgent {
-            why: format!("`{agent}` fits best, but fails its probes"),
+            why: format!(
+                "`{agent}` fits best, but {}",
+                self.input.directory.agent(&agent)?.outage()
+            ),
             agent,
             is_denied: false,
         })

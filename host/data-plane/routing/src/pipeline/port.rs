@@ -1,6 +1,7 @@
 //! Routing as the router port of the exchange.
 
-use super::{Routed, Routing, method_name};
+use super::steering::Purpose;
+use super::{Routed, Routing, RoutingState, method_name};
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::Method;
@@ -26,6 +27,15 @@ impl Routing {
         principal: &Principal,
         request: &RouteRequest<'_>,
     ) -> Result<Routed, Failure> {
+        self.resolve_for(Purpose::Query, principal, request).await
+    }
+
+    async fn resolve_for(
+        self: Arc<Self>,
+        purpose: Purpose,
+        principal: &Principal,
+        request: &RouteRequest<'_>,
+    ) -> Result<Routed, Failure> {
         if self.parts.model.is_deferred() {
             let (model, began) = (Arc::clone(&self.parts.model), Instant::now());
             let wait = move || {
@@ -40,16 +50,26 @@ impl Routing {
         let mut state = self.ask(principal, request);
         let quick = span.in_scope(|| self.try_decide(&mut state))?;
         if let Some(routed) = quick {
-            self.keep(state, &routed);
-            return Ok(routed);
+            return self.finish(state, routed, purpose);
         }
         blocking(move || {
             let _entered = span.enter();
             let routed = self.decide(&mut state)?;
-            self.keep(state, &routed);
-            Ok(routed)
+            self.finish(state, routed, purpose)
         })
         .await
+    }
+
+    /// Records the decision in the history, and returns it steered.
+    fn finish(
+        self: &Arc<Self>,
+        state: RoutingState,
+        routed: Routed,
+        purpose: Purpose,
+    ) -> Result<Routed, Failure> {
+        let steered = self.steer(&state, &routed, purpose)?;
+        self.keep(state, &routed);
+        Ok(steered.unwrap_or(routed))
     }
 }
 
@@ -64,7 +84,11 @@ impl Router for Routing {
         principal: &'a Principal,
         request: &'a RouteRequest<'a>,
     ) -> BoxFuture<'a, Result<Route, Failure>> {
-        Box::pin(async move { self.resolve(principal, request).await.map(Route::from) })
+        Box::pin(async move {
+            self.resolve_for(Purpose::Call, principal, request)
+                .await
+                .map(Route::from)
+        })
     }
 }
 
