@@ -13,9 +13,37 @@ tests:
           - exp_labels: { severity: warning, mesh_cluster: eu }
             exp_annotations: { summary: Agents fail their probes }
       - { alertname: KgentsAgentsFailed, eval_time: 12m }
+  - name: the alerts about agents name them, and also fire for agents without series
+    interval: 1m
+    input_series:
+      - { series: 'kgents_status_alert{alert="AgentsFailed",mesh_cluster="eu"}', values: 1x10 }
+      - { series: 'kgents_status_agents{health="failed",mesh_cluster="eu"}', values: 1x10 }
+      - { series: 'kgents_status_agent_state{agent="planner",state="failed",mesh_cluster="eu"}', values: 1x10 }
+      - { series: 'kgents_status_agent_state{agent="files",state="paused",mesh_cluster="eu"}', values: 1x10 }
+      - { series: 'kgents_status_alert{alert="AgentsFailed",mesh_cluster="us"}', values: 1x10 }
+      - { series: 'kgents_status_agents{health="failed",mesh_cluster="us"}', values: 2x10 }
+      - { series: 'kgents_status_agent_state{agent="clerk",state="failed",mesh_cluster="us"}', values: 1x10 }
+      - { series: 'kgents_status_alert{alert="AgentCallsFailing",mesh_cluster="eu"}', values: 1x10 }
+      - { series: 'kgents_status_agent_calls_failing{agent="calc",mesh_cluster="eu"}', values: 1x10 }
+    alert_rule_test:
+      - alertname: KgentsAgentsFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, mesh_cluster: eu, agent: planner }
+            exp_annotations: { summary: planner fails its probes }
+          - exp_labels: { severity: warning, mesh_cluster: us, agent: clerk }
+            exp_annotations: { summary: clerk fails its probes }
+          - exp_labels: { severity: warning, mesh_cluster: us }
+            exp_annotations: { summary: Agents fail their probes }
+      - alertname: KgentsAgentCallsFailing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, mesh_cluster: eu, agent: calc }
+            exp_annotations: { summary: Calls to calc fail }
   - name: every alert of the status fires
     interval: 1m
     input_series:
+      - { series: 'kgents_status_alert{alert="AgentCallsFailing",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="AgentsFailed",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="Anomalies",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="AuditFailing",mesh_cluster="eu"}', values: 1x40 }
@@ -23,9 +51,11 @@ tests:
       - { series: 'kgents_status_alert{alert="BudgetProjectedOver",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="ClusterUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="ConfigurationDiffers",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="CredentialsExpiring",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="DatabaseNotDurable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="DatabaseUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="DecidersUnreachable",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="DiskFilling",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="LoopDetected",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="NoStandby",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="PoliciesInvalid",mesh_cluster="eu"}', values: 1x40 }
@@ -37,7 +67,7 @@ tests:
       - { series: 'up{job="kgents"}', values: 1x40 }
       - { series: kgents_spans_dropped_total, values: 0x40 }
     promql_expr_test:
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 18 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 21 }] }
   - name: a missing nucleus and lost spans fire
     interval: 1m
     input_series:

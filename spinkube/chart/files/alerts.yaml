@@ -2,11 +2,23 @@
 groups:
   - name: kgents
     rules:
+      - alert: KgentsAgentCallsFailing
+        expr: >-
+          max by (mesh_cluster, agent) (kgents_status_agent_calls_failing) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="AgentCallsFailing"}) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "Calls to {{ or $labels.agent `agents` }} fail" }
+      # Only 1,000 agents have series. One further alert, without the label `agent`, stands for the others.
       - alert: KgentsAgentsFailed
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="AgentsFailed"}) == 1
+        expr: >-
+          max by (mesh_cluster, agent) (kgents_status_agent_state{state="failed"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="AgentsFailed"}) == 1
+          or max by (mesh_cluster) (kgents_status_agents{health="failed"})
+          > count by (mesh_cluster) (max by (mesh_cluster, agent) (kgents_status_agent_state{state="failed"}))
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "Agents fail their probes" }
+        annotations: { summary: "{{ with $labels.agent }}{{ . }} fails its probes{{ else }}Agents fail their probes{{ end }}" }
       - alert: KgentsAnomalies
         expr: max by (mesh_cluster) (kgents_status_alert{alert="Anomalies"}) == 1
         for: 0m
@@ -37,6 +49,11 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: "A replica's mesh folder differs or is invalid; kgents status names it" }
+      - alert: KgentsCredentialsExpiring
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="CredentialsExpiring"}) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations: { summary: "An API key in use or a certificate is about to expire; kgents check names it" }
       - alert: KgentsDatabaseNotDurable
         expr: max by (mesh_cluster) (kgents_status_alert{alert="DatabaseNotDurable"}) == 1
         for: 15m
@@ -52,6 +69,11 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "A remote decider is down; kgents status names it" }
+      - alert: KgentsDiskFilling
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="DiskFilling"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The data folder's disk is nearly full" }
       - alert: KgentsLoopDetected
         expr: max by (mesh_cluster) (kgents_status_alert{alert="LoopDetected"}) == 1
         for: 0m

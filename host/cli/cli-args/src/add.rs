@@ -53,10 +53,12 @@ pub struct AddArgs {
     /// The program's working directory [default: the current folder]
     #[arg(long, value_name = "DIR", requires = "mcp")]
     pub cwd: Option<PathBuf>,
-    /// Timeout for each call to the agent, at most 1h [default: upstreams.timeout]; also for a
-    /// program to start and list its tools [default: 3m]
+    /// Timeout for the program to start and list its tools
+    #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+    /// Timeout for each call to the agent, at most 1h [default: upstreams.timeout]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    pub timeout: Option<Duration>,
+    pub call_timeout: Option<Duration>,
     /// Verify the agent's certificate with only the CAs in this PEM file
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
@@ -68,7 +70,7 @@ pub struct AddArgs {
 impl AddArgs {
     /// Whether a timeout, a CA file or a header to forward is given.
     pub fn has_call_settings(&self) -> bool {
-        self.timeout.is_some() || self.ca_file.is_some() || !self.forward_headers.is_empty()
+        self.call_timeout.is_some() || self.ca_file.is_some() || !self.forward_headers.is_empty()
     }
 
     /// Whether any credential is given.

@@ -148,10 +148,10 @@ pub enum AgentsCommand {
     ///
     /// A card file contains A2A cards or a2a.kgents.io/v1 AgentCards, in YAML or JSON. Each
     /// server in the MCP configuration of Claude Desktop, Cursor or VS Code is imported as one
-    /// agent. Programs, and agents with credentials, --timeout, --ca-file or --forward-header, are
+    /// agent. Programs, and agents with credentials, --call-timeout, --ca-file or --forward-header, are
     /// saved as files in agents/ in the mesh folder.
     #[command(
-        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999 --allow everyone\n  kgents agents add planner.yaml --url http://127.0.0.1:9999/\n  kgents agents add https://planner.example --bearer-file planner.token\n  kgents agents add https://planner.internal --ca-file ca.pem --timeout 5m\n  kgents agents add .vscode/mcp.json\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
+        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999 --allow everyone\n  kgents agents add planner.yaml --url http://127.0.0.1:9999/\n  kgents agents add https://planner.example --bearer-file planner.token\n  kgents agents add https://planner.internal --ca-file ca.pem --call-timeout 5m\n  kgents agents add .vscode/mcp.json\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
     )]
     Add(Box<AddArgs>),
     /// List the agents you are allowed to see

@@ -18,6 +18,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::governance::AgentState;
 use crate::monitor::{
     BudgetList, CallRecords, Found as EventList, Member, StoppedRequest, TrailChunk, TrailFileList,
 };

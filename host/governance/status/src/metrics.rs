@@ -5,7 +5,11 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::model::{ALERTS, Status};
+use crate::agent_calls::AgentCalls;
+use crate::model::{ALERTS, ListedAgent, Status};
+
+/// The most agents that have series of their own: about 0.6 MB in a scrape.
+pub const AGENT_LABELS_MAX: usize = 1000;
 
 type Series<'a> = Vec<(Vec<(&'static str, &'a str)>, f64)>;
 
@@ -22,7 +26,7 @@ impl Collector for StatusCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let status = (self.0)();
         let cluster = status.clusters.first().map_or("", String::as_str);
-        for (name, help, series) in gauges(&status) {
+        for (name, help, series) in gauges(&status).into_iter().chain(named_gauges(&status)) {
             let name = format!("kgents_status_{name}");
             let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
             for (mut labels, value) in series {
@@ -34,12 +38,89 @@ impl Collector for StatusCollector {
     }
 }
 
+/// The gauges that name an agent or a caller.
+fn named_gauges<'a>(status: &'a Status) -> [(&'static str, &'static str, Series<'a>); 8] {
+    type Value<'a> = Option<(Option<(&'static str, &'a str)>, f64)>;
+    let by_agent = |value: &dyn Fn(&'a ListedAgent) -> Value<'a>| -> Series<'a> {
+        let series = |agent: &'a ListedAgent| {
+            let (label, value) = value(agent)?;
+            Some((
+                [("agent", agent.name.as_str())]
+                    .into_iter()
+                    .chain(label)
+                    .collect(),
+                value,
+            ))
+        };
+        status.agents.listed.iter().filter_map(series).collect()
+    };
+    let of_calls = |value: fn(&AgentCalls) -> Option<f64>| {
+        by_agent(&|agent| Some((None, value(agent.calls.as_ref()?)?)))
+    };
+    let last_failure = by_agent(&|agent| {
+        let failure = agent.calls.as_ref()?.last_failure.as_ref()?;
+        Some((
+            Some(("reason", &failure.reason)),
+            failure.at_ms as f64 / 1000.0,
+        ))
+    });
+    let consumers = status
+        .tokens
+        .iter()
+        .flat_map(|tokens| &tokens.top_consumers);
+    let consumers =
+        consumers.map(|(name, tokens)| (vec![("consumer", name.as_str())], *tokens as f64));
+    [
+        (
+            "agent_state",
+            "1 for the current state of an agent",
+            by_agent(&|agent| Some((Some(("state", &agent.state)), 1.0))),
+        ),
+        (
+            "agent_calls_failing",
+            "1 while an agent's calls fail",
+            by_agent(&|agent| agent.has_failing_calls.then_some((None, 1.0))),
+        ),
+        (
+            "agent_calls_per_minute",
+            "An agent's calls, over the last five minutes",
+            of_calls(|it| Some(it.per_minute)),
+        ),
+        (
+            "agent_success_ratio",
+            "Their share that did not fail",
+            of_calls(|it| it.success_rate),
+        ),
+        (
+            "agent_p50_seconds",
+            "Their median duration",
+            of_calls(|it| Some(it.p50_ms? as f64 / 1000.0)),
+        ),
+        (
+            "agent_p95_seconds",
+            "Their 95th percentile of duration",
+            of_calls(|it| Some(it.p95_ms? as f64 / 1000.0)),
+        ),
+        (
+            "agent_last_failure_timestamp_seconds",
+            "When an agent last failed a call",
+            last_failure,
+        ),
+        (
+            "consumer_tokens",
+            "Tokens used today by the callers that used most",
+            consumers.collect(),
+        ),
+    ]
+}
+
 fn gauges(status: &Status) -> [(&'static str, &'static str, Series<'_>); 15] {
     let one = |value: Option<f64>| value.map(|value| (Vec::new(), value)).into_iter().collect();
-    let by = |label, counts: [(&'static str, u64); 4]| {
+    let by = |label, counts: &[(&'static str, u64)]| {
         counts
-            .map(|(name, count)| (vec![(label, name)], count as f64))
-            .into()
+            .iter()
+            .map(|&(name, count)| (vec![(label, name)], count as f64))
+            .collect()
     };
     let (agents, routing, tokens, proposals) = (
         &status.agents,
@@ -56,11 +137,12 @@ fn gauges(status: &Status) -> [(&'static str, &'static str, Series<'_>); 15] {
             "Agents of this cluster by health",
             by(
                 "health",
-                [
+                &[
                     ("healthy", agents.healthy),
                     ("degraded", agents.degraded),
                     ("failed", agents.failed),
                     ("unknown", agents.unknown),
+                    ("paused", agents.paused),
                 ],
             ),
         ),
@@ -114,7 +196,7 @@ fn gauges(status: &Status) -> [(&'static str, &'static str, Series<'_>); 15] {
             "Proposals by state",
             by(
                 "state",
-                [
+                &[
                     ("pending", proposals.pending),
                     ("human_queue", proposals.human_queue),
                     ("auto_merged_today", proposals.auto_merged_today),

@@ -3,13 +3,15 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::agent_calls::AgentCalls;
 use crate::approvals::WaitingApprovals;
 
 /// Latency buckets for each doubling, so that a percentile is at most 19 % too high.
 pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
 
 /// The names of all alerts. Each has a Prometheus rule and a runbook entry.
-pub const ALERTS: [&str; 18] = [
+pub const ALERTS: [&str; 21] = [
+    "AgentCallsFailing",
     "AgentsFailed",
     "Anomalies",
     "AuditFailing",
@@ -17,9 +19,11 @@ pub const ALERTS: [&str; 18] = [
     "BudgetProjectedOver",
     "ClusterUnreachable",
     "ConfigurationDiffers",
+    "CredentialsExpiring",
     "DatabaseNotDurable",
     "DatabaseUnreachable",
     "DecidersUnreachable",
+    "DiskFilling",
     "LoopDetected",
     "NoStandby",
     "PoliciesInvalid",
@@ -134,7 +138,7 @@ pub struct Agents {
     pub total: u64,
     /// Agents that pass their probes.
     pub healthy: u64,
-    /// Agents that are slow or flaky.
+    /// Agents that are slow or flaky, or whose calls fail.
     pub degraded: u64,
     /// Agents that do not respond.
     pub failed: u64,
@@ -145,6 +149,25 @@ pub struct Agents {
     /// Some of the A2A agents that have answered but never reported token usage. Their calls are free.
     #[serde(default)]
     pub unmetered: Vec<String>,
+    /// Agents that an operator has paused. They are in no other count but the total.
+    #[serde(default)]
+    pub paused: u64,
+    /// Up to 50 agents of each cluster: the failed, degraded and paused ones first, then the busiest.
+    #[serde(default)]
+    pub listed: Vec<ListedAgent>,
+}
+
+/// One agent's health and calls.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ListedAgent {
+    /// Its name.
+    pub name: String,
+    /// `healthy`, `degraded`, `failed`, `unknown` or `paused`.
+    pub state: String,
+    /// Whether the alert `AgentCallsFailing` is about this agent.
+    pub has_failing_calls: bool,
+    /// Absent if it has had none.
+    pub calls: Option<AgentCalls>,
 }
 
 /// Routing statistics.
@@ -346,6 +369,12 @@ impl Status {
         sum.degraded += more.degraded;
         sum.failed += more.failed;
         sum.unknown += more.unknown;
+        sum.paused += more.paused;
+        sum.listed
+            .extend(more.listed.into_iter().map(|agent| ListedAgent {
+                name: named(&agent.name),
+                ..agent
+            }));
         sum.ailing.extend(
             more.ailing
                 .into_iter()

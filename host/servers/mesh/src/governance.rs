@@ -93,6 +93,10 @@ impl kgents_nucleus::admin::Governance for GovernancePort {
         Box::pin(async move { self.0.perform(interaction, principal, call).await })
     }
 
+    fn calls_of(&self, agent: &str) -> Option<kgents_status::AgentCalls> {
+        self.0.calls_of(agent)
+    }
+
     fn answer<'a>(
         self: Arc<Self>,
         interaction: &'a mut Interaction,
@@ -152,6 +156,8 @@ pub async fn start(
         log: nucleus.log.clone(),
         journal: Arc::clone(&nucleus.journal),
         registry: Arc::clone(&nucleus.registry),
+        health: Arc::clone(&nucleus.health),
+        upstream: Arc::clone(&nucleus.upstream),
         policies: Arc::clone(&nucleus.policies),
         reflexes: Arc::clone(&nucleus.reflexes),
         pheromones: Arc::clone(&nucleus.pheromones),
@@ -159,6 +165,8 @@ pub async fn start(
         store: Arc::clone(&nucleus.store),
         approvals: Arc::clone(&nucleus.approvals),
         components,
+        api_keys: Arc::clone(&nucleus.api_keys),
+        certificates: crate::settings::sidecars::certificates(config),
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
     };
     let retention = kgents_admin::retention::Handles {

@@ -5,6 +5,8 @@ use crate::GatewayKey;
 use crate::agents::CardLoader;
 use crate::layers::Layers;
 use crate::reflexes::{KnownNames, UNKNOWN_NAME_FIX};
+use kgents_admin::governance::Governance;
+use kgents_admin::monitor::upkeep::Cause;
 use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
 use kgents_exchange::Exchange;
@@ -46,6 +48,10 @@ pub enum Subject {
     Reflexes,
     /// The Spin gateway.
     Gateway,
+    /// The data folder's disk.
+    Disk,
+    /// API keys and certificates.
+    Credentials,
 }
 
 /// Inspects a running mesh.
@@ -58,6 +64,7 @@ pub(super) struct Inspector {
     /// The mesh folder, and its mesh.yaml when the mesh started.
     folder: Option<(PathBuf, MeshFile)>,
     exchange: Exchange,
+    governance: Governance,
     /// The key of the gateways that the user runs. Only a start replaces it.
     gateway_key: Option<GatewayKey>,
 }
@@ -76,6 +83,7 @@ impl Inspector {
             upstream: Arc::clone(&nucleus.upstream) as _,
             folder,
             exchange: nucleus.exchange.clone(),
+            governance: layers.governance.clone(),
             gateway_key,
         }
     }
@@ -114,6 +122,13 @@ impl Inspector {
             )
         }));
         problems.extend(self.gateway_problem());
+        problems.extend(self.governance.warnings().into_iter().map(|found| {
+            let subject = match found.cause {
+                Cause::Disk => Subject::Disk,
+                Cause::Key | Cause::Certificate => Subject::Credentials,
+            };
+            warning(subject, found.message, found.fix)
+        }));
         problems
     }
 
@@ -223,6 +238,20 @@ impl Inspector {
                 ..problem
             });
         }
+        if let Some(path) = agent.card.call_settings.ca_file.as_deref()
+            && let Err(error) = kgents_upstream::dial::trusting_ca_file(path)
+        {
+            let message = format!("`{name}` cannot be called: `caFile` `{path}`: {error}");
+            let problem = warning(
+                Subject::Agents,
+                message,
+                "name a PEM file with the CA's certificate",
+            );
+            return Some(Problem {
+                is_error: true,
+                ..problem
+            });
+        }
         let status = self.upstream.server_status(agent);
         if let Some(error) = status.error {
             let is_program = agent.card.program.is_some();
@@ -255,11 +284,20 @@ impl Inspector {
                 ),
                 "wait for it to start",
             )
-        } else if matches!(agent.status(), Status::Failed | Status::Degraded) {
-            let (status, reason) = (agent.status().name(), self.health.reason(agent));
+        } else if agent.is_paused() {
             (
-                format!("`{name}` is {status}: {reason}"),
-                "start it, or remove it from the mesh",
+                format!("`{name}` is paused"),
+                "end the pause with `kgents agents resume`",
+            )
+        } else if let (status @ (Status::Failed | Status::Degraded), reason) =
+            self.health.shown(agent)
+        {
+            (
+                format!("`{name}` is {}: {reason}", status.name()),
+                match self.health.has_failing_calls(agent) {
+                    true => "see its log, and the last failure in `kgents agents show`",
+                    false => "start it, or remove it from the mesh",
+                },
             )
         } else if !status.left_out.is_empty() {
             (

@@ -84,7 +84,9 @@ pub fn leader(
     layers: &Layers,
 ) -> std::io::Result<Leader> {
     let nucleus = &layers.nucleus;
+    let registry = Arc::clone(&nucleus.registry);
     let sources = Sources {
+        pause_changes: Box::new(move || registry.pause_changes()),
         settings_digest: File::of_settings(&config.mesh).digest.clone(),
         exchange: nucleus.exchange.clone(),
         journal: Arc::clone(&nucleus.journal),

@@ -11,6 +11,8 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 /// A standby that is silent for this many checkpoints has lost its calls. They are counted rather
 /// than timed, so that a pause of this process or of the database does not count.
 const STANDBY_SILENT_CHECKS: u32 = 15;
+/// How often the intensities of the pheromones that steer are computed again.
+const DECAY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the last uses of API keys are stored, and old keys removed.
 const API_KEYS_INTERVAL: Duration = Duration::from_secs(60);
 /// Owners are swept sixteen times in their retention, but at least this often.
@@ -27,6 +29,7 @@ impl Nucleus {
         tokio::join!(
             self.probe(),
             self.invalidate_routes(),
+            self.steer_by_pheromones(),
             self.checkpoint_periodically(),
             self.registry.catch_up(&*self.exchange.clock),
             self.cards
@@ -101,6 +104,26 @@ impl Nucleus {
         loop {
             self.health.changed().await;
             self.decisions.fleet_changed(&self.registry.directory());
+        }
+    }
+
+    /// Gives routing the intensities of pheromones: after each emission, and as they decay.
+    async fn steer_by_pheromones(&self) {
+        let clock = &self.exchange.clock;
+        loop {
+            let (pheromones, directory) = (Arc::clone(&self.pheromones), self.registry.directory());
+            let (now_ms, began) = (clock.now_ms(), std::time::Instant::now());
+            // A failure is logged, and the last intensities stay.
+            if let Ok(intensities) = blocking(move || pheromones.steering(&directory, now_ms)).await
+            {
+                self.health.steering().update(|table| {
+                    let before = std::mem::replace(&mut table.pheromones, intensities);
+                    before != table.pheromones
+                });
+            }
+            // Keeps this work to a tenth of a core during a flood of pheromones.
+            tokio::time::sleep(began.elapsed().saturating_mul(9).min(DECAY_INTERVAL)).await;
+            clock.timeout(DECAY_INTERVAL, self.pheromones.added()).await;
         }
     }
 

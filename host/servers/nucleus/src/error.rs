@@ -33,6 +33,9 @@ pub enum Error {
     /// The stored approvals or tool definitions cannot be read.
     #[error("cannot read the approvals or the pinned tools")]
     Approvals(#[source] std::io::Error),
+    /// The list of paused agents cannot be read.
+    #[error("cannot read `paused.json`; delete it to resume all agents")]
+    Pauses(#[source] std::io::Error),
     /// The stored API keys or their revocations cannot be read.
     #[error("cannot read the API keys")]
     ApiKeys(#[source] std::io::Error),
@@ -71,6 +74,7 @@ impl Error {
             Self::Card(failure) => failure.kind.code(),
             Self::Keyring(_) => "signing-key",
             Self::Approvals(_) => "approvals",
+            Self::Pauses(_) => "pauses",
             Self::ApiKeys(_) => "api-keys",
             Self::Connections(_) => "connections",
             Self::Sessions(_) => "mcp-sessions",

@@ -160,7 +160,8 @@ impl Nucleus {
             cluster: settings.cluster.clone(),
             accept: settings.accept,
         })
-        .with_locality(settings.locality.clone());
+        .with_locality(settings.locality.clone())
+        .with_steering(Arc::clone(&state.journal.steering));
         let history_config = history.clone().zip(settings.history);
         let history_config = history_config.map(|(history, retention)| HistoryConfig {
             history,
@@ -202,13 +203,16 @@ impl Nucleus {
             Arc::clone(&upstream) as Arc<dyn ports::Upstream>,
             clock.now_ms(),
         )?);
-        let health = Arc::new(Health::new(
-            deciders.health.clone(),
-            Arc::clone(&upstream) as Arc<dyn kgents_upstream::Probe>,
-            Arc::clone(&state.registry),
-            Arc::clone(&clock),
-            settings.probe_every,
-        ));
+        let health = Arc::new(
+            Health::new(
+                deciders.health.clone(),
+                Arc::clone(&upstream) as Arc<dyn kgents_upstream::Probe>,
+                Arc::clone(&state.registry),
+                Arc::clone(&clock),
+                settings.probe_every,
+            )
+            .with_steering(Arc::clone(&state.journal.steering)),
+        );
         state.registry.embedder().metrics().register(metrics);
         RoutingMetrics::register(&decisions, &trainer, metrics);
         let reflex_metrics = ReflexMetrics::default();
@@ -261,7 +265,7 @@ impl Nucleus {
             routing: Arc::new(routing),
             registry: Arc::clone(&state.registry),
             trainer: Arc::clone(&trainer),
-            builtin_agents: Arc::new(state.builtin_agents(deciders)),
+            builtin_agents: Arc::new(state.builtin_agents(deciders, Arc::clone(&health))),
             pheromones,
             health: Arc::clone(&health),
             reflexes: Arc::clone(&reflexes),

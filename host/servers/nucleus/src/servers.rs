@@ -139,6 +139,7 @@ fn is_same_server(one: &Agent, other: &Agent) -> bool {
         && one.origin.namespace() == other.origin.namespace()
         && one.card.interface() == other.card.interface()
         && one.card.credentials == other.card.credentials
+        && one.card.call_settings == other.card.call_settings
         && one.card.program == other.card.program
 }
 

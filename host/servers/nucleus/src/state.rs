@@ -75,6 +75,9 @@ impl State {
             &settings.cluster,
             builtin_agents::cards()?,
         )?);
+        registry
+            .load_pauses(settings.state.documents())
+            .map_err(Error::Pauses)?;
         let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
         let (log, open_intents) = open_log(&settings.state, &settings.cluster, clock)?;
         let journal = Arc::new(Journal::open(
@@ -112,9 +115,14 @@ impl State {
         Ok((settings, state))
     }
 
-    pub(super) fn builtin_agents(&self, deciders: &Deciders) -> BuiltinAgents {
+    pub(super) fn builtin_agents(
+        &self,
+        deciders: &Deciders,
+        health: Arc<kgents_registry::health::Health>,
+    ) -> BuiltinAgents {
         BuiltinAgents {
             agents: deciders.agents.clone(),
+            health,
             journal: Arc::clone(&self.journal),
             catalog: Arc::clone(&self.catalog) as Arc<dyn Catalog>,
             policy: Arc::clone(&self.policies) as Arc<dyn Policy>,

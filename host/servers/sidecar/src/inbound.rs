@@ -149,6 +149,7 @@ impl Inbound {
             on_behalf_of,
             is_routed,
             context,
+            headers,
         } = delivery;
         let home = self.link.who.trust_domain();
         let parse = |svid: String| {
@@ -168,7 +169,11 @@ impl Inbound {
             deadline: tokio::time::Instant::now() + DELIVERY_TIMEOUT,
             activity: Some(&activity),
             is_routed,
-            origin: None,
+            origin: Some(kgents_ports::CallOrigin {
+                reply_headers: None,
+                event: "",
+                headers: &headers,
+            }),
             affinity: Affinity::default(),
         };
         let calling = async {

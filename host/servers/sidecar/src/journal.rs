@@ -16,6 +16,7 @@ pub struct Journal {
     pub log: Log,
     pub leases: Arc<Leases>,
     pub shipper: Arc<Shipper>,
+    pub steering: Arc<kgents_ports::steering::Steering>,
     /// Whether a record is durable only once the nucleus has it.
     pub is_strict: bool,
     /// Whether its calls go to the sidecar's agent, whose tasks the nucleus must learn of.
@@ -52,6 +53,7 @@ impl Audit for Journal {
         effects: Effects,
     ) -> Result<LogPosition, Failure> {
         if !self.is_inbound {
+            self.steering.note(&event);
             let name = event.metadata.name.clone();
             return self.leases.settle(&name, effects.used, |balance| {
                 let carried = balance.and_then(|balance| to_raw_value(&balance).ok());

@@ -30,12 +30,12 @@ use kgents_ports::Upstream as _;
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::metrics::Metrics;
 use kgents_reflex_host::metrics::ReflexMetrics;
+use kgents_signal::Signals;
 use prometheus_client::registry::Registry;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 /// One agent's traffic needs no more threads, and a node may have hundreds of cores.
@@ -45,16 +45,7 @@ const ANNOUNCE: Duration = Duration::from_millis(300);
 /// How long a stopping sidecar tries to reach the nucleus, after its calls have ended.
 const SHIP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// SIGTERM and Ctrl-C.
-struct Signals(Signal, Signal);
-
-impl Signals {
-    async fn next(&mut self) {
-        tokio::select! { _ = self.0.recv() => {}, _ = self.1.recv() => {} }
-    }
-}
-
-/// Runs a sidecar until SIGTERM or Ctrl-C. Waits for the nucleus if it is unreachable.
+/// Runs a sidecar until SIGTERM, SIGHUP or Ctrl-C. Waits for the nucleus if it is unreachable.
 ///
 /// # Errors
 /// When it cannot listen or use its data folder, or the nucleus refuses or revokes its identity.
@@ -72,21 +63,18 @@ pub fn run(
         .enable_all()
         .build()?;
     let ended = runtime.block_on(async {
-        let mut signals = Signals(
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::interrupt())?,
-        );
+        let mut signals = Signals::install()?;
         let bound = Bound::open(args).await?;
         let mut folder = Folder::open(data, args)?;
         let identity = tokio::select! {
             identity = Identity::obtain(args, &mut folder) => identity?,
-            () = signals.next() => return Ok(()),
+            () = signals.stop() => return Ok(()),
         };
         let starting = Sidecar::start(args, &mut folder, Arc::clone(&identity), (bound, &deciders));
         let mut sidecar = tokio::select! {
             started = starting => started?,
             revoked = identity.revoked() => return Err(revoked),
-            () = signals.next() => return Ok(()),
+            () = signals.stop() => return Ok(()),
         };
         ready(&sidecar.wiring.listening);
         let ended = tokio::select! {
@@ -97,7 +85,7 @@ pub fn run(
         sidecar.serving.abort(&sidecar.handlers.load_full()).await;
         match ended {
             Ok(true) => sidecar.stop(tokio::time::sleep(FAREWELL)).await,
-            Ok(false) => sidecar.stop(signals.next()).await,
+            Ok(false) => sidecar.stop(signals.abort()).await,
             Err(revoked) => sidecar.abort().await.and(Err(revoked)),
         }
     });
@@ -184,7 +172,7 @@ impl Sidecar {
                     args.upstream.is_some(),
                 )),
                 link,
-                replica,
+                replica: Arc::clone(&replica),
                 leases: Arc::clone(&leases),
                 client,
             }),
@@ -192,6 +180,7 @@ impl Sidecar {
                 log,
                 leases: Arc::clone(&leases),
                 shipper: Arc::clone(&shipper),
+                steering: Arc::clone(&replica.agents.steering),
                 is_strict: false,
                 is_inbound: false,
             },
@@ -236,7 +225,7 @@ impl Sidecar {
         let (link, drain) = (&wiring.inbound.link, &wiring.inbound.readiness.drain);
         tokio::select! {
             () = follow(args, wiring, handlers, follower) => {}
-            () = signals.next() => {}
+            () = signals.stop() => {}
         }
         drain.enter(Phase::Terminating);
         follower.not_ready.send_replace(Some(NotReady::Terminating));
@@ -269,7 +258,7 @@ impl Sidecar {
                 false
             }
             () = following => false,
-            () = signals.next() => {
+            () = signals.abort() => {
                 tracing::warn!("second stop signal: aborting calls in flight");
                 true
             }

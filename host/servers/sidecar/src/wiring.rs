@@ -95,7 +95,8 @@ impl Wiring {
             cluster: settings.cluster.clone(),
             accept: settings.accept,
         })
-        .with_locality(settings.locality.clone());
+        .with_locality(settings.locality.clone())
+        .with_steering(Arc::clone(&replica.agents.steering));
         let mut outbound = self.handler(&self.outbound, Arc::new(routing), catalog)?;
         outbound.mcp.guard.is_local = true;
         let catalog = self.catalog(&settings, inbound_memory, true);

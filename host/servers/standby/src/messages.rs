@@ -274,6 +274,8 @@ pub struct WholeAgent {
     pub item: AgentItem,
     pub interfaces: Vec<Interface>,
     pub credentials: Vec<Credentials>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<String>,
     /// Whether its calls need state that only the leader has.
     pub is_for_leader: bool,
 }

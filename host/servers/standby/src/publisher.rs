@@ -41,6 +41,8 @@ pub struct Sources {
     pub upstream: Arc<UpstreamClient>,
     /// Knows the sidecars, and has the SVID to call them with.
     pub sidecars: Arc<Sidecars>,
+    /// Counts the pauses and resumptions of agents.
+    pub pause_changes: Box<dyn Fn() -> u64 + Send + Sync>,
     /// Whether another replica has taken over.
     pub is_deposed: Box<dyn Fn() -> bool + Send + Sync>,
     /// The pages of the admin listener.
@@ -57,8 +59,8 @@ pub(crate) struct Publisher {
     decisive: u64,
     policies: Option<u64>,
     versions: Versions,
-    /// The `Agent::number` of each item.
-    agents: HashMap<String, u64>,
+    /// The `Agent::number` of each item, and whether the agent is paused.
+    agents: HashMap<String, (u64, bool)>,
     pods: HashMap<String, Arc<[ServicePods]>>,
     sidecars: Arc<BTreeMap<String, EndpointItem>>,
     svid: Option<Arc<kgents_svid::Credentials>>,
@@ -151,7 +153,7 @@ impl Publisher {
 
     fn agents(&mut self, sources: &Sources) {
         let directory = sources.exchange.catalog.directory();
-        let offers = sources.upstream.offers();
+        let offers = sources.upstream.offers() + (sources.pause_changes)();
         if !self.versions.have_agents_changed(&directory, offers) {
             return;
         }
@@ -167,13 +169,20 @@ impl Publisher {
             .retain(messages::AGENT, |name| directory.agent(name).is_some());
         for agent in directory.agents() {
             let is_server = agent.card.is_server();
-            if self.agents.get(&agent.name) == Some(&agent.number()) && !is_server {
+            let version = (agent.number(), agent.is_paused());
+            if self.agents.get(&agent.name) == Some(&version) && !is_server {
                 continue;
             }
-            self.agents.insert(agent.name.clone(), agent.number());
+            self.agents.insert(agent.name.clone(), version);
             let offer = is_server.then(|| sources.upstream.offer(agent)).flatten();
             let item = WholeAgent {
                 is_for_leader: is_for_leader(agent, offer.as_ref()),
+                ca_file: agent
+                    .card
+                    .call_settings
+                    .ca_file
+                    .as_deref()
+                    .map(str::to_owned),
                 interfaces: agent.card.interfaces.clone(),
                 // Only the leader uses a login, and a standby of an earlier release cannot read one.
                 credentials: match agent.card.user_login() {
@@ -208,11 +217,12 @@ impl Publisher {
     }
 }
 
-/// Whether an agent's calls need the leader's programs, sessions, users' tokens, subject keys or
-/// other clusters.
+/// Whether an agent's calls need the leader's programs, sessions, users' tokens, subject keys,
+/// other clusters or pauses.
 fn is_for_leader(agent: &Agent, offer: Option<&Payload>) -> bool {
     agent.is_builtin()
         || agent.is_remote()
+        || agent.is_paused()
         || agent.card.program.is_some()
         || agent.card.user_login().is_some()
         || agent.card.labels.contains_key(SUBJECT_LABEL)

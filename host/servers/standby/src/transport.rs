@@ -43,7 +43,7 @@ impl AgentTransport for Transport {
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         Box::pin(async move {
             if let Some(to) = self.sidecars_of(&agent.name) {
-                let delivery = Delivery::new(&agent.name, operation, context);
+                let delivery = Delivery::new(agent, operation, context);
                 let delivery = delivery.with_chain(&self.peers, &to, context)?;
                 let path = call::DELIVER;
                 return call::send_to_agent(&self.peers, &to, path, &delivery, operation, context)

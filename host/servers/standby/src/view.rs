@@ -192,6 +192,7 @@ impl Follower for View {
             };
             let mut agent: Agent = whole.item.agent(name, revision, &self.cluster)?;
             (agent.card.interfaces, agent.card.credentials) = (whole.interfaces, whole.credentials);
+            agent.card.call_settings.ca_file = whole.ca_file.map(Arc::from);
             added.push(Arc::new(agent));
             let (mut offers, mut for_leader) =
                 (self.transport.offers.write(), self.for_leader.write());

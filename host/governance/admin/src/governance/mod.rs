@@ -4,6 +4,7 @@
 //!
 //! Each operation runs inside an interaction of the exchange, which audits it.
 
+mod agents;
 mod approval_webhook;
 mod approvals;
 mod connections;
@@ -29,6 +30,8 @@ use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload, TypedOperation};
 
+pub use agents::AgentState;
+
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Matches every operation to its handler, whose response must have the type of its row. A pattern
@@ -52,6 +55,7 @@ pub struct Governance {
     monitor: Arc<Monitor>,
     retention: Arc<Retention>,
     review: Arc<ReviewService>,
+    agents: agents::AgentService,
     approvals: ApprovalService,
     keys: KeyService,
     connections: ConnectionService,
@@ -86,6 +90,12 @@ impl Governance {
             move || retention.is_failing()
         };
         Ok(Self {
+            agents: agents::AgentService {
+                context: context.clone(),
+                registry: Arc::clone(&monitor.registry),
+                health: Arc::clone(&monitor.health),
+                upstream: Arc::clone(&monitor.upstream),
+            },
             approvals: ApprovalService {
                 context: context.clone(),
                 store: approvals,
@@ -112,6 +122,16 @@ impl Governance {
     /// Registers the status gauges and the anomaly counter.
     pub fn register(&self, metrics: &mut prometheus_client::registry::Registry) {
         self.monitor.register(metrics);
+    }
+
+    /// Sums up the recent calls of an agent, if it has had any.
+    pub fn calls_of(&self, agent: &str) -> Option<kgents_status::AgentCalls> {
+        self.monitor.calls_of(agent)
+    }
+
+    /// Returns the warnings about the disk, API keys and certificates. Blocks.
+    pub fn warnings(&self) -> Vec<crate::monitor::upkeep::Warning> {
+        self.monitor.warnings()
     }
 
     /// Runs the background tasks. Never returns, and is safe to cancel.
@@ -194,6 +214,9 @@ impl Governance {
         handlers! { call;
             GetStatus => monitor.status(interaction, principal, includes_peers).await,
             ListBudgets => monitor.list_budgets(interaction, principal),
+            PauseAgent => self.agents.set_paused(interaction, principal, id, true).await,
+            ResumeAgent => self.agents.set_paused(interaction, principal, id, false).await,
+            RestartAgent => self.agents.restart(interaction, principal, id).await,
             SearchEvents(query) => monitor.search_events(query).await,
             GetRequestTree => monitor.request_tree(interaction, principal, id).await,
             ListCallRecords(query) => monitor.list_call_records(&query.events).await,

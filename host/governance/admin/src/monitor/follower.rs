@@ -10,6 +10,7 @@ use kgents_audit::calls::Calls;
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, Bookmark, Outcome, Record};
 use kgents_compliance::{Anomaly, LiveDetector, Row};
+use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_status::{Activity, Metering};
 use kgents_types::{Payload, PheromoneDraft};
@@ -17,9 +18,12 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
+use crate::monitor::outcomes::Outcomes;
 use crate::monitor::{Handles, tool_changes};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
+/// After a fault the trail is read this soon, so that few more calls go to the agent.
+const POLL_AFTER_FAULT: Duration = Duration::from_millis(5);
 /// The delay after the database could not be reached.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Records per batch; a batch takes tens of milliseconds.
@@ -49,6 +53,7 @@ pub(crate) struct State {
     detector: LiveDetector,
     pub activity: Activity,
     pub metering: Metering,
+    pub outcomes: Outcomes,
     /// The latest events with their indices, oldest first.
     pub recent: VecDeque<(u64, Box<AgentAuditEvent>)>,
     /// When the end of the trail was last reached.
@@ -85,6 +90,7 @@ impl Follower {
             detector: LiveDetector::new(time(handles.context.now_ms())),
             activity: Activity::default(),
             metering: Metering::default(),
+            outcomes: Outcomes::new(),
             recent: VecDeque::new(),
             current_ms: None,
             last_anomaly_ms: None,
@@ -116,7 +122,10 @@ impl Follower {
                     tracing::error!(%error, "cannot read the audit trail, so the status is stale; run `kgents audit verify`");
                     clock.sleep(Duration::from_secs(60)).await;
                 }
-                _ => clock.sleep(POLL_EVERY).await,
+                _ => tokio::select! {
+                    () = clock.sleep(POLL_EVERY) => {}
+                    () = self.handles.health.steering().faulted() => tokio::time::sleep(POLL_AFTER_FAULT).await,
+                },
             }
         }
     }
@@ -132,7 +141,7 @@ impl Follower {
         } else {
             handles.log.records()
         };
-        let mut changes = Vec::new();
+        let (mut changes, directory) = (Vec::new(), handles.registry.directory());
         let mut records = handles.log.follow(next..end, *bookmark);
         for _ in 0..BATCH {
             let Some(item) = records.next() else {
@@ -153,6 +162,7 @@ impl Follower {
                 state.tool_change = at_ms.map(|at_ms| (at_ms, change.text.clone()));
                 changes.push(change);
             }
+            (state.outcomes).add(&event, handles.context.cluster(), &directory, now_ms);
             state.add(event, handles.context.cluster(), position.index(), now_ms);
         }
         let mut state = self.state.lock();
@@ -171,7 +181,9 @@ impl Follower {
                 state.last_loop = Some((now_ms, request));
             }
         }
+        let batch = state.outcomes.take_batch(&directory, now_ms);
         drop(state);
+        batch.publish(handles);
         drop(bookmark);
         if !is_old {
             found.append(&mut changes);
@@ -204,7 +216,7 @@ impl Follower {
             if let Err(failure) = self.handles.pheromones.emit(
                 "n-gent",
                 &draft,
-                (Lineage::default(), None),
+                (Lineage::default().steering(Audience::NOBODY), None),
                 self.handles.context.now_ms(),
             ) {
                 tracing::warn!(failure.message, "cannot emit the warning of an anomaly");

@@ -1,18 +1,22 @@
 //! Collects the status of a running mesh, and serves its audit trail.
 //!
-//! Reading order: `follower` (tails the audit trail), `budgets` (burn rates), `breakdown` (model
-//! calls), `database`, `status`, `events` (search, files and reports) and `requests` (trees and
+//! Reading order: `follower` (tails the audit trail), `outcomes` (of agents' calls), `agents`,
+//! `budgets` (burn rates), `breakdown` (model
+//! calls), `database`, `upkeep` (disk and expiry), `status`, `events` (search, files and reports) and `requests` (trees and
 //! stops). The caller authorizes each operation but a stop; results are filtered here.
 
+mod agents;
 mod breakdown;
 mod budgets;
 mod database;
 mod events;
 mod follower;
 mod member;
+mod outcomes;
 mod requests;
 mod status;
 mod tool_changes;
+pub mod upkeep;
 
 use std::sync::Arc;
 
@@ -61,6 +65,10 @@ pub struct Handles {
     pub store: Arc<Store>,
     /// The agents and their health.
     pub registry: Arc<Registry>,
+    /// Gets the outcomes of calls.
+    pub health: Arc<kgents_registry::health::Health>,
+    /// Runs the programs of MCP servers.
+    pub upstream: Arc<kgents_upstream::dial::UpstreamClient>,
     /// The pending ones are counted in the status.
     pub approvals: Arc<Approvals>,
     /// Read for the `PoliciesInvalid` alert.
@@ -73,6 +81,10 @@ pub struct Handles {
     pub subjects: Subjects,
     /// Read for the status and the `DecidersUnreachable` alert.
     pub components: ListComponents,
+    /// Read for the `CredentialsExpiring` alert.
+    pub api_keys: Arc<kgents_api_keys::ApiKeys>,
+    /// Read for the same alert.
+    pub certificates: upkeep::Certificates,
     /// Whether an anomaly emits a `WARNING` pheromone.
     pub warn_of_anomalies: bool,
 }
@@ -114,6 +126,7 @@ impl Monitor {
             budgets: Arc::clone(&budgets),
             proposals,
             database: Default::default(),
+            upkeep: Default::default(),
             latest: Default::default(),
         });
         Self {
@@ -142,8 +155,14 @@ impl Monitor {
         tokio::join!(
             Arc::clone(&self.follower).run(),
             self.budgets.run(),
+            upkeep::sample(&self.handles, &self.statuses.upkeep),
             database::sample(&self.handles, &self.statuses.database)
         );
+    }
+
+    /// Returns the warnings about the disk, API keys and certificates. Blocks.
+    pub fn warnings(&self) -> Vec<upkeep::Warning> {
+        upkeep::warnings(&self.handles)
     }
 
     /// Returns the parts of the status that the caller may see.
@@ -156,6 +175,17 @@ impl Monitor {
         self.statuses
             .for_caller(interaction, principal, include_peers)
             .await
+    }
+
+    /// Sums up the recent calls of an agent, if it has had any.
+    pub fn calls_of(&self, agent: &str) -> Option<kgents_status::AgentCalls> {
+        let now_ms = self.handles.context.now_ms();
+        self.follower
+            .state
+            .lock()
+            .outcomes
+            .counter
+            .of(agent, now_ms)
     }
 
     /// Lists the accounts whose balance the caller may read.

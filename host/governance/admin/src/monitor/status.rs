@@ -6,26 +6,24 @@ use std::time::{Duration, Instant};
 use crate::context::sentence;
 use futures_util::future::join_all;
 use kgents_budget::Window;
-use kgents_directory::Status as Health;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_proposals::{Phase, Proposals};
-use kgents_status::{Agents, Alert, Metering, Missing, OtherBudget, Status, Tokens};
+use kgents_status::{Alert, Metering, Missing, OtherBudget, Status, Tokens};
 use kgents_types::{AdminCall, AdminOperation, Failure};
 use parking_lot::Mutex;
 
-use crate::monitor::Handles;
 use crate::monitor::budgets::{BudgetView, Budgets};
 use crate::monitor::database::{self, Sample};
 use crate::monitor::follower::Follower;
+use crate::monitor::{Handles, agents, upkeep};
 
 /// A status is reused for this long.
 const FRESH_MS: u64 = 500;
 /// Rates are omitted if the follower has not reached the end of the trail for this long.
 const STALE_MS: u64 = 10_000;
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-const AILING_MAX: usize = 20;
 const UNMETERED_MAX: usize = 20;
 const BACKLOG_MAX: u64 = 5;
 const HOUR_MS: u64 = 3_600_000;
@@ -41,6 +39,7 @@ pub(crate) struct Statuses {
     pub budgets: Arc<Budgets>,
     pub proposals: Arc<Proposals>,
     pub database: Mutex<Sample>,
+    pub upkeep: Mutex<Vec<upkeep::Warning>>,
     pub latest: Mutex<Option<Status>>,
 }
 
@@ -73,8 +72,7 @@ impl Statuses {
                     .unwrap_or(false)
             })
         };
-        status.agents.ailing.retain(|(name, _)| may_list(name));
-        status.agents.unmetered.retain(|name| may_list(name));
+        agents::show_to_caller(&mut status, may_list);
         status.other_budgets.retain(|budget| {
             let request = PolicyRequest::new(Action::Balance, Resource::Account(&budget.account));
             handles.context.may(principal, request).unwrap_or(false)
@@ -148,10 +146,15 @@ impl Statuses {
     fn compute(&self, now_ms: u64) -> Status {
         let (handles, budgets) = (&self.handles, self.budgets.views());
 
+        let agents = agents::of_cluster(
+            handles,
+            &self.follower.state.lock().outcomes.counter,
+            now_ms,
+        );
         let mut status = Status {
             clusters: vec![handles.context.cluster().to_owned()],
             at_ms: now_ms,
-            agents: self.agents(),
+            agents,
             tokens: self.tokens(&budgets),
             other_budgets: other_budgets(&budgets),
             proposals: self.proposal_counts(now_ms),
@@ -174,38 +177,6 @@ impl Statuses {
         };
         status.alerts = self.alerts(&status, &budgets, last_anomaly_ms);
         status
-    }
-
-    fn agents(&self) -> Agents {
-        let mut agents = Agents::default();
-        for agent in self
-            .handles
-            .registry
-            .directory()
-            .agents()
-            .filter(|agent| !agent.is_remote())
-        {
-            let health = if agent.is_builtin() {
-                Health::Healthy
-            } else {
-                agent.status()
-            };
-            agents.total += 1;
-            *match health {
-                Health::Healthy => &mut agents.healthy,
-                Health::Degraded => &mut agents.degraded,
-                Health::Failed => &mut agents.failed,
-                Health::Unknown => &mut agents.unknown,
-            } += 1;
-            if matches!(health, Health::Degraded | Health::Failed)
-                && agents.ailing.len() < AILING_MAX
-            {
-                agents
-                    .ailing
-                    .push((agent.name.clone(), health.name().to_owned()));
-            }
-        }
-        agents
     }
 
     /// Built-in agents and MCP servers are not expected to report usage.
@@ -294,11 +265,6 @@ impl Statuses {
 
         let all = [
             (
-                "AgentsFailed",
-                status.agents.failed > 0,
-                format!("failed agents: {}", status.agents.failed),
-            ),
-            (
                 "Anomalies",
                 is_unusual || has_tool_change,
                 anomalies.to_owned(),
@@ -361,8 +327,11 @@ impl Statuses {
             ),
         ];
         let of_database = database::alerts(&self.database.lock(), Instant::now());
-        all.into_iter()
+        agents::alerts(&status.agents)
+            .into_iter()
+            .chain(all)
             .chain(of_database)
+            .chain(upkeep::alerts(&self.upkeep.lock()))
             .chain(self.loop_alert(status.at_ms))
             .filter(|(_, fires, _)| *fires)
             .map(|(name, _, message)| Alert {

@@ -29,6 +29,9 @@ pub trait Governance: Send + Sync {
         call: &'a AdminCall,
     ) -> BoxFuture<'a, Result<Payload, Failure>>;
 
+    /// Sums up the recent calls of an agent, if it has had any.
+    fn calls_of(&self, agent: &str) -> Option<kgents_status::AgentCalls>;
+
     /// Answers a question to n-gent or t-gent, as text and as data.
     fn answer<'a>(
         self: Arc<Self>,

@@ -14,6 +14,7 @@ use kgents_exchange::Interaction;
 use kgents_exchange::rule;
 use kgents_ports::Route;
 use kgents_ports::RouteRequest;
+use kgents_ports::audience::Audience;
 use kgents_ports::blocking;
 use kgents_ports::bug;
 use kgents_ports::principal::{Principal, PrincipalKind};
@@ -168,8 +169,30 @@ impl Admin {
             caller: principal.svid().to_owned(),
             subject: interaction.context().processing.subject.clone(),
         };
-        let cause = (interaction.context().lineage.clone(), Some(origin));
+        let mut lineage = interaction.context().lineage.clone();
+        if lineage.is_empty() {
+            lineage = lineage.steering(self.audience(principal, draft.target.as_deref())?);
+        }
+        let cause = (lineage, Some(origin));
         blocking(move || pheromones.emit(&source, &draft, cause, now)).await
+    }
+
+    /// The callers that a pheromone about `target` steers. Only that agent, and a caller that may
+    /// remove it, can steer others.
+    fn audience(&self, principal: &Principal, target: Option<&str>) -> Result<Audience, Failure> {
+        let directory = self.catalog.directory();
+        Ok(match target.and_then(|name| directory.agent(name)) {
+            Some(agent) if principal.serves(agent) || self.may_manage(principal, agent)? => {
+                Audience::Everyone
+            }
+            _ => Audience::only(principal.origin().svid()),
+        })
+    }
+
+    pub(super) fn may_manage(&self, principal: &Principal, agent: &Agent) -> Result<bool, Failure> {
+        let request = PolicyRequest::new(Action::Remove, Resource::Agent(agent));
+        let decisions = self.evaluate_all(principal, &[request])?;
+        Ok(decisions.iter().any(|decision| decision.allowed))
     }
 
     /// Lists the pheromones of the requested type, or of all types that the caller may sense.
@@ -314,9 +337,10 @@ impl Admin {
     ) -> Result<Payload, Failure> {
         let revision = self.catalog.directory().revision;
         let visible_agents = self.listed(interaction, principal)?;
+        let may_observe = self.may_observe(principal)?;
         let agents = visible_agents
             .iter()
-            .map(|agent| self.shown(principal, agent))
+            .map(|agent| self.shown(principal, agent, may_observe))
             .collect::<Result<_, _>>()?;
         Ok(Payload::of(&AgentList { revision, agents }))
     }
@@ -357,6 +381,10 @@ impl Admin {
         target: &Target,
     ) -> Result<Payload, Failure> {
         let agent = self.visible(interaction, principal, target)?;
-        Ok(Payload::of(&self.shown(principal, &agent)?))
+        Ok(Payload::of(&self.shown(
+            principal,
+            &agent,
+            self.may_observe(principal)?,
+        )?))
     }
 }

@@ -190,8 +190,13 @@ impl Admin {
                 .await;
         }
         let registry = Arc::clone(&self.services.registry);
-        let removed_name = name.clone();
-        let revision = blocking(move || registry.remove(&removed_name)).await?;
+        let revision = blocking(move || {
+            let revision = registry.remove(&agent.name)?;
+            if let Err(error) = registry.set_paused(&agent, false) {
+                tracing::warn!(%error, agent = agent.name, "cannot end the pause of a removed agent");
+            }
+            Ok(revision)
+        }).await?;
         self.metrics
             .count_agents(self.services.registry.directory().len());
         Ok(Payload::of(&RemovedAgent {

@@ -43,6 +43,12 @@ pub fn parse_remote_card(upstream: &dyn Upstream, raw: Payload) -> Result<Card, 
         )
         .hint("put the card in agents/ in the mesh folder"));
     }
+    if card.call_settings.ca_file.is_some() {
+        return Err(refused(
+            "`caFile` is not allowed through the API: it refers to a file on the mesh's machine",
+        )
+        .hint("put the card in agents/ in the mesh folder"));
+    }
     Ok(card)
 }
 

@@ -5,6 +5,7 @@ use kgents_codecs::{Interface, Skill};
 use kgents_directory::Signature;
 use kgents_directory::{Agent, Origin, Status};
 use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::{Binding, Failure};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -35,6 +36,12 @@ pub struct ShownAgent<'a> {
     health: Status,
     /// The reason for its health status.
     health_reason: String,
+    /// Whether an operator has paused it.
+    paused: bool,
+    /// Its calls. Absent if it has had none, or if the caller may neither `observe` the mesh nor
+    /// `remove` the agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    calls: Option<kgents_status::AgentCalls>,
     /// Whether its card marks it as deprecated.
     deprecated: bool,
     /// The result of verifying its card's signatures.
@@ -101,11 +108,25 @@ pub struct RemovedAgent<'a> {
 }
 
 impl Admin {
+    /// Whether the caller may see the calls of every agent.
+    pub(super) fn may_observe(&self, principal: &Principal) -> Result<bool, Failure> {
+        let request = PolicyRequest::new(Action::Observe, Resource::Mesh);
+        let decisions = self.evaluate_all(principal, &[request])?;
+        Ok(decisions.iter().any(|decision| decision.allowed))
+    }
+
     pub(super) fn shown<'a>(
         &self,
         principal: &Principal,
         agent: &'a Agent,
+        may_observe: bool,
     ) -> Result<ShownAgent<'a>, Failure> {
+        let governance = self.services.extensions.governance.as_ref();
+        let calls = match governance.and_then(|governance| governance.calls_of(&agent.name)) {
+            Some(calls) if may_observe || self.may_manage(principal, agent)? => Some(calls),
+            _ => None,
+        };
+        let (health, health_reason) = self.services.health.shown(agent);
         let visible = self.visible_skills(principal, agent)?;
         let is_visible =
             |skill: &&Skill| visible.as_ref().is_none_or(|ids| ids.contains(&skill.id));
@@ -124,8 +145,10 @@ impl Admin {
             description: &agent.card.description,
             version: &agent.card.version,
             cluster: &agent.cluster,
-            health: agent.status(),
-            health_reason: self.services.health.reason(agent),
+            health,
+            health_reason,
+            paused: agent.is_paused(),
+            calls,
             deprecated: agent.card.deprecated().is_some(),
             signature: agent.signature_status.shown(),
             skills: agent

@@ -133,6 +133,8 @@ pub fn event(name: &str) -> AgentAuditEvent {
                 reason: None,
                 shadow: None,
                 audit_required: false,
+                fault: None,
+                retry_after_seconds: None,
             },
             routing: None,
             trace: Trace {

@@ -11,7 +11,7 @@ use kgents_ports::principal::Principal;
 use kgents_routing::route_cache::{ENTRIES, QuantizedVector, RouteCache};
 use kgents_types::{Binding, Payload};
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,6 +22,7 @@ pub struct Agents {
     pub endpoints: RwLock<foldhash::HashMap<String, Arc<EndpointItem>>>,
     pub offers: RwLock<HashMap<String, Payload>>,
     pub health_changes: AtomicU64,
+    pub steering: Arc<kgents_ports::steering::Steering>,
     /// The sidecar's own agent, at its local URLs.
     pub local: ArcSwapOption<Agent>,
     who: Principal,
@@ -35,6 +36,7 @@ struct State {
     /// The revision of each card at the nucleus.
     revisions: HashMap<String, u64>,
     unhealthy: BTreeMap<String, String>,
+    paused: BTreeSet<String>,
     whitening: Option<Arc<Whitening>>,
 }
 
@@ -84,6 +86,7 @@ impl Agents {
             endpoints: RwLock::default(),
             offers: RwLock::default(),
             health_changes: 0.into(),
+            steering: Arc::default(),
             local: ArcSwapOption::empty(),
             who: who.clone(),
             upstream,
@@ -131,12 +134,27 @@ impl Agents {
                 None => self.endpoints.write().remove(name),
             };
         }
+        if let Some(table) = changes.bytes(items::STEERING) {
+            let table = parse(table).context("cannot read ejections and pheromones")?;
+            self.steering.update(|known| {
+                *known = table.unwrap_or_default();
+                true
+            });
+        }
+        let paused = changes.bytes(items::PAUSED);
+        if let Some(paused) = paused {
+            state.paused = parse(paused)
+                .context("cannot read pauses")?
+                .unwrap_or_default();
+        }
         let unhealthy = changes.json(items::HEALTH)?;
-        let has_changed = unhealthy.is_some() | self.apply_cards(changes, &mut state)?;
+        let has_changed =
+            unhealthy.is_some() | paused.is_some() | self.apply_cards(changes, &mut state)?;
         state.unhealthy = unhealthy.unwrap_or_else(|| std::mem::take(&mut state.unhealthy));
         if has_changed {
             let directory = self.directory.load_full();
             for agent in directory.agents() {
+                agent.set_paused(state.paused.contains(&agent.name));
                 let is_changed =
                     agent.set_status(match state.unhealthy.get(&agent.name).map(String::as_str) {
                         None => Status::Healthy,

@@ -21,7 +21,7 @@ pub fn check_ca_file(args: &AddArgs, dir: &Path) -> Result<(), Failure> {
 
 /// Writes the options that are given into `spec`.
 pub fn apply(args: &AddArgs, dir: &Path, spec: &mut Spec) {
-    if let Some(timeout) = args.timeout {
+    if let Some(timeout) = args.call_timeout {
         spec.timeout = Some(humantime::format_duration(timeout).to_string());
     }
     if let Some(path) = ca_file(args, dir) {

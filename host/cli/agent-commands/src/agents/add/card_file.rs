@@ -64,7 +64,7 @@ async fn add_as_given(
     let parsed = parsed.map_err(|failure| usage_error(failure.message))?;
     let folder = context.mesh()?.run().mesh_dir.clone().ok_or_else(|| {
         usage_error(
-            "programs and credentials can only be configured in a mesh folder, as can --timeout, \
+            "programs and credentials can only be configured in a mesh folder, as can --call-timeout, \
              --ca-file and --forward-header, and this mesh has none"
                 .to_owned(),
         )

@@ -10,7 +10,6 @@ mod card_file;
 mod credentials;
 
 use std::path::Path;
-use std::time::Duration;
 
 use kgents_types::NucleusOperation::RegisterAgent;
 use kgents_types::Registration;
@@ -27,9 +26,6 @@ use kgents_config::files::text_of;
 use kgents_config::servers::{self, Command, Server};
 use kgents_config::values::{HttpUrl, Label};
 use kgents_config::{mcp_settings, walk};
-
-/// How long a server may take to list its tools. A program may first download its packages.
-const START_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// One agent to add.
 enum Item {
@@ -125,11 +121,7 @@ async fn add(
         }
         Item::File(mut card) => {
             call_settings::apply(args, &context.environment.current_dir, &mut card.spec);
-            // A short timeout for the calls to a URL must not cut short the mesh's first listing.
-            let is_program = card.spec.program.is_some();
-            let timeout = args.timeout.filter(|it| is_program || *it > START_TIMEOUT);
-            let timeout = timeout.unwrap_or(START_TIMEOUT);
-            let mut registered = card_file::add(&card, timeout, context).await?;
+            let mut registered = card_file::add(&card, args.timeout, context).await?;
             registered
                 .warnings
                 .extend(card_file::exposure(&card, args.cwd.is_some(), context));

@@ -211,6 +211,7 @@ impl World {
             trainer,
             builtin_agents: Arc::new(BuiltinAgents {
                 agents: DECIDERS.agents.clone(),
+                health: health.clone(),
                 journal: journal.clone(),
                 catalog: catalog.clone(),
                 policy: policy.clone(),

@@ -1,0 +1,189 @@
+//! Finds the outcomes of agents' calls in the audit trail, for the health decider, the views and the
+//! SCARCITY that follows a 429.
+
+use std::collections::HashMap;
+
+use kgents_audit::calls::{Calls, Pairing};
+use kgents_audit::event::read_timestamp;
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_directory::Directory;
+use kgents_engine::deciders::health::{Call, Fault};
+use kgents_ports::audience::Audience;
+use kgents_ports::lineage::Lineage;
+use kgents_ports::steering::caller_of;
+use kgents_registry::health::CallOutcome;
+use kgents_status::CallCounter;
+use kgents_types::PheromoneDraft;
+use kgents_types::fault::AgentFault;
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::monitor::Handles;
+
+/// Calls that a sidecar relays through the nucleus wait for their second event; about 2 MB.
+const UNPAIRED_MAX: usize = 1 << 13;
+/// How long a 429 without `Retry-After` makes an agent scarce.
+const SCARCE_SECONDS: u32 = 30;
+/// A longer `Retry-After` is cut, so that the agent is used within two minutes of its recovery.
+const SCARCE_SECONDS_MAX: u32 = 90;
+/// A fault counts from the start of its call, but at most this long before its end. With a long timeout
+/// it would otherwise be too old to count.
+const BACKDATE_MS_MAX: u64 = 60_000;
+/// Each pheromone takes a sync. A further caller gets its own after its next 429.
+const MARKS_PER_BATCH_MAX: usize = 10;
+
+/// An agent and a caller.
+type Pair = (SmolStr, SmolStr);
+
+pub(crate) struct Outcomes {
+    pub counter: CallCounter,
+    pairs: Calls,
+    /// Until when each pair has a SCARCITY.
+    scarce: HashMap<Pair, u64>,
+    /// The registry's revision when removed agents were last forgotten.
+    revision: u64,
+    batch: Batch,
+}
+
+/// What the latest events mean for routing.
+#[derive(Default)]
+pub(crate) struct Batch {
+    calls: Vec<CallOutcome<SmolStr>>,
+    /// The pairs that have become scarce, and for how many seconds.
+    marks: Vec<(Pair, u32)>,
+}
+
+impl Outcomes {
+    pub fn new() -> Self {
+        Self {
+            counter: CallCounter::default(),
+            pairs: Calls::limited(UNPAIRED_MAX),
+            scarce: HashMap::new(),
+            revision: 0,
+            batch: Batch::default(),
+        }
+    }
+
+    /// Takes the next event of the trail of `cluster`.
+    pub fn add(
+        &mut self,
+        event: &AgentAuditEvent,
+        cluster: &str,
+        directory: &Directory,
+        now_ms: u64,
+    ) {
+        let (spec, agent) = (&event.spec, &event.spec.action.target);
+        if !is_outcome(event)
+            || directory.agent(agent).is_none()
+            || self.pairs.pair(event) != Pairing::First
+        {
+            return;
+        }
+        let began_ms = read_timestamp(&spec.timestamp).unwrap_or(0);
+        let at_ms = began_ms
+            .saturating_add(spec.decision.latency_ms)
+            .min(now_ms);
+        self.counter.add(event, at_ms, now_ms);
+        // Another cluster could make up any number of callers.
+        let is_local = spec.agent.cluster == cluster;
+        let caller = match is_local {
+            true => caller_of(event).clone(),
+            false => format_smolstr!("cluster:{}", spec.agent.cluster),
+        };
+        let fault = match spec.decision.fault.as_deref().and_then(AgentFault::of_name) {
+            Some(AgentFault::Unreachable) => Some(Fault::Unreachable),
+            Some(AgentFault::Timeout) => Some(Fault::Timeout),
+            Some(AgentFault::ServerError) => Some(Fault::ServerError),
+            Some(AgentFault::Credentials) => Some(Fault::Credentials),
+            Some(AgentFault::InternalError) => Some(Fault::InternalError),
+            Some(AgentFault::Malformed) => Some(Fault::Malformed),
+            Some(AgentFault::Overloaded) if is_local => {
+                let seconds = spec.decision.retry_after_seconds.unwrap_or(SCARCE_SECONDS);
+                return self.mark((agent.clone(), caller), seconds, at_ms, now_ms);
+            }
+            None if has_answered(event) => None,
+            Some(AgentFault::Overloaded) | None => return,
+        };
+        // The pause after a trial call that hangs must not begin only with its timeout.
+        let failed_ms = began_ms.clamp(at_ms.saturating_sub(BACKDATE_MS_MAX), at_ms);
+        let at_ms = fault.map_or(at_ms, |_| failed_ms);
+        let (agent, call) = (agent.clone(), Call { at_ms, fault });
+        self.batch.calls.push(CallOutcome {
+            agent,
+            caller,
+            call,
+        });
+    }
+
+    fn mark(&mut self, pair: Pair, seconds: u32, at_ms: u64, now_ms: u64) {
+        let seconds = seconds.clamp(1, SCARCE_SECONDS_MAX);
+        let until_ms = at_ms + u64::from(seconds) * 1000;
+        let is_due = until_ms > now_ms && !self.scarce.contains_key(&pair);
+        if is_due && self.batch.marks.len() < MARKS_PER_BATCH_MAX {
+            self.scarce.insert(pair.clone(), until_ms);
+            self.batch.marks.push((pair, seconds));
+        }
+    }
+
+    /// Ends a batch of events.
+    pub fn take_batch(&mut self, directory: &Directory, now_ms: u64) -> Batch {
+        let pending = now_ms..=now_ms + u64::from(SCARCE_SECONDS_MAX) * 1000;
+        self.scarce.retain(|_, until_ms| pending.contains(until_ms));
+        if std::mem::replace(&mut self.revision, directory.revision) != directory.revision {
+            self.counter.retain(|name| directory.agent(name).is_some());
+        }
+        std::mem::take(&mut self.batch)
+    }
+}
+
+impl Batch {
+    /// Passes the calls to the health decider, and emits the pheromones. Blocks.
+    pub fn publish(self, handles: &Handles) {
+        handles.health.record_calls(&self.calls);
+        for ((agent, caller), seconds) in self.marks {
+            let draft = PheromoneDraft {
+                kind: "SCARCITY".to_owned(),
+                intensity: None,
+                half_life_minutes: None,
+                target: Some(agent.to_string()),
+                ttl_seconds: Some(seconds.into()),
+                payload: None,
+            };
+            let cause = (Lineage::default().steering(Audience::only(&caller)), None);
+            if let Err(failure) =
+                handles
+                    .pheromones
+                    .emit("n-gent", &draft, cause, handles.context.now_ms())
+            {
+                tracing::warn!(failure.message, %agent, "cannot mark an agent as scarce");
+            }
+        }
+    }
+}
+
+/// Whether an agent was asked to work, and the caller waited for the result. Lists and reads of tasks
+/// are left out, since they succeed at most broken agents. So is the event of a callee's sidecar: the
+/// caller's has the same call, and also those that never arrived.
+fn is_outcome(event: &AgentAuditEvent) -> bool {
+    let (metadata, spec, action) = (&event.metadata, &event.spec, &event.spec.action);
+    let is_work = matches!(
+        action.method.as_str(),
+        "SendMessage" | "SendStreamingMessage"
+    ) || action.tool.is_some()
+        || action.prompt.is_some()
+        || action.resource.is_some();
+    let is_callees = metadata.recorded_by.is_some() && metadata.caller_event.is_some();
+    let is_cut_short = spec.decision.outcome == DecisionOutcome::Denied
+        || matches!(
+            spec.decision.reason.as_deref(),
+            Some("CANCELLED" | "UNAVAILABLE")
+        );
+    action.kind == "INVOKE" && spec.processing.sent && is_work && !is_callees && !is_cut_short
+}
+
+/// Whether the call shows that the agent works.
+fn has_answered(event: &AgentAuditEvent) -> bool {
+    matches!(
+        event.spec.decision.reason.as_deref(),
+        None | Some("TOOL_ERROR")
+    )
+}

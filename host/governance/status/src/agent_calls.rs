@@ -1,0 +1,135 @@
+//! Counts the calls of each agent in the last five minutes. Pure.
+
+use std::collections::{BTreeMap, HashMap};
+
+use kgents_audit::AgentAuditEvent;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use crate::activity::WINDOW_MS;
+use crate::model::BUCKETS_PER_OCTAVE;
+
+/// The window moves in these steps. Each agent has its own slots, so they are few.
+const SLOT_MS: u64 = 30_000;
+/// The one failure that is an agent's own, but has no `fault`.
+const TASK_FAILED: &str = "TASK_FAILED";
+
+/// An agent's messages and its calls of tools, prompts and resources, in the last five minutes.
+/// Calls that the mesh refused or the caller cancelled do not count.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AgentCalls {
+    /// The number of calls.
+    pub count: u64,
+    /// Those that failed by the agent's fault, got a 429, or ended as a failed task.
+    pub failed: u64,
+    /// Calls per minute.
+    pub per_minute: f64,
+    /// The share that did not fail, 0 to 1; absent without a call.
+    pub success_rate: Option<f64>,
+    /// The median time to the end of a call, at most 19 % too high; absent without a call.
+    pub p50_ms: Option<u64>,
+    /// The same for the 95th percentile.
+    pub p95_ms: Option<u64>,
+    /// Its latest failed call, which may be older than five minutes.
+    pub last_failure: Option<FailedCall>,
+}
+
+/// A call that failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedCall {
+    /// When it ended, in milliseconds since the epoch.
+    pub at_ms: u64,
+    /// The `fault` of its audit event, or `TASK_FAILED`.
+    pub reason: String,
+    /// The name of its audit event.
+    pub event: String,
+}
+
+#[derive(Default)]
+struct Slot {
+    failed: u64,
+    /// A latency histogram: bucket `n` ends at 2^(n/4) ms.
+    buckets: BTreeMap<u8, u64>,
+}
+
+#[derive(Default)]
+struct Counts {
+    slots: BTreeMap<u64, Slot>,
+    last_failure: Option<FailedCall>,
+}
+
+/// The calls of all agents.
+#[derive(Default)]
+pub struct CallCounter {
+    agents: HashMap<SmolStr, Counts>,
+    /// The end of the earliest call. A new mesh has not run for the full window.
+    first_ms: Option<u64>,
+}
+
+impl CallCounter {
+    /// Counts a call that ended at `at_ms`.
+    pub fn add(&mut self, event: &AgentAuditEvent, at_ms: u64, now_ms: u64) {
+        self.first_ms.get_or_insert(at_ms);
+        let decision = &event.spec.decision;
+        let counts = self
+            .agents
+            .entry(event.spec.action.target.clone())
+            .or_default();
+        let failed_task = decision.reason.as_deref().filter(|it| *it == TASK_FAILED);
+        let reason = decision.fault.as_deref().or(failed_task);
+        if let Some(reason) = reason {
+            counts.last_failure = Some(FailedCall {
+                at_ms,
+                reason: reason.to_owned(),
+                event: event.metadata.name.to_string(),
+            });
+        }
+        let slot = counts.slots.entry(at_ms / SLOT_MS).or_default();
+        let bucket = ((decision.latency_ms.max(1) as f64).log2() * BUCKETS_PER_OCTAVE).ceil();
+        *slot.buckets.entry(bucket as u8).or_default() += 1;
+        slot.failed += u64::from(reason.is_some());
+        counts.slots.retain(|slot, _| *slot >= first_slot(now_ms));
+    }
+
+    /// Forgets the agents that are no longer registered.
+    pub fn retain(&mut self, is_registered: impl Fn(&str) -> bool) {
+        self.agents.retain(|name, _| is_registered(name));
+    }
+
+    /// Sums up an agent's calls; `None` if it has never had one.
+    pub fn of(&self, agent: &str, now_ms: u64) -> Option<AgentCalls> {
+        let counts = self.agents.get(agent)?;
+        let mut sum = Slot::default();
+        for (_, slot) in counts.slots.range(first_slot(now_ms)..=now_ms / SLOT_MS) {
+            sum.failed += slot.failed;
+            for (bucket, count) in &slot.buckets {
+                *sum.buckets.entry(*bucket).or_default() += count;
+            }
+        }
+        let count: u64 = sum.buckets.values().sum();
+        let percentile = |share: f64| {
+            let mut seen = 0;
+            let (bucket, _) = sum.buckets.iter().find(|(_, more)| {
+                seen += **more;
+                seen as f64 >= share * count as f64
+            })?;
+            Some((f64::from(*bucket) / BUCKETS_PER_OCTAVE).exp2() as u64)
+        };
+        let since_ms = (first_slot(now_ms) * SLOT_MS).max(self.first_ms.unwrap_or(0));
+        let minutes = (now_ms.saturating_sub(since_ms) as f64 / 60_000.0).max(1.0);
+        Some(AgentCalls {
+            count,
+            failed: sum.failed,
+            per_minute: count as f64 / minutes,
+            success_rate: (count > 0).then(|| (count - sum.failed) as f64 / count as f64),
+            p50_ms: percentile(0.5),
+            p95_ms: percentile(0.95),
+            last_failure: counts.last_failure.clone(),
+        })
+    }
+}
+
+const fn first_slot(now_ms: u64) -> u64 {
+    (now_ms / SLOT_MS + 1).saturating_sub(WINDOW_MS / SLOT_MS)
+}
