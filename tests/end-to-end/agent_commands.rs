@@ -123,7 +123,7 @@ fn a_program_takes_a_timeout_and_can_be_restarted() {
         return;
     }
     let mesh = Mesh::start();
-    add_program(&mesh, "files", &["--timeout", "5m"]);
+    add_program(&mesh, "files", &["--call-timeout", "5m"]);
     assert_has(
         fs::read_to_string(mesh.dir().join("agents/files.yaml")).unwrap(),
         "timeout: 5m",
@@ -158,7 +158,7 @@ fn invalid_call_settings_add_nothing() {
     let (mesh, agent) = (Mesh::start(), Agent::start());
     fs::write(mesh.scratch().join("empty.pem"), "").unwrap();
     for (options, exit, message) in [
-        (["--timeout", "2h"], 2, "at most `1h`"),
+        (["--call-timeout", "2h"], 2, "at most `1h`"),
         (["--forward-header", "Authorization"], 2, "cannot include"),
         (["--ca-file", "empty.pem"], 1, "empty.pem"),
     ] {
@@ -203,7 +203,7 @@ fn an_added_agent_is_called_with_its_own_ca_timeout_and_headers() {
         "agents",
         "add",
         &url,
-        "--timeout",
+        "--call-timeout",
         "1m",
         "--forward-header",
         "X-Tenant",

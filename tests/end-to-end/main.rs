@@ -9,6 +9,7 @@
 )]
 
 mod access;
+mod agent_commands;
 mod backup;
 mod bad_agents;
 mod bad_files;
@@ -36,6 +37,7 @@ mod framework_guides;
 mod frameworks;
 mod governance;
 mod grants;
+mod health;
 mod in_process;
 mod keys;
 mod lifecycle;
