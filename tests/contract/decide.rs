@@ -84,10 +84,17 @@ enum HealthRequest {
         limits: health::Limits,
         now_ms: u64,
     },
+    Assess {
+        probed: health::Verdict,
+        probes: Vec<health::Probe>,
+        callers: Vec<Vec<health::Call>>,
+        now_ms: u64,
+    },
 }
 
 #[derive(Serialize)]
 enum HealthResponse {
+    Assess(health::Assessment),
     Judge(health::Verdict),
 }
 
@@ -151,19 +158,31 @@ struct Loaded {
 fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
     let response = match decider {
         "router" => to_json(&ask_router(deciders, from_json(body).unwrap())),
-        "health" => {
-            let HealthRequest::Judge {
-                probes,
-                limits,
-                now_ms,
-            } = from_json(body).unwrap();
-            let verdict = deciders.health.judge(&probes, limits, now_ms).unwrap();
-            to_json(&HealthResponse::Judge(verdict))
-        }
+        "health" => to_json(&ask_health(deciders, from_json(body).unwrap())),
         "pheromone" => to_json(&ask_pheromone(deciders, from_json(body).unwrap())),
         _ => to_json(&ask_policy(deciders, from_json(body).unwrap())),
     };
     response.unwrap()
+}
+
+fn ask_health(deciders: &Deciders, ask: HealthRequest) -> HealthResponse {
+    let handle = &deciders.health;
+    match ask {
+        HealthRequest::Judge {
+            probes,
+            limits,
+            now_ms,
+        } => HealthResponse::Judge(handle.judge(&probes, limits, now_ms).unwrap()),
+        HealthRequest::Assess {
+            probed,
+            probes,
+            callers,
+            now_ms,
+        } => {
+            let assessment = handle.assess(&probed, &probes, &callers, now_ms);
+            HealthResponse::Assess(assessment.unwrap().unwrap())
+        }
+    }
 }
 
 fn ask_router(deciders: &Deciders, ask: RouterRequest) -> RouterResponse {

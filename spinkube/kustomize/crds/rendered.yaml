@@ -367,6 +367,12 @@ spec:
           spec:
             description: The agent's description, endpoints and skills.
             properties:
+              caFile:
+                description: |-
+                  A PEM file with the only CAs that may sign its certificate, relative to the mesh folder;
+                  default the system's.
+                nullable: true
+                type: string
               capabilities:
                 description: More skills, in a short form whose `name` is the skill's
                   id.
@@ -401,6 +407,12 @@ spec:
               description:
                 description: What the agent does.
                 type: string
+              forwardHeaders:
+                description: The caller's headers that it gets, such as `X-Request-Id`;
+                  default none.
+                items:
+                  type: string
+                type: array
               interfaces:
                 description: Its endpoints, in order of preference.
                 items:
@@ -508,6 +520,12 @@ spec:
                 description: Whether it supports streaming; default false, which works
                   with every client.
                 type: boolean
+              timeout:
+                description: |-
+                  How long to wait for its answer or its next event, such as `90s` or `5m`; at most `1h`.
+                  Default `upstreams.timeout`.
+                nullable: true
+                type: string
               version:
                 description: The agent's version; default `1.0.0`.
                 type: string

@@ -3,6 +3,7 @@
 
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Answer, Client, Mesh, Sidecar, until};
+use serde_json::json;
 
 use super::{add_gdpr_agent, agent_of, answered, join, setup};
 
@@ -40,6 +41,17 @@ fn until_served(client: &Client, agent: &str) -> Answer {
     })
 }
 
+/// Waits until the earlier failures of `gdpr` no longer steer this caller's questions away from it.
+fn until_unsteered(mesh: &Mesh, client: &Client) {
+    until("the route to `gdpr`", || {
+        mesh.client().post("/v1/agents/gdpr/resume", &json!({}));
+        let decision = client
+            .post("/v1/route", &json!({ "text": QUESTION }))
+            .json();
+        (decision["agent"] == "gdpr").then_some(())
+    });
+}
+
 #[test]
 fn only_a_new_routed_call_that_reached_no_agent_moves_to_a_twin() {
     let [(us, local), (mut apac, first), (eu, second)] = ["us", "apac", "eu"].map(cluster);
@@ -68,10 +80,11 @@ fn only_a_new_routed_call_that_reached_no_agent_moves_to_a_twin() {
     let mut follow_up = message(QUESTION);
     follow_up["message"]["contextId"] = "begun-earlier".into();
     for client in &clients {
+        until_unsteered(&us, client);
         for refused in [
+            client.rpc("/", "SendMessage", &follow_up),
             client.say("/agents/gdpr", QUESTION),
             client.say("/", "gdpr"),
-            client.rpc("/", "SendMessage", &follow_up),
             client
                 .clone()
                 .with("x-kgents-data-class", "us-only")
@@ -89,6 +102,7 @@ fn only_a_new_routed_call_that_reached_no_agent_moves_to_a_twin() {
     assert_eq!([calls(&first), calls(&second)], [0, 0]);
 
     for client in &clients {
+        until_unsteered(&us, client);
         let answer = answered(client.say("/", QUESTION));
         assert_eq!(answer.header("kgents-agent"), Some("gdpr--apac"));
         assert!(answer.header("kgents-degraded").unwrap().contains("twin"));
@@ -97,7 +111,11 @@ fn only_a_new_routed_call_that_reached_no_agent_moves_to_a_twin() {
 
     apac.kill();
     until_served(&clients[1], "gdpr--eu");
-    let answer = until_served(&clients[0], "gdpr--eu");
+    let answer = until("a failover to the second twin", || {
+        until_unsteered(&us, &clients[0]);
+        let answer = clients[0].say("/", QUESTION);
+        (answer.header("kgents-agent") == Some("gdpr--eu")).then_some(answer)
+    });
     let event = us.event(answer.header("kgents-event").unwrap());
     let mut attempts = us.trail();
     attempts.retain(|one| one["spec"]["trace"]["trace_id"] == event["spec"]["trace"]["trace_id"]);

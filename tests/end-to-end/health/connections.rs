@@ -197,7 +197,7 @@ fn a_ca_file_is_trusted_for_its_agent_only() {
     let call = |agent: &Flaky| mesh.client().say(&agent.path(), "hi");
     assert_eq!(answerer(&call(&agents[0])), Some("weather-own"));
     assert_eq!(call(&agents[1]).refusal().reason, "UNREACHABLE");
-    assert_eq!(call(&plain).refusal().reason, "UNREACHABLE");
+    assert!(call(&plain).refusal().hint.contains("`caFile`"));
     assert!(call(&agents[2]).refusal().message.contains("`caFile`"));
     std::fs::copy(dir.path().join("own.pem"), dir.path().join("missing.pem")).unwrap();
     assert_eq!(answerer(&call(&agents[2])), Some("weather-missing"));

@@ -201,6 +201,27 @@ fn the_failures_of_several_callers_divert_all_and_name_the_agent() {
     until("the health after a restart", || {
         (health() == "degraded").then_some(())
     });
+    // It also has the operator's decision to forget them.
+    mesh.cli(&["agents", "resume", "weather-a"]).ended(0);
+    mesh.restart();
+    let is_read = || mesh.client().get("/v1/status").json()["requests"].is_array();
+    until("the end of the trail", || is_read().then_some(()));
+    assert_ne!(until_counted(&mesh, "weather-a", 8)["health"], "degraded");
+}
+
+#[test]
+fn an_agent_that_fails_its_tasks_raises_an_alert_and_keeps_its_questions() {
+    let [first, second] = Flaky::pair(WEATHER);
+    let mesh = mesh_of([&first, &second]);
+    first.set(Mode::TaskState("TASK_STATE_FAILED"));
+    for _ in 0..6 {
+        assert_eq!(answerer(&ask(&mesh.client(), WEATHER)), Some("weather-a"));
+    }
+    until("the alert", || {
+        alerts(&mesh)
+            .contains("calls fail: 1 (weather-a)")
+            .then_some(())
+    });
 }
 
 #[test]

@@ -8,6 +8,9 @@ use kgents_types::resources::{EnvValue, HeaderCredential};
 
 use kgents_config::values::{HttpUrl, Label};
 
+/// A program may download its packages before it lists its tools.
+const START_TIMEOUT: &str = "3m";
+
 /// `kgents agents add`
 #[derive(Debug, Args)]
 pub struct AddArgs {
@@ -54,7 +57,7 @@ pub struct AddArgs {
     #[arg(long, value_name = "DIR", requires = "mcp")]
     pub cwd: Option<PathBuf>,
     /// Timeout for the program to start and list its tools
-    #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = START_TIMEOUT, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
     /// Timeout for each call to the agent, at most 1h [default: upstreams.timeout]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -68,6 +71,11 @@ pub struct AddArgs {
 }
 
 impl AddArgs {
+    /// Whether `--timeout` differs from its default.
+    pub fn has_start_timeout(&self) -> bool {
+        humantime::parse_duration(START_TIMEOUT) != Ok(self.timeout)
+    }
+
     /// Whether a timeout, a CA file or a header to forward is given.
     pub fn has_call_settings(&self) -> bool {
         self.call_timeout.is_some() || self.ca_file.is_some() || !self.forward_headers.is_empty()

@@ -69,6 +69,7 @@ impl Folders<'_> {
             ("compare the identities", self.identities(&mut undone)),
             ("keep the revocations of API keys", self.key_revocations()),
             ("compare the legal holds", self.holds(&mut undone)),
+            ("compare the paused agents", self.pauses(&mut undone)),
             ("compare the erasures", self.erasures(&mut undone)),
             ("compare the trails", self.trails(&mut undone)),
             ("find the running calls", self.reservations(&mut undone)),
@@ -126,6 +127,16 @@ impl Folders<'_> {
             .into_keys()
             .filter(|entry| !present.contains_key(entry));
         undone.holds_released = released.collect();
+        Ok(())
+    }
+
+    fn pauses(&self, undone: &mut RevertedChanges) -> Outcome {
+        let [present, backup] = self.read::<BTreeMap<String, Value>>("paused.json")?;
+        let resumed =
+            changed(&present, &backup).map(|(name, _)| format!("the pause of `{name}` ends"));
+        let paused =
+            changed(&backup, &present).map(|(name, _)| format!("`{name}` is paused again"));
+        undone.warnings.extend(resumed.chain(paused));
         Ok(())
     }
 

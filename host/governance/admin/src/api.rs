@@ -18,7 +18,6 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::governance::AgentState;
 use crate::monitor::{
     BudgetList, CallRecords, Found as EventList, Member, StoppedRequest, TrailChunk, TrailFileList,
 };
@@ -32,6 +31,15 @@ use crate::review::{PolicyList, ProposalComment, ReplayRequest, Replayed};
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(extend("properties" = {}))]
 pub struct Empty {}
+
+/// An agent after an operator's action.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AgentState {
+    /// Its name in this mesh.
+    pub name: String,
+    /// Whether it is paused.
+    pub paused: bool,
+}
 
 /// Adds the schema of a body to a generator, and returns a reference to it.
 pub type SchemaSource = fn(&mut SchemaGenerator) -> Schema;

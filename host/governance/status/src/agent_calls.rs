@@ -35,6 +35,17 @@ pub struct AgentCalls {
     pub last_failure: Option<FailedCall>,
 }
 
+impl AgentCalls {
+    /// Whether at least five calls, and four in five, have failed, the latest as a failed task. Such a
+    /// task is no fault and ejects no agent, but some agents report each of their errors that way.
+    pub fn are_failed_tasks(&self) -> bool {
+        let is_task = |failure: &FailedCall| failure.reason == TASK_FAILED;
+        self.failed >= 5
+            && self.failed * 5 >= self.count * 4
+            && self.last_failure.as_ref().is_some_and(is_task)
+    }
+}
+
 /// A call that failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailedCall {

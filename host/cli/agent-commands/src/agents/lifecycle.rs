@@ -1,7 +1,7 @@
 //! `kgents agents pause`, `resume` and `restart`.
 
+use kgents_admin::api::AgentState;
 use kgents_admin::api::{Empty, PauseAgent, RestartAgent, ResumeAgent};
-use kgents_admin::governance::AgentState;
 use kgents_cli_args::NameArgs;
 use kgents_cli_base::Context;
 use kgents_cli_base::client::Mesh;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 /// The `degraded` note of a decision made without that agent.
 const DEGRADED: &str = "the agent that fits best fails its probes";
+const PAUSED: &str = "the agent that fits best is paused";
 
 impl Routing {
     /// Returns the permitted agent that the classifier would accept, if it is failing its probes and
@@ -77,7 +78,10 @@ impl RoutingState {
         if is_remote(&agent) && chosen.is_some_and(|chosen| !is_remote(chosen)) {
             return None;
         }
-        self.degraded = self.degraded.or(Some(DEGRADED));
+        let is_paused = self.input.directory.agent(&agent)?.is_paused();
+        self.degraded = self
+            .degraded
+            .or(Some(if is_paused { PAUSED } else { DEGRADED }));
         Some(SkippedAgent {
             why: format!(
                 "`{agent}` fits best, but {}",

@@ -177,7 +177,7 @@ impl Connector {
         let tls = tokio::time::timeout(timeout, handshake)
             .await
             .map_err(failed)?;
-        let socket = MaybeHttpsStream::Https(TokioIo::new(tls.map_err(failed)?));
+        let socket = MaybeHttpsStream::Https(TokioIo::new(tls.map_err(handshake_failed)?));
         Ok(Connected { socket, proxy })
     }
 
@@ -226,6 +226,14 @@ async fn open_proxy(
     }
     let target = format!("{}:{}", uri.host().unwrap_or_default(), port_of(uri));
     Ok(tunnel.call(target.parse()?).await?)
+}
+
+fn handshake_failed(error: io::Error) -> Error {
+    let unknown_issuer = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&unknown_issuer) {
+        true => Error::UnknownIssuer(error),
+        false => failed(error),
+    }
 }
 
 fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Error {

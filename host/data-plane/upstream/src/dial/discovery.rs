@@ -39,8 +39,8 @@ impl UpstreamClient {
         self.admits(url)?;
         let get = async {
             let reply = self.get_document(url, known).await.map_err(|e| {
-                unreachable(url, &e)
-                    .hint("check that the agent is running and serves its card at this URL")
+                let hint = "check that the agent is running and serves its card at this URL";
+                unreachable(url, &e).hint(super::failures::settings_hint(&e).unwrap_or(hint))
             })?;
             if reply.status == StatusCode::NOT_MODIFIED {
                 reply.discard();

@@ -12,10 +12,6 @@ pub(super) fn request_failed(agent: &Agent, error: &Error) -> Failure {
             let message = format!("agent `{}`: {reason}", agent.name);
             Failure::new(FailureKind::Unreachable, message).hint(reason.hint())
         }
-        Error::Proxy(_) | Error::CaFile(_) => Failure::new(
-            FailureKind::Unreachable,
-            format!("agent `{}`: {error}", agent.name),
-        ),
         error => unreachable(&agent.name, error),
     };
     match error {
@@ -27,11 +23,26 @@ pub(super) fn request_failed(agent: &Agent, error: &Error) -> Failure {
 pub(super) fn unreachable(agent: &str, error: &Error) -> Failure {
     tracing::debug!(agent, ?error, "unreachable");
     let why = match error {
-        Error::Broken(_) => "dropped the connection",
-        _ => "cannot be reached",
+        Error::Broken(_) => "dropped the connection".to_owned(),
+        _ if settings_hint(error).is_some() => format!("cannot be reached: {error}"),
+        _ => "cannot be reached".to_owned(),
     };
+    let hint = "check that it is running at the URL in its card: kgents agents show NAME";
     Failure::new(FailureKind::Unreachable, format!("`{agent}` {why}"))
-        .hint("check that it is running at the URL in its card: kgents agents show NAME")
+        .hint(settings_hint(error).unwrap_or(hint))
+}
+
+/// The fix for an error that a setting causes, although the agent may be running.
+pub(super) const fn settings_hint(error: &Error) -> Option<&'static str> {
+    match error {
+        Error::Proxy(_) => {
+            Some("check the proxy's URL and password, or list the host in `NO_PROXY`")
+        }
+        Error::UnknownIssuer(_) | Error::CaFile(_) => Some(
+            "name its CA with `caFile` in its card, or with `--ca-file` of `kgents agents add`",
+        ),
+        _ => None,
+    }
 }
 
 pub(super) fn no_interface(agent: &Agent) -> Failure {

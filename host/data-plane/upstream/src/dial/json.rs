@@ -117,14 +117,18 @@ impl UpstreamClient {
                 return Ok(Answer::Events(events(agent, reply, reader, activity)));
             }
             let retry_after = retry_after_seconds(status, &reply.headers);
-            let body = read_body(reply, ANSWER_BYTES_MAX)
-                .await
-                .map_err(|problem| invalid_response(&agent.name, &problem))?;
+            let body = match read_body(reply, ANSWER_BYTES_MAX).await {
+                // The status says more, and some proxies cut off their error pages.
+                Err(_) if !status.is_success() => Bytes::new(),
+                read => read.map_err(|problem| invalid_response(&agent.name, &problem))?,
+            };
             let answer = upstream::answer(&expect, status, content_type, body);
             answer
                 .map(Answer::Once)
                 .map_err(|failure| match retry_after {
-                    Some(seconds) => failure.fact(RETRY_AFTER_FACT, seconds.to_string()),
+                    Some(seconds) => failure
+                        .hint(format!("try again in {seconds} s"))
+                        .fact(RETRY_AFTER_FACT, seconds.to_string()),
                     None => failure,
                 })
         };

@@ -70,6 +70,9 @@ pub(super) enum Error {
     /// The proxy cannot be reached, or refused the tunnel.
     #[error("cannot connect through the proxy that `HTTPS_PROXY` or `HTTP_PROXY` names: {0}")]
     Proxy(Box<dyn std::error::Error + Send + Sync>),
+    /// No trusted CA has signed the server's certificate.
+    #[error("its certificate is not signed by a trusted CA")]
+    UnknownIssuer(#[source] std::io::Error),
     /// The agent's `caFile` is unusable.
     #[error("cannot use its `caFile`: {0}")]
     CaFile(std::io::Error),

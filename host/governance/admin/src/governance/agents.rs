@@ -10,19 +10,9 @@ use kgents_registry::Registry;
 use kgents_registry::health::Health;
 use kgents_types::{Failure, FailureKind, Target};
 use kgents_upstream::dial::UpstreamClient;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
+use crate::api::AgentState;
 use crate::context::{AdminContext, unavailable};
-
-/// An agent after an operator's action.
-#[derive(Serialize, Deserialize, JsonSchema)]
-pub struct AgentState {
-    /// Its name in this mesh.
-    pub name: String,
-    /// Whether it is paused.
-    pub paused: bool,
-}
 
 #[derive(Clone)]
 pub(super) struct AgentService {

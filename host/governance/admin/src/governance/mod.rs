@@ -30,8 +30,6 @@ use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload, TypedOperation};
 
-pub use agents::AgentState;
-
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Matches every operation to its handler, whose response must have the type of its row. A pattern

@@ -26,6 +26,9 @@ pub(super) fn of_cluster(handles: &Handles, counter: &CallCounter, now_ms: u64) 
             count(&mut agents, agent, health);
         }
         let calls = counter.of(&agent.name, now_ms);
+        let fails_tasks =
+            !agent.is_paused() && calls.as_ref().is_some_and(|it| it.are_failed_tasks());
+        let has_failing_calls = has_failing_calls || fails_tasks;
         if (!agent.is_remote() && !agent.is_builtin()) || has_failing_calls {
             agents.listed.push(ListedAgent {
                 name: agent.name.clone(),

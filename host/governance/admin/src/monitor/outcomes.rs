@@ -47,6 +47,8 @@ pub(crate) struct Outcomes {
 /// What the latest events mean for routing.
 #[derive(Default)]
 pub(crate) struct Batch {
+    /// The agents that an operator has resumed or restarted, before `calls`.
+    reset: Vec<SmolStr>,
     calls: Vec<CallOutcome<SmolStr>>,
     /// The pairs that have become scarce, and for how many seconds.
     marks: Vec<(Pair, u32)>,
@@ -72,6 +74,11 @@ impl Outcomes {
         now_ms: u64,
     ) {
         let (spec, agent) = (&event.spec, &event.spec.action.target);
+        // Read from the trail, so that a restart of the mesh does not bring the faults back.
+        if is_reset(event) {
+            self.batch.calls.retain(|call| call.agent != *agent);
+            self.batch.reset.push(agent.clone());
+        }
         if !is_outcome(event)
             || directory.agent(agent).is_none()
             || self.pairs.pair(event) != Pairing::First
@@ -138,6 +145,9 @@ impl Outcomes {
 impl Batch {
     /// Passes the calls to the health decider, and emits the pheromones. Blocks.
     pub fn publish(self, handles: &Handles) {
+        let directory = handles.registry.directory();
+        let reset = self.reset.iter().filter_map(|name| directory.agent(name));
+        reset.for_each(|agent| handles.health.forget_calls(agent));
         handles.health.record_calls(&self.calls);
         for ((agent, caller), seconds) in self.marks {
             let draft = PheromoneDraft {
@@ -178,6 +188,15 @@ fn is_outcome(event: &AgentAuditEvent) -> bool {
             Some("CANCELLED" | "UNAVAILABLE")
         );
     action.kind == "INVOKE" && spec.processing.sent && is_work && !is_callees && !is_cut_short
+}
+
+/// Whether an operator has told the mesh to forget an agent's calls.
+fn is_reset(event: &AgentAuditEvent) -> bool {
+    matches!(
+        event.spec.action.kind.as_str(),
+        "RESUME_AGENT" | "RESTART_AGENT"
+    ) && event.spec.decision.outcome == DecisionOutcome::Allowed
+        && event.metadata.recorded_by.is_none()
 }
 
 /// Whether the call shows that the agent works.

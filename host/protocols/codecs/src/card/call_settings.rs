@@ -91,16 +91,13 @@ fn timeout(text: &str) -> Result<Duration, Failure> {
 
 fn header_name(text: &str) -> Result<String, Failure> {
     let name = HeaderName::try_from(text).ok();
-    let name = name.filter(|name| is_visible_to_reflexes(name.as_str()));
+    let name = name.filter(|name| is_visible_to_reflexes(name.as_str()) && !text.contains('*'));
     name.map(|name| name.as_str().to_owned()).ok_or_else(|| {
-        refused(
-            "`spec.forwardHeaders`",
-            &format!("cannot include `{}`", clip(text, 64)),
-        )
-        .hint(
-            "name `User-Agent` or a header that starts with `X-`, and none that may hold a secret; \
-             for a user's token, see `tokenExchange` under `credentials`",
-        )
+        let problem = format!(
+            "cannot include `{}`: give the full name of `User-Agent`, or of an `X-` header that holds no secret",
+            clip(text, 64)
+        );
+        refused("`spec.forwardHeaders`", &problem).hint("for a user's token, see `tokenExchange` under `credentials`")
     })
 }
 
@@ -137,6 +134,7 @@ mod tests {
             "X-Api-Key",
             "Host",
             "x-a b",
+            "X-*",
             "kgents-caller",
         ] {
             assert!(

@@ -329,7 +329,7 @@ fn a_bare_http_status_becomes_a_transport_failure() {
         (405, Unreachable),
         (408, TimedOut),
         (413, TooLarge),
-        (429, Unreachable),
+        (429, RateLimited),
         (302, Unreachable),
         (500, InvalidAgentResponse),
         (502, Unreachable),

@@ -114,10 +114,13 @@ async fn add(
 ) -> Result<Added, Failure> {
     let registered: Registered = match item {
         Item::Api(registration) => {
-            context
-                .mesh()?
-                .call_route(RegisterAgent.route(), "", &registration)
-                .await?
+            let mesh = context.mesh()?;
+            let registering = mesh.call_route(RegisterAgent.route(), "", &registration);
+            let mut registered: Registered = registering.await?;
+            let unused =
+                "--timeout only limits the start of a program; for calls, pass --call-timeout";
+            (registered.warnings).extend(args.has_start_timeout().then(|| unused.to_owned()));
+            registered
         }
         Item::File(mut card) => {
             call_settings::apply(args, &context.environment.current_dir, &mut card.spec);
