@@ -148,6 +148,10 @@ fn call_until_full(mesh: &Mesh, disk: &SmallDisk) {
 }
 
 fn assert_retention_frees_space(mesh: &mut Mesh) {
+    // Single calls also succeed earlier, while retention has the reserve's space.
+    until("the expiry", || {
+        mesh.data().join("audit/retention").exists().then_some(())
+    });
     let client = mesh.client();
     until("calls to go on", || {
         (client.say("/agents/echo", "hello").status == 200).then_some(())
@@ -199,9 +203,6 @@ fn a_mesh_starts_on_a_full_disk_and_expires_what_no_hold_keeps() {
     fs::remove_file(mesh.data().join("holds.json")).unwrap();
     disk.fill();
     mesh.up();
-    until("the expiry", || {
-        mesh.data().join("audit/retention").exists().then_some(())
-    });
     assert_retention_frees_space(&mut mesh);
 }
 

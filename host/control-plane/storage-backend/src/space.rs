@@ -45,6 +45,12 @@ impl Space {
         })
     }
 
+    /// Whether less is free than the reserve holds, so that small writes may fail.
+    #[must_use]
+    pub fn is_full(self) -> bool {
+        self.free_bytes < self.reserve_bytes()
+    }
+
     fn reserve_bytes(self) -> u64 {
         RESERVE_BYTES_MAX.min(self.total_bytes / RESERVE_PARTS)
     }

@@ -19,8 +19,9 @@ use super::{CALLERS, Error, PHEROMONES, file, number_key};
 const CALLERS_IN_FILE: TableDefinition<&str, &str> = TableDefinition::new(CALLERS.0);
 const PHEROMONES_IN_FILE: TableDefinition<u64, &[u8]> = TableDefinition::new(PHEROMONES.0);
 
-/// Reopening reads the whole file, so it waits for the space that a few commits need.
-const REOPEN_FREE_BYTES_MIN: u64 = 256 * 1024;
+/// Reopening reads the whole file, so it waits for the space of a small commit. A commit that
+/// fails leaves the disk full, so attempts do not repeat until more space is freed.
+const REOPEN_FREE_BYTES_MIN: u64 = 32 * 1024;
 
 /// Tables in a file that one process has open.
 pub struct FileTables {

@@ -14,7 +14,7 @@ use kgents_audit::{Log, Position, Record};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
-use kgents_storage_backend::space::Loan;
+use kgents_storage_backend::space::{Loan, Space};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, Payload};
 
@@ -176,7 +176,9 @@ impl Retention {
             Some(end) => end > checkpointed,
             None => first_call.is_some(),
         });
-        if is_blocked && self.handles.log.is_failing() {
+        // Without calls, the log does not notice a full disk.
+        let is_full = || Space::of(self.handles.context.state.data_dir()).is_ok_and(Space::is_full);
+        if is_blocked && (self.handles.log.is_failing() || is_full()) {
             // The oldest segment lacks a seal or a checkpoint, and there is no space for them.
             // A checkpoint needs a new record, which the seal's event is.
             let _loan = self.borrow_reserve().await?;
