@@ -12,6 +12,7 @@ fn a_paused_agent_gets_no_new_work_until_it_is_resumed() {
     let task = ada.say(&first.path(), "hello").json()["result"]["task"]["id"].clone();
     let refused = ada.post("/v1/agents/weather-a/pause", &json!({}));
     assert_eq!(refused.refusal().reason, "DENIED");
+    assert!(refused.refusal().message.contains("to pause"));
     mesh.cli(&["agents", "pause", "weather-a"]).ended(0);
     assert_eq!(answerer(&ask(&ada, WEATHER)), Some("weather-b"));
     let mut follow_up = message("yes");

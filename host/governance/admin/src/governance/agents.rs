@@ -84,7 +84,14 @@ impl AgentService {
             interaction.set_target(name);
         }
         let agent = exchange.visible(interaction, principal, &Target::Agent(name.to_owned()))?;
-        exchange.authorize_agent(interaction, principal, &agent, Action::Remove)?;
+        exchange
+            .authorize_agent(interaction, principal, &agent, Action::Remove)
+            .map_err(|mut failure| {
+                if failure.kind == FailureKind::Denied {
+                    failure.message += "; to pause, resume or restart it takes that action";
+                }
+                failure
+            })?;
         Ok(agent)
     }
 }
