@@ -3,37 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 
 use kgents_audit::AgentAuditEvent;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::activity::WINDOW_MS;
-use crate::model::BUCKETS_PER_OCTAVE;
+use crate::model::{AgentCalls, BUCKETS_PER_OCTAVE, FailedCall};
 
 /// The window moves in these steps. Each agent has its own slots, so they are few.
 const SLOT_MS: u64 = 30_000;
 /// The one failure that is an agent's own, but has no `fault`.
 const TASK_FAILED: &str = "TASK_FAILED";
-
-/// An agent's messages and its calls of tools, prompts and resources, in the last five minutes.
-/// Calls that the mesh refused or the caller cancelled do not count.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct AgentCalls {
-    /// The number of calls.
-    pub count: u64,
-    /// Those that failed by the agent's fault, got a 429, or ended as a failed task.
-    pub failed: u64,
-    /// Calls per minute.
-    pub per_minute: f64,
-    /// The share that did not fail, 0 to 1; absent without a call.
-    pub success_rate: Option<f64>,
-    /// The median time to the end of a call, at most 19 % too high; absent without a call.
-    pub p50_ms: Option<u64>,
-    /// The same for the 95th percentile.
-    pub p95_ms: Option<u64>,
-    /// Its latest failed call, which may be older than five minutes.
-    pub last_failure: Option<FailedCall>,
-}
 
 impl AgentCalls {
     /// Whether at least five calls, and four in five, have failed, the latest as a failed task. Such a
@@ -44,17 +22,6 @@ impl AgentCalls {
             && self.failed * 5 >= self.count * 4
             && self.last_failure.as_ref().is_some_and(is_task)
     }
-}
-
-/// A call that failed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct FailedCall {
-    /// When it ended, in milliseconds since the epoch.
-    pub at_ms: u64,
-    /// The `fault` of its audit event, or `TASK_FAILED`.
-    pub reason: String,
-    /// The name of its audit event.
-    pub event: String,
 }
 
 #[derive(Default)]

@@ -17,7 +17,7 @@ mod model;
 mod panels;
 
 pub use activity::{Activity, WINDOW_MS};
-pub use agent_calls::{AgentCalls, CallCounter, FailedCall};
+pub use agent_calls::CallCounter;
 pub use approvals::WaitingApprovals;
 pub use burn::Burn;
 pub use metering::Metering;

@@ -5,8 +5,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::agent_calls::AgentCalls;
-use crate::model::{ALERTS, ListedAgent, Status};
+use crate::model::{ALERTS, AgentCalls, ListedAgent, Status};
 
 /// The most agents that have series of their own: about 0.6 MB in a scrape.
 pub const AGENT_LABELS_MAX: usize = 1000;

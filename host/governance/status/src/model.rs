@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::agent_calls::AgentCalls;
 use crate::approvals::WaitingApprovals;
 
 /// Latency buckets for each doubling, so that a percentile is at most 19 % too high.
@@ -168,6 +167,37 @@ pub struct ListedAgent {
     pub has_failing_calls: bool,
     /// Absent if it has had none.
     pub calls: Option<AgentCalls>,
+}
+
+/// An agent's messages and its calls of tools, prompts and resources, in the last five minutes.
+/// Calls that the mesh refused or the caller cancelled do not count.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AgentCalls {
+    /// The number of calls.
+    pub count: u64,
+    /// Those that failed by the agent's fault, got a 429, or ended as a failed task.
+    pub failed: u64,
+    /// Calls per minute.
+    pub per_minute: f64,
+    /// The share that did not fail, 0 to 1; absent without a call.
+    pub success_rate: Option<f64>,
+    /// The median time to the end of a call, at most 19 % too high; absent without a call.
+    pub p50_ms: Option<u64>,
+    /// The same for the 95th percentile.
+    pub p95_ms: Option<u64>,
+    /// Its latest failed call, which may be older than five minutes.
+    pub last_failure: Option<FailedCall>,
+}
+
+/// A call that failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedCall {
+    /// When it ended, in milliseconds since the epoch.
+    pub at_ms: u64,
+    /// The `fault` of its audit event, or `TASK_FAILED`.
+    pub reason: String,
+    /// The name of its audit event.
+    pub event: String,
 }
 
 /// Routing statistics.

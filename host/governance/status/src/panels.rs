@@ -1,7 +1,6 @@
 //! The status as rows of text.
 
-use crate::agent_calls::AgentCalls;
-use crate::model::Status;
+use crate::model::{AgentCalls, Status};
 
 impl Status {
     /// The six panels as labels and values, which every text view shows.
