@@ -2,7 +2,8 @@
 //! engine, and to the same component under Spin if it is installed. The responses must be
 //! byte-identical.
 //!
-//! Audit event ids and task numbers differ between calls, so they are masked first.
+//! Audit event ids and task numbers differ between calls, so they are masked first. An agent's call
+//! figures change with time, and are left out.
 
 #![allow(
     clippy::unwrap_used,

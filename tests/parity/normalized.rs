@@ -51,7 +51,7 @@ impl Normalized {
         Self {
             status: answer.status,
             headers,
-            body: alike(&without_grpc(&answer.text())),
+            body: alike(&without_call_figures(&without_grpc(&answer.text()))),
         }
     }
 
@@ -75,6 +75,16 @@ fn without_grpc(text: &str) -> String {
     let begin = text[..at].rfind('{').unwrap();
     let end = at + text[at..].find('}').unwrap() + 1;
     format!("{}{}", &text[..begin], text[end..].trim_start_matches(','))
+}
+
+/// Removes the `calls` of listed agents. They follow the audit trail with a delay, and depend on the time.
+fn without_call_figures(text: &str) -> String {
+    let mut parts = text.split(r#""calls":{"count":"#);
+    let mut kept = parts.next().unwrap().to_owned();
+    for part in parts {
+        kept.push_str(&part[part.find(r#""deprecated":"#).unwrap()..]);
+    }
+    kept
 }
 
 /// Masks audit event names and task numbers, preserving their lengths.
