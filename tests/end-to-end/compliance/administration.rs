@@ -78,6 +78,7 @@ fn a_report_of_version_4_still_verifies_with_its_anomaly() {
 #[test]
 #[ignore = "slow"]
 fn an_operators_commands_in_an_old_mesh_raise_no_anomaly() {
+    let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::folders(Setup {
         operator: Some("ada".to_owned()),
         ..crate::governance::setup("cluster: eu", &[])
