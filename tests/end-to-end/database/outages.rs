@@ -1,5 +1,6 @@
 //! The database is away, or comes back without its last writes.
 
+use std::cell::Cell;
 use std::{fs, thread};
 
 use kgents_tests::postgres::PASSWORD;
@@ -140,14 +141,20 @@ mod replicas {
             return;
         };
         let agent = Agent::start();
-        let replicas: [_; 2] = start(&agent, || replica(&server, &server.url(), 1_000));
+        // Both replicas write, so each may have the same statement waiting once.
+        let names = Cell::new(0);
+        let replicas: [_; 2] = start(&agent, || {
+            let name = names.replace(names.get() + 1);
+            let url = format!("{}?application_name=replica-{name}", server.url());
+            replica(&server, &url, 1_000)
+        });
         let client = replicas[0].client();
 
         server.set("synchronous_standby_names", "absent");
         assert_eq!(client.say(PARROT, "refused").status, 503);
         until_readiness(&replicas, 503);
         let repeated = "select query from pg_stat_activity where wait_event = 'SyncRep' or wait_event_type = 'Lock' \
-                    group by query having count(*) > 1";
+                    group by application_name, query having count(*) > 1";
         assert_eq!(server.sql(repeated), "");
         assert!(
             replicas[0]
