@@ -78,6 +78,12 @@ pub fn detects(text: &str, detector: Detector) -> bool {
     detector.find(text, 0, false).is_some()
 }
 
+/// Returns the range of `value` that is secret when structured data holds it under `name`: an
+/// object key, the name of a name/value pair, or a flag. Secrets that need no name are not included.
+pub(crate) fn named_secret(name: &str, value: &str) -> Option<Range> {
+    secret::is_named(name.as_bytes(), value.as_bytes()).then_some((0, value.len()))
+}
+
 /// A text that notes when a decision needs a byte that has not arrived yet.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],

@@ -386,3 +386,8 @@ fn assignment(text: &Reader, at: usize) -> Option<Range> {
     (is_random && is_long && !is_code && !matches!(text.byte(start), b':' | b'$' | b'.'))
         .then(|| (start, value_end(text, start, class)))
 }
+
+/// Whether `value` is secret under `name`.
+pub(crate) fn is_named(name: &[u8], value: &[u8]) -> bool {
+    secret_name(name).is_some_and(|(_, length_min)| value.len() >= *length_min)
+}
