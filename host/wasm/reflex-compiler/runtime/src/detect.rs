@@ -10,11 +10,19 @@
 
 use core::cell::Cell;
 
+use crate::detect_name::trim_end;
+use crate::detect_setting::is_named;
 use crate::scan::Hit;
-use crate::{detect_personal as personal, detect_secret as secret};
+use crate::{detect_personal as personal, detect_phone as phone, detect_secret as secret};
 
 /// The context of a stream is 64 bytes, less a partial character.
-const BEHIND_BYTES_MAX: usize = 60;
+pub(crate) const BEHIND_BYTES_MAX: usize = 60;
+
+/// The start of an ANSI colour code: raw, and as JSON and shells escape it.
+const ESCAPES: [&str; 4] = ["\x1b[", "\\u001b[", "\\x1b[", "\\033["];
+/// The parameters of a colour code.
+const COLOUR: Class = Class::DIGIT.and(b";");
+const BASE64: Class = Class::ALPHANUMERIC.and(b"+/");
 
 /// A kind of sensitive value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +76,7 @@ impl Detector {
             Self::Card => reader.first(from, personal::skip_to_digit, personal::card),
             Self::Iban => reader.first(from, personal::skip_to_iban, personal::iban),
             Self::Email => reader.first(from, personal::skip_to_email, personal::email),
-            Self::Phone => reader.first(from, personal::skip_to_phone, personal::phone),
+            Self::Phone => reader.first(from, phone::skip, phone::phone),
         }
     }
 }
@@ -79,9 +87,10 @@ pub fn detects(text: &str, detector: Detector) -> bool {
 }
 
 /// Returns the range of `value` that is secret when structured data holds it under `name`: an
-/// object key, the name of a name/value pair, or a flag. Secrets that need no name are not included.
+/// object key, the name of a name/value pair, or a flag. Secrets that need no name, such as a token
+/// with a known prefix, are left to [`Detector::Secret`].
 pub(crate) fn named_secret(name: &str, value: &str) -> Option<Range> {
-    secret::is_named(name.as_bytes(), value.as_bytes()).then_some((0, value.len()))
+    is_named(name.as_bytes(), value.as_bytes()).then_some((0, value.len()))
 }
 
 /// A text that notes when a decision needs a byte that has not arrived yet.
@@ -142,12 +151,56 @@ impl Reader<'_> {
         self.bytes.get(start..at).unwrap_or_default()
     }
 
-    /// Whether a word can start at `at`. An escape such as `\n` or `%20` separates words.
+    /// Returns the bytes of a range that [`Self::byte`] has read.
+    pub fn slice(&self, (start, end): Range) -> &[u8] {
+        self.bytes.get(start..end).unwrap_or_default()
+    }
+
+    /// Whether a word can start at `at`. An escape such as `\n` or `%20` separates words, and so
+    /// does a colour code.
     pub fn starts_word(&self, at: usize) -> bool {
         match self.behind(at) {
             [.., b'\\', b'n' | b'r' | b't'] | [.., b'%', b'0'..=b'7', _] | [] => true,
+            behind @ [.., b'm' | b'K'] => strip_colour(behind).is_some(),
             [.., before] => !before.is_ascii_alphanumeric(),
         }
+    }
+
+    /// Returns the end of the colour codes at `at`.
+    pub fn skip_colours(&self, mut at: usize) -> usize {
+        for _ in 0..3 {
+            let Some(code) = self.any_literal(at, &ESCAPES) else {
+                break;
+            };
+            let end = self.run(code, 20, COLOUR);
+            at = end + usize::from(matches!(self.byte(end), b'm' | b'K'));
+        }
+        at
+    }
+
+    /// Whether `at` is within encoded media: a long run of Base64, on one line or on many.
+    pub fn is_in_media(&self, at: usize) -> bool {
+        // A word that merely follows such a run is no full line of it (RFC 2045, RFC 7468).
+        let is_line = || (60..=76).contains(&(self.run(at, 77, BASE64) - at));
+        self.follows_base64(at)
+            && (matches!(self.behind(at), [.., b'+' | b'/' | b'-' | b'_']) || is_line())
+    }
+
+    /// Whether all that a decision may read before `at` is Base64, with one line break at most.
+    pub fn follows_base64(&self, at: usize) -> bool {
+        let behind = self.behind(at);
+        let line = trim_end(behind, const { BASE64.and(b"-_\\") });
+        let gap = trim_end(line, const { Class::NONE.and(b" \t\r\n") });
+        let is_wrapped = behind
+            .get(gap.len()..line.len())
+            .is_some_and(|gap| gap.contains(&b'\n'));
+        let rest = if is_wrapped {
+            trim_end(gap, BASE64)
+        } else {
+            line
+        };
+        rest.ends_with(b"base64,")
+            || (rest.is_empty() && behind.len() == BEHIND_BYTES_MAX && !is_path(behind))
     }
 
     /// Returns the end of `literal`, if it is at `at`.
@@ -155,6 +208,15 @@ impl Reader<'_> {
         let mut bytes = (at..).zip(literal.bytes());
         let is_there = bytes.all(|(at, byte)| self.byte(at) == byte);
         is_there.then_some(at + literal.len())
+    }
+
+    /// Returns the end of the first of `literals` that is at `at`.
+    pub fn any_literal(&self, at: usize, literals: &[&str]) -> Option<usize> {
+        let first = self.byte(at);
+        let mut likely = literals
+            .iter()
+            .filter(|literal| literal.as_bytes().first() == Some(&first));
+        likely.find_map(|literal| self.literal(at, literal))
     }
 
     /// Returns the end of the run of at most `length_max` bytes of `class` at `at`.
@@ -167,6 +229,31 @@ impl Reader<'_> {
     }
 }
 
+/// Whether characters of Base64 are a path or a long name: they mix its two alphabets, or have
+/// several separators and one case. Zero bytes, which Base64 writes as `A`, have one case too.
+fn is_path(text: &[u8]) -> bool {
+    let count = |class: Class| text.iter().filter(|byte| class.has(**byte)).count();
+    let [slashes, dashes, zeros] = [b"+/", b"-_", b"AA"].map(|set| count(Class::NONE.and(set)));
+    let has_one_case = count(Class::UPPER).min(count(Class::LOWER)) < 6 && zeros < 20;
+    slashes.min(dashes) > 0 || (has_one_case && (3..20).contains(&(slashes + dashes)))
+}
+
+/// Returns `text` without the ANSI colour code at its end, if it has one.
+pub(crate) fn strip_colour(text: &[u8]) -> Option<&[u8]> {
+    let [code @ .., b'm' | b'K'] = text else {
+        return None;
+    };
+    strip_escape(code)
+}
+
+/// Returns `text` without the unfinished colour code at its end, if it has one.
+pub(crate) fn strip_escape(text: &[u8]) -> Option<&[u8]> {
+    let text = Some(trim_end(text, COLOUR)).filter(|text| text.ends_with(b"["))?;
+    ESCAPES
+        .iter()
+        .find_map(|escape| text.strip_suffix(escape.as_bytes()))
+}
+
 /// A set of ASCII characters, without NUL.
 #[derive(Clone, Copy)]
 pub(crate) struct Class([u64; 2]);
@@ -175,6 +262,7 @@ impl Class {
     pub const NONE: Self = Self([0; 2]);
     pub const DIGIT: Self = Self::NONE.and(b"0123456789");
     pub const UPPER: Self = Self::NONE.and(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ");
+    pub const LOWER: Self = Self::NONE.and(b"abcdefghijklmnopqrstuvwxyz");
     pub const LETTER: Self = Self::UPPER.and(b"abcdefghijklmnopqrstuvwxyz");
     pub const UPPER_OR_DIGIT: Self = Self::UPPER.and(b"0123456789");
     pub const ALPHANUMERIC: Self = Self::LETTER.and(b"0123456789");

@@ -1,6 +1,8 @@
-//! Detects card numbers, IBANs, email addresses and phone numbers.
+//! Detects card numbers, IBANs and email addresses.
 
-use crate::detect::{Class, Range, Reader};
+use crate::detect::{Class, Range, Reader, strip_escape};
+use crate::detect_name::trim_end;
+use crate::detect_value::has_placeholder;
 
 const ALPHANUMERIC: Class = Class::ALPHANUMERIC;
 /// The usual characters before the `@`. RFC 5322 allows more, such as `=` and `/`, which far more
@@ -82,13 +84,6 @@ pub(crate) fn skip_to_iban(bytes: &[u8], at: usize) -> usize {
     skip_to_digit(bytes, at + 2) - 2
 }
 
-/// Returns the next offset that is at, or one byte before, a digit or the end.
-pub(crate) fn skip_to_phone(bytes: &[u8], at: usize) -> usize {
-    let digit = skip_to_digit(bytes, at);
-    let has_sign = digit > at && matches!(bytes.get(digit - 1), Some(b'+' | b'('));
-    digit - usize::from(has_sign)
-}
-
 /// Returns the next offset of the word before an `@` or the end.
 pub(crate) fn skip_to_email(bytes: &[u8], at: usize) -> usize {
     let sign = skip_to(bytes, at, *b"@@");
@@ -98,17 +93,12 @@ pub(crate) fn skip_to_email(bytes: &[u8], at: usize) -> usize {
 }
 
 /// Whether a number can start at `at`: not in a word, a decimal or a hyphenated number.
-fn starts_number(text: &Reader, at: usize) -> bool {
+pub(crate) fn starts_number(text: &Reader, at: usize) -> bool {
     text.starts_word(at) && !matches!(text.behind(at), [.., b'0'..=b'9', b'.' | b'-'])
 }
 
-/// Whether a phone number can end at `at`, where an extension such as `x12` may follow.
-fn ends_phone(text: &Reader, at: usize) -> bool {
-    ends_number(text, at) || (text.byte(at) == b'x' && text.byte(at + 1).is_ascii_digit())
-}
-
 /// Whether a number can end at `at`.
-fn ends_number(text: &Reader, at: usize) -> bool {
+pub(crate) fn ends_number(text: &Reader, at: usize) -> bool {
     match text.byte(at) {
         b'.' | b'-' => !text.byte(at + 1).is_ascii_digit(),
         after => !ALPHANUMERIC.has(after),
@@ -122,7 +112,8 @@ pub(crate) fn card(text: &Reader, start: usize) -> Option<Range> {
     }
     let mut end = text.run(start, 20, Class::DIGIT);
     if end - start != 4 {
-        return (end - start >= 12 && is_card(text, (start, end))).then_some((start, end));
+        let is_card = end - start >= 12 && is_card(text, (start, end));
+        return (is_card && !text.is_in_media(start)).then_some((start, end));
     }
     let mut separators = [" ", "-", "\u{a0}", "\u{202f}"].into_iter();
     let separator = separators.find(|separator| text.literal(end, separator).is_some())?;
@@ -189,14 +180,19 @@ pub(crate) fn iban(text: &Reader, start: usize) -> Option<Range> {
     let remainder = (start..start + 4)
         .map(|at| text.byte(at))
         .fold(remainder, append);
-    (remainder == 1 && !ALPHANUMERIC.has(text.byte(end))).then_some((start, end))
+    (remainder == 1 && !ALPHANUMERIC.has(text.byte(end)) && !text.is_in_media(start))
+        .then_some((start, end))
 }
 
 /// Returns the email address at `start`.
 pub(crate) fn email(text: &Reader, start: usize) -> Option<Range> {
     const LABEL: Class = ALPHANUMERIC.and(b"-");
-    /// File types that follow `icon@2x.`, and are no top-level domains.
-    const IMAGES: [&str; 5] = ["png", "jpg", "gif", "svg", "webp"];
+    /// File types, as in `icon@2x.png` or `getty@tty1.service`, that are no top-level domains.
+    #[rustfmt::skip]
+    const FILES: &[&str] = &[
+        "png", "jpg", "jpeg", "gif", "svg", "webp", "avif", "ico", "json", "js", "css", "service",
+        "socket", "timer",
+    ];
     let first = text.byte(start);
     let is_escape = matches!(
         (text.behind(start), first),
@@ -208,17 +204,16 @@ pub(crate) fn email(text: &Reader, start: usize) -> Option<Range> {
     }
     let local = (start..start + LOCAL_BYTES_MAX).take_while(|at| is_local(text.byte(*at)));
     let domain = text.literal(start + local.count(), "@")?;
+    if strip_escape(text.behind(start)).is_some() {
+        return None;
+    }
     text.resume.set(domain);
     let (mut label, mut end) = (domain, None);
     while label - domain < 254 {
         let letters = text.run(label, 63, Class::LETTER);
-        let is_image = || {
-            IMAGES
-                .iter()
-                .any(|name| text.literal(label, name) == Some(letters))
-        };
+        let is_file = || text.any_literal(label, FILES) == Some(letters);
         let is_top_level = label > domain && letters - label >= 2;
-        if is_top_level && !ALPHANUMERIC.has(text.byte(letters)) && !is_image() {
+        if is_top_level && !ALPHANUMERIC.has(text.byte(letters)) && !is_file() {
             end = Some(letters);
         }
         let label_end = text.run(letters, 63, LABEL);
@@ -227,100 +222,25 @@ pub(crate) fn email(text: &Reader, start: usize) -> Option<Range> {
         }
         label = label_end + 1;
     }
-    Some((start, end?))
+    let found = (start, end?);
+    (!is_locator(text, found, domain) && !has_placeholder(text.slice(found))).then_some(found)
 }
 
-/// Returns the phone number at `start`.
-pub(crate) fn phone(text: &Reader, start: usize) -> Option<Range> {
-    // The first group has two digits or more, unless a sign or `1-` comes first.
-    let is_short = || !matches!(text.byte(start + 1), b'0'..=b'9' | b'-');
-    if !starts_number(text, start) || is_short() {
-        return None;
-    }
-    let end = match text.byte(start) {
-        b'+' => international(text, start + 1),
-        _ => north_american(text, start).or_else(|| with_trunk_prefix(text, start)),
+/// Whether what looks like an address is a git remote, the login of a URL or a package's version.
+fn is_locator(text: &Reader, (start, end): Range, domain: usize) -> bool {
+    let major = domain + usize::from(text.byte(domain) == b'v');
+    let minor = text.run(major, 4, Class::DIGIT);
+    let is_version =
+        minor > major && text.byte(minor) == b'.' && text.byte(minor + 1).is_ascii_digit();
+    let path = || text.slice((end, text.run(end, 128, const { LOCAL.and(b":/~") })));
+    let is_login = match text.behind(start) {
+        [user @ .., b':'] => trim_end(user, LOCAL).ends_with(b"://"),
+        behind => {
+            behind.ends_with(b"ssh://") || (behind.ends_with(b"://") && text.byte(end) == b'/')
+        }
     };
-    Some((start, end?))
-}
-
-/// Returns the end of a number of 8 to 15 digits after a `+` (ITU-T E.123 and E.164).
-fn international(text: &Reader, start: usize) -> Option<usize> {
-    let mut end = text.run(start, 16, Class::DIGIT);
-    let mut digits = end - start;
-    if digits == 0 || text.byte(start) == b'0' {
-        return None;
-    }
-    if digits > 3 {
-        // Signed 32-bit integers have up to ten digits.
-        return ((11..=15).contains(&digits) && ends_phone(text, end)).then_some(end);
-    }
-    let (mut longest, mut groups) = (None, 1);
-    loop {
-        let group = text.run(end, 2, const { Class::NONE.and(b" -.()") });
-        let is_gap = group == end + 1 || text.byte(end) == b')' || text.byte(group - 1) == b'(';
-        let group_end = text.run(group, 16, Class::DIGIT);
-        digits += group_end - group;
-        groups += 1;
-        if !is_gap || group_end == group || digits > 15 {
-            return longest;
-        }
-        let is_decimal = text.byte(end) == b'.' && groups == 2;
-        end = group_end;
-        if digits >= 8 && !is_decimal && ends_phone(text, end) {
-            longest = Some(end);
-        }
-    }
-}
-
-/// Returns the end of a number such as `(212) 555-0100` or `1-800-555-0100`.
-fn north_american(text: &Reader, start: usize) -> Option<usize> {
-    const SHAPES: [&str; 6] = [
-        "(###) ###-####",
-        "(###)###-####",
-        "(###) ### ####",
-        "###-###-####",
-        "###.###.####",
-        "1-###-###-####",
-    ];
-    let fits = |(at, shape): (usize, u8)| match shape {
-        b'#' => text.byte(at).is_ascii_digit(),
-        _ => text.byte(at) == shape,
-    };
-    let digits = text.run(start, 4, Class::DIGIT) - start;
-    if digits == 2 || digits == 4 || (digits == 1 && text.byte(start) != b'1') {
-        return None;
-    }
-    let mut shapes = SHAPES.iter();
-    let shape = shapes.find(|shape| (start..).zip(shape.bytes()).all(fits))?;
-    Some(start + shape.len()).filter(|end| ends_phone(text, *end))
-}
-
-/// Returns the end of a national number of 10 or 11 digits whose area code starts with 0, such as
-/// `020 7946 0958`, `(02) 5550 1234` or `01 99 00 12 34`.
-fn with_trunk_prefix(text: &Reader, start: usize) -> Option<usize> {
-    let area = start + usize::from(text.byte(start) == b'(');
-    let is_in_table = matches!(text.behind(start), [.., b'0'..=b'9', b' ']);
-    if is_in_table || text.byte(area) != b'0' || !matches!(text.byte(area + 1), b'1'..=b'9') {
-        return None;
-    }
-    let mut end = text.run(area, 5, Class::DIGIT);
-    let (mut digits, mut groups) = (end - area, 1);
-    if area > start {
-        end = text.literal(end, ")")?;
-    }
-    let mut separator = Some(text.byte(end)).filter(|byte| matches!(byte, b' ' | b'-' | b'.'))?;
-    while text.byte(end) == separator && text.byte(end + 1).is_ascii_digit() {
-        let group = end + 1;
-        end = text.run(group, 9, Class::DIGIT);
-        (digits, groups) = (digits + end - group, groups + 1);
-        if end - group < 2 || digits > 11 {
-            return None;
-        }
-        if area > start && groups == 2 && text.byte(end) == b'-' {
-            separator = b'-';
-        }
-    }
-    // With dots, fewer groups are a decimal or a version.
-    (digits >= 10 && (separator != b'.' || groups == 5) && ends_phone(text, end)).then_some(end)
+    let is_remote = text.byte(end) == b':'
+        && (text.slice((start, domain)) == b"git@"
+            || matches!(path(), [_, b'/' | b'~', ..] | [.., b'.', b'g', b'i', b't']));
+    is_version || is_login || is_remote || text.literal(start, "git@git").is_some()
 }

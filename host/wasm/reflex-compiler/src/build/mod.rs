@@ -66,6 +66,26 @@ const RUNTIME: &[(&str, &str)] = &[
         "detect_secret.rs",
         include_str!("../../runtime/src/detect_secret.rs"),
     ),
+    (
+        "detect_name.rs",
+        include_str!("../../runtime/src/detect_name.rs"),
+    ),
+    (
+        "detect_phone.rs",
+        include_str!("../../runtime/src/detect_phone.rs"),
+    ),
+    (
+        "detect_setting.rs",
+        include_str!("../../runtime/src/detect_setting.rs"),
+    ),
+    (
+        "detect_value.rs",
+        include_str!("../../runtime/src/detect_value.rs"),
+    ),
+    (
+        "detect_vendors.rs",
+        include_str!("../../runtime/src/detect_vendors.rs"),
+    ),
     ("nfa.rs", include_str!("../../runtime/src/nfa.rs")),
     ("scan.rs", include_str!("../../runtime/src/scan.rs")),
     ("redact.rs", include_str!("../../runtime/src/redact.rs")),
