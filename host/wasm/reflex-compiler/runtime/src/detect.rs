@@ -232,9 +232,18 @@ impl Reader<'_> {
 /// Whether characters of Base64 are a path or a long name: they mix its two alphabets, or have
 /// several separators and one case. Zero bytes, which Base64 writes as `A`, have one case too.
 fn is_path(text: &[u8]) -> bool {
-    let count = |class: Class| text.iter().filter(|byte| class.has(**byte)).count();
-    let [slashes, dashes, zeros] = [b"+/", b"-_", b"AA"].map(|set| count(Class::NONE.and(set)));
-    let has_one_case = count(Class::UPPER).min(count(Class::LOWER)) < 6 && zeros < 20;
+    let (mut slashes, mut dashes, mut zeros, mut upper, mut lower) = (0, 0, 0, 0, 0);
+    for byte in text {
+        match byte {
+            b'+' | b'/' => slashes += 1,
+            b'-' | b'_' => dashes += 1,
+            b'A' => (zeros, upper) = (zeros + 1, upper + 1),
+            b'B'..=b'Z' => upper += 1,
+            b'a'..=b'z' => lower += 1,
+            _ => {}
+        }
+    }
+    let has_one_case = upper.min(lower) < 6 && zeros < 20;
     slashes.min(dashes) > 0 || (has_one_case && (3..20).contains(&(slashes + dashes)))
 }
 

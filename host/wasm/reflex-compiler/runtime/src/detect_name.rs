@@ -54,7 +54,7 @@ const LOOKUPS: &[&str] = &[
     "lookup", "idempotency", "dedup", "deduplication", "object", "s3", "file", "blob", "bucket",
     "resource", "entity", "item", "record", "parent", "group", "message", "routing", "project",
     "issue", "node", "query", "storage", "state", "lock", "translation", "evaluated", "start",
-    "next", "page", "continuation", "websocket", "instrumentation", "gpg",
+    "next", "page", "continuation", "websocket", "instrumentation", "gpg", "parameter",
 ];
 
 /// Words that follow the name of an environment variable, as in `API_KEY_PROD`.

@@ -78,12 +78,11 @@ pub(crate) fn assignment(text: &Reader, at: usize) -> Option<Range> {
     if operator == b'>' && !trim_end(name, const { WORDS.and(b":") }).ends_with(b"<") {
         return None;
     }
-    if let Some(found) = strip_any(name, &["name", "key"]).and_then(|_| pair(text, at)) {
-        return Some(found);
-    }
     // The signature of an Azure shared access URL.
     let is_signature = matches!(name, [.., b'?' | b'&' | b';', b's', b'i', b'g']);
-    let kind = kind(name).or(is_signature.then_some(Kind::Token(20)))?;
+    let Some(kind) = kind(name).or(is_signature.then_some(Kind::Token(20))) else {
+        return strip_any(name, &["name", "key"]).and_then(|_| pair(text, at));
+    };
     // The `=` pads Base64.
     if trim_end(behind, const { Class::ALPHANUMERIC.and(b"+/") }).is_empty()
         && text.follows_base64(at)
