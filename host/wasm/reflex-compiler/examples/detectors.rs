@@ -4,8 +4,10 @@
 //! A span counts as found if a match of its category overlaps it, and as covered if one match
 //! contains it. A match that overlaps no span of its category is a false alarm. `--verbose` lists
 //! the false alarms and the misses on stderr.
+//! `detectors.py` writes the texts for the published figures.
 
 use std::io::stdin;
+use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use runtime::{Arena, Detector, Finder, scan};
@@ -31,6 +33,7 @@ struct Counts {
     covered: u32,
     matches: u32,
     false_alarms: u32,
+    time: Duration,
 }
 
 fn main() -> anyhow::Result<()> {
@@ -45,15 +48,15 @@ fn main() -> anyhow::Result<()> {
         }
     }
     println!("{megabytes:.2} MB\n");
-    println!("| Detector | Spans | Recall | Covered | Precision | False alarms | Per MB |");
-    println!("|---|---|---|---|---|---|---|");
+    println!("| Detector | Spans | Recall | Covered | Precision | False alarms | Per MB | MB/s |");
+    println!("|---|---|---|---|---|---|---|---|");
     let share = |part: u32, whole: u32| match whole {
         0 => "-".to_owned(),
         _ => format!("{:.3}", f64::from(part) / f64::from(whole)),
     };
     for (detector, counts) in totals {
         println!(
-            "| {} | {} | {} | {} | {} | {} | {:.2} |",
+            "| {} | {} | {} | {} | {} | {} | {:.2} | {:.0} |",
             detector.name(),
             counts.spans,
             share(counts.found, counts.spans),
@@ -61,6 +64,7 @@ fn main() -> anyhow::Result<()> {
             share(counts.matches - counts.false_alarms, counts.matches),
             counts.false_alarms,
             f64::from(counts.false_alarms) / megabytes,
+            megabytes / counts.time.as_secs_f64(),
         );
     }
     Ok(())
@@ -79,14 +83,18 @@ fn count(
         Ok(())
     };
     let finders = [Finder::Detector(detector)];
+    let started = Instant::now();
     scan(&Arena::new(&mut []), text, 0, false, &finders, &mut add)
         .map_err(|fault| anyhow!(fault.reason()))?;
+    counts.time += started.elapsed();
     let spans = sample.spans.iter().filter(|span| span.category == name);
     let spans: Vec<_> = spans.map(|span| (span.start, span.end)).collect();
     let is_unmatched = |what: &str, (start, end), others: &[(usize, usize)]| {
         let is_unmatched = !others.iter().any(|other| other.0 < end && start < other.1);
         if is_unmatched && is_verbose {
-            eprintln!("{what} {name}: {:?}", text.get(start..end).unwrap_or(""));
+            let context = text.floor_char_boundary(usize::saturating_sub(start, 30));
+            let [before, value] = [context..start, start..end].map(|at| text.get(at).unwrap_or(""));
+            eprintln!("{what} {name}: {value:?} after {before:?}");
         }
         is_unmatched
     };
