@@ -9,11 +9,15 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
 use crate::json::{self, Node};
 use crate::places::{Object, Place};
+use crate::source::{self, Section, Source};
 use crate::splice::{self, Splice};
 use crate::{Error, Role};
 
 /// Media types that are not decoded.
 const BINARY_TYPES: [&str; 4] = ["image/", "audio/", "video/", "application/pdf"];
+
+/// Stands for the key of a model request's messages. A key in a document that equals it is harmless.
+const TURNS: &str = "\0";
 
 /// The most fields of one scan. Each needs about 300 bytes, and `[1,1,…]` has one in two bytes.
 pub(crate) const FIELDS_MAX: usize = 500_000;
@@ -42,6 +46,7 @@ pub(crate) struct Field {
     encoding: Encoding,
     pub role: Role,
     pub rank: Rank,
+    pub source: Source,
     /// Whether the text should be JSON.
     pub is_json: bool,
     pub text: String,
@@ -57,6 +62,8 @@ pub(crate) struct Fields {
     pub logprobs: Vec<Splice>,
     /// Whether roles in the document are ignored.
     has_one_author: bool,
+    /// Where the walk is.
+    at: Source,
 }
 
 impl Fields {
@@ -66,30 +73,39 @@ impl Fields {
             has_one_author: (place, role) == (Place::A2a, Role::User),
             ..Self::default()
         };
-        fields.walk(root, place, role);
+        fields.walk(root, "", place, role);
         check_count(fields.all.len()).map(|()| fields)
     }
 
-    fn walk(&mut self, node: Node<'_>, place: Place, role: Role) {
+    /// Adds the fields of the member `key`.
+    fn walk(&mut self, node: Node<'_>, key: &str, place: Place, role: Role) {
         let is_data = matches!(place, Place::Data | Place::Metadata | Place::Arguments);
         match (node.raw().as_bytes().first(), place) {
             (_, Place::Skip) => {}
             (Some(b'{'), Place::Logprobs) => self.logprobs.push(Splice::new(node.span(), "null")),
             // The Responses API requires an array.
             (Some(b'['), Place::Logprobs) => self.logprobs.push(Splice::new(node.span(), "[]")),
-            (Some(b'['), _) => node.elements().for_each(|it| self.walk(it, place, role)),
+            (Some(b'['), _) => self.walk_array(node, key, place, role),
             (Some(b'{'), _) if is_data => {
                 let place = if place == Place::Arguments {
                     Place::Data
                 } else {
                     place
                 };
+                let (outer, mut pair) = (std::mem::take(&mut self.at.names), None);
                 for (key, value) in node.members() {
+                    self.at.names = Default::default();
                     self.add(key, Encoding::Key(node.span().start), place, role);
-                    self.walk(value, place, role);
+                    // In `{"password": {"value": …}}` the outer key is the pair's name.
+                    let find = || source::pair_name(node).or_else(|| outer.first()?.clone());
+                    let is_value = source::is_pair_value(&key.text());
+                    let label = is_value.then(|| pair.get_or_insert_with(find).clone());
+                    self.at.names = [source::name(Some(key)), label.flatten()];
+                    self.walk(value, "", place, role);
                 }
+                self.at.names = outer;
             }
-            (Some(b'{'), _) => self.walk_object(node, place, role),
+            (Some(b'{'), _) => self.walk_object(node, key, place, role),
             (Some(b'"'), Place::Url) if node.raw().starts_with("\"data:") => {
                 self.add_base64(node, "", role);
             }
@@ -103,7 +119,25 @@ impl Fields {
         }
     }
 
-    fn walk_object(&mut self, node: Node<'_>, place: Place, role: Role) {
+    fn walk_array(&mut self, node: Node<'_>, key: &str, place: Place, role: Role) {
+        let has_turns = key == TURNS;
+        let (outer, is_pair) = (self.at.names.clone(), node.elements().take(3).count() == 2);
+        let mut previous: Option<Node<'_>> = None;
+        for element in node.elements() {
+            if has_turns {
+                self.at.turn = source::next_turn(self.at.turn, element);
+            }
+            // As in `["--password", …]` and `["Authorization", …]`.
+            let label = previous.filter(|it| is_pair || it.raw().starts_with("\"-"));
+            let ([_, own], [_, inherited]) = (&mut self.at.names, &outer);
+            *own = source::name(label).or_else(|| inherited.clone());
+            self.walk(element, if has_turns { "" } else { key }, place, role);
+            previous = Some(element);
+        }
+        self.at.names = outer;
+    }
+
+    fn walk_object(&mut self, node: Node<'_>, key: &str, place: Place, role: Role) {
         let object = Object {
             place,
             kind: &node.word("type"),
@@ -114,8 +148,21 @@ impl Fields {
         let author = object.author();
         let author = author.filter(|_| !is_unknown && !self.has_one_author);
         let mut media_type = None;
+        let outer = self.at.clone();
+        if matches!(place, Place::Model | Place::ModelItem)
+            && let Some(section) = Section::of(node, key, object.kind)
+        {
+            self.at.section = section;
+        }
         for (key, value) in node.members() {
-            let (inner, inner_author) = object.member(&key.text(), value);
+            let mut name = &*key.text();
+            let (inner, inner_author) = object.member(name, value);
+            self.at.turn = outer.turn;
+            if place == Place::Model && matches!(name, "messages" | "input" | "prompt") {
+                (self.at.turn, name) = (1, TURNS);
+            }
+            let is_named = matches!(inner, Place::Other | Place::Metadata);
+            self.at.names = [source::name(is_named.then_some(key)), None];
             let role = inner_author.or(author).unwrap_or(role);
             if (place, inner) == (Place::McpMeta, Place::Metadata) {
                 self.add(key, Encoding::Key(node.span().start), inner, role);
@@ -127,9 +174,10 @@ impl Fields {
                 });
                 self.add_base64(value, media_type, role);
             } else {
-                self.walk(value, inner, role);
+                self.walk(value, name, inner, role);
             }
         }
+        self.at = outer;
     }
 
     fn add(&mut self, node: Node<'_>, encoding: Encoding, place: Place, role: Role) {
@@ -151,6 +199,7 @@ impl Fields {
             encoding,
             role,
             rank,
+            source: self.at.clone(),
             is_json: place == Place::Arguments,
             text,
             edits: Vec::new(),

@@ -1,11 +1,13 @@
 //! Extracts the text of A2A, MCP and model calls, and applies the edits that a rule returns. It
 //! matches nothing itself. No I/O, no clock, no randomness.
 //!
-//! Reading order: `json` and `splice` (bytes); `places` and `field` (where the text is); `run`
-//! (what a rule sees); `request`, `tool` and `model`; `channel`, `strand` and `response`.
+//! Reading order: `json` and `splice` (bytes); `places`, `source` and `field` (where the text is);
+//! `syntax` and `run` (what a rule sees); `request`, `tool` and `model`; `placeholder` and `mask`;
+//! `channel`, `strand` and `response`.
 //!
 //! Invariants:
-//! - Every string is scanned, unless `places` names it as protocol structure at its position.
+//! - Every string is scanned, unless `places` names it as protocol structure at its position, or
+//!   it is encoded media.
 //! - Edits are spliced into the original bytes. A payload without edits is returned as it is.
 //! - However a stream splits a text, a client assembles the result of the unstreamed text.
 //! - An edit that cannot be applied is an error. No error quotes content.
@@ -13,20 +15,26 @@
 mod channel;
 mod field;
 mod json;
+mod mask;
 mod model;
+pub mod placeholder;
 mod places;
 mod request;
 mod response;
 mod run;
+mod source;
 mod splice;
 mod strand;
+mod syntax;
 mod tool;
 
 use kgents_types::{Failure, FailureKind};
 
+pub use mask::{Masking, Masks};
 pub use model::{cap_output, model, set_model};
-pub use request::{redact_request, request_text};
+pub use request::{newest_turn_text, redact_request, request_text};
 pub use response::{Delivery, Protocol, ResponseFilter, Scan};
+pub use source::{Section, Source};
 pub use tool::{ToolCall, set_argument, tool_call};
 
 /// The author of a text.
@@ -66,6 +74,8 @@ pub struct Text {
     pub text: String,
     /// The texts in `text`, in order. None is empty.
     pub parts: Vec<Part>,
+    /// Where each of the parts stands.
+    pub sources: Vec<Source>,
 }
 
 /// Replaces bytes of [`Text::text`] that lie in one part, at or after its `scan_from`. Overlapping
@@ -87,6 +97,8 @@ pub struct Edits {
     pub redactions: Vec<Redaction>,
     /// Offsets in [`Text::text`] from which an open part is held back.
     pub holds: Vec<u32>,
+    /// Whether replacements go in as they are. Otherwise a text that is JSON stays JSON.
+    pub is_verbatim: bool,
 }
 
 /// The content cannot be read or changed.

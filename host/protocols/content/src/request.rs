@@ -7,7 +7,7 @@ use crate::json::{Document, Node};
 use crate::places::Place;
 use crate::run::{Layout, Run};
 use crate::splice::{self, Splice};
-use crate::{Error, Redaction, Role, Text};
+use crate::{Edits, Error, Redaction, Role, Text};
 
 /// Stands in for a message's only block, since a message must have content.
 const EMPTY_BLOCK: &str = r#"{"type":"text","text":"[REDACTED]"}"#;
@@ -22,13 +22,41 @@ pub fn request_text(call: &Call) -> Result<Text, Error> {
     Ok(Layout::of(&mut runs)?.1)
 }
 
+/// Like [`request_text`], but of a model call only the messages after the model's last one.
+///
+/// # Errors
+/// As [`request_text`].
+pub fn newest_turn_text(call: &Call) -> Result<Text, Error> {
+    let (_, mut runs) = read(call)?;
+    if matches!(call.operation, Operation::Infer(_)) {
+        let own = runs.iter().filter(|run| !run.source.is_from_model());
+        let newest = own.map(|run| run.source.turn).max().unwrap_or(0).max(1);
+        // What follows the caller's newest turn is a prefill, which the caller wrote too.
+        runs.retain(|run| run.source.turn >= newest && run.role != Role::System);
+    }
+    Ok(Layout::of(&mut runs)?.1)
+}
+
 /// Applies redactions, whose offsets are in the call's [`request_text`].
 ///
 /// # Errors
 /// As [`request_text`], or a redaction is not within one part.
 pub fn redact_request(call: &Call, redactions: &[Redaction]) -> Result<Call, Error> {
+    edit(call, redactions.to_vec(), false)
+}
+
+pub(crate) fn edit(
+    call: &Call,
+    redactions: Vec<Redaction>,
+    is_verbatim: bool,
+) -> Result<Call, Error> {
     let (mut fields, mut runs) = read(call)?;
-    Layout::of(&mut runs)?.0.assign(redactions, &[])?;
+    let edits = Edits {
+        redactions,
+        holds: Vec::new(),
+        is_verbatim,
+    };
+    Layout::of(&mut runs)?.0.assign(&edits)?;
     let Some((payload, place, _)) = body(call) else {
         let mut call = call.clone();
         if let (Operation::Route(route), Some(run)) = (&mut call.operation, runs.first()) {

@@ -10,6 +10,7 @@ use crate::field::{self, Fields, Rank};
 use crate::json::{self, Document};
 use crate::places::Place;
 use crate::run::{Layout, Run};
+use crate::source::{Section, ToolNames};
 use crate::splice;
 use crate::strand::Strand;
 use crate::{Edits, Error, Role, Text};
@@ -61,12 +62,15 @@ pub struct ResponseFilter {
     text_bytes: usize,
     /// The size of the queued events and the open strands.
     state_bytes: usize,
+    tool_names: ToolNames,
+    /// Whether a model's tool calls pass unscanned.
+    pub skips_tool_calls: bool,
 }
 
 impl ResponseFilter {
     /// Creates a filter.
     #[must_use]
-    pub const fn new(protocol: Protocol, delivery: Delivery) -> Self {
+    pub fn new(protocol: Protocol, delivery: Delivery) -> Self {
         Self {
             protocol,
             delivery,
@@ -77,6 +81,8 @@ impl ResponseFilter {
             field_count: 0,
             text_bytes: 0,
             state_bytes: 0,
+            tool_names: ToolNames::default(),
+            skips_tool_calls: false,
         }
     }
 
@@ -166,6 +172,7 @@ impl ResponseFilter {
     fn enqueue(&mut self, event: Payload, is_last: bool) -> Result<bool, Error> {
         let (document, (place, role)) = (Document::of(&event)?, self.root());
         let mut fields = Fields::of(document.root(), place, role)?;
+        self.name_tool_calls(document.root(), &mut fields);
         self.field_count += fields.all.len();
         field::check_count(self.field_count)?;
         self.text_bytes += fields.all.iter().map(|it| it.text.len()).sum::<usize>();
@@ -188,6 +195,23 @@ impl ResponseFilter {
         }
         self.queue.push((event, fields));
         Ok(must_release)
+    }
+
+    /// Gives the fields of a tool call the name from its first event, or drops them.
+    fn name_tool_calls(&mut self, event: json::Node<'_>, fields: &mut Fields) {
+        if self.skips_tool_calls {
+            return (fields.all).retain(|it| !matches!(it.source.section, Section::ToolCall(_)));
+        }
+        let calls = self.tool_names.read(event);
+        for field in &mut fields.all {
+            let index = calls.partition_point(|(span, _)| span.end <= field.span.start);
+            if let Section::ToolCall(name) = &mut field.source.section
+                && let Some((span, known)) = calls.get(index).filter(|_| name.is_empty())
+                && span.contains(&field.span.start)
+            {
+                name.clone_from(known);
+            }
+        }
     }
 
     fn append(&mut self, channel: Channel, offsets: &[usize], fields: &mut Fields) {
@@ -302,7 +326,7 @@ fn run_scan<'a>(
         true => scan(text, is_last)?,
         false => Edits::default(),
     };
-    Ok(layout.assign(&edits.redactions, &edits.holds)?)
+    Ok(layout.assign(&edits)?)
 }
 
 fn unreadable(error: Error) -> Failure {

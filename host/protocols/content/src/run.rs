@@ -5,14 +5,34 @@ use std::ops::Range;
 use crate::field::{self, Field, Fields, Rank};
 use crate::json::Document;
 use crate::places::Place;
+use crate::source::Source;
 use crate::splice::{self, Splice};
-use crate::{Error, Part, Redaction, Role, Text};
+use crate::syntax::Syntax;
+use crate::{Edits, Error, Part, Role, Text};
+
+/// How PNG, JPEG, GIF, WebP or WAV, PDF, MP3, Ogg, ZIP and gzip begin in base64.
+const MEDIA_STARTS: [&str; 9] = [
+    "iVBORw0KGg",
+    "/9j/",
+    "R0lGOD",
+    "UklGR",
+    "JVBERi0",
+    "SUQz",
+    "T2dnUw",
+    "UEsDB",
+    "H4sI",
+];
+/// The smallest GIF has this many characters.
+const MEDIA_BYTES_MIN: usize = 36;
 
 /// One text as a client assembles it: a field, or the fields that a stream splits it into.
 pub(crate) struct Run {
     pub text: String,
     pub role: Role,
     pub rank: Rank,
+    pub source: Source,
+    /// The state of the text as JSON at `released`; `None` if that text was not sent as one.
+    pub syntax: Option<Syntax>,
     /// Whether the text is scanned as a document, if it parses.
     pub is_json: bool,
     pub is_open: bool,
@@ -27,11 +47,13 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub const fn new(text: String, role: Role, rank: Rank, is_json: bool) -> Self {
+    pub fn new(text: String, role: Role, rank: Rank, is_json: bool) -> Self {
         Self {
             text,
             role,
             rank,
+            source: Source::default(),
+            syntax: Some(Syntax::default()),
             is_json,
             is_open: false,
             released: 0,
@@ -44,7 +66,44 @@ impl Run {
     /// Takes the text out of a field.
     pub fn take(field: &mut Field) -> Self {
         let text = std::mem::take(&mut field.text);
-        Self::new(text, field.role, field.rank, field.is_json)
+        Self {
+            source: std::mem::take(&mut field.source),
+            ..Self::new(text, field.role, field.rank, field.is_json)
+        }
+    }
+
+    /// Whether the text is one encoded picture, sound or archive. A change would corrupt it.
+    fn is_media(&self, text: &str) -> bool {
+        let url = text
+            .strip_prefix("data:")
+            .and_then(|it| it.split_once(";base64,"));
+        let digits = url.map_or(text, |(_, digits)| digits);
+        let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=-_\r\n".contains(&byte);
+        !self.is_open
+            && self.released == 0
+            && digits.len() >= MEDIA_BYTES_MIN
+            && url.is_none_or(|(kind, _)| kind.len() < 64 && !kind.contains(char::is_whitespace))
+            && MEDIA_STARTS.iter().any(|start| digits.starts_with(start))
+            && digits.bytes().all(is_digit)
+    }
+
+    /// Fits the edits to the text's syntax. An unfinished number or escape is held back, because a
+    /// redaction replaces all of it.
+    fn keep_json(&mut self) {
+        let Some(syntax) = self.syntax else { return };
+        let (bytes, from) = (self.text.as_bytes(), self.released);
+        let mut cut = self.hold.unwrap_or(bytes.len());
+        while self.is_open {
+            let state = syntax.after(bytes.get(from..cut).unwrap_or_default());
+            cut = cut.saturating_sub(state.token_bytes()).max(from);
+            self.hold = Some(cut);
+            let kept = self.edits.partition_point(|edit| edit.range.end <= cut);
+            match self.edits.drain(kept..).next() {
+                Some(dropped) if dropped.range.start < cut => cut = dropped.range.start,
+                _ => break,
+            }
+        }
+        self.edits = syntax.fit(bytes, from, std::mem::take(&mut self.edits));
     }
 
     /// The run's own text and edits, or those of an inner field.
@@ -97,12 +156,18 @@ impl<'a> Layout<'a> {
                 texts.push((field.rank.max(run.rank), index, run, Some(at), &field.text));
             }
         }
-        texts.retain(|(.., text)| !text.is_empty());
+        texts.retain(|(_, _, run, _, text)| !text.is_empty() && !run.is_media(text));
         texts.sort_by_key(|(rank, _, run, ..)| (run.role == Role::Definition, *rank));
         let bytes: usize = texts.iter().map(|(.., text)| text.len() + 1).sum();
         u32::try_from(bytes).map_err(|_| Error::Malformed)?;
         let (mut text, mut slots) = (String::with_capacity(bytes), Vec::new());
+        let mut sources = Vec::with_capacity(texts.len());
         for (_, index, run, inner, own) in texts {
+            let field = inner.and_then(|at| run.inner.as_ref()?.all.get(at));
+            sources.push(Source {
+                names: field.map_or(&run.source, |it| &it.source).names.clone(),
+                ..run.source.clone()
+            });
             if !text.is_empty() {
                 text.push('\n');
             }
@@ -119,29 +184,44 @@ impl<'a> Layout<'a> {
             slots.push(Slot { run, inner, part });
         }
         let parts = slots.iter().map(|slot| slot.part).collect();
-        Ok((Self { runs, slots }, Text { text, parts }))
+        Ok((
+            Self { runs, slots },
+            Text {
+                text,
+                parts,
+                sources,
+            },
+        ))
     }
 
     /// Sets `edits` and `hold` of every run.
-    pub fn assign(mut self, redactions: &[Redaction], holds: &[u32]) -> Result<(), Error> {
-        for redaction in redactions {
+    pub fn assign(mut self, edits: &Edits) -> Result<(), Error> {
+        for redaction in &edits.redactions {
             let (run, inner, range) = self.locate(redaction.start, redaction.end)?;
             if !range.is_empty() {
                 let splice = Splice::new(range, &*redaction.replacement);
                 run.target(inner).1.push(splice);
             }
         }
-        for hold in holds {
+        for hold in &edits.holds {
             let (run, _, Range { start, .. }) = self.locate(*hold, *hold)?;
             if run.is_open {
                 run.hold = Some(run.hold.map_or(start, |other| other.min(start)));
             }
         }
         for run in self.runs {
-            run.edits = match run.inner.take() {
-                Some(mut inner) => inner.splices(&run.text),
-                None => splice::merged(std::mem::take(&mut run.edits)),
+            let Some(mut inner) = run.inner.take() else {
+                run.edits = splice::merged(std::mem::take(&mut run.edits));
+                if !edits.is_verbatim {
+                    run.keep_json();
+                }
+                continue;
             };
+            for field in inner.all.iter_mut().filter(|_| !edits.is_verbatim) {
+                let own = splice::merged(std::mem::take(&mut field.edits));
+                field.edits = Syntax::default().fit(field.text.as_bytes(), 0, own);
+            }
+            run.edits = inner.splices(&run.text);
         }
         Ok(())
     }

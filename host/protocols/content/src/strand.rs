@@ -36,8 +36,9 @@ impl Strand {
         let mut run = Run::new(String::new(), field.role, field.rank, is_json);
         run.is_open = matches!(kind, Some(Kind::Prose | Kind::Json));
         if kind == Some(Kind::Messages) {
-            run.rank = Rank::Metadata;
+            (run.rank, run.syntax) = (Rank::Metadata, None);
         }
+        run.source = field.source.clone();
         Self {
             run,
             pieces: Vec::new(),
@@ -150,6 +151,8 @@ impl Strand {
             true => (&mut self.run, MESSAGES_TAIL_BYTES),
             false => (&mut self.run, CONTEXT_BYTES),
         };
+        let sent = run.text.as_bytes().get(run.released..cut);
+        run.syntax = run.syntax.map(|it| it.after(sent.unwrap_or_default()));
         let start = (cut.saturating_sub(kept)..cut).find(|at| run.text.is_char_boundary(*at));
         let start = start.unwrap_or(cut);
         if start > 0 {

@@ -52,7 +52,7 @@ fn every_role_of_a_chat_is_redacted() {
           {"type":"input_audio","input_audio":{"data":"^"}}]},
         {"role":"assistant","refusal":"$","reasoning_content":"$","tool_calls":[
           {"id":"^","function":{"name":"^","arguments":"{\"id\": \"a\\n%\"}"}},
-          {"function":{"arguments":"{\"truncated\": \"$"}}]}]}"#,
+          {"function":{"arguments":"{\"truncated\": \"%"}}]}]}"#,
     );
 }
 

@@ -1,9 +1,10 @@
 //! However a stream splits its texts, a client assembles the result of the unstreamed texts.
 
-use kgents_content::{Delivery, Protocol};
+use kgents_content::{Delivery, Edits, Protocol, ResponseFilter, Text};
+use kgents_types::Payload;
 use serde_json::{Value, json};
 
-use crate::rule::{CHAT, MESSAGES, RESPONSES, stream};
+use crate::rule::{CHAT, MESSAGES, RESPONSES, redaction, stream, value};
 
 const SEEDS: u64 = 50;
 const WORDS: [&str; 14] = [
@@ -38,6 +39,20 @@ impl Random {
         (0..self.below(40))
             .map(|_| WORDS[self.below(WORDS.len())])
             .collect()
+    }
+
+    fn document(&mut self, depth: usize) -> Value {
+        let count = self.below(4);
+        match self.below(if depth == 0 { 2 } else { 8 }) {
+            0 if depth < 4 => (0..count).map(|_| self.document(depth + 1)).collect(),
+            1 if depth < 4 => (0..count)
+                .map(|_| (self.text(), self.document(depth + 1)))
+                .collect(),
+            2 => json!(99_991_234),
+            3 => json!(-99_991_234.5),
+            4 => json!(null),
+            _ => json!(self.text() + "\u{1}"),
+        }
     }
 
     /// Splits two texts and a tool's arguments, and interleaves their pieces.
@@ -143,11 +158,16 @@ fn every_split_gives_the_unstreamed_result() {
             // The model ran out of tokens.
             arguments.pop();
         }
-        let texts = [random.text(), random.text(), arguments];
+        let texts = [random.text(), random.document(0).to_string(), arguments];
         for protocol in [Protocol::A2a, CHAT, RESPONSES, MESSAGES] {
             let (whole, pointers) = unstreamed(protocol, &texts);
             let whole = stream(protocol, Delivery::Whole, &[whole]).remove(0);
             let expected = pointers.map(|it| whole.pointer(it).unwrap().as_str().unwrap());
+            assert!(
+                expected[1].parse::<Value>().is_ok(),
+                "seed {seed}: {}",
+                expected[1]
+            );
             let pieces = random.pieces(&texts).into_iter();
             let mut events: Vec<_> = pieces
                 .map(|(at, text)| delta(protocol, at, &text))
@@ -165,5 +185,33 @@ fn every_split_gives_the_unstreamed_result() {
                 assert_eq!(sent.last(), events.last(), "{case}");
             }
         }
+    }
+}
+
+#[test]
+fn a_text_that_is_json_stays_json_whichever_range_is_redacted() {
+    for seed in 0..SEEDS * 40 {
+        let mut random = Random(seed);
+        let source = match seed % 2 {
+            0 => random.document(0).to_string(),
+            _ => format!("{:#}\n", random.document(0)),
+        };
+        let mut offsets =
+            [(); 4].map(|()| source.floor_char_boundary(random.below(source.len() + 8)) as u32);
+        offsets.sort_unstable();
+        let redactions = offsets.chunks(2).map(|range| redaction(range[0], range[1]));
+        let edits = Edits {
+            redactions: redactions.collect(),
+            ..Edits::default()
+        };
+        let event = Payload::of(&json!({"output": [{"text": source}]}));
+        let mut filter = ResponseFilter::new(RESPONSES, Delivery::Whole);
+        let sent = filter.push(event, true, &mut |_: Text, _| Ok(edits.clone()));
+        let sent = value(&sent.unwrap()[0]);
+        let text = sent["output"][0]["text"].as_str().unwrap();
+        assert!(
+            text.parse::<Value>().is_ok(),
+            "seed {seed}: {source} with {offsets:?} became {text}"
+        );
     }
 }

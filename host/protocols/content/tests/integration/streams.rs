@@ -52,6 +52,7 @@ fn a_hold_inside_a_redaction_holds_all_of_it() {
     let mut filter = ResponseFilter::new(CHAT, Delivery::Incremental);
     let redactions = vec![rule::redaction(1, 4), rule::redaction(4, 5)];
     let edits = Edits {
+        is_verbatim: false,
         redactions,
         holds: vec![5, 3],
     };
