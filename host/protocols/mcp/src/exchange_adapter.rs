@@ -158,7 +158,10 @@ pub fn failure(fault: Fault) -> Failure {
     let mut failure = Failure::new(FailureKind::Agent, fault.message);
     let code = fault.code;
     failure.agent_error = Some(Box::new(AgentError { code, data }));
-    failure
+    match fault.status.filter(StatusCode::is_client_error) {
+        Some(status) => failure.fact(AGENT_STATUS, status.as_str()),
+        None => failure,
+    }
 }
 
 /// Decodes a response event from the exchange.

@@ -149,7 +149,11 @@ async fn read_json_body(
     Some(match read(&whole, Some(&request_id)) {
         Err(_) if !status.is_success() => {
             let message = format!("the server returned {}", status.as_u16());
-            Err(Fault::new(fault::INTERNAL, message))
+            Err(Fault {
+                // These statuses blame the request, and not the server.
+                status: matches!(status.as_u16(), 400 | 409 | 413 | 422).then_some(status),
+                ..Fault::new(fault::INTERNAL, message)
+            })
         }
         answer => answer,
     })
