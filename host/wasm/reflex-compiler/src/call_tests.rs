@@ -48,7 +48,7 @@ fn released_rules_keep_their_versions() {
 #[test]
 fn the_manifest_lists_the_inputs_that_a_rule_needs() {
     use Input::{Budget, Text, Tool, WholeResponse};
-    let redact = "redact: { detect: [secret] }";
+    let redact = "redact: { detect: [card] }";
     for (trigger, when, action, reads) in [
         (ALL, "request.caller == 'a'", DENY, &[][..]),
         (ALL, "request.text_by_role.user == 'a'", DENY, &[Text]),

@@ -149,6 +149,28 @@ fn an_action_with_a_false_condition_is_skipped() {
 }
 
 #[test]
+fn a_redaction_can_have_its_own_condition() {
+    let action = "redact: { detect: [email] }, when: \"request.text.startsWith('to')\"";
+    let reflex = load(&rule(ALL, "true", action));
+    for (text, count) in [("to ann@example.com", 1), ("by ann@example.com", 0)] {
+        assert_eq!(changes(&reflex, &message(text)).len(), count, "{text}");
+    }
+}
+
+#[test]
+fn many_actions_and_long_lists_fit_on_the_stack() {
+    let actions = "    - log: { text: 'a${request.caller}' }\n".repeat(300);
+    let list = format!("'a' in [request.caller{}]", ", 'a'".repeat(5_000));
+    for text in [
+        document(ALL, &format!("  then:\n{actions}")),
+        rule(ALL, &list, DENY),
+    ] {
+        let reaction = load(&text).inspect(&message("a"), &[]);
+        assert!(reaction.unwrap().unwrap().fired);
+    }
+}
+
+#[test]
 fn everyday_patterns_compile_and_match() {
     let (key, other_key) = (
         format!("sk-{}", "a".repeat(20)),

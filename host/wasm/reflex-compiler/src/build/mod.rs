@@ -109,12 +109,11 @@ const FLAGS: &[&str] = &[
     "-Cpanic=abort",
 ];
 
-/// Additional flags for a rule. With 32 KiB of stack, an instance fits in one page of memory.
+/// Additional flags for a rule.
 const RULE_FLAGS: &[&str] = &[
     "--crate-type=cdylib",
     "--crate-name=reflex",
     "-Cstrip=symbols",
-    "-Clink-arg=-zstack-size=32768",
 ];
 
 /// Compiles rules, with a cache on disk.
@@ -184,7 +183,7 @@ impl Builder {
         if let Some(component) = self.cache.get(&key) {
             return Ok((component, true));
         }
-        let module = self.compile(&program.name, root, rule, &runtime)?;
+        let module = self.compile(program, root, rule, &runtime)?;
         let component = match program.calls {
             Some(_) => shell::around_call(&module),
             None => shell::around(&module),
@@ -193,13 +192,21 @@ impl Builder {
         Ok((component, false))
     }
 
-    fn compile(&self, name: &str, root: &str, rule: &str, digest: &str) -> Result<Vec<u8>, Error> {
+    fn compile(
+        &self,
+        program: &Program,
+        root: &str,
+        rule: &str,
+        digest: &str,
+    ) -> Result<Vec<u8>, Error> {
         let folder = self.cache.folder()?;
         let toolchain = self.toolchain(folder.path())?;
         let runtime = self.runtime(&toolchain, digest)?;
         let sources = [("lib.rs", root), ("rule.rs", rule)];
         let mut command = Command::new(&toolchain.rustc);
-        command.args(FLAGS).args(RULE_FLAGS).arg("--extern");
+        let stack = format!("-Clink-arg=-zstack-size={}", emit::stack_bytes(program));
+        command.args(FLAGS).args(RULE_FLAGS);
+        command.args([&stack, "--extern"]);
         command.arg({
             let mut library = std::ffi::OsString::from("runtime=");
             library.push(&runtime);
@@ -211,7 +218,7 @@ impl Builder {
             folder.path(),
             &sources,
             &readable,
-            name,
+            &program.name,
             "reflex.wasm",
         )
         .map_err(Error::for_rule)

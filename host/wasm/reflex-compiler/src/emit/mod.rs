@@ -2,7 +2,7 @@
 //! specification can only become a literal or a comment.
 //!
 //! In reading order: `code`, `names`, `literal`, `expression` (with `record`, `logic`,
-//! `comprehension` and `call`), `nfa`, `action`, `change`, and then the enclosing module here.
+//! `comprehension` and `call`), `nfa`, `action`, `change`, `stack`, and then the enclosing module here.
 
 mod action;
 mod call;
@@ -15,6 +15,7 @@ mod logic;
 mod names;
 pub mod nfa;
 mod record;
+mod stack;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use crate::static_analysis::uses;
 use action::Actions;
 use expression::Writer;
 use kgents_engine::reflexes::Trigger;
+pub(crate) use stack::stack_bytes;
 use std::thread;
 
 /// Four times the stack that a debug build needs to format 64 nesting levels. Only touched pages

@@ -3,7 +3,9 @@
 //! one rustc call and run in the real engine.
 
 mod batch;
+mod grammar;
 mod peer;
+mod random_rules;
 mod static_analysis;
 mod vectors;
 
