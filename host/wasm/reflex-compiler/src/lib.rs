@@ -273,6 +273,8 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
     program.cost = cost::of(&program);
     let manifest = manifest::of(&program);
     check_cost(reader, &spec, &program, &manifest);
+    reader.warn_of_faults(&spec, &program, &manifest);
+    reader.warn_of_dead_parts(&spec, &program);
     reader.warn_of_gaps(&spec, &program, &manifest);
     reader.warn_of_waiting(&spec, &manifest);
     Some(Checked {
@@ -323,6 +325,8 @@ fn check_cost(reader: &mut Reader<'_>, spec: &Part<'_>, program: &Program, manif
 
 #[cfg(test)]
 mod call_tests;
+#[cfg(test)]
+mod pitfall_tests;
 #[cfg(test)]
 mod semantics;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use kgents_config::folder::RuleFile;
 use kgents_config::{Card, Config, MeshFile};
 use kgents_config_yaml::Node;
 use kgents_directory::{BUILTIN_AGENTS, Directory};
-use kgents_engine::reflexes::{CallKind, Manifest, Trigger};
+use kgents_engine::reflexes::{CallKind, Manifest, Phase, Trigger};
 use serde_json::Value;
 
 /// How to fix a name that does not exist.
@@ -75,6 +75,7 @@ impl<'a> KnownNames<'a> {
                 let is_model = kinds.any(|it| *it == CallKind::Models) && self.model(to).is_none();
                 report(&manifest.name, "to", self.agent(to).filter(|_| !is_model));
             }
+            report(&manifest.name, "from", self.responder(manifest));
         }
         for file in files {
             let Some((rule, spec)) = super::files::name(file).zip(spec(file)) else {
@@ -98,6 +99,27 @@ impl<'a> KnownNames<'a> {
             }
         }
         found
+    }
+
+    /// Describes a `from` that was probably meant to select the responses of an agent.
+    fn responder(&self, manifest: &Manifest) -> Option<String> {
+        let Trigger::Request {
+            to: None,
+            from: Some(from),
+        } = &manifest.trigger
+        else {
+            return None;
+        };
+        manifest
+            .calls
+            .as_ref()
+            .filter(|it| it.phase == Phase::Response)?;
+        self.agents.contains_key(from).then(|| {
+            format!(
+                "the caller, so the rule sees only the responses that `{from}` receives; for the \
+                 responses that it sends, write `to: {from}`"
+            )
+        })
     }
 
     fn agent(&self, name: &str) -> Option<String> {

@@ -9,7 +9,7 @@ use super::ast::{Kind as Node, Name, Tree};
 use super::check::Checker;
 use super::functions::{self, GLOBAL_FUNCTIONS, METHODS};
 use super::types::{a, conversion_hint, infer_empty_operands, moment, of_literal, span};
-use super::{impossible, zone};
+use super::{doubtful, impossible, zone};
 use crate::diagnostic::AN_AGENT;
 use crate::diagnostic::unknown;
 use crate::formats;
@@ -249,6 +249,8 @@ impl Checker<'_> {
         self.locals.pop();
         let each = checked_each.map_or(Some(None), |checked_each| checked_each.map(Some))?;
         let test = checked_test.map_or(Some(None), |checked_test| checked_test.map(Some))?;
+        let check = |test| doubtful::each_item(&over, number, test, self.scope);
+        self.warn(&receiver.at, test.as_ref().and_then(check));
         let result = match (of, &each) {
             (Macro::Map, Some(each)) => Type::List(Box::new(each.of.clone())),
             (Macro::Filter, _) => Type::List(Box::new(member)),
@@ -311,6 +313,7 @@ impl Checker<'_> {
             {
                 return self.report(Problem::new(tree.at.clone(), reason));
             }
+            self.warn(&tree.at, doubtful::call(function, &operands, self.scope));
             return Some(Expr::new(Kind::Call(function, operands), of));
         }
         let given: Vec<String> = types.iter().map(a).collect();

@@ -1,8 +1,11 @@
 //! The type checker: resolves every name in a syntax tree and gives every node a type. It
 //! reports all errors except those that only follow from another.
 
+use std::ops::Range;
+
 use super::Problem;
 use super::ast::{Kind as Node, Name, Tree};
+use super::doubtful::{self, Doubt};
 use super::functions::METHODS;
 use super::scope::{self, Scope};
 use super::types::{a, adopt, conversion_hint, fits, of_literal};
@@ -43,6 +46,12 @@ impl<'a> Checker<'a> {
         None
     }
 
+    /// Records a warning about the text at `at`, if there is a doubt.
+    pub(super) fn warn(&mut self, at: &Range<usize>, doubt: Option<Doubt>) {
+        let problem = |(message, hint)| Problem::new(at.clone(), message).hint(hint);
+        self.warnings.extend(doubt.map(problem));
+    }
+
     /// Checks that `tree` has the type `expected`. On `None`, an error is in [`found`](Self::found).
     pub fn typed(&mut self, tree: &Tree, expected: &Type) -> Option<Expr> {
         let mut expr = self.expr(tree)?;
@@ -81,12 +90,17 @@ impl<'a> Checker<'a> {
             Node::Map(entries) => self.map(tree, entries),
             Node::All(chain) => {
                 let all = self.chain(chain, Kind::And)?;
+                self.warn(&tree.at, doubtful::chain(&all, Function::Equal));
                 match super::impossible::conjunction(&all).filter(|_| self.rejects_impossible) {
                     Some(why) => self.report(Problem::new(tree.at.clone(), why)),
                     None => Some(all),
                 }
             }
-            Node::Any(chain) => self.chain(chain, Kind::Or),
+            Node::Any(chain) => {
+                let any = self.chain(chain, Kind::Or)?;
+                self.warn(&tree.at, doubtful::chain(&any, Function::NotEqual));
+                Some(any)
+            }
             Node::If(parts) => {
                 let [test, yes, no] = parts.as_ref();
                 let test = self.typed(test, &Type::Bool);
@@ -163,8 +177,12 @@ impl<'a> Checker<'a> {
                 let value = (**value).clone();
                 self.key(&of, &name.text, &name.at);
                 let key = of_literal(Literal::String(name.text.clone()));
-                let kind = Kind::Call(Function::Index, vec![of, key]);
-                Some(Expr::new(kind, value))
+                let operands = vec![of, key];
+                self.warn(
+                    &name.at,
+                    doubtful::call(Function::Index, &operands, self.scope),
+                );
+                Some(Expr::new(Kind::Call(Function::Index, operands), value))
             }
             of => {
                 let message = format!("{} has no field `{}`", a(of), name.text);

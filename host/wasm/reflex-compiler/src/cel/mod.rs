@@ -9,6 +9,7 @@ pub mod ast;
 mod calls;
 pub mod check;
 mod cursor;
+pub mod doubtful;
 pub mod functions;
 mod impossible;
 pub mod parse;

@@ -125,6 +125,14 @@ impl Expr {
         }
     }
 
+    /// Returns the text of a string literal.
+    pub fn literal_text(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Literal(Literal::String(text)) => Some(text),
+            _ => None,
+        }
+    }
+
     /// Returns the direct subexpressions, in source order.
     pub fn parts(&self) -> Vec<&Self> {
         match &self.kind {

@@ -1,12 +1,12 @@
 //! Finds valid rules that probably do less than their authors expect.
 
-use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
+use kgents_engine::reflexes::{CallKind, Manifest, Phase, ReflexAction, Trigger};
 
 use super::Reader;
 use super::part::Part;
-use crate::assumed;
 use crate::diagnostic::Mistake;
 use crate::program::{Action, Field, Program};
+use crate::spec::Role;
 use crate::static_analysis::uses;
 
 impl Reader<'_> {
@@ -19,13 +19,18 @@ impl Reader<'_> {
     /// Warns about the calls and actions that a rule misses.
     pub fn warn_of_gaps(&mut self, spec: &Part<'_>, program: &Program, manifest: &Manifest) {
         let trigger = spec.get("trigger").unwrap_or_else(|| spec.clone());
-        for name in assumed::arguments(program) {
-            let message = format!("the rule fails on a call without the argument `{name}`");
-            let hint = format!("test `\"{name}\" in request.arguments` first");
+        if let Some(calls) = &program.calls
+            && (calls.phase, calls.skips) == (Phase::Response, None)
+            && calls.kinds.contains(&CallKind::Models)
+            && program.then.iter().any(
+                |step| matches!(&step.action, Action::Redact(it) if it.roles.contains(&Role::Tool)),
+            )
+        {
             self.warn(
-                &spec.get("when").unwrap_or_else(|| spec.clone()),
-                message,
-                &hint,
+                &trigger,
+                "this rule changes the tool calls that a model writes, so an agent can write \
+                 placeholders into files",
+                "add `skip_tool_calls: true` to the trigger",
             );
         }
         let (Trigger::Request { to, .. }, None) = (&program.trigger, &program.calls) else {
@@ -65,7 +70,9 @@ impl Reader<'_> {
 
     /// Warns if the mesh must hold streams back for this rule.
     pub fn warn_of_waiting(&mut self, spec: &Part<'_>, manifest: &Manifest) {
-        if manifest.is_guard() && manifest.needs_whole_response() {
+        // A tool's result is one event.
+        let has_streams = (manifest.calls.as_ref()).is_some_and(|it| it.kinds != [CallKind::Tools]);
+        if has_streams && manifest.is_guard() && manifest.needs_whole_response() {
             self.warn(
                 &spec.get("trigger").unwrap_or_else(|| spec.clone()),
                 "this rule needs the whole response, so callers get a stream only after it ends",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use kgents_engine::reflexes::Manifest;
 use kgents_reflex_compiler::program::Program;
-use kgents_reflex_compiler::{Example, Mistake, assumed, check, check_external, is_external};
+use kgents_reflex_compiler::{Example, Mistake, check, check_external, is_external};
 
 pub struct Rule {
     pub code: Code,
@@ -36,32 +36,11 @@ impl Rule {
             });
         }
         let checked = check(text)?;
-        let mut warnings: Vec<String> = shown(&checked.warnings);
-        warnings.extend(missing_value_warnings(&checked.program, &checked.manifest));
         Ok(Self {
             code: Code::Yaml(Box::new(checked.program)),
             manifest: checked.manifest,
             examples: checked.examples,
-            warnings,
+            warnings: shown(&checked.warnings),
         })
     }
-}
-
-/// Returns a warning for each optional value that the reflex reads without checking it.
-fn missing_value_warnings(program: &Program, manifest: &Manifest) -> Vec<String> {
-    let outcome = match manifest.is_guard() {
-        true => "is denied",
-        false => "causes a fault",
-    };
-    let headers = assumed::headers(program).into_iter();
-    let headers = headers.map(|name| (name, format!("\"{name}\" in request.headers")));
-    let fields = assumed::fields(program).into_iter();
-    let fields = fields.map(|name| (name, format!("has({name})")));
-    let warning = |(name, test)| {
-        format!(
-            "a request without `{name}` {outcome}, because the reflex reads the missing value; \
-             check `{test}` first"
-        )
-    };
-    headers.chain(fields).map(warning).collect()
 }
