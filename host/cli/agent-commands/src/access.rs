@@ -28,6 +28,7 @@ async fn grant(args: GrantArgs, context: &Context) -> Result<(), Failure> {
         user: args.user,
         group: args.group,
         calling_agent: args.calling_agent,
+        reflex: args.reflex,
         agent: args.agent,
         tools: args.tools.map(trimmed),
         models: args.models.map(trimmed),
@@ -37,6 +38,11 @@ async fn grant(args: GrantArgs, context: &Context) -> Result<(), Failure> {
     let mesh = context.mesh()?;
     let change = mesh.call::<api::CreateGrant>("", &request).await?;
     let output = &context.output;
+    if request.reflex.is_some() && change.grant.permits.is_empty() {
+        let line = format!("nothing to grant to the {}", change.grant.caller);
+        output.show(&change, |_| with_notes(&line, &change.notes));
+        return Ok(());
+    }
     if request.dry_run {
         for note in &change.notes {
             output.note(&format!("note: {}", escape_invisible(note)));

@@ -5,11 +5,11 @@ use clap::{ArgGroup, Args, Subcommand};
 /// `kgents access …`
 #[derive(Debug, Subcommand)]
 pub enum AccessCommand {
-    /// Let a user, group or agent use an agent, some of its tools, or models
+    /// Let a user, group or agent use an agent, some of its tools, or models; or let a reflex act
     ///
     /// Writes a Cedar policy, and returns once it is in force.
     #[command(
-        after_help = "Examples:\n  kgents access grant --group support --agent shop --tools lookup,search\n  kgents access grant --user ada@acme.example --agent shop --tools refund --approval\n  kgents access grant --calling-agent planner --model gpt-5 --dry-run"
+        after_help = "Examples:\n  kgents access grant --group support --agent shop --tools lookup,search\n  kgents access grant --user ada@acme.example --agent shop --tools refund --approval\n  kgents access grant --calling-agent planner --model gpt-5 --dry-run\n  kgents access grant --reflex circuit-breaker"
     )]
     Grant(GrantArgs),
     /// Show who can use what, and by which policy
@@ -29,8 +29,8 @@ pub enum AccessCommand {
 
 /// `kgents access grant`
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("caller").required(true).args(["user", "group", "calling_agent"])))]
-#[command(group(ArgGroup::new("target").required(true).args(["agent", "models"])))]
+#[command(group(ArgGroup::new("caller").required(true).args(["user", "group", "calling_agent", "reflex"])))]
+#[command(group(ArgGroup::new("target").required(true).args(["agent", "models", "reflex"])))]
 pub struct GrantArgs {
     /// The user who gets access, by name or email address
     #[arg(long, value_name = "NAME")]
@@ -41,6 +41,9 @@ pub struct GrantArgs {
     /// The agent that gets access
     #[arg(long, value_name = "NAME")]
     pub calling_agent: Option<String>,
+    /// The reflex that gets the permissions its actions need
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["tools", "approval"])]
+    pub reflex: Option<String>,
     /// The agent or MCP server to open
     #[arg(long, value_name = "NAME")]
     pub agent: Option<String>,

@@ -253,7 +253,8 @@ impl Reflexes {
         if !missing.is_empty() && to.problem.is_none() {
             let (name, missing) = (&active.name, missing.join("`, `"));
             let message = format!(
-                "no Policy permits `Reflex::\"{name}\"` to `{missing}`, so it is not in force"
+                "no Policy permits `Reflex::\"{name}\"` to `{missing}`, so it is not in force; \
+                 an operator can run `kgents access grant --reflex {name}`"
             );
             to.problem = Some(Problem::new("NotPermitted", message));
             to.is_active = false;

@@ -118,7 +118,7 @@ impl Inspector {
             warning(
                 Subject::Reflexes,
                 message,
-                "add that policy to policies/, or remove the reflex",
+                "run that command, add that policy to policies/, or remove the reflex",
             )
         }));
         problems.extend(self.gateway_problem());

@@ -52,6 +52,25 @@ impl Reflexes {
         reflex.map_or_else(Vec::new, |one| self.missing_actions(&one))
     }
 
+    /// Returns the manifest of the named reflex, and every Cedar action that it can need.
+    pub fn possible_actions(&self, name: &str) -> Option<(Manifest, Vec<Action>)> {
+        let version = self.deployed.read().get(name)?.version();
+        let (manifest, mut actions) = (version.manifest(), needed_actions(&version));
+        let may = |action| manifest.mode.is_enforce() && manifest.may.contains(&action);
+        actions.extend(may(ReflexAction::Call).then_some(Action::List));
+        if may(ReflexAction::Route) && may_route_to_model(manifest) {
+            let mut kinds = manifest.calls.iter().flat_map(|calls| &calls.kinds);
+            actions.retain(|action| *action != Action::Lead);
+            actions.extend(
+                kinds
+                    .any(|it| *it != CallKind::Models)
+                    .then_some(Action::Lead),
+            );
+            actions.extend((version.owner != Owner::Folder).then_some(Action::Screen));
+        }
+        Some((manifest.clone(), actions))
+    }
+
     /// Records whether any reflex from `source`, such as the mesh folder, fails to load.
     pub fn set_failing(&self, source: &str, is_failing: bool) {
         let mut failing = self.failing_sources.lock();
@@ -139,8 +158,9 @@ impl Reflexes {
         let listed = listed.collect::<Vec<_>>().join(", ");
         let (name, actions) = (&reflex.name, actions.join(", "));
         Some(format!(
-            "{effect}: no policy permits it to {actions}; to allow it, add: \
-             permit (principal == Reflex::\"{name}\", action in [{listed}], resource);"
+            "{effect}: no policy permits it to {actions}; {}: \
+             permit (principal == Reflex::\"{name}\", action in [{listed}], resource);",
+            how_to_permit(name)
         ))
     }
 
@@ -235,6 +255,11 @@ impl Reflexes {
             _ => governed.any(|agent| on_agent(agent)),
         }
     }
+}
+
+/// The advice for a reflex that lacks a permission. A policy follows it.
+pub(super) fn how_to_permit(reflex: &str) -> String {
+    format!("to allow it, run `kgents access grant --reflex {reflex}`, or add a policy such as")
 }
 
 /// The Cedar actions that a version needs, sorted by name.

@@ -73,6 +73,7 @@ pub(super) struct RunLog {
     last_runs: AtomicU64,
     recent: Mutex<VecDeque<Entry>>,
     matched: Mutex<BTreeMap<String, u64>>,
+    last_fault: Mutex<Option<Outcome>>,
 }
 
 impl RunLog {
@@ -93,7 +94,10 @@ impl RunLog {
             Outcome::Done(_) | Outcome::Audited(_) => {
                 self.fired.fetch_add(1, Ordering::Relaxed);
             }
-            Outcome::Fault { .. } => drop(self.faults.fetch_add(1, Ordering::Relaxed)),
+            Outcome::Fault { .. } => {
+                self.faults.fetch_add(1, Ordering::Relaxed);
+                *self.last_fault.lock() = Some(outcome.clone());
+            }
             _ => {}
         }
         let mut recent = self.recent.lock();
@@ -132,6 +136,7 @@ impl RunLog {
     /// Forgets the recent outcomes, whose reasons can quote a request.
     pub fn clear(&self) {
         self.recent.lock().clear();
+        *self.last_fault.lock() = None;
     }
 
     pub fn runs(&self) -> u64 {
@@ -166,12 +171,9 @@ impl RunLog {
         Some(entry.outcome.clone())
     }
 
-    /// Describes the latest fault, if it is still among the recent outcomes.
+    /// Describes the latest fault.
     pub fn fault(&self) -> Option<String> {
-        let recent = self.recent.lock();
-        let mut latest = recent.iter().rev().map(|entry| &entry.outcome);
-        let fault = latest.find(|outcome| matches!(outcome, Outcome::Fault { .. }));
-        fault.map(ToString::to_string)
+        self.last_fault.lock().as_ref().map(ToString::to_string)
     }
 
     /// Returns the reason, if the latest outcome is a refusal.

@@ -164,7 +164,9 @@ impl Reflexes {
                 tracing::warn!(
                     reflex = &*reflex.name,
                     kind,
-                    "no policy permits the reflex to sense this pheromone type"
+                    "no policy permits the reflex to sense this pheromone type; run `kgents access \
+                     grant --reflex {}`",
+                    reflex.name
                 );
             }
             Some(is_allowed)

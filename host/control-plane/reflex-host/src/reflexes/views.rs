@@ -2,6 +2,7 @@
 
 use super::Reflexes;
 use super::deployed::{Deployed, Now};
+use super::permissions::how_to_permit;
 use super::run_log::{Outcome, ShownReaction};
 use kgents_engine::reflexes::{self as wit, CallTrigger, Manifest, Mode, ReflexAction, Trigger};
 use kgents_types::{Failure, FailureKind};
@@ -42,6 +43,9 @@ struct ShownReflex {
     fired: u64,
     /// Number of runs in which an expression could not be evaluated.
     faults: u64,
+    /// The reason for the latest of these faults; absent if there was none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_fault: Option<String>,
     /// Number of runs by action or category, for example `deny` or `redact:secret`, in both modes.
     matched: BTreeMap<String, u64>,
 }
@@ -203,6 +207,7 @@ impl Reflexes {
             runs: reflex.run_log.runs(),
             fired: reflex.run_log.fired(),
             faults: reflex.run_log.faults(),
+            last_fault: reflex.run_log.fault(),
             matched: reflex.run_log.matched(),
         }
     }
@@ -219,9 +224,9 @@ impl Reflexes {
             && !self.may_sense(reflex)
         {
             return format!(
-                "no policy permits it to sense {kind}; to allow it, add a policy such as: \
-                 permit (principal == Reflex::\"{}\", action == Action::\"sense\", resource == \
-                 Pheromone::\"{kind}\");",
+                "no policy permits it to sense {kind}; {}: permit (principal == Reflex::\"{}\", \
+                 action == Action::\"sense\", resource == Pheromone::\"{kind}\");",
+                how_to_permit(&reflex.name),
                 reflex.name
             );
         }

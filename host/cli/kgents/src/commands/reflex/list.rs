@@ -17,7 +17,7 @@ struct List {
     reflexes: Vec<Listed>,
 }
 
-/// Older meshes omit `mode`, `calls` and `matched`.
+/// Older meshes omit `mode`, `calls`, `matched` and `last_fault`.
 #[derive(Deserialize)]
 struct Listed {
     name: String,
@@ -25,6 +25,9 @@ struct Listed {
     trigger: Trigger,
     runs: u64,
     fired: u64,
+    #[serde(default)]
+    faults: u64,
+    last_fault: Option<String>,
     #[serde(default)]
     mode: Mode,
     calls: Option<CallTrigger>,
@@ -61,14 +64,27 @@ fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
             trigger(reflex),
             reflex.runs.to_string(),
             reflex.fired.to_string(),
+            reflex.faults.to_string(),
             matches(&reflex.matched),
         ]
     };
     let rows: Vec<_> = list.reflexes.iter().map(row).collect();
     let head = [
-        "NAME", "STATE", "MODE", "TRIGGER", "RUNS", "FIRED", "MATCHED",
+        "NAME", "STATE", "MODE", "TRIGGER", "RUNS", "FIRED", "FAULTS", "MATCHED",
     ];
-    table(style, columns, &head, &rows, |_, _, cell| cell.to_owned())
+    let mut text = table(style, columns, &head, &rows, |_, _, cell| cell.to_owned());
+    // These lines are below the table, which would cut them to the terminal's width.
+    for reflex in &list.reflexes {
+        let name = &reflex.name;
+        let fault = (reflex.last_fault.as_ref()).map(|reason| format!("last fault: {reason}"));
+        let inactive = (reflex.state == "inactive")
+            .then(|| format!("lacks a permission; run `kgents access grant --reflex {name}`"));
+        for note in fault.into_iter().chain(inactive) {
+            text.push('\n');
+            text.push_str(&style.yellow(&safe(&format!("{name}: {note}"))));
+        }
+    }
+    text
 }
 
 /// `deny 2, redact:secret 5`, or `-`.
@@ -107,18 +123,21 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_row_shows_the_mode_the_calls_and_the_matches() {
+    fn a_row_shows_the_mode_the_calls_the_faults_and_the_matches() {
         let list = json!({"reflexes": [
             {"name": "mask", "state": "running", "trigger": {"request": {}}, "runs": 9, "fired": 3,
+             "faults": 4, "last_fault": "no such key",
              "mode": "audit", "calls": {"phase": "response", "kinds": ["tools", "models"]},
              "matched": {"redact:card": 1, "redact:secret": 2}},
-            {"name": "old", "state": "stopped", "trigger": {"health": {}}, "runs": 0, "fired": 0},
+            {"name": "old", "state": "inactive", "trigger": {"health": {}}, "runs": 0, "fired": 0},
         ]});
         assert_eq!(
             text(&List::deserialize(&list).unwrap(), None, &Style::plain()),
-            "NAME  STATE    MODE     TRIGGER                 RUNS  FIRED  MATCHED\n\
-             mask  running  audit    response: tools,models  9     3      redact:card 1, redact:secret 2\n\
-             old   stopped  enforce  health                  0     0      -"
+            "NAME  STATE     MODE     TRIGGER                 RUNS  FIRED  FAULTS  MATCHED\n\
+             mask  running   audit    response: tools,models  9     3      4       redact:card 1, redact:secret 2\n\
+             old   inactive  enforce  health                  0     0      0       -\n\
+             mask: last fault: no such key\n\
+             old: lacks a permission; run `kgents access grant --reflex old`"
         );
     }
 }

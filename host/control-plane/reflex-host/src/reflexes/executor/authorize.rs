@@ -4,6 +4,7 @@ use super::length;
 use crate::reflexes::deployed::{Activation, Refusal};
 use crate::reflexes::matched::Matched;
 use crate::reflexes::owner::Owner;
+use crate::reflexes::permissions::how_to_permit;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::reflexes::kubernetes::{self, Operation};
 use kgents_engine::reflexes::{self as wit, Action, LimitTarget, Manifest, ReflexAction};
@@ -190,7 +191,8 @@ pub(super) fn denial_message(reflex: &str, request: &PolicyRequest<'_>, policy: 
         _ => "resource".to_owned(),
     };
     format!(
-        "{policy} denies the action `{action}`; to allow it, add a policy such as: permit \
-         (principal == Reflex::\"{reflex}\", action == Action::\"{action}\", {resource});"
+        "{policy} denies the action `{action}`; {}: permit (principal == Reflex::\"{reflex}\", \
+         action == Action::\"{action}\", {resource});",
+        how_to_permit(reflex)
     )
 }

@@ -11,7 +11,7 @@ use kgents_types::{AdminOperation, Failure, FailureKind};
 
 use super::report::Survey;
 use super::viewer::{Viewer, shown};
-use super::{Grant, GrantChange, Kind, NewGrant, Verdict};
+use super::{Caller, Grant, GrantChange, Kind, NewGrant, Verdict};
 use crate::context::{ADMINISTRATOR, mesh_decision, sentence};
 use crate::review::ReviewService;
 use crate::review::sources::Listed;
@@ -28,7 +28,13 @@ impl ReviewService {
         request: NewGrant,
     ) -> Result<GrantChange, Failure> {
         let viewer = Viewer::new(&self.handles, principal)?;
-        let grant = request.to_grant(&viewer)?;
+        let (grant, mut notes) = match &request.reflex {
+            Some(name) => {
+                (self.handles.context).authorize(interaction, principal, Action::Observe)?;
+                request.to_reflex_grant(&viewer, name).await?
+            }
+            None => (request.to_grant(&viewer)?, Vec::new()),
+        };
         let target = target(&grant.id, grant.namespace.clone());
         let prefix = if request.dry_run { "dry run: " } else { "" };
         describe(interaction, &target, &format!("{prefix}{grant}"));
@@ -46,10 +52,11 @@ impl ReviewService {
                 );
             }
         }
-        let mut notes = request.check(&viewer, &grant).await?;
+        notes.extend(request.check(&viewer, &grant).await?);
         notes.extend(viewer.doubt(&grant.caller));
         let mut changed = false;
-        if !request.dry_run {
+        let is_needless = request.reflex.is_some() && grant.permits.is_empty();
+        if !request.dry_run && !is_needless {
             let found = find(&viewer, &grant.id)?.map(|(_, source)| source);
             changed = found.is_none();
             if found
@@ -163,10 +170,32 @@ fn change(grant: Grant, changed: bool, notes: Vec<String>) -> GrantChange {
     }
 }
 
+/// Names the other grants of a reflex, and after a grant the actions that it still may not take.
+fn reflex_notes(viewer: &Viewer, grant: &Grant, name: &str, expected: Verdict) -> Vec<String> {
+    let sources = viewer.sources().unwrap_or_default();
+    let others = sources.iter().filter_map(Grant::in_source);
+    let others = others.filter(|other| other.caller == grant.caller && other.id != grant.id);
+    let note = |Grant { id, .. }| {
+        format!("the reflex has another grant; to remove it, run `kgents access revoke {id}`")
+    };
+    let mut notes: Vec<String> = others.map(note).collect();
+    let missing = viewer.handles.reflexes.unpermitted_actions(name).join(", ");
+    if expected == Verdict::Allowed && !missing.is_empty() {
+        notes.push(format!(
+            "the running version still may not {missing}; a policy forbids it, or the agent is \
+             not in the mesh"
+        ));
+    }
+    notes
+}
+
 /// Names the policies by which something in the grant does not have the `expected` verdict.
 async fn exceptions(viewer: Viewer, grant: &Grant, expected: Verdict) -> Vec<String> {
     let grant = grant.clone();
     let evaluating = blocking(move || {
+        if let Caller::Reflex(name) = &grant.caller {
+            return Ok(reflex_notes(&viewer, &grant, name, expected));
+        }
         let mut survey = Survey::new(viewer);
         survey.agents = survey.viewer.agents()?;
         survey

@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::Permit;
 use crate::review::sources::Listed;
 
 /// With two names of this length, an id is still a Kubernetes label.
 const ID_NAME_BYTES_MAX: usize = 20;
 const ID_HASH_DIGITS: usize = 12;
 
-/// A user, group or agent, by its name in policies.
+/// A user, group, agent or reflex, by its name in policies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "AccessCaller")]
@@ -25,6 +26,8 @@ pub enum Caller {
     User(String),
     /// An agent.
     CallingAgent(String),
+    /// A reflex.
+    Reflex(String),
 }
 
 impl Caller {
@@ -34,6 +37,7 @@ impl Caller {
             Self::Group(name) => ("Group", name),
             Self::User(name) => ("User", name),
             Self::CallingAgent(name) => ("Agent", name),
+            Self::Reflex(name) => ("Reflex", name),
         }
     }
 }
@@ -45,7 +49,8 @@ impl fmt::Display for Caller {
     }
 }
 
-/// A policy that opens an agent, some of its tools, or models to one caller.
+/// A policy that opens an agent, some of its tools, or models to one caller, or that permits the
+/// actions of a reflex.
 // INVARIANT: the id is a hash of this JSON, and a stored grant must equal `Grant::cedar`. So a
 // change to either turns the grants of earlier releases into ordinary policies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -56,7 +61,7 @@ pub struct Grant {
     pub id: String,
     /// The caller that gets access.
     pub caller: Caller,
-    /// The agent; absent for models.
+    /// The agent; absent for models and for a reflex.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
     /// The agent's tools; absent for the whole agent.
@@ -65,6 +70,9 @@ pub struct Grant {
     /// The models.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub models: BTreeSet<String>,
+    /// The actions of a reflex.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub permits: BTreeSet<Permit>,
     /// Whether each call waits for a person.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub approval: bool,
@@ -87,7 +95,10 @@ impl Grant {
             slug.chars().take(ID_NAME_BYTES_MAX).collect::<String>()
         };
         let caller = short(self.caller.entity().1);
-        let target = short(self.agent.as_deref().unwrap_or("models"));
+        let target = match self.caller {
+            Caller::Reflex(_) => "reflex".to_owned(),
+            _ => short(self.agent.as_deref().unwrap_or("models")),
+        };
         let hash = format!("{:x}", Sha256::digest(self.definition()));
         let id = format!("grant-{caller}-{target}-{hash:.ID_HASH_DIGITS$}");
         Self { id, ..self }
@@ -114,6 +125,19 @@ impl Grant {
                 string(name)
             )
         };
+        if let Caller::Reflex(_) = self.caller {
+            let policies = self.permits.iter().enumerate().map(|(index, one)| {
+                // The store waits for the policy that has the grant's own id.
+                let id = match index {
+                    0 => id.clone(),
+                    _ => format!("{id}-{index}"),
+                };
+                let action = format!("== Action::{}", string(&one.action));
+                let (resource, condition) = one.cedar();
+                format!("{}{condition};\n", permit(&id, "", &action, &resource))
+            });
+            return policies.collect::<Vec<_>>().join("\n");
+        }
         let Some(agent) = &self.agent else {
             let (scope, models) = (
                 permit(id, "", "== Action::\"infer\"", ""),
@@ -176,6 +200,10 @@ impl Grant {
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |names: &BTreeSet<String>| Vec::from_iter(names.clone()).join(", ");
+        if let Caller::Reflex(_) = self.caller {
+            let permits = self.permits.iter().map(Permit::to_string).collect();
+            return write!(f, "{} may {}", self.caller, list(&permits));
+        }
         write!(f, "{} may use ", self.caller)?;
         match &self.agent {
             None => write!(f, "the models {}", list(&self.models)),
@@ -187,7 +215,7 @@ impl fmt::Display for Grant {
 }
 
 /// A Cedar string. Cedar's escapes are those of Rust.
-fn string(text: &str) -> String {
+pub(super) fn string(text: &str) -> String {
     format!("\"{}\"", text.escape_debug())
 }
 

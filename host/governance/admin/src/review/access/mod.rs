@@ -4,10 +4,12 @@
 //! ask the policy decider, so they cover every other policy too.
 //!
 //! Reading order: the API's types here; `grant` (the policy's text), `viewer` (names, and what a
-//! caller may see), `report`, `request` (validation), `change` (authorization) and `store`.
+//! caller may see), `report`, `request` (validation), `reflex` (a rule's needs), `change`
+//! (authorization) and `store`.
 
 mod change;
 mod grant;
+mod reflex;
 mod report;
 mod request;
 mod store;
@@ -17,6 +19,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use grant::{Caller, Grant};
+pub use reflex::{Permit, Scope};
 
 /// The body of `POST /v1/access/grants`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -28,6 +31,10 @@ pub struct NewGrant {
     pub group: Option<String>,
     /// The agent that gets access.
     pub calling_agent: Option<String>,
+    /// The reflex that gets the permissions which its actions need. It excludes all other fields
+    /// but `dry_run`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reflex: Option<String>,
     /// The agent or MCP server to open. Exactly one of `agent` and `models` is set.
     pub agent: Option<String>,
     /// The tools to open, by their names at the server; the whole agent if absent.
@@ -46,7 +53,7 @@ pub struct GrantChange {
     /// The grant.
     #[serde(flatten)]
     pub grant: Grant,
-    /// False for a dry run, and if the grant existed already.
+    /// False for a dry run, if the grant existed already, and if a reflex needs no permission.
     pub changed: bool,
     /// The grant as a Policy resource.
     pub resource: serde_json::Value,

@@ -1,15 +1,17 @@
 //! Turns a request into a grant, and checks its names against the mesh.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_directory::Agent;
+use kgents_ports::blocking;
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
 
 use super::report::items;
 use super::viewer::{Viewer, choices, require_plain, shown};
-use super::{Caller, Grant, Kind, NewGrant};
+use super::{Caller, Grant, Kind, NewGrant, reflex};
 use crate::review::Handles;
 
 /// How long to wait for a server's list of tools.
@@ -24,7 +26,7 @@ impl NewGrant {
             (None, None, Some(agent)) => Caller::CallingAgent(agent.clone()),
             _ => {
                 return Err(invalid(
-                    "give exactly one of `user`, `group` and `calling_agent`",
+                    "give exactly one of `user`, `group`, `calling_agent` and `reflex`",
                 ));
             }
         };
@@ -54,10 +56,28 @@ impl NewGrant {
             agent: self.agent.clone(),
             tools: names(&self.tools),
             models: names(&self.models),
+            permits: BTreeSet::new(),
             approval: self.approval,
             namespace,
         };
         Ok(grant.with_id())
+    }
+
+    /// Builds the grant for the reflex `name`, and notes on it.
+    pub(super) async fn to_reflex_grant(
+        &self,
+        viewer: &Viewer,
+        name: &str,
+    ) -> Result<(Grant, Vec<String>), Failure> {
+        let names = [&self.user, &self.group, &self.calling_agent, &self.agent];
+        let has_list = self.tools.is_some() || self.models.is_some();
+        if names.iter().any(|name| name.is_some()) || has_list || self.approval {
+            return Err(invalid(
+                "a grant to a `reflex` has no other field than `dry_run`",
+            ));
+        }
+        let (handles, name) = (Arc::clone(&viewer.handles), name.to_owned());
+        blocking(move || reflex::grant(&handles, &name)).await
     }
 
     /// Fails unless the grant's tools or models exist. Returns what could not be checked.
@@ -69,6 +89,7 @@ impl NewGrant {
         let mut names = grant.tools.iter().chain(&grant.models);
         names.try_for_each(|name| require_plain(name))?;
         match (&grant.agent, &self.tools) {
+            _ if self.reflex.is_some() => Ok(Vec::new()),
             (None, _) => check_models(&viewer.handles, &grant.models).await,
             (Some(_), None) => Ok(Vec::new()),
             (Some(name), Some(_)) => {

@@ -133,6 +133,7 @@ impl Viewer {
         let (path, namespace) = match caller {
             Caller::User(_) if name == "anonymous" => return Ok(Principal::anonymous(home)),
             Caller::User(_) => (format!("users/{name}"), None),
+            Caller::Reflex(_) => (format!("reflexes/{name}"), None),
             Caller::CallingAgent(_) => {
                 let pod = name.rsplit_once('.');
                 let pod = pod.filter(|_| self.handles.kubernetes.is_some());
@@ -193,7 +194,7 @@ impl Viewer {
     /// Says who would match a caller, unless the mesh knows that somebody does.
     pub fn doubt(&self, caller: &Caller) -> Option<String> {
         let ((kind, name), kubernetes) = (caller.entity(), self.handles.kubernetes.is_some());
-        if self.has_key(caller) || (kind == "Group" && name == EVERYONE) {
+        if kind == "Reflex" || self.has_key(caller) || (kind == "Group" && name == EVERYONE) {
             return None;
         }
         let oauth = self.handles.oauth.as_ref();
@@ -208,7 +209,7 @@ impl Viewer {
             ));
         }
         let is_assigned = match caller {
-            Caller::CallingAgent(_) => name.contains('.'),
+            Caller::CallingAgent(_) | Caller::Reflex(_) => name.contains('.'),
             _ if name.starts_with(PREFIX) || name == ADMINS => kubernetes,
             Caller::Group(_) => kgents_api_keys::check_groups(&[name.to_owned()]).is_err(),
             Caller::User(_) => name == "anonymous",
@@ -219,7 +220,7 @@ impl Viewer {
         let flags = match caller {
             Caller::Group(_) => "--user NAME --group",
             Caller::User(_) => "--user",
-            Caller::CallingAgent(_) => "--agent",
+            Caller::CallingAgent(_) | Caller::Reflex(_) => "--agent",
         };
         let others = self.prefixes().filter(|_| kind != "Agent");
         let others = others.map(|prefix| format!(". For a single sign-on, write `{prefix}{name}`"));
