@@ -4,7 +4,8 @@ kind: Reflex
 metadata: { name: circuit-breaker }
 spec:
   description: After five failures in a row, an agent gets no calls for 30 seconds.
-  trigger: { response: { calls: [messages, tools], group_by: target } }
+  # Callers' own mistakes, such as invalid parameters, neither count nor reset the count.
+  trigger: { response: { calls: [messages, tools], group_by: target, skip_caller_errors: true } }
   memory: { failures: { type: int } }
   when: response.outcome != "ok" || (has(memory.failures) && memory.failures > 0)
   then:

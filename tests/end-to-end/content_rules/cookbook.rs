@@ -9,21 +9,22 @@ use serde_json::{Value, json};
 use super::secret::{check_redacted, expand};
 use super::{
     CHAT, File, MESSAGES, RESPONSES, TELLER, World, assert_tool_error, call_tool, chat, file,
-    send_tool_message,
+    send_tool_message, until_running,
 };
 use crate::governance::{assert_has, budget};
 
-fn shipped(name: &str) -> File {
+pub fn shipped(name: &str) -> File {
     let path = format!("reflexes/{name}.yaml");
     file(&path, &fs::read_to_string(root().join(&path)).unwrap())
 }
 
-/// Replaces the tests' policy for all reflexes with the cookbook's.
-fn documented_policies() -> File {
-    let page = include_str!("../../../docs/reference/content-rules.md");
-    let (_, block) = page.split_once("```cedar\n").unwrap();
-    let (policies, _) = block.split_once("```").unwrap();
-    file("policies/rules.cedar", policies)
+/// Starts a shipped rule that has no other permission than its grant.
+fn granted(name: &str) -> World {
+    let world = World::start(&[file("policies/rules.cedar", "")]);
+    let (path, text) = shipped(name);
+    world.mesh.write(&path, &text);
+    world.mesh.json(&["access", "grant", "--reflex", name]);
+    world
 }
 
 #[test]
@@ -123,7 +124,8 @@ fn force_argument_forces_one_argument_and_defaults_another() {
 #[test]
 #[ignore = "slow"]
 fn limit_tool_gives_each_caller_ten_calls_of_one_tool() {
-    let world = World::start(&[shipped("limit-tool"), documented_policies()]);
+    let world = granted("limit-tool");
+    until_running(&world.mesh, "limit-tool");
     let (ada, bob, arguments) = (&world.ada, world.mesh.client_of("bob"), json!({}));
     for _ in 0..10 {
         world.passed(|| call_tool(ada, "lookup", &arguments));
@@ -201,7 +203,8 @@ fn cap_output_lowers_or_adds_the_cap_in_each_api() {
 #[test]
 #[ignore = "slow"]
 fn circuit_breaker_refuses_a_target_for_a_while_after_five_failures_in_a_row() {
-    let world = World::start(&[shipped("circuit-breaker"), documented_policies()]);
+    let world = granted("circuit-breaker");
+    until_running(&world.mesh, "circuit-breaker");
     let say = || world.ada.say(TELLER, "hello");
     let failure = json!({ "error": { "code": -32603, "message": "out of order" } });
     for (script, calls) in [(&failure, 4), (&Value::Null, 1), (&failure, 5)] {
@@ -221,14 +224,49 @@ fn circuit_breaker_refuses_a_target_for_a_while_after_five_failures_in_a_row() {
 
 #[test]
 #[ignore = "slow"]
+fn callers_mistakes_neither_open_nor_reset_the_circuit_breaker() {
+    let world = World::start(&[shipped("circuit-breaker")]);
+    let error = |code: i32| json!({ "error": { "code": code, "message": "no" } });
+    let status = |status: u16| json!({ "status": status, "text": "no" });
+    let task =
+        json!({ "id": "$TASK", "contextId": "c", "status": { "state": "TASK_STATE_FAILED" } });
+    let calls: [(&dyn Fn() -> kgents_tests::Answer, Value); 2] = [
+        (&|| world.ada.say(TELLER, "hello"), json!({ "task": task })),
+        (
+            &|| call_tool(&world.ada, "lookup", &json!({})),
+            json!({ "content": [], "isError": true }),
+        ),
+    ];
+    for (call, failed) in calls {
+        let failed = json!({ "result": failed });
+        let mistakes = [
+            error(-32602),
+            error(-32001),
+            status(422),
+            status(429),
+            failed,
+        ];
+        for fault in [-32603; 5].map(error) {
+            for script in mistakes.iter().chain([&fault]) {
+                world.upstream.answer_with(script);
+                world.passed(call);
+            }
+        }
+        assert_has(world.stopped(call).text(), "circuit-breaker");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn canary_takes_a_tenth_of_new_conversations_and_keeps_them() {
     const WEATHER: &str = "/agents/weather";
-    let world = World::start(&[shipped("canary"), documented_policies()]);
+    let world = granted("canary");
     for agent in ["weather", "weather-v2"] {
         world
             .mesh
             .json(&["agents", "add", &world.upstream.card_url(agent)]);
     }
+    until_running(&world.mesh, "canary");
     let send = |number: usize, text: &str, key: &str, value: &Value| {
         let mut params = message(text);
         params["message"]["messageId"] = json!(format!("{key}-{number}"));

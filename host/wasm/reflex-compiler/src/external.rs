@@ -57,10 +57,11 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<External> {
     let examples = reader.examples(&spec, scope);
     let rust = spec.get("rust")?;
     let declared: Declarations = reader.typed(&rust)?;
-    calls.reads = declared.reads.clone().unwrap_or_else(|| match calls.phase {
+    let reads = declared.reads.clone().unwrap_or_else(|| match calls.phase {
         Phase::Request => vec![Input::Text, Input::Tool],
         Phase::Response => vec![Input::Text, Input::WholeResponse, Input::Tool],
     });
+    calls.reads.extend(reads);
     for (name, message) in conflicts(&declared, calls.phase, &calls.reads) {
         let at = rust.get(name).unwrap_or_else(|| rust.clone());
         reader.report(Mistake::at(at.node, at.path, message));
