@@ -6,6 +6,7 @@ mod ask;
 mod clients;
 mod instructions;
 mod keys;
+mod names;
 mod official_servers;
 mod own_schemas;
 mod paths;

@@ -47,6 +47,12 @@ impl Server {
         tool.unwrap()["description"] = json!(description);
     }
 
+    pub fn rename(&self, name: &str, new_name: &str) {
+        let mut tools = self.tools.lock().unwrap();
+        let tool = tools.iter_mut().find(|tool| tool["name"] == name);
+        tool.unwrap()["name"] = json!(new_name);
+    }
+
     pub fn set_instructions(&self, text: &'static str) {
         *self.instructions.lock().unwrap() = text;
     }

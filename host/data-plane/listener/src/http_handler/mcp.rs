@@ -20,8 +20,8 @@ use kgents_directory::{
 use kgents_exchange::{Exchange, InboundCall, Peer, ReplyBody};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
-    AgentToolInfo, Answered, CallResponse, Exchange as _, Mesh, Passthrough, Ranker, Ranking,
-    Revision, SearchedTool, ToolSearch, agent_part,
+    AGENT_PART_CHARS_MAX, AgentToolInfo, Answered, CallResponse, Exchange as _, Mesh, Passthrough,
+    Ranker, Ranking, Revision, SearchedTool, ToolSearch, agent_part,
 };
 use kgents_mcp::origin_check::share;
 use kgents_mcp::{Endpoint, Fault, Reply, exchange_adapter, fault};
@@ -326,7 +326,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
             }
         };
         match directory.agent(part) {
-            Some(agent) if agent_part(&agent.name) == part => vec![known(agent)],
+            Some(agent) if part.len() < AGENT_PART_CHARS_MAX => vec![known(agent)],
             // A long agent name is shortened in tool names, so search by prefix.
             _ => {
                 let named = directory

@@ -66,8 +66,10 @@ fn of_servers(rights: &Rights) -> String {
             text.push_str("\n[truncated]");
         }
         let prefix = skills::agent_part(name);
+        // Only some tool names have the rest of a long name.
+        let end = if prefix == name { "__" } else { "" };
         all.push_str(&format!(
-            "\n\n<server name=\"{name}\" prefix=\"{prefix}__\">\n{text}\n</server>"
+            "\n\n<server name=\"{name}\" prefix=\"{prefix}{end}\">\n{text}\n</server>"
         ));
     }
     match servers.count() {

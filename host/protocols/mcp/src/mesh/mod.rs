@@ -40,7 +40,7 @@ use crate::version;
 pub(crate) use a2a_content::{AgentMessage, send_message};
 pub use passthrough::Passthrough;
 pub use rights::Rights;
-pub use skills::agent_part;
+pub use skills::{AGENT_PART_CHARS_MAX, agent_part};
 pub use tool_search::{Ranker, Ranking, SearchedTool, ToolSearch};
 
 /// The cache lifetime of a list. Subscribers are notified of changes sooner.

@@ -10,7 +10,7 @@ use kgents_types::{Failure, FailureKind, Payload};
 use super::a2a_content::with_reply_meta;
 use super::resource_watch::UPDATED;
 use super::rights::Rights;
-use super::skills::{agent_part, may_be_digest, name, split};
+use super::skills::{agent_part, is_name, long_name, may_be_digest, name, split};
 use super::{AgentToolInfo, CallResponse, Exchange, Passthrough};
 use crate::ask::{Ask, Event, Events, META};
 use crate::catalog::Offer;
@@ -41,8 +41,9 @@ pub(super) fn list(rights: &Rights, kind: &str) -> Vec<Object> {
             let mut item = item.clone();
             item.set(
                 member,
-                &match member {
-                    "name" => name(&agent.name, &original),
+                &match kind {
+                    "tools" => name(&agent.name, &original),
+                    "prompts" => long_name(&agent.name, &original),
                     _ => uri(&agent.name, &original),
                 },
             );
@@ -146,12 +147,12 @@ fn of_task(exchange: &dyn Exchange, id: &str) -> Option<(String, String)> {
 /// Resolves a tool or prompt name to its server and upstream name.
 fn of_name(exchange: &dyn Exchange, kind: &str, given: &str) -> Option<(String, String)> {
     let (part, original) = split(given)?;
-    let known = exchange.agents(part).into_iter();
+    let known = exchange.agents(agent_part(part)).into_iter();
     let servers: Vec<AgentToolInfo> = known.filter(|known| known.is_server).collect();
     let verbatim = || {
         let server = servers
             .iter()
-            .find(|server| name(&server.name, original) == given)?;
+            .find(|server| is_name(given, &server.name, original))?;
         Some((server.name.clone(), original.to_owned()))
     };
     if !may_be_digest(original) {
@@ -159,15 +160,17 @@ fn of_name(exchange: &dyn Exchange, kind: &str, given: &str) -> Option<(String, 
     }
     // A shortened name must be looked up in the server's list.
     let listed = servers.iter().find_map(|server| {
-        let offer = server.offer.as_ref()?;
-        let offer: Offer = serde_json::from_slice(offer.as_bytes()).unwrap_or_default();
-        let items = if kind == "tools" {
-            offer.tools
-        } else {
-            offer.prompts
+        let offer = server.offer.as_ref();
+        let offer = offer.and_then(|offer| serde_json::from_slice(offer.as_bytes()).ok());
+        let offer: Offer = offer.unwrap_or_default();
+        // The card names the tools before this process has fetched the list.
+        let (items, on_card) = match kind {
+            "tools" => (offer.tools, server.skills.as_slice()),
+            _ => (offer.prompts, &[][..]),
         };
-        let mut names = items.iter().filter_map(|item| item.text("name"));
-        let original = names.find(|original| name(&server.name, original) == given)?;
+        let names = items.iter().filter_map(|item| item.text("name"));
+        let mut names = names.chain(on_card.iter().cloned());
+        let original = names.find(|original| is_name(given, &server.name, original))?;
         Some((server.name.clone(), original))
     });
     listed.or_else(verbatim)

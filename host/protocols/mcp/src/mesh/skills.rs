@@ -14,6 +14,10 @@ use crate::object::{Object, Raw};
 const SEPARATOR: &str = "__";
 /// The longest tool name that every model API accepts.
 const NAME_CHARS_MAX: usize = 64;
+/// The longest listed tool name. It leaves room for the prefix that clients add.
+const TOOL_CHARS_MAX: usize = NAME_CHARS_MAX - "mcp__kgents__".len();
+/// The most characters of an agent's name that every tool name keeps.
+pub const AGENT_PART_CHARS_MAX: usize = TOOL_CHARS_MAX - SEPARATOR.len() - DIGEST_DIGITS;
 /// The length of the digest that ends a shortened name.
 const DIGEST_DIGITS: usize = 8;
 /// The maximum number of examples in a description.
@@ -56,12 +60,12 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
 /// Resolves a tool name to its agent and skill. Authorization happens when it is called.
 pub(super) fn called(tool: &str, exchange: &dyn Exchange) -> Option<(String, String)> {
     let (part, _) = split(tool)?;
-    let agents = exchange.agents(part).into_iter();
+    let agents = exchange.agents(agent_part(part)).into_iter();
     agents.filter(|agent| !agent.is_server).find_map(|agent| {
         let skill = agent
             .skills
             .iter()
-            .find(|skill| name(&agent.name, skill) == tool)?;
+            .find(|skill| is_name(tool, &agent.name, skill))?;
         Some((agent.name.clone(), skill.clone()))
     })
 }
@@ -90,28 +94,46 @@ fn offered(rights: &Rights) -> impl Iterator<Item = (&Agent, &Skill)> {
     agents.flat_map(|agent| agent.skills.iter().map(move |skill| (agent, skill)))
 }
 
-/// Returns the agent name as used in tool names, truncated to leave room for a digest.
+/// Returns the start of an agent's name that all its tool names have.
 #[must_use]
 pub fn agent_part(agent: &str) -> &str {
-    let room = NAME_CHARS_MAX - SEPARATOR.len() - DIGEST_DIGITS;
-    agent.get(..room).unwrap_or(agent)
+    agent.get(..AGENT_PART_CHARS_MAX).unwrap_or(agent)
 }
 
-/// Builds a skill's tool name: unique within its agent, and at most [`NAME_CHARS_MAX`] letters,
+/// Builds a skill's tool name: unique within its agent, and at most [`TOOL_CHARS_MAX`] letters,
 /// digits, `-` and `_`.
 pub(super) fn name(agent: &str, skill: &str) -> String {
+    let long = long_name(agent, skill);
+    match long.len() <= TOOL_CHARS_MAX {
+        true => long,
+        false => name_within(TOOL_CHARS_MAX, agent, skill),
+    }
+}
+
+/// Like [`name`], without room for a prefix. Prompts are listed under it, and tools answer to it.
+pub(super) fn long_name(agent: &str, skill: &str) -> String {
+    name_within(NAME_CHARS_MAX, agent, skill)
+}
+
+/// Whether `given` is either name of a skill.
+pub(super) fn is_name(given: &str, agent: &str, skill: &str) -> bool {
+    given == long_name(agent, skill) || given == name(agent, skill)
+}
+
+fn name_within(chars_max: usize, agent: &str, skill: &str) -> String {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let part = agent_part(agent);
+    let part = agent.get(..chars_max - SEPARATOR.len() - DIGEST_DIGITS);
+    let part = part.unwrap_or(agent);
     let full = format!("{part}{SEPARATOR}{skill}");
     if part == agent
-        && full.len() <= NAME_CHARS_MAX
+        && full.len() <= chars_max
         && !skill.is_empty()
         && skill.chars().all(is_allowed)
     {
         return full;
     }
     let digest = digest(&format!("{agent}/{skill}"));
-    let room = NAME_CHARS_MAX.saturating_sub(part.len() + SEPARATOR.len() + DIGEST_DIGITS + 1);
+    let room = chars_max.saturating_sub(part.len() + SEPARATOR.len() + DIGEST_DIGITS + 1);
     let sanitized: String = skill
         .chars()
         .map(|c| if is_allowed(c) { c } else { '_' })
@@ -184,6 +206,15 @@ mod tests {
         assert_eq!(called("calc__sub", &calc), None);
     }
 
+    #[test]
+    fn only_a_name_without_room_for_a_prefix_is_shortened() {
+        let agent = "a".repeat(46);
+        assert_eq!(name(&agent, "run"), format!("{agent}__run"));
+        assert_eq!(long_name(&agent, "runs"), format!("{agent}__runs"));
+        let short = name(&agent, "runs");
+        assert!(short.starts_with(agent_part(&agent)) && short.len() == 51);
+    }
+
     #[tokio::test]
     async fn invalid_arguments_are_a_tool_error() {
         let mesh = crate::mesh::Mesh::new(std::sync::Arc::new(one("calc", &["add"])));
@@ -218,10 +249,12 @@ mod tests {
         #[test]
         fn tool_names_resolve_to_their_skill(agent in "[a-z]([a-z0-9-]{0,61}[a-z0-9])?", skill in "\\PC{1,80}") {
             let tool = name(&agent, &skill);
-            prop_assert!(tool.len() <= NAME_CHARS_MAX, "{}", tool);
+            prop_assert!(format!("mcp__kgents__{tool}").len() <= 64, "{}", tool);
             prop_assert!(tool.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_'));
-            let found = called(&tool, &one(&agent, &[&skill]));
-            prop_assert_eq!(found, Some((agent, skill)));
+            for tool in [tool, long_name(&agent, &skill)] {
+                let found = called(&tool, &one(&agent, &[&skill]));
+                prop_assert_eq!(found, Some((agent.clone(), skill.clone())));
+            }
         }
     }
 }

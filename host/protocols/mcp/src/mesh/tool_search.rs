@@ -138,8 +138,12 @@ impl ToolSearch {
             .iter()
             .map(|tool| tool.text("name").unwrap_or_default())
             .collect();
-        let named = named_in(&query, &names);
-        let ranking = match self.ranker.rank(query, searched(&rights, &tools)).await {
+        let whole_names = whole_names(&rights, &names);
+        let named = named_in(&query, &names).into_iter();
+        let named = named.zip(named_in(&query, &whole_names));
+        let named: Vec<bool> = named.map(|(listed, whole)| listed || whole).collect();
+        let searched = searched(&rights, &tools, &whole_names);
+        let ranking = match self.ranker.rank(query, searched).await {
             Ok(ranking) => ranking,
             Err(failure) => return Ok(tool_error(&failure_text(&failure))),
         };
@@ -241,8 +245,23 @@ fn description(rights: &Rights) -> String {
     }
 }
 
+/// Returns the listed `names` as they were before they were shortened.
+fn whole_names(rights: &Rights, names: &[String]) -> Vec<String> {
+    let mut whole = HashMap::new();
+    for agent in &rights.agents {
+        let tools = agent.offer.iter().flat_map(|offer| &offer.tools);
+        let own = tools.filter_map(|tool| tool.text("name"));
+        for own in own.chain(agent.skills.iter().map(|skill| skill.id.clone())) {
+            let name = format!("{}__{own}", agent.name);
+            whole.insert(skills::name(&agent.name, &own), name);
+        }
+    }
+    let restored = |name: &String| whole.remove(name).unwrap_or_else(|| name.clone());
+    names.iter().map(restored).collect()
+}
+
 /// Pairs the text of each listed tool with its skill on a card.
-fn searched(rights: &Rights, tools: &[Object]) -> Vec<SearchedTool> {
+fn searched(rights: &Rights, tools: &[Object], names: &[String]) -> Vec<SearchedTool> {
     let mut on_cards = HashMap::new();
     for agent in &rights.agents {
         for skill in &agent.skills {
@@ -250,14 +269,18 @@ fn searched(rights: &Rights, tools: &[Object]) -> Vec<SearchedTool> {
             on_cards.insert(name, (agent.name.clone(), skill.id.clone()));
         }
     }
-    let searched = |tool: &Object| {
-        let fields = ["name", "title", "description"].map(|field| tool.text(field));
+    let searched = |(tool, name): (&Object, &String)| {
+        let fields = [
+            Some(name.clone()),
+            tool.text("title"),
+            tool.text("description"),
+        ];
         SearchedTool {
             text: fields.map(Option::unwrap_or_default).join(" ") + &parameter_words(tool),
             skill: tool.text("name").and_then(|name| on_cards.remove(&name)),
         }
     };
-    tools.iter().map(searched).collect()
+    tools.iter().zip(names).map(searched).collect()
 }
 
 /// One result of a search.
