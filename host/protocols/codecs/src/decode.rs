@@ -40,6 +40,7 @@ pub(crate) fn decode_routed(
     route: Route<'_>,
     body: Bytes,
 ) -> Result<Decoded, Refusal> {
+    let body = repaired(&route.endpoint, body);
     if matches!(route.endpoint, Endpoint::JsonRpc) {
         let (operation, reply) = jsonrpc::decode(head, &body)?;
         return with_headers(head, route.target, operation, reply);
@@ -65,6 +66,17 @@ pub(crate) fn decode_routed(
             with_headers(head, route.target, operation, reply)
         }
         Err(failure) => Err(Refusal::new(failure, reply)),
+    }
+}
+
+/// Replaces the lone surrogates in a message or a prompt, so that policies, reflexes and the receiver
+/// read the same text.
+fn repaired(endpoint: &Endpoint<'_>, body: Bytes) -> Bytes {
+    use Endpoint::{Infer, JsonRpc, Send, Stream};
+    let has_prose = matches!(endpoint, JsonRpc | Send | Stream | Infer(..));
+    match has_prose.then(|| json::well_formed(&body)) {
+        Some(Cow::Owned(repaired)) => repaired.into(),
+        _ => body,
     }
 }
 

@@ -106,12 +106,14 @@ fn given<'a, D: serde::Deserializer<'a>>(from: D) -> Result<Option<&'a RawValue>
 }
 
 impl Message {
-    /// Reads one message.
+    /// Reads one message. A lone surrogate becomes U+FFFD, so that policies, reflexes and the
+    /// receiver read the same text.
     ///
     /// # Errors
     /// [`InvalidMessage`] if the body is not JSON, is nested too deeply, is a batch, or is not a
     /// JSON-RPC 2.0 message.
     pub fn read(body: &[u8]) -> Result<Self, InvalidMessage> {
+        let body = &*kgents_types::json::well_formed(body);
         let text = text(body)?;
         if is_batch(body) {
             let message = "batches are not supported; send one message at a time";

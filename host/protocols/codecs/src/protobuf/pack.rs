@@ -20,7 +20,9 @@ const BASE64_URL: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, LENIENT);
 
 /// Encodes JSON as a protobuf message of the given type. An error names the invalid member.
 pub fn pack(message: &Message, text: &[u8]) -> Result<Vec<u8>, CodecError> {
-    let text = json::text(text).map_err(|_| FieldPath::TOP.error("is not valid JSON"))?;
+    // A protobuf string is UTF-8, which has no surrogates.
+    let text = json::well_formed(text);
+    let text = json::text(&text).map_err(|_| FieldPath::TOP.error("is not valid JSON"))?;
     let raw: &RawValue =
         serde_json::from_str(text).map_err(|_| FieldPath::TOP.error("is not valid JSON"))?;
     let mut writer = Writer::default();

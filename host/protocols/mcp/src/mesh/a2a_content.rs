@@ -179,7 +179,8 @@ struct Part<'a> {
 
 /// Converts an agent's response, or a JSON document from the mesh, to a tool result.
 pub(super) fn answered(payload: &Payload) -> Object {
-    let text = std::str::from_utf8(payload.as_bytes()).unwrap_or_default();
+    let json = kgents_types::json::well_formed(payload.as_bytes());
+    let text = std::str::from_utf8(&json).unwrap_or_default();
     let answer: Answer<'_> = serde_json::from_str(text).unwrap_or_default();
     let metadata = ResultMetadata::of(payload);
     let mut content = Vec::new();
@@ -267,6 +268,12 @@ mod tests {
     fn result_of(text: &'static str) -> serde_json::Value {
         let payload = Payload::parse(text.into()).unwrap();
         serde_json::to_value(answered(&payload)).unwrap()
+    }
+
+    #[test]
+    fn an_answer_with_half_an_emoji_is_still_text() {
+        let result = result_of(r#"{"message":{"parts":[{"text":"hi \ud83d"}]}}"#);
+        assert_eq!(result["content"][0]["text"], "hi \u{fffd}");
     }
 
     #[test]

@@ -9,9 +9,11 @@
 
 mod display;
 pub mod members;
+mod surrogates;
 mod value;
 
 pub use display::{escape_invisible, indented};
+pub use surrogates::well_formed;
 pub use value::parse_value;
 
 use std::borrow::Cow;
