@@ -1,5 +1,6 @@
 //! The model gateway, against scripted providers.
 
+mod agents;
 mod caps;
 mod ceiling;
 mod charges;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kgents_types::resources::EnvValue;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,12 @@ pub struct Provider {
     /// an Azure deployment URL, else `authorization`.
     #[serde(default)]
     pub key_header: Option<KeyHeader>,
+    /// Headers that it gets with every request, by name. A file is read again for each call.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, EnvValue>,
+    /// A header in which it always gets a session id, whichever header the client uses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_header: Option<String>,
     /// Of the providers of a model, the lowest is tried first; then by name.
     #[serde(default)]
     pub priority: u32,

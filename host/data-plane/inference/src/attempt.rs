@@ -6,6 +6,7 @@ use std::time::Duration;
 use kgents_codecs::sse;
 use kgents_exchange::Interaction;
 use kgents_ports::ownership::{StoredState, TaskOwner};
+use kgents_types::json::well_formed;
 use kgents_types::{FailureKind, Payload, ProviderError};
 use kgents_upstream::balancer::{InFlight, Verdict};
 use reqwest::Response;
@@ -17,6 +18,8 @@ use crate::caller::Caller;
 use crate::candidates::Candidate;
 use crate::client::{self, BodyError, Client};
 use crate::fault::{self, Fault};
+use crate::files;
+use crate::headers;
 use crate::meter::{Event, Meter};
 use crate::owners::Owners;
 use crate::request::Request;
@@ -54,7 +57,8 @@ pub(crate) struct Progress {
     pub last_activity: Option<Instant>,
     /// The events that wait for the first token.
     pub held: Vec<Payload>,
-    key: Option<String>,
+    /// The provider's key and header values, which its errors may quote.
+    secrets: Vec<String>,
 }
 
 impl Attempt<'_> {
@@ -166,8 +170,8 @@ impl Attempt<'_> {
             let start = interaction.context().start_step();
             let response = self.send_once(client, interaction).await?;
             interaction.context().end_step("provider.request", start);
-            let key = self.progress.key.as_deref();
-            let mut headers = fault::passed_headers(response.headers(), key);
+            let secrets = &self.progress.secrets;
+            let mut headers = fault::passed_headers(response.headers(), secrets);
             self.additions
                 .add_notes(&self.candidate.target, &mut headers);
             interaction.set_reply_headers(headers);
@@ -176,7 +180,7 @@ impl Attempt<'_> {
                 return Ok(response);
             }
             let body = client::read(response).await.unwrap_or_default();
-            let body = fault::mask(&String::from_utf8_lossy(&body), key);
+            let body = fault::mask(&String::from_utf8_lossy(&body), secrets);
             let may_retry = matches!(status.as_u16(), 400 | 422) && retries < ADDITION_RETRIES_MAX;
             match self
                 .additions
@@ -215,14 +219,14 @@ impl Attempt<'_> {
             .first()
             .filter(|_| call.api.is_stored_response());
         let name = stored.map_or(&target.model, |response| &response.id);
-        let (mut request, key) =
-            client
-                .request(&target.provider, call, name)
-                .map_err(|failure| Fault {
-                    failure,
-                    verdict: Verdict::Undelivered,
-                    may_fail_over: true,
-                })?;
+        let sessions = headers::sessions(&target.provider, call, interaction);
+        let (mut request, secrets) = client
+            .request(&target.provider, call, name, sessions)
+            .map_err(|failure| Fault {
+                failure,
+                verdict: Verdict::Undelivered,
+                may_fail_over: true,
+            })?;
         // Baggage may identify the caller, who must stay hidden from the provider.
         for (name, value) in interaction
             .context()
@@ -238,7 +242,7 @@ impl Attempt<'_> {
                 .header("content-type", "application/json")
                 .body(body);
         }
-        (self.progress.key, self.progress.last_activity) = (key, Some(Instant::now()));
+        (self.progress.secrets, self.progress.last_activity) = (secrets, Some(Instant::now()));
         request.send().await.map_err(|error| {
             let why = if error.is_connect() {
                 "cannot be reached"
@@ -290,7 +294,8 @@ impl Attempt<'_> {
         event: &sse::Event,
         interaction: &mut Interaction,
     ) -> Result<(Event, Value), Fault> {
-        let value: Value = serde_json::from_slice(&event.data)
+        // The caller gets a lone surrogate as it is, since the next event may have its other half.
+        let value: Value = serde_json::from_slice(&well_formed(&event.data))
             .map_err(|_| self.invalid("sent a response that is not JSON"))?;
         let (progress, now) = (&mut self.progress, Instant::now());
         let silence = progress
@@ -303,7 +308,10 @@ impl Attempt<'_> {
             progress.first_token = Some(now);
             self.in_flight.judge(Verdict::Answered);
         }
-        for (id, issued) in stored::issued(self.request.call.api, &value) {
+        let api = self.request.call.api;
+        let files = files::made(api, &value).into_iter();
+        let files = files.map(|id| (id, Issued::Unsized));
+        for (id, issued) in stored::issued(api, &value).into_iter().chain(files) {
             if self.progress.issued.insert(id.to_owned(), issued).is_none() {
                 self.own(interaction, id, None);
             }
@@ -311,7 +319,7 @@ impl Attempt<'_> {
         if kind == Event::Error || event.is_error {
             let body = fault::mask(
                 &String::from_utf8_lossy(&event.data),
-                self.progress.key.as_deref(),
+                &self.progress.secrets,
             );
             let error = ProviderError { status: 200, body };
             return Err(Fault::of(&self.candidate.target.provider.name, error, None));

@@ -12,6 +12,13 @@ use crate::{cap, stored};
 const RETRY_CAP_MIN: u64 = 256;
 /// Words with which servers refuse a cap, apart from the names of the cap fields.
 const CAP_WORDS: [&str; 2] = ["maxOutputTokens", "max_new_tokens"];
+/// Words with which servers refuse a field that they do not know.
+const UNKNOWN_WORDS: [&str; 4] = [
+    "extra_forbidden",
+    "unknown",
+    "unrecognized",
+    "unsupported parameter",
+];
 
 /// What the mesh adds to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +62,8 @@ impl Additions {
                 ..self
             });
         }
-        let cap = self.cap.filter(|_| request.cap().is_none())?;
+        let is_own = request.is_cap_added || request.cap().is_none();
+        let cap = self.cap.or(request.cap()).filter(|_| is_own)?;
         let numbers = error.split(|letter: char| !letter.is_ascii_digit());
         let numbers = numbers.filter_map(|digits| digits.parse::<u64>().ok());
         let names_cap = numbers.clone().any(|number| number == cap);
@@ -67,6 +75,16 @@ impl Additions {
         {
             return Some(Self {
                 cap_field: "max_completion_tokens",
+                ..self
+            });
+        }
+        let is_unknown = || {
+            let error = error.to_lowercase();
+            error.contains(self.cap_field) && UNKNOWN_WORDS.iter().any(|word| error.contains(word))
+        };
+        if self.cap_field == "max_completion_tokens" && is_unknown() {
+            return Some(Self {
+                cap_field: "max_tokens",
                 ..self
             });
         }
@@ -299,6 +317,52 @@ mod tests {
             let next = first.after_refusal(&request, error);
             let found = next.map(|next| (next.cap.unwrap(), next.cap_field, next.asks_usage));
             assert_eq!(found, expected, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_rules_cap_moves_to_the_field_that_the_provider_accepts() {
+        let mut request = request(InferenceApi::Chat, json!({"max_tokens": 9000}));
+        let (old, new) = ("max_tokens", "max_completion_tokens");
+        for (url, error, field, cap) in [
+            (
+                "",
+                "Unsupported parameter: max_tokens. Use max_completion_tokens",
+                new,
+                9000,
+            ),
+            (
+                "azure.com",
+                "Unrecognized request argument: max_completion_tokens",
+                old,
+                9000,
+            ),
+            (
+                "azure.com",
+                "max_completion_tokens is too large: at most 4096",
+                new,
+                4096,
+            ),
+        ] {
+            let url = url.to_owned();
+            let candidate = only(
+                &request,
+                Provider {
+                    url,
+                    ..provider("p")
+                },
+            );
+            let first = Additions::of(&request, &candidate, None);
+            request.is_cap_added = false;
+            assert_eq!(first.after_refusal(&request, error), None);
+            request.is_cap_added = true;
+            let next = first.after_refusal(&request, error).unwrap();
+            let body = serde_json::from_slice(&next.body(&request, &candidate));
+            assert_eq!(
+                body.ok(),
+                Some(json!({"model": "m", field: cap})),
+                "{error}"
+            );
         }
     }
 

@@ -30,11 +30,12 @@ impl Catalog {
     /// Takes providers in order of preference, and the models of each alias in order.
     ///
     /// # Errors
-    /// If no provider serves a model of an alias.
+    /// If no provider serves a model of an alias, or a provider has a reserved header.
     pub fn new(
         providers: Vec<Provider>,
         aliases: BTreeMap<String, Vec<String>>,
     ) -> Result<Self, String> {
+        providers.iter().try_for_each(crate::headers::check)?;
         for (alias, models) in &aliases {
             let is_unknown =
                 |model: &&String| !providers.iter().any(|provider| provider.serves(model));

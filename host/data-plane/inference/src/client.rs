@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kgents_types::{Failure, FailureKind, InferenceCall};
-use reqwest::header::HeaderValue;
+use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response};
 
 use crate::catalog::Catalog;
+use crate::headers;
 use crate::provider::Provider;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a response, or of one streamed event.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
-/// Anthropic requires a version. This one is sent if the caller names none.
-pub(crate) const ANTHROPIC_VERSION: (&str, &str) = ("anthropic-version", "2023-06-01");
 
 pub(crate) struct Client(reqwest::Client);
 
@@ -40,14 +39,15 @@ impl Client {
         client.build().map(Self).map_err(std::io::Error::other)
     }
 
-    /// Builds a request without a body. `name` is the model, or the id of a stored response. Also
-    /// returns the provider's key.
+    /// Builds a request without a body. `name` is the model, or the id of a stored response, and
+    /// `headers` has the session ids. Also returns the provider's key and other secrets.
     pub fn request(
         &self,
         provider: &Provider,
         call: &InferenceCall,
         name: &str,
-    ) -> Result<(RequestBuilder, Option<String>), Failure> {
+        mut headers: HeaderMap,
+    ) -> Result<(RequestBuilder, Vec<String>), Failure> {
         let unusable = |what: &str| {
             let message = format!("cannot use the {what} of the provider `{}`", provider.name);
             Failure::new(FailureKind::Unavailable, message)
@@ -56,28 +56,21 @@ impl Client {
         let mut url = provider
             .endpoint(call.api, name)
             .ok_or_else(|| unusable("URL"))?;
-        // A sidecar could send any header or parameter, so they are filtered again.
+        // A sidecar could send any parameter, so they are filtered again.
         for (name, value) in &call.query {
             if InferenceCall::QUERY.contains(&name.as_str()) {
                 url.query_pairs_mut().append_pair(name, value);
             }
         }
         let method = Method::from_bytes(call.api.method().as_bytes()).unwrap_or_default();
-        let mut request = self.0.request(method, url);
-        let is_passed = |(name, value): &&(String, String)| {
-            InferenceCall::HEADERS.contains(&name.as_str()) && HeaderValue::from_str(value).is_ok()
-        };
-        for (name, value) in call.headers.iter().filter(is_passed) {
-            request = request.header(name, value);
-        }
-        if provider.is_anthropic
-            && !call
-                .headers
-                .iter()
-                .any(|(name, _)| name == ANTHROPIC_VERSION.0)
-        {
-            request = request.header(ANTHROPIC_VERSION.0, ANTHROPIC_VERSION.1);
-        }
+        let mut secrets = headers::add(provider, call, &mut headers).map_err(|why| {
+            tracing::error!(
+                provider = provider.name,
+                why,
+                "cannot use a provider's `headers`"
+            );
+            unusable("headers")
+        })?;
         let key = provider.key().map_err(|error| {
             tracing::error!(provider = provider.name, file = ?provider.key_file, %error, "cannot read a provider's `key_file`");
             unusable("key")
@@ -97,9 +90,12 @@ impl Client {
                 unusable("key")
             })?;
             value.set_sensitive(true);
-            request = request.header(header, value);
+            headers.insert(header, value);
         }
-        Ok((request, key))
+        secrets.extend(key);
+        // Masking a part of a longer secret first would leave the rest of it.
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        Ok((self.0.request(method, url).headers(headers), secrets))
     }
 }
 

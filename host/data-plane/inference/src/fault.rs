@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kgents_types::json::well_formed;
 use kgents_types::{Failure, FailureKind, ProviderError};
 use kgents_upstream::balancer::Verdict;
 use reqwest::header::HeaderMap;
@@ -117,7 +118,7 @@ impl Fault {
 /// The message and codes of an error, in lower case. Only their beginnings are compared, since the
 /// rest may quote the caller.
 fn labels(body: &str) -> Vec<String> {
-    let body: Value = serde_json::from_str(body).unwrap_or_default();
+    let body: Value = serde_json::from_slice(&well_formed(body.as_bytes())).unwrap_or_default();
     let errors = ERRORS.iter().filter_map(|pointer| body.pointer(pointer));
     let values = errors.flat_map(|error| {
         LABELS
@@ -133,19 +134,18 @@ fn labels(body: &str) -> Vec<String> {
     values.filter_map(text).collect()
 }
 
-/// Masks the provider's key in a text, also where JSON has escaped its slashes.
-pub(crate) fn mask(text: &str, key: Option<&str>) -> String {
-    match key.filter(|key| key.len() >= SECRET_BYTES_MIN) {
-        Some(key) => text
-            .replace(key, "***")
-            .replace(&key.replace('/', "\\/"), "***"),
-        None => text.to_owned(),
-    }
+/// Masks the provider's secrets in a text, also where JSON has escaped their slashes.
+pub(crate) fn mask(text: &str, secrets: &[String]) -> String {
+    let secrets = secrets.iter().filter(|it| it.len() >= SECRET_BYTES_MIN);
+    secrets.fold(text.to_owned(), |text, secret| {
+        text.replace(secret, "***")
+            .replace(&secret.replace('/', "\\/"), "***")
+    })
 }
 
 /// The provider's response headers that the caller gets: request ids, rate limits and advice on
 /// retries. Others name the operator's account, or set cookies.
-pub(crate) fn passed_headers(headers: &HeaderMap, key: Option<&str>) -> Vec<(String, String)> {
+pub(crate) fn passed_headers(headers: &HeaderMap, secrets: &[String]) -> Vec<(String, String)> {
     let is_passed = |name: &str| {
         let parts = [
             "ratelimit",
@@ -165,7 +165,7 @@ pub(crate) fn passed_headers(headers: &HeaderMap, key: Option<&str>) -> Vec<(Str
     };
     let passed = headers.iter().filter(|(name, _)| is_passed(name.as_str()));
     passed
-        .filter_map(|(name, value)| Some((name.to_string(), mask(value.to_str().ok()?, key))))
+        .filter_map(|(name, value)| Some((name.to_string(), mask(value.to_str().ok()?, secrets))))
         .collect()
 }
 
@@ -225,7 +225,7 @@ mod tests {
             (502, None)
         );
         assert_eq!(
-            mask(r"abc/def and abc\/def", Some("abc/def")),
+            mask(r"abc/def and abc\/def", &["abc/def".into()]),
             "*** and ***"
         );
     }

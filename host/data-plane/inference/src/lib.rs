@@ -14,9 +14,9 @@
 //! - Keys and prompts reach no log, span or audit event.
 //!
 //! Reading order: the settings in `provider`, `price` and `catalog`; the pure `features`, `stored`,
-//! `named`, `input`, `prompt`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`, `meter` and
-//! `fault`; then `prefixes`, `owners`, `client`, `gateway`, `admission`, `reservation`, `call`,
-//! `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
+//! `files`, `named`, `input`, `prompt`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`, `meter`
+//! and `fault`; then `prefixes`, `owners`, `headers`, `client`, `gateway`, `admission`,
+//! `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
 mod attempt;
@@ -29,7 +29,9 @@ mod catalog;
 mod client;
 mod fault;
 mod features;
+mod files;
 mod gateway;
+mod headers;
 mod input;
 mod listing;
 mod lookup;

@@ -11,7 +11,8 @@ use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Payload};
 use serde_json::{Map, Value, json};
 
 use crate::catalog::Catalog;
-use crate::client::{self, ANTHROPIC_VERSION, Client};
+use crate::client::{self, Client};
+use crate::headers::ANTHROPIC_VERSION;
 use crate::provider::Provider;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -151,7 +152,10 @@ impl Listing<'_> {
                 .is_anthropic
                 .then(|| ("limit".to_owned(), "1000".to_owned())),
         );
-        let (request, _) = self.client.request(provider, &call, "").ok()?;
+        let (request, _) = self
+            .client
+            .request(provider, &call, "", Default::default())
+            .ok()?;
         request.timeout(LIST_TIMEOUT).send().await.ok()
     }
 }

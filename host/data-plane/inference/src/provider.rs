@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kgents_types::InferenceApi;
+use kgents_types::resources::HeaderCredential;
 use reqwest::Url;
 
 use crate::price::{Price, Surcharge};
@@ -23,6 +24,10 @@ pub struct Provider {
     pub key_file: Option<PathBuf>,
     /// The header that carries the key, if the operator chose one.
     pub key_header: Option<&'static str>,
+    /// The operator's headers.
+    pub headers: Vec<HeaderCredential>,
+    /// A header that always carries a session id.
+    pub session_header: Option<String>,
     /// Prices by pattern.
     pub prices: Vec<(String, Price)>,
     /// The operator's output cap for a request that sets none.
@@ -173,6 +178,8 @@ pub(crate) mod tests {
             models: vec!["*".into()],
             key_file: None,
             key_header: None,
+            headers: Vec::new(),
+            session_header: None,
             prices: vec![("*".into(), price)],
             default_cap: None,
             output_tokens: 128_000,

@@ -2,7 +2,7 @@
 //! of OpenAI and Anthropic.
 
 use bytes::Bytes;
-use http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
+use http::header::{RETRY_AFTER, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Operation, Payload};
@@ -65,6 +65,11 @@ pub(crate) fn decode(
             call.headers.push((name.to_owned(), value.to_owned()));
         }
     }
+    for name in InferenceCall::SESSION_HEADERS {
+        let value = head.headers.get(name).filter(|value| !value.is_empty());
+        let value = value.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        call.headers.extend(value.map(|id| (name.to_owned(), id)));
+    }
     for (name, value) in query::pairs(head.query.unwrap_or_default()).flatten() {
         if api == InferenceApi::GetResponse && name == "stream" && value != "false" {
             return Err(invalid("a stored response cannot be streamed").hint("leave out `stream`"));
@@ -113,27 +118,37 @@ pub(crate) fn provider_error(failure: &Failure) -> Option<(StatusCode, &'static 
     Some((StatusCode::from_u16(error.status).ok()?, content_type, body))
 }
 
-/// The headers of a failure: the mesh's code, and whether the official clients should retry. They
-/// would otherwise sleep until a spent budget's next window.
-pub(crate) fn failure_headers(
+/// Adds the mesh's code to the headers of a failure, and keeps clients from sleeping until a spent
+/// limit's next window. The official clients obey `x-should-retry`. Others sleep for any
+/// `Retry-After`, so a long one moves to a header of the mesh.
+pub(crate) fn amend_failure_headers(
     failure: &Failure,
-    retry_after: Option<u64>,
-) -> Vec<(HeaderName, HeaderValue)> {
+    headers: &mut Vec<(HeaderName, HeaderValue)>,
+) {
     let header = |name, value| {
         (
             HeaderName::from_static(name),
             HeaderValue::from_static(value),
         )
     };
-    let mut headers = vec![header("kgents-error-code", failure.codes().reason)];
+    headers.push(header("kgents-error-code", failure.codes().reason));
     if failure.provider_error.is_some() {
         headers.push(header("kgents-error-source", "provider"));
-    } else if failure.kind == FailureKind::BudgetExhausted
-        && retry_after.is_none_or(|seconds| seconds > RETRY_SECONDS_MAX)
-    {
-        headers.push(header("x-should-retry", "false"));
+        return;
     }
-    headers
+    let is_long = |value: &HeaderValue| {
+        let seconds = value.to_str().ok().and_then(|text| text.parse().ok());
+        seconds > Some(RETRY_SECONDS_MAX)
+    };
+    match headers.iter_mut().find(|(name, _)| name == RETRY_AFTER) {
+        Some((_, value)) if is_long(value) => {
+            let whole = std::mem::replace(value, RETRY_SECONDS_MAX.into());
+            headers.push((HeaderName::from_static("kgents-retry-after"), whole));
+        }
+        None if failure.kind == FailureKind::BudgetExhausted => {}
+        _ => return,
+    }
+    headers.push(header("x-should-retry", "false"));
 }
 
 /// One Server-Sent Event. The Responses and Messages APIs name their events, and have no `[DONE]`.

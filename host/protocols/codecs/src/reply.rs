@@ -231,14 +231,7 @@ impl ReplyShape {
             body,
         };
         if let ReplyBinding::OpenAi(_) = self.binding {
-            let retry_after = failure
-                .metadata
-                .iter()
-                .find(|(name, _)| name == RETRY_AFTER_FACT);
-            let retry_after = retry_after.and_then(|(_, seconds)| seconds.parse().ok());
-            encoded
-                .headers
-                .extend(crate::openai::failure_headers(failure, retry_after));
+            crate::openai::amend_failure_headers(failure, &mut encoded.headers);
             if crate::openai::is_about_websocket(failure) {
                 encoded.status = StatusCode::UPGRADE_REQUIRED;
             }

@@ -132,7 +132,7 @@ pub struct InferenceCall {
     pub body: Payload,
     /// Whether the response is a stream.
     pub stream: bool,
-    /// The caller's headers that are in [`Self::HEADERS`].
+    /// The caller's headers that are in [`Self::HEADERS`] or [`Self::SESSION_HEADERS`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, String)>,
     /// The caller's query parameters that are in [`Self::QUERY`], decoded.
@@ -149,6 +149,16 @@ impl InferenceCall {
         "openai-beta",
         "x-codex-beta-features",
         "x-openai-internal-codex-responses-lite",
+    ];
+    /// The headers in which clients name their session. A provider gets only a keyed hash of each.
+    pub const SESSION_HEADERS: [&str; 7] = [
+        "session-id",
+        "session_id",
+        "x-claude-code-session-id",
+        "x-opencode-session",
+        "x-session-affinity",
+        "x-session-id",
+        "x-task-id",
     ];
     /// The query parameters that reach a provider.
     pub const QUERY: [&str; 7] = [

@@ -8,6 +8,7 @@ use kgents_config::Config;
 use kgents_config::providers::{self, Api, CapField, Feature, KeyHeader, Reservations};
 use kgents_inference::{Catalog, Gateway, Mode, Price, Provider, Surcharge};
 use kgents_ports::Accounts;
+use kgents_types::resources::{EnvValue, HeaderCredential};
 use prometheus_client::registry::Registry;
 
 /// The context window of most hosted models, and the longest answer of the largest ones.
@@ -28,7 +29,8 @@ pub fn gateway(
     Ok(Arc::new(Gateway::new(catalog(config)?, accounts, metrics)?))
 }
 
-/// Builds the catalog of models. Fails for an alias whose model no provider serves.
+/// Builds the catalog of models. Fails for an alias whose model no provider serves, and for a
+/// reserved header.
 pub fn catalog(config: &Config) -> anyhow::Result<Catalog> {
     let mut all: Vec<_> = config.mesh.providers.iter().collect();
     all.sort_by_key(|(_, provider)| provider.priority);
@@ -72,6 +74,10 @@ fn provider(name: &str, settings: &providers::Provider, dir: &Path) -> Provider 
             KeyHeader::ApiKey => "api-key",
             KeyHeader::XApiKey => "x-api-key",
         }),
+        headers: (settings.headers.iter())
+            .map(|(name, value)| header(name, value, dir))
+            .collect(),
+        session_header: settings.session_header.clone(),
         prices: prices
             .map(|(model, listed)| (model.clone(), price(listed, settings)))
             .collect(),
@@ -93,6 +99,19 @@ fn provider(name: &str, settings: &providers::Provider, dir: &Path) -> Provider 
             .collect(),
         shared_ids: settings.shared_ids.clone(),
     }
+}
+
+fn header(name: &str, value: &EnvValue, dir: &Path) -> HeaderCredential {
+    let mut header = HeaderCredential {
+        name: name.to_owned(),
+        ..HeaderCredential::default()
+    };
+    match value {
+        EnvValue::Text(text) => header.value = Some(text.clone()),
+        EnvValue::Env { env } => header.env = Some(env.clone()),
+        EnvValue::File { file } => header.file = Some(dir.join(file).display().to_string()),
+    }
+    header
 }
 
 fn price(listed: &providers::Price, settings: &providers::Provider) -> Price {

@@ -5,21 +5,34 @@ use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_types::{Failure, FailureKind};
 
 pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {
-    let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string())
-        .hint("ask b-gent for the balance, or raise the budget in budgets/");
+    let hint = "ask b-gent for the balance, or raise the budget in budgets/";
+    let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string());
+    let hint_of = |account: &str| {
+        let account = ledger.account(account, now_ms);
+        match account.and_then(|account| account.remaining_ms(now_ms)) {
+            Some(ms) => {
+                let time = kgents_audit::timestamp(now_ms.saturating_add(ms));
+                format!(
+                    "the budget resets at {}; {hint}",
+                    time.replace(".000Z", "Z")
+                )
+            }
+            None => hint.to_owned(),
+        }
+    };
     match error {
         ledger::Error::Insufficient {
             account,
             available,
             asked,
         } => {
+            let failure = failure.hint(hint_of(account));
             let failure = failure.fact("available", available.to_string());
             let seconds = ledger.retry_after_seconds(account, *asked, now_ms);
             failure.fact(RETRY_AFTER_FACT, seconds.to_string())
         }
-        ledger::Error::CostLimit { .. }
-        | ledger::Error::NoAccount { .. }
-        | ledger::Error::OtherWindow { .. } => failure,
+        ledger::Error::CostLimit { account } => failure.hint(hint_of(account)),
+        ledger::Error::NoAccount { .. } | ledger::Error::OtherWindow { .. } => failure.hint(hint),
     }
 }
 

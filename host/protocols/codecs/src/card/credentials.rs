@@ -189,7 +189,8 @@ fn check_exchange(exchange: &TokenExchange) -> Result<(), Failure> {
 }
 
 /// Whether a header may carry a credential. Framing headers and those that the mesh sets may not.
-fn may_be_credential(name: &HeaderName) -> bool {
+#[must_use]
+pub fn may_be_credential(name: &HeaderName) -> bool {
     let name = name.as_str();
     let framing = [
         "host",

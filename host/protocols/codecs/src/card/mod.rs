@@ -29,6 +29,7 @@ use crate::card::fields::{Fields, LINES, ONE_LINE, refused};
 use crate::card::interface::{Interface, interfaces, mesh_interfaces};
 
 pub use call_settings::CallSettings;
+pub use credentials::may_be_credential;
 pub use resource::LABELS_MAX;
 
 /// The size limit of a card.

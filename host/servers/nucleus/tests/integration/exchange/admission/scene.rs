@@ -287,6 +287,8 @@ async fn provider(calls: Arc<AtomicUsize>) -> Provider {
         models: vec!["m".into()],
         key_file: None,
         key_header: None,
+        headers: Vec::new(),
+        session_header: None,
         prices: Vec::new(),
         default_cap: None,
         output_tokens: 16,
