@@ -3,6 +3,7 @@
 mod clients;
 mod combinations;
 mod cookbook;
+mod cut_text;
 mod paths;
 mod places;
 mod rules;
