@@ -4,7 +4,8 @@ kind: Reflex
 metadata: { name: redact-secrets }
 spec:
   description: Keeps secrets and card numbers out of responses.
-  trigger: { response: { calls: [messages, tools, models] } }
+  # A changed tool call would write placeholders into the caller's files.
+  trigger: { response: { calls: [messages, tools, models], skip_tool_calls: true } }
   then:
     - redact: { detect: [secret, card] }
   examples:

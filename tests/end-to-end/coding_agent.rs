@@ -1,5 +1,5 @@
-//! Runs docs/guides/coding-agent.md with the real Codex CLI: `cargo xtask test third-party`.
-//! `tests/third-party/coding-agent/guide.py` has the checks.
+//! Runs real coding agents through a mesh: `cargo xtask test third-party`.
+//! The scripts in `tests/third-party/coding-agent` have the checks.
 
 /// `cargo xtask test third-party` selects tests by this name.
 mod third_party {
@@ -23,6 +23,16 @@ mod third_party {
     #[test]
     #[ignore = "third-party"]
     fn codex_edits_a_file_with_a_model_and_a_tool_behind_the_mesh() {
+        run_script("guide.py");
+    }
+
+    #[test]
+    #[ignore = "third-party"]
+    fn opencode_edits_a_file_of_secrets_that_the_provider_never_sees() {
+        run_script("masking.py");
+    }
+
+    fn run_script(name: &str) {
         if !["python3", "npm", "git", "unshare", "ip"]
             .into_iter()
             .all(has)
@@ -35,10 +45,10 @@ mod third_party {
             return;
         }
         let programs = node::installed(SUITE).unwrap().join("node_modules/.bin");
-        let guide = root().join("tests").join(SUITE).join("guide.py");
+        let script = root().join("tests").join(SUITE).join(name);
         if let Err(output) = run(isolated("python3")
             .arg("-B")
-            .args([guide, binary(), programs]))
+            .args([script, binary(), programs]))
         {
             panic!("{output}");
         }

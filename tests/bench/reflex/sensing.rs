@@ -259,6 +259,8 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
         task_tool: None,
         is_skill_routed: false,
         budget: &*mesh.nucleus.exchange.budget,
+        audit: &*mesh.nucleus.exchange.audit,
+        masks: None,
     };
     let template = ReflexTemplate::open(&shipped("route-by-rule")?)?;
     let cache = template.cache(&settings.work.join("requests/reflexes"))?;

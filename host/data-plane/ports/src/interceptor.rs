@@ -1,11 +1,12 @@
 //! The port through which reflexes see, change, redirect, deny and rate-limit calls and their
 //! responses.
 
-use super::Budget;
+use super::{Audit, Budget};
 use crate::lineage::Lineage;
 use crate::principal::Principal;
 use futures_util::future::BoxFuture;
 use kgents_audit::ReflexMatch;
+pub use kgents_content::Masks;
 use kgents_types::{Call, Failure, Payload};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,10 @@ pub struct InterceptedCall<'a> {
     pub is_skill_routed: bool,
     /// Knows how much of the caller's budget is left.
     pub budget: &'a dyn Budget,
+    /// Has the key from which the placeholders of masked values are derived.
+    pub audit: &'a dyn Audit,
+    /// For response rules: the values that request rules have masked.
+    pub masks: Option<&'a Arc<Masks>>,
 }
 
 /// The combined result of the reflexes that ran on a request.
@@ -41,6 +46,8 @@ pub struct Verdict {
     pub refused: Option<RuleDenial>,
     /// The request to go on with, if a reflex changed it.
     pub changed: Option<Box<Call>>,
+    /// The values that reflexes have masked in `changed`.
+    pub masks: Option<Arc<Masks>>,
     /// The entries for the audit event.
     pub matches: Vec<ReflexMatch>,
 }

@@ -35,8 +35,8 @@ mod upstream;
 pub use accounts::{Accounts, Available, Balance};
 pub use failures::{RAISE_TIMEOUT, blocking, bug, stopping};
 pub use interceptor::{
-    Canary, Ending, InterceptedCall, Interceptor, LimitedCall, ResponseOutcome, ResponseRules,
-    RouteOverride, RuleDenial, Throttled, Verdict,
+    Canary, Ending, InterceptedCall, Interceptor, LimitedCall, Masks, ResponseOutcome,
+    ResponseRules, RouteOverride, RuleDenial, Throttled, Verdict,
 };
 pub use item::{Annotations, DependsOn, Item};
 pub use policy::{Action, Policy, PolicyDecision, PolicyRequest, Resource};

@@ -111,7 +111,8 @@ impl<'p> Costs<'p> {
     fn step(&mut self, step: &'p Step) -> u64 {
         let own = match &step.action {
             Action::Redact(redact) => {
-                let pattern = redact.pattern.as_ref().map_or(0, Nfa::steps_per_byte);
+                let patterns = redact.pattern.iter().chain(&redact.except);
+                let pattern = patterns.map(Nfa::steps_per_byte).sum::<u64>();
                 let per_byte = pattern + redact.detectors.len() as u64 * DETECTOR_STEPS;
                 // A short text with many matches is scanned twice.
                 (self.content_bytes + TEXT_BYTES_MAX).saturating_mul(per_byte)

@@ -5,6 +5,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::assumed;
 use crate::program::{self, Action, Change, Field, Program};
+use crate::spec::Detector;
 use crate::static_analysis::{self, uses};
 
 /// Derives a rule's manifest.
@@ -80,12 +81,18 @@ pub(crate) fn version(of: &impl std::fmt::Debug) -> String {
 
 /// Adds the inputs, categories and canaries that the rule needs to its `calls`.
 fn with_inputs(mut calls: CallTrigger, program: &Program, may: &[ReflexAction]) -> CallTrigger {
-    let mut sets_argument = false;
+    let (mut sets_argument, mut truncates) = (false, false);
+    let is_secret =
+        |kind: &program::Kind| matches!(kind, program::Kind::Detects(_, Detector::Secret));
+    let mut reads_names = assumed::any(program, &is_secret);
     for step in &program.then {
         match &step.action {
-            Action::Redact(redact) => calls
-                .categories
-                .extend(redact.categories().map(String::from)),
+            Action::Redact(redact) => {
+                (calls.categories).extend(redact.categories().map(String::from));
+                calls.placeholders.extend(redact.placeholders());
+                truncates |= redact.chars_max.is_some();
+                reads_names |= redact.detectors.contains(&Detector::Secret);
+            }
             Action::Change(Change::SetArgument { .. }) => sets_argument = true,
             Action::Change(Change::Canary { agent, .. }) if program.mode.is_enforce() => {
                 if let program::Kind::Literal(program::Literal::String(name)) = &agent.kind {
@@ -109,12 +116,13 @@ fn with_inputs(mut calls: CallTrigger, program: &Program, may: &[ReflexAction]) 
         (Input::Text, redacts || uses(program, texts)),
         (
             Input::WholeResponse,
-            uses(program, &[Field::ResponseText]) || (withholds && reads_end),
+            truncates || uses(program, &[Field::ResponseText]) || (withholds && reads_end),
         ),
         (Input::Tool, sets_argument || uses(program, &tool)),
         (Input::Budget, uses(program, &[Field::CallBudgetLeft])),
+        (Input::Names, reads_names),
     ];
     let read = inputs.into_iter().filter(|(_, is_read)| *is_read);
-    calls.reads = read.map(|(input, _)| input).collect();
+    calls.reads.extend(read.map(|(input, _)| input));
     calls
 }

@@ -78,7 +78,7 @@ fn describe_calls(calls: &CallTrigger, trigger: &Trigger) -> String {
     });
     let mut each = format!("each {}", joined(&kinds.collect::<Vec<_>>()));
     if let Trigger::Request { to, from } = trigger {
-        each.extend(from.iter().map(|from| format!(" from {from}")));
+        each.extend(from.iter().map(|from| format!(" from the caller {from}")));
         each.extend(to.iter().map(|to| format!(" to {to}")));
     }
     match calls.phase {
@@ -92,7 +92,9 @@ const fn input(input: Input) -> &'static str {
         Input::Text => "the text",
         Input::WholeResponse => "the complete response",
         Input::Tool => "the tool with its arguments",
+        Input::Names => "the names of values",
         Input::Budget => "the budget that is left",
+        Input::ErrorCause => "the cause of an error (to skip callers' mistakes)",
     }
 }
 
@@ -116,7 +118,7 @@ fn describe_trigger(trigger: &Trigger) -> String {
                 .map_or_else(String::new, |to| format!(" to {to}"));
             let from = from
                 .as_ref()
-                .map_or_else(String::new, |from| format!(" from {from}"));
+                .map_or_else(String::new, |from| format!(" from the caller {from}"));
             let after = match to.is_empty() {
                 true => "",
                 false => ", or after it is routed there",
@@ -199,7 +201,7 @@ mod tests {
             ),
             (
                 "request: { from: anonymous, to: a }",
-                "on each request from anonymous to a, before it is routed, or after it is routed there",
+                "on each request from the caller anonymous to a, before it is routed, or after it is routed there",
             ),
             ("schedule: { cron: 0 3 * * * }", "at 03:00 UTC (0 3 * * *)"),
             ("schedule: { every: 90s }", "every 90s"),

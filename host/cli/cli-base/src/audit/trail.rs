@@ -213,6 +213,20 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
             false => format!("{} {}", routing.method, percent(routing.confidence)),
         });
     }
+    for rule in &spec.processing.reflexes {
+        let changes = |action: &String| matches!(&**action, "redact" | "set" | "route");
+        if rule.actions.iter().any(changes) {
+            let verb = match rule.mode == "audit" {
+                true => "would be changed",
+                false => "changed",
+            };
+            let what = match rule.categories.is_empty() {
+                true => &rule.actions,
+                false => &rule.categories,
+            };
+            facts.push(format!("{verb} by {} ({})", rule.name, what.join(", ")));
+        }
+    }
     facts.push(format!("by {}", spec.decision.policy));
     facts.push(format!("{} ms", spec.decision.latency_ms));
     facts.push(event.metadata.name.to_string());

@@ -17,17 +17,16 @@ use super::deferral::{awaits_skill, can_await_skill, is_deferred, named_skill, o
 use super::deployed::{Activation, Deployed, Now};
 use super::executor::RequestDecision;
 use super::history_record::{self, RequestMetadata, Words};
-use super::request_filters::RequestFilters;
 use super::response_rules::{Context, Pipeline, Stage};
 use super::rule::moment;
 use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_engine::reflexes::{
-    CallTrigger, Cause, Input, Manifest, ReflexAction, Stimulus, Trigger,
+    CallTrigger, Cause, Input, Manifest, ReflexAction, Skipped, Stimulus, Trigger,
 };
 use kgents_ports::principal::Principal;
 use kgents_ports::{
-    InterceptedCall, Interceptor, LimitedCall, ResponseRules, RouteOverride, RuleDenial, Throttled,
-    Verdict,
+    InterceptedCall, Interceptor, LimitedCall, Masks, ResponseRules, RouteOverride, RuleDenial,
+    Throttled, Verdict,
 };
 use kgents_types::{Call, Operation, Target};
 use std::sync::Arc;
@@ -61,7 +60,12 @@ impl Interceptor for Reflexes {
                 && !(target.is_some() && only_routes(version.manifest()))
                 && !is_deferred(reflex, call)
         });
-        let verdict = self.run_request_rules(&matching, intercepted, target, None);
+        let mut verdict = self.run_request_rules(&matching, intercepted, target, None);
+        if verdict.refused.is_none() && matches!(&call.operation, Operation::Mcp(it) if it.acts()) {
+            verdict.refused = self
+                .check_placeholders(&request_filters, intercepted, target)
+                .err();
+        }
         if let Some(history_config) = &self.history_config
             && !matches!(call.operation, Operation::Infer(_))
         {
@@ -100,7 +104,13 @@ impl Interceptor for Reflexes {
                 || is_deferred(reflex, call)
                 || (intercepted.is_skill_routed && can_await_skill(reflex))
         });
-        self.run_request_rules(&rules, intercepted, Some(agent), skill)
+        let mut verdict = self.run_request_rules(&rules, intercepted, Some(agent), skill);
+        if verdict.refused.is_none() {
+            verdict.refused = self
+                .check_message(&request_filters, intercepted, agent)
+                .err();
+        }
+        verdict
     }
 
     /// Whether a reflex needs the skill of `agent` that this request is routed to.
@@ -130,15 +140,17 @@ impl Interceptor for Reflexes {
     ) -> Option<Box<dyn ResponseRules>> {
         let (call, caller) = (intercepted.call, intercepted.who.entity());
         let request_filters = self.request_filters.load();
+        let [before, after] = self.answer_stages(&request_filters, intercepted);
+        let has_placeholders = before.is_some() || after.is_some();
         let matching = match agent {
-            _ if request_filters.responses.is_empty() => return None,
+            _ if request_filters.responses.is_empty() && !has_placeholders => return None,
             Some(agent) => {
                 let names = self.guarded_names(&request_filters, call, agent);
                 (request_filters.responses).matching_any(names.iter().map(String::as_str), caller)
             }
             None => request_filters.responses.matching(None, caller),
         };
-        if matching.is_empty() {
+        if matching.is_empty() && !has_placeholders {
             return None;
         }
         let facts = self.facts(intercepted, agent, None);
@@ -163,7 +175,7 @@ impl Interceptor for Reflexes {
                 }
             }
         }
-        if stages.is_empty() && unreadable.is_none() {
+        if stages.is_empty() && unreadable.is_none() && !has_placeholders {
             return None;
         }
         let context = Context {
@@ -177,7 +189,9 @@ impl Interceptor for Reflexes {
         };
         Some(Box::new(Pipeline {
             context,
+            before,
             stages,
+            after,
             unreadable,
         }))
     }
@@ -206,23 +220,6 @@ fn cannot_read(
 }
 
 impl Reflexes {
-    /// The names whose response rules apply to `agent`: its own, the one that the caller used, those of
-    /// which it is a canary, and its name in its own cluster. So they apply however its task is read.
-    fn guarded_names(&self, filters: &RequestFilters, call: &Call, agent: &str) -> Vec<String> {
-        let mut names = vec![agent.to_owned()];
-        if let Target::Agent(named) = &call.target {
-            names.push(named.clone());
-        }
-        let sources = filters.canary_sources.get(agent).into_iter().flatten();
-        let sources = sources.filter(|(_, reflex)| self.may_see(reflex, Some(agent)));
-        names.extend(sources.map(|(name, _)| name.clone()));
-        let directory = (self.executor.directory)();
-        names.extend((directory.agent(agent)).map(|agent| agent.home_name().to_owned()));
-        names.sort_unstable();
-        names.dedup();
-        names
-    }
-
     fn facts<'a>(
         &self,
         intercepted: &InterceptedCall<'a>,
@@ -272,14 +269,15 @@ impl Reflexes {
                 model: model.as_deref().or(intercepted.model),
                 ..*intercepted
             };
-            let (decision, changed) = match self.run_rule(reflex, manifest, &seen, &facts) {
-                Ok(Some(decided)) => decided,
-                Ok(None) => continue,
-                Err(error) => match cannot_read(reflex, manifest, facts.now, &error) {
-                    None => continue,
-                    refused => return Verdict { refused, ..verdict },
-                },
-            };
+            let (decision, changed) =
+                match self.run_rule(reflex, manifest, &seen, &facts, &mut verdict.masks) {
+                    Ok(Some(decided)) => decided,
+                    Ok(None) => continue,
+                    Err(error) => match cannot_read(reflex, manifest, facts.now, &error) {
+                        None => continue,
+                        refused => return Verdict { refused, ..verdict },
+                    },
+                };
             verdict
                 .matches
                 .extend(decision.matched.into_audit(manifest));
@@ -316,6 +314,7 @@ impl Reflexes {
         manifest: &Manifest,
         seen: &InterceptedCall<'_>,
         facts: &Facts<'_>,
+        masks: &mut Option<Arc<Masks>>,
     ) -> Result<Option<(RequestDecision, call_rule::Changed)>, kgents_content::Error> {
         let lineage = |_: &str| seen.lineage.of_request(seen.who.origin().svid());
         let run = |bytes, activation: Activation<'_>| {
@@ -354,28 +353,22 @@ impl Reflexes {
         };
         let mut input = CallInput::new(calls, seen, &facts.request, facts.is_server, now)?;
         if calls.reads(Input::Text) {
-            input.set_text(kgents_content::request_text(seen.call)?);
+            input.set_text(match calls.skips {
+                Some(Skipped::EarlierTurns) => kgents_content::newest_turn_text(seen.call)?,
+                _ => kgents_content::request_text(seen.call)?,
+            });
         }
         let activation = input.activation(now, subject, &lineage);
         let Some(mut decision) = run(input.call.content_bytes(), activation) else {
             return Ok(None);
         };
         let changed = match manifest.mode.is_enforce() && decision.denies.is_none() {
-            true => call_rule::apply(seen.call, std::mem::take(&mut decision.changes))?,
+            true => sized(input.call.content_bytes(), || {
+                call_rule::apply(manifest, seen, std::mem::take(&mut decision.changes), masks)
+            })?,
             false => call_rule::Changed::default(),
         };
         Ok(Some((decision, changed)))
-    }
-
-    /// Whether the reflex may see requests to `target`. This is checked per request, because an agent's
-    /// name can move to another namespace before the tenant's reflex is withdrawn.
-    fn may_see(&self, reflex: &Deployed, target: Option<&str>) -> bool {
-        reflex.tenant().is_none()
-            || target.is_some_and(|name| {
-                let directory = (self.executor.directory)();
-                let agent = directory.agent(name);
-                agent.is_none_or(|agent| reflex.current().owner.governs(agent))
-            })
     }
 }
 

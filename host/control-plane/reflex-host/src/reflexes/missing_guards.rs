@@ -204,14 +204,7 @@ impl Placeholder {
             reads_words: false,
             reads_skill: false,
             cost: 1,
-            calls: kinds.map(|kinds| CallTrigger {
-                phase: Phase::Request,
-                kinds,
-                group_by: None,
-                reads: Vec::new(),
-                categories: Vec::new(),
-                canaries: Vec::new(),
-            }),
+            calls: kinds.map(|kinds| CallTrigger::new(Phase::Request, kinds, None)),
             mode: Mode::Enforce,
         })
     }

@@ -20,6 +20,7 @@ mod missing_guards;
 mod outbox;
 mod owner;
 mod permissions;
+mod placeholders;
 mod request_filters;
 mod response_rules;
 mod rule;

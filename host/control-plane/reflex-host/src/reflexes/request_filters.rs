@@ -1,6 +1,8 @@
 //! Finds the request and response reflexes whose `to` and `from` match a call.
 
+use super::Reflexes;
 use super::deployed::Deployed;
+use super::placeholders::{self, Guarded};
 use foldhash::HashMap;
 use kgents_engine::reflexes::{Phase, Trigger};
 use kgents_types::{Call, Target};
@@ -17,6 +19,8 @@ pub(super) struct RequestFilters {
     pub responses: Index,
     /// For each canary, the agents that it stands in for, with the rule that says so.
     pub canary_sources: HashMap<String, Vec<(String, Arc<Deployed>)>>,
+    /// The placeholders that the reflexes can produce.
+    pub placeholders: Vec<Guarded>,
 }
 
 /// The reflexes of one phase.
@@ -45,6 +49,12 @@ impl RequestFilters {
             // A placeholder may stand for a response rule, which also guards push notifications.
             if is_on_responses || (is_placeholder && calls.is_some()) {
                 (request_filters.responses).add(reflex, to.as_ref(), from.as_ref());
+            }
+            for placeholder in placeholders::declared(version.manifest()) {
+                request_filters.placeholders.push(Guarded {
+                    reflex: Arc::clone(reflex),
+                    placeholder: Arc::new(placeholder),
+                });
             }
             let canaries = calls.iter().flat_map(|calls| &calls.canaries);
             for (canary, to) in canaries.zip(to.iter().cycle()) {
@@ -130,5 +140,40 @@ impl Index {
         };
         let matching_agent = self.to.get(agent).into_iter().flatten();
         matching_agent.filter(is_from)
+    }
+}
+
+impl Reflexes {
+    /// The names whose response rules apply to `agent`: its own, the one that the caller used, those of
+    /// which it is a canary, and its name in its own cluster. So they apply however its task is read.
+    pub(super) fn guarded_names(
+        &self,
+        filters: &RequestFilters,
+        call: &Call,
+        agent: &str,
+    ) -> Vec<String> {
+        let mut names = vec![agent.to_owned()];
+        if let Target::Agent(named) = &call.target {
+            names.push(named.clone());
+        }
+        let sources = filters.canary_sources.get(agent).into_iter().flatten();
+        let sources = sources.filter(|(_, reflex)| self.may_see(reflex, Some(agent)));
+        names.extend(sources.map(|(name, _)| name.clone()));
+        let directory = (self.executor.directory)();
+        names.extend((directory.agent(agent)).map(|agent| agent.home_name().to_owned()));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    /// Whether the reflex may see requests to `target`. This is checked per request, because an agent's
+    /// name can move to another namespace before the tenant's reflex is withdrawn.
+    pub(super) fn may_see(&self, reflex: &Deployed, target: Option<&str>) -> bool {
+        reflex.tenant().is_none()
+            || target.is_some_and(|name| {
+                let directory = (self.executor.directory)();
+                let agent = directory.agent(name);
+                agent.is_none_or(|agent| reflex.current().owner.governs(agent))
+            })
     }
 }

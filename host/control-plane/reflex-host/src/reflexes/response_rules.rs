@@ -8,13 +8,15 @@ use super::call_rule::{self, CallInput, sized};
 use super::deployed::{Deployed, Effects, Now};
 use super::executor::{Executor, RequestDecision};
 use super::matched::Matched;
+use super::placeholders::AnswerStage;
 use super::version::Version;
 use kgents_audit::ReflexMatch;
 use kgents_content::{Delivery, Edits, Protocol, ResponseFilter, Scan, Text};
-use kgents_engine::reflexes::{Input, call};
+use kgents_engine::reflexes::{Input, Skipped, call};
 use kgents_ports::clock::Clock;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::{Ending, ResponseOutcome, ResponseRules, RuleDenial};
+use kgents_types::fault::AgentFault;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ResultMetadata, TaskState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,7 +34,11 @@ pub(super) struct Context {
 /// The response rules of one call, in the order in which they run.
 pub(super) struct Pipeline {
     pub context: Context,
+    /// Refuses a model's tool calls that carry a one-way placeholder.
+    pub before: Option<AnswerStage>,
     pub stages: Vec<Stage>,
+    /// Restores masked values. A failure keeps its placeholders, because it is logged.
+    pub after: Option<AnswerStage>,
     /// Set if a guard cannot read the request, and so must withhold its response.
     pub unreadable: Option<RuleDenial>,
 }
@@ -85,9 +91,12 @@ impl Stage {
             false => Delivery::Incremental,
         };
         let (reads_text, is_guard) = (reads(Input::Text), manifest.is_guard());
+        let mut filter = ResponseFilter::new(protocol, delivery);
+        let skips = manifest.calls.as_ref().and_then(|it| it.skips);
+        filter.skips_tool_calls = skips == Some(Skipped::ToolCalls);
         Self {
             protocol,
-            filter: ResponseFilter::new(protocol, delivery),
+            filter,
             rule: StageRule {
                 reflex,
                 version,
@@ -238,24 +247,46 @@ impl Pipeline {
     fn check_readable(&self) -> Result<(), RuleDenial> {
         self.unreadable.clone().map_or(Ok(()), Err)
     }
+
+    /// Turns off the effects of the rules that skip errors which are not the agent's fault.
+    fn skip_caller_error(&mut self) {
+        for Stage { rule, .. } in &mut self.stages {
+            let calls = rule.version.manifest().calls.as_ref();
+            rule.has_effects &= !calls.is_some_and(|calls| calls.reads(Input::ErrorCause));
+        }
+    }
 }
 
 impl ResponseRules for Pipeline {
     fn push(&mut self, event: Payload) -> Result<Vec<Payload>, RuleDenial> {
         self.check_readable()?;
-        let mut stages = self.stages.iter_mut();
-        stages.try_fold(vec![event], |events, stage| {
-            stage.push_all(&self.context, events)
-        })
+        let mut events = vec![event];
+        if let Some(stage) = &mut self.before {
+            events = stage.push(events, false)?;
+        }
+        for stage in &mut self.stages {
+            events = stage.push_all(&self.context, events)?;
+        }
+        match &mut self.after {
+            Some(stage) => stage.push(events, false),
+            None => Ok(events),
+        }
     }
 
     fn end(&mut self, last: Option<Payload>, ending: Ending) -> Result<Vec<Payload>, RuleDenial> {
         self.check_readable()?;
-        let (context, has_last) = (&self.context, last.is_some());
         let ending = last
             .as_ref()
             .map_or(ending, |last| with_state(ending, last));
+        // The agent has answered, with a tool's error result or a failed task.
+        if ending.outcome == ResponseOutcome::Error {
+            self.skip_caller_error();
+        }
+        let (context, has_last) = (&self.context, last.is_some());
         let mut events = Vec::from_iter(last);
+        if let Some(stage) = &mut self.before {
+            events = stage.end(events, has_last)?;
+        }
         for stage in &mut self.stages {
             let last = events.pop_if(|_| has_last);
             events = stage.push_all(context, events)?;
@@ -269,11 +300,18 @@ impl ResponseRules for Pipeline {
                 )?,
             });
         }
-        Ok(events)
+        match &mut self.after {
+            Some(stage) => stage.end(events, has_last),
+            None => Ok(events),
+        }
     }
 
     fn fail(&mut self, failure: Failure, ending: Ending) -> Result<Failure, RuleDenial> {
         self.check_readable()?;
+        // One caller can provoke a 429.
+        if matches!(failure.agent_fault(), None | Some(AgentFault::Overloaded)) {
+            self.skip_caller_error();
+        }
         self.stages.iter_mut().try_fold(failure, |failure, stage| {
             let failure = (failure, Some(ending));
             stage.pass(&self.context, failure, |it| it, ResponseFilter::fail)

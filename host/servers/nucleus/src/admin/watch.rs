@@ -165,6 +165,8 @@ impl Admin {
             task_tool: None,
             is_skill_routed: false,
             budget: &*self.budget,
+            audit: &*self.audit,
+            masks: None,
         };
         (self
             .interceptor

@@ -104,6 +104,27 @@ pub struct Call {
 }
 
 impl Call {
+    /// Adds the input [`super::Input::Names`]. `names` returns the names of the part with an index.
+    pub fn add_names<'a, N: IntoIterator<Item = &'a str>>(&mut self, names: impl Fn(usize) -> N) {
+        let mut starts = std::collections::HashMap::new();
+        for (index, part) in std::mem::take(&mut self.parts).into_iter().enumerate() {
+            for name in names(index).into_iter().filter(|name| !name.is_empty()) {
+                let start = *starts.entry(name).or_insert_with(|| {
+                    self.text.extend(["\n", name]);
+                    (self.text.len() - name.len()) as u32
+                });
+                let end = start + name.len() as u32;
+                self.parts.push(Part {
+                    start,
+                    scan_from: end,
+                    end,
+                    ..part
+                });
+            }
+            self.parts.push(part);
+        }
+    }
+
     /// A request of this kind without a caller or content.
     pub const fn empty(kind: Kind, now: Moment) -> Self {
         Self {

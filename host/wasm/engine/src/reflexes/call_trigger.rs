@@ -23,6 +23,39 @@ pub struct CallTrigger {
     /// The canaries that it names literally. The response rules of its `to` apply to them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub canaries: Vec<String>,
+    /// The texts that it puts in place of values. Default: `[REDACTED:CATEGORY]` for each category.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placeholders: Vec<Placeholder>,
+    /// The texts of a model call that the host leaves out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skips: Option<Skipped>,
+}
+
+/// The text that stands for the values of one category. The host refuses a tool call that carries it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Placeholder {
+    /// The category of the redactions.
+    pub category: String,
+    /// The replacement. Without one, the host masks each value and restores it in the answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// The tools that get masked values back. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_in: Option<Vec<String>>,
+    /// The tools that may be called with the placeholder itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow_in: Vec<String>,
+}
+
+/// A part of a model call that a reflex does not see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Skipped {
+    /// Everything in a request but the messages after the model's last one.
+    EarlierTurns,
+    /// The tool calls in an answer that the client runs.
+    ToolCalls,
 }
 
 /// A manifest that does not list its inputs must not get an empty text.
@@ -78,6 +111,11 @@ pub enum Input {
     Tool,
     /// The share of the budget that is left.
     Budget,
+    /// The cause of an error. After one that is not the agent's fault, the host applies only the
+    /// reflex's redactions and denial.
+    ErrorCause,
+    /// The names under which data holds its values, as extra parts.
+    Names,
 }
 
 /// Whether a reflex's actions take effect.
@@ -99,6 +137,20 @@ impl Mode {
 }
 
 impl CallTrigger {
+    /// Creates a trigger that reads no input and changes nothing.
+    pub const fn new(phase: Phase, kinds: Vec<CallKind>, group_by: Option<CallGroup>) -> Self {
+        Self {
+            phase,
+            kinds,
+            group_by,
+            reads: Vec::new(),
+            categories: Vec::new(),
+            canaries: Vec::new(),
+            placeholders: Vec::new(),
+            skips: None,
+        }
+    }
+
     /// Whether the reflex reads `input`.
     pub fn reads(&self, input: Input) -> bool {
         self.reads.contains(&input)

@@ -33,7 +33,9 @@ pub use bindings::exports::kgents::reflex::react::{
     Action, Allowance, Cause, Change, Count, Emission, Entry, Fault, Level, Limit, Line, Mark,
     Message, Moment, Pheromone, Rate, Reaction, Request, Span, Status, Stimulus, Value,
 };
-pub use call_trigger::{CallGroup, CallKind, CallTrigger, Input, LimitTarget, Mode, Phase};
+pub use call_trigger::{
+    CallGroup, CallKind, CallTrigger, Input, LimitTarget, Mode, Phase, Placeholder, Skipped,
+};
 pub use component_cache::{ComponentCache, Deployed};
 pub use config::{ComponentCacheConfig, ReflexConfig};
 pub use cron::Cron;

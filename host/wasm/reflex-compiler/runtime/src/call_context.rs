@@ -3,6 +3,7 @@
 use crate::arena::Arena;
 use crate::call_records::{CallKind, CallOutcome, CallRecord, Part, Role};
 use crate::context::Memory;
+use crate::detect::{Detector, Range, detects, named_secret};
 use crate::fault::{Fault, Outcome};
 use crate::map::Map;
 use crate::records::{Entry, Maybe};
@@ -120,27 +121,72 @@ impl<'a> CallContext<'a> {
         let joined = |role| {
             let mut text = arena.text();
             let mut separator = "";
-            for part in call.parts.iter().filter(|part| part.role == role) {
+            for (part, _) in call.texts().filter(|(part, _)| part.role == role) {
                 text.add(separator)?;
                 text.add(call.text_of(part)?)?;
                 separator = "\n";
             }
             Ok(text.done())
         };
+        let entry = |role: Role| joined(role).map(|text| (role.name(), text));
         let texts = [
-            ("system", joined(Role::System)?),
-            ("user", joined(Role::User)?),
-            ("assistant", joined(Role::Assistant)?),
-            ("tool", joined(Role::Tool)?),
-            ("definition", joined(Role::Definition)?),
+            entry(Role::System)?,
+            entry(Role::User)?,
+            entry(Role::Assistant)?,
+            entry(Role::Tool)?,
+            entry(Role::Definition)?,
         ];
         let mut context = Self::of(arena, call, memory)?;
         context.request.text_by_role = Map::new(arena, texts)?;
         Ok(context)
     }
+
+    /// `detects(text, name)`. The call's own texts and arguments are searched with the names of their
+    /// values, and a computed text is searched alone.
+    pub fn detects(&self, text: &str, detector: Detector) -> bool {
+        if detects(text, detector) {
+            return true;
+        }
+        let is_text = |other: &str| detector == Detector::Secret && core::ptr::eq(text, other);
+        let by_role = self.request.text_by_role.pairs();
+        let author = by_role.iter().find(|pair| is_text(pair.value));
+        let is_included = |role: Role| match author {
+            Some(author) => author.key == role.name(),
+            None => role != Role::Definition && is_text(self.request.text),
+        };
+        let mut texts = self.call.texts().filter(|(part, _)| is_included(part.role));
+        let mut arguments = self.request.arguments.pairs().iter();
+        texts.any(|(part, names)| self.call.named_secret(part, names).is_some())
+            || arguments.any(|it| is_text(it.value) && named_secret(it.key, text).is_some())
+    }
+}
+
+impl Role {
+    /// Returns its key in `request.text_by_role`.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::System => "system",
+            Self::User => "user",
+            Self::Assistant => "assistant",
+            Self::Tool => "tool",
+            Self::Definition => "definition",
+        }
+    }
 }
 
 impl<'a> CallRecord<'a> {
+    /// Iterates over the texts, each with the parts that name it.
+    pub(crate) fn texts(&self) -> impl Iterator<Item = (&'a Part, &'a [Part])> {
+        let groups = self.parts.split_inclusive(|part| part.scan_from < part.end);
+        groups.filter_map(<[Part]>::split_last)
+    }
+
+    /// Returns the range of a part that one of its names marks as secret.
+    pub(crate) fn named_secret(&self, part: &Part, names: &[Part]) -> Option<Range> {
+        let mut names = names.iter().filter_map(|name| self.text_of(name).ok());
+        names.find_map(|name| named_secret(name, self.text_of(part).ok()?))
+    }
+
     /// Returns the text of one of its parts.
     pub(crate) fn text_of(&self, part: &Part) -> Outcome<&'a str> {
         let text = self.text.get(part.start as usize..part.end as usize);

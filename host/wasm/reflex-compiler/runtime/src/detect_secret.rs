@@ -229,11 +229,22 @@ fn private_key(text: &Reader, label: usize) -> Option<usize> {
             at += 1 + usize::from(matches!(text.byte(at + 1), b'n' | b'r' | b't'));
         } else if GAP.has(text.byte(at)) || text.byte(at) == b'.' {
             at += 1;
+        } else if let Some(after) = margin(text, at) {
+            at = after;
         } else {
             break;
         }
     }
     Some(end)
+}
+
+/// Returns the end of the mark at `at`, if it follows a line's number or begins a line of a diff.
+fn margin(text: &Reader, at: usize) -> Option<usize> {
+    match text.behind(at) {
+        [.., b'0'..=b'9'] | [.., b'0'..=b'9', b' '] => text.any_literal(at, &[":", "|", "-", "→"]),
+        [.., b'\n'] => text.literal(at, "-"),
+        _ => None,
+    }
 }
 
 /// Returns the end of a value of `class`, without the punctuation of a sentence around it.

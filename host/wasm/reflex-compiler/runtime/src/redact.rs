@@ -2,8 +2,10 @@
 
 use crate::call_context::CallContext;
 use crate::call_records::{CallChange, Redaction, Role};
+use crate::detect::Detector;
 use crate::fault::{Fault, Outcome};
-use crate::scan::{Finder, scan};
+use crate::nfa::Nfa;
+use crate::scan::{Finder, is_excepted, scan_except};
 
 /// Room for the changes to a short text, which keeps the instance within one page. A text with more
 /// is scanned again: a growing list would leave its old copies in the arena.
@@ -13,11 +15,16 @@ const SHORT_TEXT_BYTES_MAX: usize = 16 * 1024;
 /// A longer text gets room for one change per this many bytes, which is half of its memory limit.
 const BYTES_PER_CHANGE: usize = 8;
 
-/// One `redact` action.
+/// One `redact` or `truncate` action.
+#[derive(Clone, Copy)]
 pub struct Redact<'r, 'a> {
     /// The detectors and the pattern.
     pub finders: &'r [Finder<'r>],
-    /// The category and the replacement for each finder.
+    /// The patterns of the values that are left as they are.
+    pub except: &'r [&'r Nfa],
+    /// For `truncate`, which has no finders: the characters that are kept of each part.
+    pub chars_max: Option<u32>,
+    /// The category and the replacement for each finder, or for a cut.
     pub labels: &'r [(&'a str, &'a str)],
     /// The roles whose parts are scanned.
     pub roles: &'r [Role],
@@ -67,8 +74,10 @@ pub fn changes<'a>(
 impl<'a> Redact<'_, 'a> {
     /// Passes each change to `add`.
     fn find(&self, ctx: &CallContext<'a>, add: &mut dyn FnMut(CallChange<'a>)) -> Outcome<()> {
-        let parts = ctx.call.parts.iter();
-        for part in parts.filter(|part| self.roles.contains(&part.role)) {
+        let is_secret = |finder: &Finder| matches!(finder, Finder::Detector(Detector::Secret));
+        let secret = self.finders.iter().position(is_secret);
+        let texts = ctx.call.texts();
+        for (part, names) in texts.filter(|(part, _)| self.roles.contains(&part.role)) {
             let text = ctx.call.text_of(part)?;
             let from = part.scan_from.saturating_sub(part.start) as usize;
             let offset = |in_part: usize| part.start + in_part as u32;
@@ -82,12 +91,25 @@ impl<'a> Redact<'_, 'a> {
                 }));
                 Ok(())
             };
-            if let Some(hold) = scan(
+            let cut = self
+                .chars_max
+                .map(|max| text.char_indices().nth(max as usize));
+            if let Some((start, _)) = cut.flatten() {
+                found(start.max(from), text.len(), 0)?;
+            }
+            if let Some(finder) = secret
+                && let Some((start, end)) = ctx.call.named_secret(part, names)
+                && start >= from
+                && !is_excepted(ctx.arena, text, (start, end), self.except)?
+            {
+                found(start, end, finder)?;
+            }
+            if let Some(hold) = scan_except(
                 ctx.arena,
                 text,
                 from,
                 part.is_open,
-                self.finders,
+                (self.finders, self.except),
                 &mut found,
             )? {
                 add(CallChange::Hold(offset(hold)));

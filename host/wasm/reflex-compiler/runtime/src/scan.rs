@@ -6,7 +6,7 @@
 use crate::arena::Arena;
 use crate::detect::Detector;
 use crate::fault::{Fault, Outcome};
-use crate::nfa::Nfa;
+use crate::nfa::{Nfa, matches_nfa};
 
 /// Most finders in one scan. Their state is on the stack, because `found` uses the arena.
 pub const FINDERS_MAX: usize = 64;
@@ -30,26 +30,42 @@ pub(crate) struct Hit {
 }
 
 impl Finder<'_> {
-    /// Returns the first hit that is anchored at or after `from`.
+    /// Returns the first hit that is anchored at or after `from`, and is no exception.
     fn next(
         self,
         arena: &Arena,
         text: &str,
         mut from: usize,
         is_open: bool,
+        except: &[&Nfa],
     ) -> Outcome<Option<Hit>> {
-        let nfa = match self {
-            Self::Detector(detector) => return Ok(detector.find(text, from, is_open)),
-            Self::Pattern(nfa) => nfa,
-        };
         loop {
-            let hit = nfa.find(arena, text, from, is_open)?;
+            let hit = match self {
+                Self::Detector(detector) => detector.find(text, from, is_open),
+                Self::Pattern(nfa) => nfa.find(arena, text, from, is_open)?,
+            };
             match hit.and_then(|hit| hit.span) {
                 Some((start, end)) if start == end => from = end + 1,
+                Some(span) if is_excepted(arena, text, span, except)? => from = span.1,
                 _ => return Ok(hit),
             }
         }
     }
+}
+
+/// Whether one of `except` matches in this range of `text`.
+pub(crate) fn is_excepted(
+    arena: &Arena,
+    text: &str,
+    (start, end): (usize, usize),
+    except: &[&Nfa],
+) -> Outcome<bool> {
+    for nfa in except {
+        if matches_nfa(arena, text.get(start..end).ok_or(Fault::Cause)?, nfa)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Calls `found` with the start, the end and the finder's index of each match in `text[from..]`,
@@ -74,10 +90,23 @@ pub fn scan(
     finders: &[Finder],
     found: &mut dyn FnMut(usize, usize, usize) -> Outcome<()>,
 ) -> Outcome<Option<usize>> {
+    scan_except(arena, text, from, is_open, (finders, &[]), found)
+}
+
+/// Like [`scan`], without the matches that are exceptions. Each match is tested before it is merged,
+/// so that an exception for `@example.com` does not spare the password in a URL of that host.
+pub(crate) fn scan_except(
+    arena: &Arena,
+    text: &str,
+    from: usize,
+    is_open: bool,
+    (finders, except): (&[Finder], &[&Nfa]),
+    found: &mut dyn FnMut(usize, usize, usize) -> Outcome<()>,
+) -> Outcome<Option<usize>> {
     let mut hits = [None; FINDERS_MAX];
     let hits = hits.get_mut(..finders.len()).ok_or(Fault::Memory)?;
     for (hit, finder) in hits.iter_mut().zip(finders) {
-        *hit = finder.next(arena, text, from, is_open)?;
+        *hit = finder.next(arena, text, from, is_open, except)?;
     }
     while let Some((index, first)) = earliest(hits) {
         let Some((mut start, mut end)) = first.span else {
@@ -89,7 +118,7 @@ pub fn scan(
             };
             (start, end) = (start.min(span.0), end.max(span.1));
             if let (Some(hit), Some(finder)) = (hits.get_mut(other), finders.get(other)) {
-                *hit = finder.next(arena, text, span.1, is_open)?;
+                *hit = finder.next(arena, text, span.1, is_open, except)?;
             }
         }
         found(start, end, index)?;

@@ -59,10 +59,12 @@ impl StepWriter<'_, '_> {
     /// Generates a value of the runtime's `Redact`. Its slices are constants.
     pub(super) fn redact(&mut self, redact: &Redact) -> TokenStream {
         let detectors = redact.detectors.iter().copied().map(detector);
-        let pattern = redact.pattern.iter().map(|nfa| self.writer.nfa(nfa));
+        let pattern = redact.pattern.as_ref().map(|nfa| self.writer.nfa(nfa));
+        let pattern = pattern.iter();
+        let except = redact.except.iter().map(|nfa| self.writer.nfa(nfa));
+        let chars_max = (redact.chars_max).map_or_else(|| quote!(None), |max| quote!(Some(#max)));
         let labels = redact.categories().map(|category| {
-            let default = || format!("[REDACTED:{category}]");
-            let replacement = redact.with.clone().unwrap_or_else(default);
+            let replacement = redact.replacement(category);
             quote!((#category, #replacement))
         });
         let roles = redact
@@ -72,6 +74,8 @@ impl StepWriter<'_, '_> {
         quote! {
             Redact {
                 finders: const { &[#(Finder::Detector(#detectors),)* #(Finder::Pattern(&#pattern),)*] },
+                except: const { &[#(&#except),*] },
+                chars_max: #chars_max,
                 labels: &[#(#labels),*],
                 roles: &[#(Role::#roles),*],
             }

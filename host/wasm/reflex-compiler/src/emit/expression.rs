@@ -136,7 +136,8 @@ impl<'p> Writer<'p> {
             Kind::Detects(text, of) => {
                 let (of, text) = (detector(*of), self.code(text));
                 let value = text.value();
-                Code::tight(quote!(detects(#value, #of))).of(&[&text])
+                let context = self.program.calls.as_ref().map(|_| quote!(ctx.));
+                Code::tight(quote!(#context detects(#value, #of))).of(&[&text])
             }
             Kind::Over(over) => self.over(over),
             Kind::Join(parts) => {
@@ -273,7 +274,7 @@ impl<'p> Writer<'p> {
 }
 
 /// Whether a reference to this literal is promoted to `'static`.
-fn constant(expr: &Expr) -> bool {
+pub(super) fn constant(expr: &Expr) -> bool {
     match &expr.kind {
         // These literals are generated as function calls, which are not promoted.
         Kind::Literal(Literal::Timestamp(..) | Literal::Duration(..) | Literal::Bytes(_)) => false,

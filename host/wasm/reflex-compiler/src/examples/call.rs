@@ -1,5 +1,7 @@
 //! Builds the input of a rule with `calls` from an example's `given`, as the host would.
 
+use std::collections::BTreeMap;
+
 use kgents_engine::reflexes::call::{self, Call, Kind, Role};
 use kgents_engine::reflexes::{CallGroup, CallKind, CallTrigger, Cause, Input, Stimulus, Trigger};
 use serde_json::Value as Json;
@@ -187,23 +189,34 @@ fn call_of(
     ] {
         add_text(&mut call, role, &text.unwrap_or_default());
     }
-    for value in given.arguments.values() {
-        add_strings(&mut call, value);
+    let mut names = BTreeMap::new();
+    for (name, value) in &given.arguments {
+        add_strings(&mut call, (name, value), &mut names);
     }
     add_text(
         &mut call,
         Role::Definition,
         &texts.definition.unwrap_or_default(),
     );
+    call.add_names(|part| names.get(&part).copied());
     Some(call)
 }
 
-/// Appends every string in a tool's argument.
-fn add_strings(call: &mut Call, value: &Json) {
+/// Appends every string in a tool's argument, and notes its key by the index of its part.
+fn add_strings<'a>(
+    call: &mut Call,
+    (name, value): (&'a str, &'a Json),
+    names: &mut BTreeMap<usize, &'a str>,
+) {
     match value {
-        Json::String(text) => add_text(call, Role::Tool, text),
-        Json::Array(items) => items.iter().for_each(|item| add_strings(call, item)),
-        Json::Object(fields) => fields.values().for_each(|item| add_strings(call, item)),
+        Json::String(text) if !text.is_empty() => {
+            names.insert(call.parts.len(), name);
+            add_text(call, Role::Tool, text);
+        }
+        Json::Array(items) => (items.iter()).for_each(|it| add_strings(call, (name, it), names)),
+        Json::Object(fields) => {
+            (fields.iter()).for_each(|(key, it)| add_strings(call, (key, it), names));
+        }
         _ => {}
     }
 }
@@ -234,6 +247,10 @@ pub(super) fn with_declared_inputs(call: &Call, calls: &CallTrigger) -> Call {
         call.text.clear();
         call.parts.clear();
     }
+    if !calls.reads(Input::Names) {
+        call.parts.retain(|part| part.scan_from < part.end);
+        call.text = without_names(&call).to_owned();
+    }
     if !calls.reads(Input::Tool) {
         call.tool.clear();
         call.arguments.clear();
@@ -242,4 +259,10 @@ pub(super) fn with_declared_inputs(call: &Call, calls: &CallTrigger) -> Call {
         call.budget_left = 1.0;
     }
     call
+}
+
+/// Returns a call's text without the names that follow it.
+pub(super) fn without_names(call: &Call) -> &str {
+    let end = call.parts.last().map_or(0, |part| part.end as usize);
+    call.text.get(..end).unwrap_or_default()
 }

@@ -21,7 +21,7 @@ impl Example {
 
     /// Like [`Self::unmet`], for a reaction that may have changes.
     pub fn unmet_by(&self, reaction: &call::Reaction) -> Option<String> {
-        let text = self.call.as_ref().map_or("", |call| &call.text);
+        let text = self.call.as_ref().map_or("", super::call::without_names);
         let mut actual = ActionView::all(reaction, text);
         // For example a `redact` that finds nothing.
         let is_idle = self.call.is_some() && actual.is_empty() && reaction.memory.is_none();

@@ -178,8 +178,8 @@ pub enum Action {
     Change(Change),
 }
 
-/// A `redact` action.
-#[derive(Clone, Debug, PartialEq)]
+/// A `redact` or `truncate` action.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Redact {
     /// The built-in detectors, each once.
     pub detectors: Vec<Detector>,
@@ -189,13 +189,44 @@ pub struct Redact {
     pub roles: Vec<Role>,
     /// The replacement; `[REDACTED:CATEGORY]` if `None`.
     pub with: Option<String>,
+    /// The patterns of the values that are left as they are.
+    pub except: Vec<Nfa>,
+    /// Whether the host masks the values, and restores them in the answer.
+    pub restores: bool,
+    /// The tools that get values back; all if `None`.
+    pub restore_in: Option<Vec<String>>,
+    /// The tools that may be called with a placeholder.
+    pub allow_in: Vec<String>,
+    /// For `truncate`: the characters that are kept of each text.
+    pub chars_max: Option<u32>,
 }
 
 impl Redact {
-    /// Returns the category of each detector, and then the pattern's.
+    /// Returns the category of each detector, and then the pattern's, or else that of a cut.
     pub fn categories(&self) -> impl Iterator<Item = &'static str> {
         let detectors = self.detectors.iter().map(|detector| detector.name());
-        detectors.chain(self.pattern.as_ref().map(|_| "pattern"))
+        let pattern = self.pattern.as_ref().map(|_| "pattern");
+        (detectors.chain(pattern)).chain(self.chars_max.map(|_| "length"))
+    }
+
+    /// Returns the replacement that the component gives for a category.
+    pub fn replacement(&self, category: &str) -> String {
+        match &self.with {
+            Some(with) => with.clone(),
+            None if self.restores => format!("MASKED_{}", category.to_uppercase()),
+            None => format!("[REDACTED:{category}]"),
+        }
+    }
+
+    /// Returns the manifest's entry for each category.
+    pub fn placeholders(&self) -> impl Iterator<Item = kgents_engine::reflexes::Placeholder> {
+        self.categories()
+            .map(|category| kgents_engine::reflexes::Placeholder {
+                category: category.to_owned(),
+                text: (!self.restores).then(|| self.replacement(category)),
+                restore_in: self.restore_in.clone(),
+                allow_in: self.allow_in.clone(),
+            })
     }
 }
 

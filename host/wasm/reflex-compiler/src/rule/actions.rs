@@ -81,6 +81,9 @@ impl Reader<'_> {
             if let Some(action) = self.action(name, of, scope)
                 && self.passed_schema(&part)
             {
+                if let Some(message) = super::redact::conflict(&steps, &action) {
+                    self.report(Mistake::at(of.node, &*of.path, message));
+                }
                 steps.push(Step {
                     place,
                     action,
@@ -135,6 +138,7 @@ impl Values<'_, '_> {
             }
             "route" => self.route()?,
             "redact" => Action::Redact(self.redact()?),
+            "truncate" => Action::Redact(self.truncate()?),
             "set" => Action::Change(self.set()?),
             "allow" => Action::Allow,
             "deny" => Action::Deny {

@@ -6,16 +6,10 @@ use kgents_engine::reflexes::{CallKind, Trigger};
 use super::actions::Values;
 use super::part::Part;
 use crate::cel::scope::Scope;
-use crate::cel::search::control_character;
 use crate::cel::types::of_literal;
 use crate::cel::value::{ExpectedType, is_code};
 use crate::diagnostic::Mistake;
-use crate::pattern::nfa::{self, Nfa};
-use crate::program::{Action, Change, Expr, Kind, Literal, Redact, Type};
-use crate::spec::{self, Detector, Role};
-
-/// The roles that `redact` scans by default. A changed tool definition could break its schema.
-const DEFAULT_ROLES: [Role; 4] = [Role::System, Role::User, Role::Assistant, Role::Tool];
+use crate::program::{Action, Change, Expr, Kind, Literal, Type};
 
 /// Whether this is a `route` to a model or a canary, which leaves the request undecided.
 pub(super) fn is_change(name: &str, of: &Part<'_>, scope: Scope<'_>) -> bool {
@@ -36,7 +30,7 @@ fn text(text: &str) -> Expr {
 
 impl Values<'_, '_> {
     /// Reports an error at the field `name`, or at the action if it has no such field.
-    fn refuse<T>(&mut self, name: &str, message: impl Into<String>) -> Option<T> {
+    pub(super) fn refuse<T>(&mut self, name: &str, message: impl Into<String>) -> Option<T> {
         let part = self.of.get(name).unwrap_or_else(|| self.of.clone());
         // A misspelled field has been reported by the schema.
         if self.reader.passed_schema(&part) {
@@ -154,59 +148,6 @@ impl Values<'_, '_> {
             is_json,
             is_default,
         })
-    }
-
-    pub(super) fn redact(&mut self) -> Option<Redact> {
-        if self.scope.calls.is_none() {
-            return self.refuse(
-                "",
-                "`redact` needs a `request` or `response` trigger with `calls`",
-            );
-        }
-        let redact: spec::Redact = self.reader.typed(self.of)?;
-        if redact.detect.is_none() && redact.pattern.is_none() {
-            return self.refuse("", "`redact` needs `detect`, `pattern` or both");
-        }
-        if redact.with.as_deref().is_some_and(is_code) {
-            return self.refuse(
-                "with",
-                "the replacement is plain text and cannot have `${…}`",
-            );
-        }
-        let named = redact.detect.unwrap_or_default();
-        let detectors = Detector::ALL.into_iter().filter(|one| named.contains(one));
-        Some(Redact {
-            detectors: detectors.collect(),
-            pattern: redact.pattern.and_then(|pattern| self.pattern(&pattern)),
-            roles: redact.roles.unwrap_or_else(|| DEFAULT_ROLES.to_vec()),
-            with: redact.with.map(|with| with.replace("$${", "${")),
-        })
-    }
-
-    fn pattern(&mut self, pattern: &str) -> Option<Nfa> {
-        if let Some(message) = control_character(pattern) {
-            return self.refuse(
-                "pattern",
-                format!("{message}; write the pattern in single quotes"),
-            );
-        }
-        let is_foreign = |letter: char| letter.is_alphabetic() && !letter.is_ascii();
-        let pieces: Vec<&str> = pattern.split(r"\b").collect();
-        let mut boundaries = pieces.iter().zip(pieces.iter().skip(1));
-        if boundaries
-            .any(|(before, after)| before.ends_with(is_foreign) || after.starts_with(is_foreign))
-        {
-            let message =
-                r"`\b` knows only ASCII letters, so this word would not match; remove the `\b`";
-            return self.refuse("pattern", message);
-        }
-        match nfa::compile(pattern) {
-            Ok(nfa) if nfa.matches_empty() => {
-                self.refuse("pattern", "the pattern must not match the empty text")
-            }
-            Ok(nfa) => Some(nfa),
-            Err(message) => self.refuse("pattern", message),
-        }
     }
 
     /// Reads a limit's `agent`, `tool` and `model` into the text form of the engine's `LimitTarget`.

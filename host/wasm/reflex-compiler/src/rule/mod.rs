@@ -1,11 +1,14 @@
 //! Reads a rule from a YAML document, continuing after errors so that one does not hide the
 //! next.
 //!
-//! In reading order: [`unsupported`], [`trigger`], [`actions`], `changes`, [`warnings`].
+//! In reading order: [`unsupported`], [`trigger`], [`actions`], `changes`, [`warnings`],
+//! `pitfalls`.
 
 pub mod actions;
 mod changes;
 pub mod part;
+mod pitfalls;
+mod redact;
 pub mod trigger;
 pub mod unsupported;
 mod value;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kgents_config_yaml::{Key, distance};
 use kgents_engine::reflexes::{
-    CallGroup, CallKind, CallTrigger, Cell, GroupBy, Phase, Schedule, Trigger,
+    CallGroup, CallKind, CallTrigger, Cell, GroupBy, Input, Phase, Schedule, Skipped, Trigger,
 };
 
 use super::Reader;
@@ -68,14 +68,7 @@ fn call_trigger(
 ) -> CallTrigger {
     kinds.sort_unstable();
     kinds.dedup();
-    CallTrigger {
-        phase,
-        kinds,
-        group_by,
-        reads: Vec::new(),
-        categories: Vec::new(),
-        canaries: Vec::new(),
-    }
+    CallTrigger::new(phase, kinds, group_by)
 }
 
 impl Reader<'_> {
@@ -98,7 +91,27 @@ impl Reader<'_> {
             ),
             _ => (Phase::Request, None, None),
         };
-        let calls = kinds.map(|kinds| call_trigger(phase, kinds, group_by));
+        let mut calls = kinds.map(|kinds| call_trigger(phase, kinds, group_by));
+        let skips = match (&trigger.request, &trigger.response) {
+            (Some(it), _) if it.turn == spec::Turn::Newest => Some(("turn", Skipped::EarlierTurns)),
+            (_, Some(it)) if it.skip_tool_calls => Some(("skip_tool_calls", Skipped::ToolCalls)),
+            _ => None,
+        };
+        if let Some((name, skipped)) = skips {
+            let Some(calls) = (calls.as_mut()).filter(|it| it.kinds.contains(&CallKind::Models))
+            else {
+                let at = of.get(name).unwrap_or(of);
+                let message = format!("`{name}` is about model calls; add `models` to `calls`");
+                self.report(Mistake::at(at.node, at.path, message));
+                return None;
+            };
+            calls.skips = Some(skipped);
+        }
+        let calls = calls.map(|mut calls| {
+            let skips = (trigger.response.as_ref()).is_some_and(|it| it.skip_caller_errors);
+            calls.reads.extend(skips.then_some(Input::ErrorCause));
+            calls
+        });
         let conflict = match &calls {
             None => of.get("group_by").filter(|_| group_by.is_some()).zip(Some(
                 "`group_by` needs `calls`, for example `calls: [messages, tools]`",

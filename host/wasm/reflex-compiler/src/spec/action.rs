@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Condition, Redact, Set};
+use super::{Condition, Redact, Set, Truncate};
 
 /// An action. Set exactly one field, apart from `when`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -32,6 +32,9 @@ pub struct Action {
     /// Replaces secrets, personal data or the matches of a pattern. Needs `calls`.
     #[serde(default)]
     pub redact: Option<Redact>,
+    /// Cuts the long texts of a tool's result. Needs a `response` trigger with `calls: [tools]`.
+    #[serde(default)]
+    pub truncate: Option<Truncate>,
     /// Sets a tool's argument, or caps a model's output. Needs `calls`.
     #[serde(default)]
     pub set: Option<Set>,

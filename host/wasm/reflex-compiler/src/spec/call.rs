@@ -18,6 +18,13 @@ pub struct Response {
     /// Keeps one memory for each caller or target, which is available as `group`.
     #[serde(default)]
     pub group_by: Option<CallGroup>,
+    /// Whether the rule leaves out the tool calls that a model writes for its client.
+    #[serde(default)]
+    pub skip_tool_calls: bool,
+    /// Takes no action and keeps its memory after an error that is not the agent's fault, such as
+    /// invalid parameters or a tool's error result. `redact` and `deny` still apply.
+    #[serde(default)]
+    pub skip_caller_errors: bool,
     /// Only responses of this agent or MCP server.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name", "examples" = ["translation"]))]
@@ -48,6 +55,42 @@ pub struct Redact {
     #[serde(default)]
     #[schemars(length(max = 64))]
     pub with: Option<String>,
+    /// Regular expressions. A value in which one of them matches is left as it is.
+    #[serde(default)]
+    #[schemars(length(max = 16))]
+    pub except: Vec<String>,
+    /// Gives each value a placeholder of its own, and puts the value back in the model's answer.
+    #[serde(default)]
+    pub restore: bool,
+    /// With `restore`: the only tools that get values back. `*` matches any text in a name.
+    #[serde(default)]
+    pub restore_in: Option<Vec<String>>,
+    /// The tools that may be called with a placeholder. `*` matches any text in a name.
+    #[serde(default)]
+    pub allow_in: Vec<String>,
+}
+
+/// The length at which the texts of a tool's result are cut.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Truncate {
+    /// The characters that are kept of each text.
+    #[schemars(range(min = 100, max = 16_000_000))]
+    pub max_chars: u32,
+    /// The tools that may be called with the mark of a cut. `*` matches any text in a name.
+    #[serde(default)]
+    pub allow_in: Vec<String>,
+}
+
+/// The turns of a conversation with a model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Turn {
+    /// The whole request.
+    #[default]
+    All,
+    /// The user's messages and the tools' results after the model's last message.
+    Newest,
 }
 
 /// A built-in detector.

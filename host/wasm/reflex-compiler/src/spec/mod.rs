@@ -199,6 +199,9 @@ pub struct Request {
     /// Keeps one memory for each caller or target, which is available as `group`. Needs `calls`.
     #[serde(default)]
     pub group_by: Option<CallGroup>,
+    /// The turns of a model call that the rule sees. Default: `all`.
+    #[serde(default)]
+    pub turn: Turn,
     /// Only requests to this agent, whether the caller names it or the mesh routes to it.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name", "examples" = ["translation"]))]

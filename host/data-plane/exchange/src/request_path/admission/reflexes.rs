@@ -145,6 +145,8 @@ impl Exchange {
             task_tool: None,
             is_skill_routed: false,
             budget: &*self.budget,
+            audit: &*self.audit,
+            masks: interaction.masks.as_ref(),
         }
     }
 
@@ -214,6 +216,7 @@ impl Interaction {
     fn note_verdict(&mut self, verdict: &mut Verdict) {
         // An approved call was changed before it was held, and runs as the approver saw it.
         verdict.changed.take_if(|_| self.is_resumed);
+        self.masks = verdict.masks.take();
         self.context
             .processing
             .reflexes

@@ -37,6 +37,8 @@ pub struct Interaction {
     pub(crate) is_resumed: bool,
     /// Set once the request has been forwarded to an MCP server.
     pub(crate) mcp_response: Option<McpResponse>,
+    /// The values that reflexes have masked in its request.
+    pub(crate) masks: Option<Arc<kgents_ports::Masks>>,
     /// The reflexes that see its response, from its admission until its response ends.
     pub(crate) response_rules: Option<Box<dyn ResponseRules>>,
     /// Keeps the token that the agent got valid.
@@ -82,6 +84,7 @@ impl Interaction {
             replica: None,
             is_resumed: false,
             mcp_response: None,
+            masks: None,
             response_rules: None,
             open_call: None,
             under_cap: None,

@@ -58,6 +58,10 @@ fn private_keys_are_found_whole_or_cut_off() {
             &format!("«{begin}{gap}{line}{gap}{line}»{gap}and so on"),
         );
     }
+    for gap in ["\n12: ", "\n    12→", "\n    12\t", "\n12 | ", "\n-", "\n+"] {
+        let text = format!("a «{begin}{gap}{line}{gap}Ab=={gap}{end}» b");
+        check(Secret, &text);
+    }
     check(Secret, &format!("«{begin}\n{line}\nAb»"));
     check(
         Secret,
