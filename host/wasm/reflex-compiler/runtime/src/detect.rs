@@ -23,6 +23,9 @@ const ESCAPES: [&str; 4] = ["\x1b[", "\\u001b[", "\\x1b[", "\\033["];
 /// The parameters of a colour code.
 const COLOUR: Class = Class::DIGIT.and(b";");
 const BASE64: Class = Class::ALPHANUMERIC.and(b"+/");
+pub(crate) const BLANK: Class = Class::NONE.and(b" \t");
+/// Room for a long path in a margin, or for deep indentation.
+pub(crate) const MARGIN_BYTES_MAX: usize = 200;
 
 /// A kind of sensitive value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,6 +179,86 @@ impl Reader<'_> {
             at = end + usize::from(matches!(self.byte(end), b'm' | b'K'));
         }
         at
+    }
+
+    /// Returns each offset at which the margin of the line at `line` may end, from `line` itself.
+    /// A margin is what a tool prints before a line: `12:`, `12→`, `a.yaml-12-`, `web-1 |` or `+`.
+    /// Content can look the same, so the caller picks the offset that its form follows.
+    pub fn margins(&self, line: usize, label_bytes_max: usize) -> impl Iterator<Item = usize> {
+        const SPACE: Class = Class::NONE.and(b" ");
+        const PATH: Class = Class::ALPHANUMERIC.and(b"_-./:+@~[]");
+        let label = self.run(line, 8, SPACE);
+        let class = if label > line { Class::DIGIT } else { PATH };
+        let (mut has_dot, mut colons) = (false, 0);
+        // The label ends at its first other byte, or at the second colon of `path:12:`.
+        let bytes = (label..=label + label_bytes_max).map_while(move |at| {
+            let byte = (colons < 2).then(|| self.byte(at))?;
+            colons += if class.has(byte) {
+                u8::from(byte == b':')
+            } else {
+                2
+            };
+            Some((at, byte))
+        });
+        let marks = bytes.filter_map(move |(at, byte)| {
+            let is_number = || at > label && self.byte(at - 1).is_ascii_digit();
+            // `key: value` and `- item` are YAML.
+            let is_yaml = || self.byte(at + 1) == b' ' && self.byte(at + 2) != b' ';
+            let is_mark = match byte {
+                b':' | b'-' if is_number() => true,
+                b':' => has_dot || !is_yaml(),
+                b'-' => (at == line || has_dot) && !is_yaml(),
+                b'+' => at == line,
+                b'\t' | b'\\' if is_number() => return self.any_literal(at, &["\t", "\\t"]),
+                b' ' | b'|' | 0x80.. if at > label => {
+                    let marks = ["|", "→", "+", "-"];
+                    let marks = marks.get(..if is_number() { 4 } else { 1 })?;
+                    return self.any_literal(self.run(at, 40, SPACE), marks);
+                }
+                _ => false,
+            };
+            has_dot = (has_dot || byte == b'.') && !(is_mark && (byte == b':' || is_number()));
+            is_mark.then_some(at + 1)
+        });
+        core::iter::once(line).chain(marks)
+    }
+
+    /// Returns the first offset after a margin and indentation at `line` that `is_content` accepts.
+    pub fn skip_margin(&self, line: usize, is_content: impl Fn(usize) -> bool) -> Option<usize> {
+        let margins = self.margins(line, MARGIN_BYTES_MAX);
+        let mut starts = margins.map(|end| self.run(end, MARGIN_BYTES_MAX, BLANK));
+        starts.find(|start| is_content(*start))
+    }
+
+    /// Returns each way in which the word at `word..at` is the first of its line: the length of the
+    /// margin, unless its start is out of sight, and the width of the indentation.
+    pub fn indents(&self, (word, at): Range) -> impl Iterator<Item = (Option<usize>, usize)> {
+        let behind = self.behind(at);
+        // `contains` is much faster than a search by byte.
+        let line = match behind.contains(&b'\n') {
+            true => at - behind.iter().rev().take_while(|it| **it != b'\n').count(),
+            false => at - behind.len(),
+        };
+        let is_whole = at - line < BEHIND_BYTES_MAX;
+        let indent = line + trim_end(self.slice((line, word)), const { BLANK.and(b"-") }).len();
+        let margins = self.margins(line, at - line).skip(usize::from(!is_whole));
+        let margins = margins.filter(move |end| (indent..=at).contains(end));
+        margins.map(move |end| (is_whole.then_some(end - line), word.saturating_sub(end)))
+    }
+
+    /// Whether only a margin, indentation and list dashes precede the word at `word..at`.
+    pub fn starts_line(&self, (word, at): Range) -> bool {
+        // Rules out most words without a search for the line's start. 0x92 ends `→`.
+        let before = self.slice((at - self.behind(at).len(), word));
+        let last = trim_end(before, const { Class::NONE.and(b" ") }).last();
+        let is_likely = last.is_none_or(|last| b"\n\t:|+-\x92".contains(last));
+        (is_likely || self.slice((word, at)).contains(&b'-'))
+            && self.indents((word, at)).next().is_some()
+    }
+
+    /// Returns the start of the next line, if only blanks follow `at`.
+    pub fn next_line(&self, at: usize) -> Option<usize> {
+        self.literal(self.run(at, 40, const { BLANK.and(b"\r") }), "\n")
     }
 
     /// Whether `at` is within encoded media: a long run of Base64, on one line or on many.

@@ -9,13 +9,15 @@ pub(crate) enum Kind {
     Password,
     /// A password that has more than letters. The name has other meanings too.
     Pass,
+    /// As [`Pass`], or several words. The name is in capitals.
+    Phrase,
     /// A random value of at least this many bytes.
     Token(usize),
     /// An AWS secret access key, known by its length.
     Aws,
 }
 
-use Kind::{Aws, Pass, Password, Token};
+use Kind::{Aws, Pass, Password, Phrase, Token};
 
 /// The endings of secret names, in lower case and without separators. The first match counts.
 ///
@@ -92,7 +94,8 @@ pub(crate) fn kind(text: &[u8]) -> Option<Kind> {
         b"ey" if found.is_none() => {
             !before.last().is_some_and(|last| NAME.has(*last)) || follows(LOOKUPS)
         }
-        b"et" if is_constant(name) => return Some(Pass),
+        b"et" if is_constant(name) => return Some(Phrase),
+        _ if kind == Pass && is_constant(name) => return Some(Phrase),
         _ => before.ends_with(b"[REDACTED:"),
     };
     (!is_harmless).then_some(kind)

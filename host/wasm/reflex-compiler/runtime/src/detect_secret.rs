@@ -1,7 +1,8 @@
 //! Detects credentials: tokens by their vendors' prefixes, JWTs, private keys, and the
 //! credentials in URLs and headers. A token with a known prefix needs no entropy or checksum.
 
-use crate::detect::{Class, Range, Reader};
+use crate::detect::{BEHIND_BYTES_MAX, Class, MARGIN_BYTES_MAX, Range, Reader};
+use crate::detect_name::trim_end;
 use crate::detect_setting::{after_keyword, assignment, flag};
 use crate::detect_value::{SAMPLE_BYTES_MAX, has_placeholder, is_random, is_template, is_words};
 use crate::detect_vendors::Body::{self, AwsId, Base64, Dotted, Hex, Plain, Random, Url};
@@ -183,7 +184,10 @@ fn dotted(text: &Reader, mut at: usize) -> usize {
 /// Returns the end of a JSON Web Token (RFC 7519), signed or encrypted.
 fn jwt(text: &Reader, start: usize) -> Option<usize> {
     // `eyJ-eyJ-…` would otherwise be read again from each `eyJ`.
-    if matches!(text.behind(start), [.., b'-' | b'_']) {
+    let behind = text.behind(start);
+    let is_run_short = || behind.len() - trim_end(behind, BASE64_URL).len() < BEHIND_BYTES_MAX;
+    let follows_margin = || is_run_short() && text.starts_line((start, start));
+    if matches!(behind, [.., b'-' | b'_']) && !follows_margin() {
         return None;
     }
     let header = text.run(start, usize::MAX, BASE64_URL);
@@ -199,6 +203,7 @@ fn private_key(text: &Reader, label: usize) -> Option<usize> {
     const LABEL: Class = Class::UPPER_OR_DIGIT.and(b" ");
     /// Line separators of a key in source code, a quotation or a comment.
     const GAP: Class = Class::NONE.and(b" \t\r\n\"',>#");
+    const QUOTED: Class = Class::NONE.and(b" \"'>#");
     const HEADER: Class = ALPHANUMERIC.and(b" ,-.:/()@");
     /// Shorter words belong to the key only if a longer one, or the `END` line, follows soon.
     const LINE_BYTES_MIN: usize = 16;
@@ -207,44 +212,51 @@ fn private_key(text: &Reader, label: usize) -> Option<usize> {
     (label..label_end).find_map(|at| text.literal(at, "PRIVATE KEY"))?;
     let mut end = text.literal(label_end, "-----")?;
     let (mut at, mut is_after_line) = (end, false);
-    while at - end <= SHORT_BYTES_MAX {
+    let headers = ["Proc-Type:", "DEK-Info:", "Version:", "Comment:"];
+    let is_content = |at| {
+        let word = text.run(at, MARGIN_BYTES_MAX, BASE64);
+        let is_last = word - at == MARGIN_BYTES_MAX
+            || matches!(text.byte(word), 0 | b'\r' | b'\n' | b'"' | b'\'');
+        is_last
+            || text
+                .any_literal(word, &["\\n", "\\r", "\\\\", "\\\""])
+                .is_some()
+            || text.literal(at, "-----END ").is_some()
+            || text.any_literal(at, &headers).is_some()
+    };
+    let mut margin_bytes = 0;
+    while at - end <= SHORT_BYTES_MAX + margin_bytes {
+        let follows_break = matches!(text.behind(at), [.., b'\n'] | [.., b'\\', b'n']);
+        if follows_break {
+            // A line in a comment or a string does not start with its Base64.
+            let start = text.skip_margin(at, |at| is_content(text.run(at, 4, QUOTED)));
+            let start = start.or_else(|| text.literal(at, "- ")).unwrap_or(at);
+            (margin_bytes, at) = (margin_bytes + start - at, start);
+        }
         if let Some(label) = text.literal(at, "-----END ") {
             let label_end = text.run(label, 40, LABEL);
             return Some(text.run(label_end, 5, const { Class::NONE.and(b"-") }));
         }
         let word = text.run(at, usize::MAX, BASE64);
-        let headers = ["Proc-Type:", "DEK-Info:", "Version:", "Comment:"];
         if let Some(value) = text.any_literal(at, &headers) {
             at = text.run(value, 80, HEADER);
             end = at;
         } else if word > at {
             let is_line = word - at >= LINE_BYTES_MIN;
             // The line at which a key was cut off can be short.
-            let follows_break = matches!(text.behind(at), [.., b'\n'] | [.., b'\\', b'n']);
             if is_line || (is_after_line && follows_break && text.byte(word) != b' ') {
-                end = word;
+                (end, margin_bytes) = (word, 0);
             }
             (at, is_after_line) = (word, is_line);
         } else if text.byte(at) == b'\\' {
             at += 1 + usize::from(matches!(text.byte(at + 1), b'n' | b'r' | b't'));
         } else if GAP.has(text.byte(at)) || text.byte(at) == b'.' {
             at += 1;
-        } else if let Some(after) = margin(text, at) {
-            at = after;
         } else {
             break;
         }
     }
     Some(end)
-}
-
-/// Returns the end of the mark at `at`, if it follows a line's number or begins a line of a diff.
-fn margin(text: &Reader, at: usize) -> Option<usize> {
-    match text.behind(at) {
-        [.., b'0'..=b'9'] | [.., b'0'..=b'9', b' '] => text.any_literal(at, &[":", "|", "-", "→"]),
-        [.., b'\n'] => text.literal(at, "-"),
-        _ => None,
-    }
 }
 
 /// Returns the end of a value of `class`, without the punctuation of a sentence around it.

@@ -1,19 +1,13 @@
 //! Detects values that a name marks as secret: in assignments, name/value pairs, XML elements,
 //! connection strings and command lines.
 
-use crate::detect::{BEHIND_BYTES_MAX, Class, Range, Reader, strip_colour};
+use crate::detect::{BLANK, Class, MARGIN_BYTES_MAX, Range, Reader, strip_colour};
 use crate::detect_name::{Kind, is_constant, kind, may_be_secret, strip_any, trim_end};
-use crate::detect_value::{SAMPLE_BYTES_MAX, contains, is_code, is_random, is_secret};
+use crate::detect_value::{SAMPLE_BYTES_MAX, SCHEMES, contains, is_code, is_random, is_secret};
 
-const BLANK: Class = Class::NONE.and(b" \t");
 const QUOTE: Class = Class::NONE.and(b"\"'`");
 const WORDS: Class = Class::ALPHANUMERIC.and(b"_-.");
 const NAME: Class = WORDS.and(b"/");
-/// The schemes that precede the credentials in an `Authorization` header.
-const SCHEMES: [&str; 10] = [
-    "Bearer ", "bearer ", "Basic ", "basic ", "Token ", "token ", "ApiKey ", "Bot ", "Key ",
-    "SSWS ",
-];
 
 /// What ends a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,20 +86,17 @@ pub(crate) fn assignment(text: &Reader, at: usize) -> Option<Range> {
     let before = trim_end(name, WORDS);
     let is_literal = is_constant(name) && !behind.ends_with(b" ");
     let indent = before.strip_suffix(b"export ").unwrap_or(before);
-    let starts_line = match trim_end(indent, const { BLANK.and(b"-") }) {
-        [] => behind.len() < BEHIND_BYTES_MAX,
-        rest => rest.ends_with(b"\n"),
-    };
+    let word = at - behind.len() + indent.len();
     let bare = match (before, operator) {
         ([.., b'?' | b'&'] | [.., b'&', b'a', b'm', b'p', b';'], b'=') => {
             End::Word(b'&').literal(true)
         }
         // In a connection string, `Pwd` has one meaning.
-        ([.., b';'], b'=') if kind == Kind::Pass => {
+        ([.., b';'], b'=') if matches!(kind, Kind::Pass | Kind::Phrase) => {
             return assigned(text, at, Kind::Password, End::Word(b';').literal(true));
         }
         ([.., b';'], b'=') => End::Word(b';').literal(true),
-        _ if !starts_line => End::Word(0).literal(is_literal),
+        _ if !text.starts_line((word, at)) => End::Word(0).literal(is_literal),
         // In `PASSWORD=x command`, a space ends the value.
         _ if kind == Kind::Password && text.byte(at + 1) == b' ' => End::Line.literal(is_literal),
         _ => End::Setting.literal(is_literal),
@@ -124,25 +115,77 @@ fn assigned(text: &Reader, at: usize, kind: Kind, bare: Syntax) -> Option<Range>
         }
         (b':', b':') => None,
         (_, b'=' | b'>') => value(text, at + 2, kind, WORD),
+        (b':', b' ' | b'\r' | b'\n') => {
+            yaml(text, at, kind, bare).or_else(|| value(text, at + 1, kind, bare))
+        }
         _ => value(text, at + 1, kind, bare),
     }
 }
 
+/// Returns the secret of the YAML key that ends at `at`: after an anchor or a tag, or on the next
+/// line.
+fn yaml(text: &Reader, at: usize, kind: Kind, bare: Syntax) -> Option<Range> {
+    let first = text.run(at + 1, 24, BLANK);
+    let skip_property = |at| {
+        let end = text.run(text.any_literal(at, &["&", "!!"])?, 32, WORDS);
+        (text.byte(end) <= b' ' && !matches!(text.slice((at, end)), b"&mut" | b"&dyn"))
+            .then(|| text.run(end, 24, BLANK))
+    };
+    let start = skip_property(first).map_or(first, |at| skip_property(at).unwrap_or(at));
+    let block = text.any_literal(start, &["|", ">"]);
+    let block = block.map(|at| text.run(at, 2, const { Class::DIGIT.and(b"+-") }));
+    let Some(line) = text.next_line(block.unwrap_or(start)) else {
+        return (start > first).then(|| value(text, start, kind, bare.end.literal(true)))?;
+    };
+    let key = at - text.behind(at).len() + trim_end(text.behind(at), WORDS).len();
+    let starts = text.margins(line, MARGIN_BYTES_MAX).filter_map(|end| {
+        let start = Some(text.run(end, MARGIN_BYTES_MAX, BLANK)).filter(|start| *start > end)?;
+        // Both lines have the same margin, but for a digit or the mark of a diff.
+        let is_alike = |margin: usize| margin.abs_diff(end - line) <= 1;
+        let mut indents = text.indents((key, at));
+        let is_deeper =
+            indents.any(|(margin, width)| margin.is_none_or(is_alike) && start - end > width);
+        is_deeper.then_some(start)
+    });
+    let start = starts
+        .last()
+        .filter(|start| text.literal(*start, "-----").is_none())?;
+    if block.is_some() {
+        return judge(text, start, kind, End::Line.literal(true));
+    }
+    // A nested mapping, a list, a sentence or code has more on its line.
+    let found = value(text, start, kind, End::Setting.literal(bare.is_literal))?;
+    let after = text.run(found.1 + usize::from(found.0 > start), 24, BLANK);
+    let is_alone = matches!(text.byte(after), 0 | b'\r' | b'\n' | b'#');
+    (is_alone && text.byte(start) != b'#' && text.byte(after - 1) != b':').then_some(found)
+}
+
 /// Returns the value of a pair such as `name: DB_PASSWORD, value: …`, from its first operator.
 fn pair(text: &Reader, at: usize) -> Option<Range> {
-    const GAP: Class = QUOTE.and(b" \t\r\n\\,:=</>");
+    const GAP: Class = QUOTE.and(b" \t\r\\,:=</>");
     /// Room for the indentation of nested JSON.
     const GAP_BYTES_MAX: usize = 96;
-    let start = text.run(at + 1, 6, const { QUOTE.and(b" \\") });
+    const CLOSING: Class = QUOTE.and(b" \\");
+    let start = text.run(at + 1, 6, CLOSING);
     let mut end = text.run(start, SAMPLE_BYTES_MAX, NAME);
     let kind = kind(text.slice((start, end)))?;
-    // Passes over escaped line breaks, a closing tag and a `type` field.
-    for _ in 0..8 {
+    let is_field = |at| {
+        let start = text.run(at, 4, GAP);
+        let end = text.run(start, 16, Class::LETTER);
+        strip_any(text.slice((start, end)), &["value", "type", "string"]).is_some()
+            && matches!(text.byte(text.run(end, 4, CLOSING)), b':' | b'=' | b'>')
+    };
+    // Passes over line breaks, a closing tag and a `type` field.
+    for _ in 0..10 {
         let start = text.run(end, GAP_BYTES_MAX, GAP);
         let is_escape = text.behind(start).ends_with(b"\\");
+        if text.byte(start) == b'\n' || (is_escape && text.byte(start) == b'n') {
+            end = text.skip_margin(start + 1, is_field).unwrap_or(start + 1);
+            continue;
+        }
         end = text.run(start, if is_escape { 1 } else { 16 }, Class::LETTER);
         let is_any = |words| strip_any(text.slice((start, end)), words).is_some();
-        let operator = text.run(end, 4, const { QUOTE.and(b" \\") });
+        let operator = text.run(end, 4, CLOSING);
         let is_value = match text.byte(operator) {
             b'>' => is_any(&["value", "string"]),
             after => is_any(&["value"]) && matches!(after, b':' | b'='),
@@ -161,7 +204,9 @@ fn pair(text: &Reader, at: usize) -> Option<Range> {
 pub(crate) fn flag(text: &Reader, at: usize) -> Option<Range> {
     const BEFORE: Class = QUOTE.and(b" \t\n");
     let behind = text.behind(at);
-    if behind.last().is_some_and(|byte| !BEFORE.has(*byte)) {
+    let is_long = || text.byte(at + 1) == b'-' && text.byte(at + 2).is_ascii_lowercase();
+    let is_joined = behind.last().is_some_and(|byte| !BEFORE.has(*byte));
+    if is_joined && !(is_long() && text.starts_line((at, at))) {
         return None;
     }
     let end = text.run(at, 40, const { Class::ALPHANUMERIC.and(b"_-") });
@@ -176,10 +221,17 @@ pub(crate) fn flag(text: &Reader, at: usize) -> Option<Range> {
     // The arguments may be a list in JSON or YAML.
     let next = || {
         let quote = text.run(end, 2, const { QUOTE.and(b"\\") });
-        let item = text.run(quote, 40, const { BLANK.and(b"\r\n") });
-        let item = text.literal(item, "- ").filter(|_| behind.ends_with(b"- "));
+        let below = |at, is_content: &dyn Fn(usize) -> bool| {
+            text.skip_margin(text.next_line(at)?, is_content)
+        };
+        let is_item = |at| text.literal(at, "- ").is_some() && text.byte(at + 2) != b' ';
+        let item = behind.ends_with(b"- ").then(|| below(quote, &is_item));
+        let item = item.flatten().map(|item| item + 2);
         let comma = text.literal(quote, ",").filter(|_| quote > end);
-        let comma = comma.map(|comma| text.run(comma, 40, const { BLANK.and(b"\r\n") }));
+        let comma = comma.map(|comma| {
+            let quoted = below(comma, &|at| QUOTE.has(text.byte(at)));
+            quoted.unwrap_or_else(|| text.run(comma, 40, const { BLANK.and(b"\r\n") }))
+        });
         item.or(comma).or_else(|| text.literal(end, " "))
     };
     let (start, kind) = match flag {
@@ -203,14 +255,25 @@ pub(crate) fn flag(text: &Reader, at: usize) -> Option<Range> {
 
 /// Returns the password after a keyword at `at..start`: in `.netrc`, SQL or a Dockerfile.
 pub(crate) fn after_keyword(text: &Reader, (at, start): Range) -> Option<Range> {
-    let before = text.behind(at).trim_ascii_end();
+    let (behind, is_line) = (text.behind(at), text.starts_line((at, at)));
+    let line = behind.iter().rposition(|byte| is_line && *byte == b'\n');
+    let before = line.and_then(|line| behind.get(..line));
+    let before = before.unwrap_or(behind).trim_ascii_end();
     let before = trim_end(before, const { NAME.and(b"@+") }).trim_ascii_end();
     let is_netrc = before.ends_with(b"login") && contains(before, "machine ");
-    let is_line = matches!(trim_end(text.behind(at), BLANK), [] | [.., b'\n']);
     let is_quoted = text.byte(start) == b'\'';
     let is_prose = text.byte(at) == b'p' && !is_line && !is_quoted && !before.ends_with(b"login");
     let kind = if is_netrc { Kind::Password } else { Kind::Pass };
-    (!is_prose).then(|| value(text, start, kind, End::Word(0).literal(is_netrc)))?
+    // A long margin puts `machine` out of sight.
+    let is_last = || {
+        matches!(
+            text.byte(value_end(text, start, End::Setting, true)),
+            0 | b'\r' | b'\n'
+        )
+    };
+    let is_alone = is_line && is_last();
+    let end = if is_alone { End::Setting } else { End::Word(0) };
+    (!is_prose).then(|| value(text, start, kind, end.literal(is_netrc || is_alone)))?
 }
 
 /// Returns the end of the quote that opens at `at`, and what closes it.
@@ -247,6 +310,7 @@ fn judge(text: &Reader, start: usize, kind: Kind, syntax: Syntax) -> Option<Rang
         // The line may be the last argument of a call.
         sample = trim_end(sample, const { Class::NONE.and(b")]}:.") });
     }
+    let is_literal = syntax.is_literal && !(is_bare && text.byte(sample_end) == b',');
     let is_code = || match sample {
         // The quote closed a string, as in `"password=" + value + "&"`.
         [b' ' | b',' | b')', ..] | [b'+', .., b'+'] | [b'.', .., b'.'] => !is_random(sample),
@@ -255,9 +319,8 @@ fn judge(text: &Reader, start: usize, kind: Kind, syntax: Syntax) -> Option<Rang
         [b'r' | b'f', b'"' | b'\'', ..] => true,
         // The rest of `{ name }` or `<the password>` follows a space.
         [b'{' | b'<' | b'[', ..] if is_bare && text.byte(sample_end) == b' ' => true,
-        _ => is_bare && is_code(sample),
+        _ => is_bare && is_code(sample, is_literal),
     };
-    let is_literal = syntax.is_literal && !(is_bare && text.byte(sample_end) == b',');
     (is_secret(kind, sample, is_literal) && !is_code())
         .then(|| (start, value_end(text, start, syntax.end, false)))
 }
@@ -274,6 +337,11 @@ fn value_end(text: &Reader, start: usize, end: End, is_sample: bool) -> usize {
             _ if byte < b' ' => true,
             End::Tag => byte == b'<' || text.literal(at, "]]>").is_some(),
             End::Quote(_, 0) if byte == b'\\' && text.byte(at + 1) >= b' ' => {
+                at += 1;
+                false
+            }
+            // YAML and SQL double a quote to escape it.
+            End::Quote(b'\'', 0) if at > start && text.literal(at, "''").is_some() => {
                 at += 1;
                 false
             }

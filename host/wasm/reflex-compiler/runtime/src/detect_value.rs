@@ -7,6 +7,11 @@ use crate::detect_name::{Kind, kind, strip_any};
 pub(crate) const SAMPLE_BYTES_MAX: usize = 64;
 const PASSWORD_BYTES_MIN: usize = 6;
 const AWS_SECRET_BYTES: usize = 40;
+/// The schemes that precede the credentials in an `Authorization` header.
+pub(crate) const SCHEMES: [&str; 10] = [
+    "Bearer ", "bearer ", "Basic ", "basic ", "Token ", "token ", "ApiKey ", "Bot ", "Key ",
+    "SSWS ",
+];
 const IDENTIFIER: Class = Class::ALPHANUMERIC.and(b"_");
 
 /// Words that describe a password, in schemas, forms and examples.
@@ -21,14 +26,16 @@ pub(crate) fn is_secret(kind: Kind, value: &[u8], is_literal: bool) -> bool {
     let value = value.get(..SAMPLE_BYTES_MAX).unwrap_or(value);
     let word = value.split(|byte| *byte == b' ').next().unwrap_or(value);
     let is_likely = match kind {
+        // The rest of a partly masked value can be too short to judge.
+        _ if has_placeholder(value) => true,
         Kind::Token(length_min) => word.len() >= length_min && is_random(word),
         Kind::Aws => is_aws_secret(value) || (word.len() >= 16 && is_random(word)),
-        Kind::Password | Kind::Pass => {
+        Kind::Password | Kind::Pass | Kind::Phrase => {
             let is_password = kind == Kind::Password;
             let is_number = (is_password || is_literal) && all(value, Class::DIGIT);
             let last_word = value.rsplit(|byte| *byte == b' ').next().unwrap_or(value);
             let is_phrase = || {
-                is_password
+                (is_password || (kind == Kind::Phrase && is_literal))
                     && last_word != word
                     && !all(last_word, const { Class::UPPER_OR_DIGIT.and(b"-") })
                     && is_mixed(last_word, true)
@@ -176,7 +183,7 @@ pub(crate) fn is_template(value: &[u8]) -> bool {
         _ => contains(value, "${") || contains(value, "{{"),
     };
     let is_mask = value != b"x" && all(value, const { Class::NONE.and(b"*xX.-") });
-    is_mask || has_placeholder(value) || (is_variable && !is_random(value))
+    is_mask || is_placeholder(value) || (is_variable && !is_random(value))
 }
 
 /// Whether a value has one of the mesh's placeholders: `[REDACTED:secret]`, or `MASKED_`, a
@@ -192,6 +199,40 @@ pub(crate) fn has_placeholder(value: &[u8]) -> bool {
         [b'[', b'R', rest @ ..] => rest.starts_with(b"EDACTED"),
         _ => false,
     })
+}
+
+/// Whether a value is redacted, or has only a scheme, escapes and punctuation beside placeholders.
+fn is_placeholder(value: &[u8]) -> bool {
+    const AROUND: Class = Class::NONE.and(b" \t\r\n\"'`\\.,;:!?*()[]{}<>");
+    if !has_placeholder(value) {
+        return false;
+    }
+    let mut rest = value;
+    loop {
+        let is_scheme = |scheme: &&&str| {
+            let start = rest.get(..scheme.len());
+            start.is_some_and(|start| start.eq_ignore_ascii_case(scheme.as_bytes()))
+        };
+        let length = match rest {
+            [] | [b'\\', b'u', b'0', b'0', b'1', b'b', ..] => return true,
+            _ if rest.starts_with(b"MASKED_") => {
+                let category = rest.iter().take_while(|byte| !byte.is_ascii_lowercase());
+                category.count() + 16
+            }
+            // The sample can end within a placeholder.
+            _ if value.len() == SAMPLE_BYTES_MAX && b"MASKED_".starts_with(rest) => return true,
+            [b'\\', b'u', ..] => 6,
+            [b'\\', b'n' | b'r' | b't', ..] => 2,
+            // Typographic, CJK and full-width punctuation.
+            [0xe2 | 0xe3, 0x80, ..] | [0xef, 0xbc, ..] => 3,
+            [byte, ..] if AROUND.has(*byte) => 1,
+            _ => match SCHEMES.iter().find(is_scheme) {
+                Some(scheme) => scheme.len(),
+                None => return contains(value, "[REDACTED"),
+            },
+        };
+        rest = rest.get(length..).unwrap_or_default();
+    }
 }
 
 /// Whether a value says where a secret is: a URL, an ARN or a path. Base64 can start with `/` too.
@@ -210,7 +251,10 @@ fn is_location(value: &[u8]) -> bool {
 }
 
 /// Whether an unquoted value is a name, or starts as a call, an index, a type or a member.
-pub(crate) fn is_code(value: &[u8]) -> bool {
+pub(crate) fn is_code(value: &[u8], is_literal: bool) -> bool {
+    if has_placeholder(value) {
+        return contains(value, "\"MASKED_") || contains(value, "'MASKED_");
+    }
     let ([
         b'&' | b'*' | b'$' | b'@' | b'!' | b'(' | b'[' | b'{',
         value @ ..,
@@ -232,8 +276,9 @@ pub(crate) fn is_code(value: &[u8]) -> bool {
     let has_string = ["(\"", "('", "{\""]
         .iter()
         .any(|open| contains(value, open));
-    // `testPrivateKey` names a secret.
+    // `testPrivateKey` names a secret. In a settings file, only a name in capitals does.
+    let is_variable = has(name, Class::UPPER) && !(is_literal && has(name, Class::LOWER));
     (is_operator && (is_name || !is_random(value)))
         || (has_string && !is_random(name))
-        || (rest.is_empty() && kind(name).is_some() && name.iter().any(u8::is_ascii_uppercase))
+        || (rest.is_empty() && kind(name).is_some() && is_variable)
 }

@@ -218,6 +218,92 @@ fn passwords_are_found_whole() {
     );
 }
 
+/// Checks each line of `cases` behind each margin, whole and as a stream. `§` is a password.
+fn check_margins(cases: &str) {
+    let long = format!("{}app-1-db.yaml:#:", "deploy/overlays/".repeat(5));
+    let margins = "~#: ~#:~#-~    #\t~    #→~# | ~path/file.yaml:#:~path/file.yaml-#-~\
+        01-db.yaml:#:~key.yaml:~file:~+~-~ ~web-1  | ~db     | ";
+    for margin in margins.split('~').chain([&*long]) {
+        for case in cases.lines().map(str::trim) {
+            let lines = case.split('⏎').zip(9..);
+            let lines =
+                lines.map(|(line, number)| margin.replace('#', &format!("{number}")) + line);
+            let lines: Vec<String> = lines.collect();
+            for line_break in ["\n", "\r\n"] {
+                let marked = lines.join(line_break).replace('§', "Qw8rty7Zz91x");
+                check(Secret, &marked);
+                let text = marked.replace(['«', '»'], "");
+                let every: Vec<usize> = (0..=text.len()).collect();
+                let finders = [Finder::Detector(Secret)];
+                let whole = streamed(&finders, &text, &[]);
+                for cuts in every.chunks(1).chain([&every[..]]) {
+                    assert_eq!(streamed(&finders, &text, cuts), whole, "{text:?} {cuts:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn margins_hide_nothing() {
+    check_margins(
+        r#"- name: DB_PASSWORD⏎  value: «§»⏎- name: PORT⏎  value: §
+        - name: DB_PASSWORD⏎- value: §
+        {⏎  "name": "DB_PASSWORD",⏎  "value": "«§»"⏎}
+        <name>db.password</name>⏎<value>«§»</value>
+        machine example.com⏎  login sam⏎  password «§»⏎
+        machine example.com⏎login sam⏎password «§»
+        args:⏎  - --password⏎  - «§»
+        [⏎  "--password",⏎  "«§»"⏎]
+        tool⏎--password «§»
+        «eyJhbGciOiJub25lIn0.e30.abc»
+        password: «Blue4x9 Horse 42x»⏎  - password: «Blue4x9 Horse 42x»
+        error: password: «§» is wrong"#,
+    );
+    check_lines("reset-password v2beta");
+    let [begin, end] = ["BEGIN", "END"].map(|edge| format!("-----{edge} PRIVATE KEY-----"));
+    let line = "Ab+/".repeat(16);
+    check_margins(&format!(
+        "«{begin}⏎Proc-Type: 4,ENCRYPTED⏎⏎{line}⏎Ab==⏎{end}»⏎next
+        password: |⏎  «{begin}⏎  {line}⏎  {line}⏎  Ab»"
+    ));
+}
+
+#[test]
+fn yaml_values_are_found_in_every_style() {
+    check_margins(
+        r#"password: |⏎  «§»⏎port: 1
+        db:⏎  password: >-⏎    «Blue4x9 Horse»
+        - name: DB_PASSWORD⏎  value: |⏎    «§»
+        password:⏎  «§»⏎oauth2-password:⏎  "«§»" # old
+        password: &pw «§»⏎password: !!str «§»⏎password: &pw !!str "«§»"
+        password: '«it''s-Zz91xq»'⏎password: '«Qw8rty7Z''Zz91xq»'⏎password: ''
+        password:⏎  k8s1:⏎    name: §
+        password:⏎  k8s1ref: §⏎password:⏎  - §
+        password:⏎§⏎password: |⏎db.host:  §
+        password:⏎  The key for X509x⏎password:⏎  Utf8x9String,⏎password: &mut Utf8x9y"#,
+    );
+}
+
+#[test]
+fn settings_hold_phrases_and_words_that_look_like_names() {
+    check_margins(
+        r#"SMTP_PASS="«Blue Horse 42!x»"⏎DB_PASSWORD=«Inv3nted9Pw»
+        pass: "runs on x86"⏎DB_PASSWORD=S3_PASSWORD⏎f(DB_PASSWORD=s3Password, x)"#,
+    );
+}
+
+#[test]
+fn partly_masked_values_are_found() {
+    let cases = r#"Y_PASSWORD=«Zx-@-q9Tt»⏎API_KEY=«@x»⏎password: "«a.@»"⏎TOKEN=«ab.@»
+        Y_PASSWORD=@.⏎Y_PASSWORD="@\n"⏎(Y_PASSWORD=`@`)⏎Y_PASSWORD=@”⏎password = Secret("@")
+        Authorization: "BEARER @"⏎Y_PASSWORD=\"@\"}⏎password: "@ @ @"⏎Y_PASSWORD=${X:-@}"#;
+    let placeholder = "MASKED_PATTERN_bcdfghjklmnpqrst";
+    check_margins(&cases.replace('@', placeholder));
+    assert!(named_secret("password", &format!("Zx-{placeholder}")).is_some());
+    assert!(named_secret("auth", &format!("Bearer {placeholder}\n")).is_none());
+}
+
 #[test]
 fn colour_codes_separate_words() {
     check_lines(&format!(
@@ -403,7 +489,7 @@ fn an_open_text_holds_only_a_possible_start() {
 #[test]
 fn repeated_near_matches_take_linear_time() {
     let units = "a|1 |a@|a.|-----BEGIN |eyJ-|eyJa|a://b:|token=|Bearer |+1 |DE89 |AKIA|4111 |\
-        name:|name:pwd |:pwd>|pwd=(|pwd='|-u | -p|re_|<pwd>|\x1b[";
+        name:|name:pwd |:pwd>|pwd=(|pwd='|-u | -p|re_|<pwd>|pwd:\n|1-pwd:\n |name:pwd\n|\x1b[";
     let texts: Vec<String> = units.split('|').map(|unit| unit.repeat(100_000)).collect();
     for text in &texts {
         for detector in [Secret, Iban, Email] {
@@ -437,6 +523,7 @@ fn every_form_is_found_however_a_stream_is_split() {
         curl |mysql -p|machine a login b |password |export |sam|hunter2|Summer2024!|swordfish|\
         RANDOM|RANDOM|RANDOMRANDOMRANDOMab+/|base64,|AKIAIOSFO|DNN7EXAMPLE|sk-|$2b$|12345678:AA|\
         MASKED_SECRET_bcdfghjklmnpqrst|[REDACTED:secret]|${|}|\x1b[32m|\\u001b[0m|Bearer |db://|\
+        \n12: |\n    12→|\na/b.yaml-12-|\n+|\n-|password:\n  |: >-\n  |&pw |!!str |''|\
         git@|example.com|sam@example.com|.git|+4520000000|070-000 00 00|4111111111111111|0|12|\
         =|=|: |:| = |\"|\"|'|\\\"|\\|;|&|,|(|)|.|/|-|@|#| | |\n|\n|\\n|é|日本語|                    ";
     let pieces = pieces.replace("RANDOM", &random());
