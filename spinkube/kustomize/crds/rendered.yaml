@@ -1503,6 +1503,12 @@ spec:
                         of a pattern. Needs `calls`.
                       nullable: true
                       properties:
+                        allow_in:
+                          description: The tools that may be called with a placeholder.
+                            `*` matches any text in a name.
+                          items:
+                            type: string
+                          type: array
                         detect:
                           description: Built-in detectors.
                           items:
@@ -1517,11 +1523,29 @@ spec:
                           minItems: 1
                           nullable: true
                           type: array
+                        except:
+                          description: Regular expressions. A value in which one of
+                            them matches is left as it is.
+                          items:
+                            type: string
+                          maxItems: 16
+                          type: array
                         pattern:
                           description: A regular expression in RE2 syntax. Its category
                             is `pattern`.
                           nullable: true
                           type: string
+                        restore:
+                          description: Gives each value a placeholder of its own,
+                            and puts the value back in the model's answer.
+                          type: boolean
+                        restore_in:
+                          description: 'With `restore`: the only tools that get values
+                            back. `*` matches any text in a name.'
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
                         roles:
                           description: 'Only text with these roles. Default: all but
                             `definition`.'
@@ -1616,6 +1640,25 @@ spec:
                             or `"${…}"`.'
                           x-kubernetes-preserve-unknown-fields: true
                       type: object
+                    truncate:
+                      description: 'Cuts the long texts of a tool''s result. Needs
+                        a `response` trigger with `calls: [tools]`.'
+                      nullable: true
+                      properties:
+                        allow_in:
+                          description: The tools that may be called with the mark
+                            of a cut. `*` matches any text in a name.
+                          items:
+                            type: string
+                          type: array
+                        max_chars:
+                          description: The characters that are kept of each text.
+                          maximum: 16000000
+                          minimum: 100
+                          type: integer
+                      required:
+                      - max_chars
+                      type: object
                     when:
                       description: A further condition for this action alone, in CEL.
                       nullable: true
@@ -1673,6 +1716,13 @@ spec:
                           names it or the mesh routes to it.
                         nullable: true
                         type: string
+                      turn:
+                        description: 'The turns of a model call that the rule sees.
+                          Default: `all`.'
+                        enum:
+                        - all
+                        - newest
+                        type: string
                     type: object
                   response:
                     description: Runs before each response is returned; it is available
@@ -1703,6 +1753,15 @@ spec:
                         - caller
                         - target
                         type: string
+                      skip_caller_errors:
+                        description: |-
+                          Takes no action and keeps its memory after an error that is not the agent's fault, such as
+                          invalid parameters or a tool's error result. `redact` and `deny` still apply.
+                        type: boolean
+                      skip_tool_calls:
+                        description: Whether the rule leaves out the tool calls that
+                          a model writes for its client.
+                        type: boolean
                       to:
                         description: Only responses of this agent or MCP server.
                         nullable: true

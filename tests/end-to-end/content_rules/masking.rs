@@ -298,6 +298,8 @@ fn a_tool_call_fails_if_its_placeholder_cannot_or_may_not_be_restored() {
         for (prompt, tool, text, expected) in [
             (ADDRESS, "send_mail", &*own, ADDRESS),
             (ADDRESS, "send_mail", &own.to_lowercase(), ADDRESS),
+            (ADDRESS, "send_mail", &own.replace('_', "\\_"), ADDRESS),
+            ("Send it.", "send_mail", &own, "not in this request"),
             (ADDRESS, "fetch", &own, "`restore_in`"),
             (ADDRESS, "send_mail", miscopied, "not in this request"),
             (&own, "send_mail", &own, "not in this request"),
@@ -312,7 +314,7 @@ fn a_tool_call_fails_if_its_placeholder_cannot_or_may_not_be_restored() {
                     "{}",
                     answer.text()
                 );
-                assert!(!is_refused || assemble(&answer)[1].is_empty());
+                assert!(!is_refused || assemble(&answer)[1].parse::<Value>().is_err());
             }
         }
     }

@@ -154,6 +154,7 @@ fn a_rule_on_the_newest_turn_lets_a_conversation_go_on() {
         ("system:launch user:hello", 200),
         ("user:launch assistant:launch user:hello", 200),
         ("user:hello assistant:yes tool:launch user:hello", 403),
+        ("user:launch user:hello", 200),
         ("user:launch assistant:prefill", 403),
     ] {
         let turns = turns.split(' ').filter_map(|turn| turn.split_once(':'));

@@ -126,6 +126,7 @@ impl Fields {
         for element in node.elements() {
             if has_turns {
                 self.at.turn = source::next_turn(self.at.turn, element);
+                self.at.message += 1;
             }
             // As in `["--password", …]` and `["Authorization", …]`.
             let label = previous.filter(|it| is_pair || it.raw().starts_with("\"-"));

@@ -65,7 +65,7 @@ impl Masks {
     /// Returns the text to put in place of a placeholder in this section of the answer.
     #[must_use]
     pub fn value(&self, placeholder: &str, section: &Section) -> Option<(String, &Masking)> {
-        let (value, masking) = self.values.get(&placeholder.to_ascii_lowercase())?;
+        let (value, masking) = self.values.get(&placeholder::key(placeholder))?;
         let breaks_string = || serde_json::from_str::<String>(&format!("\"{value}\"")).is_err();
         let value = match self.is_answer_json && *section == Section::Text && breaks_string() {
             true => json::unquoted(&json::quote(value)).to_owned(),
@@ -93,7 +93,7 @@ impl Masks {
             let value = text.text.get(range.clone()).unwrap_or_default();
             let replacement = placeholders.entry(value).or_insert_with(|| {
                 let placeholder = placeholder::new(&masking.category, &hash(value));
-                let key = placeholder.to_ascii_lowercase();
+                let key = placeholder::key(&placeholder);
                 self.values.insert(key, (value.to_owned(), masking));
                 placeholder
             });

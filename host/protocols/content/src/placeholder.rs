@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-const PREFIX: &str = "MASKED_";
+const PREFIX: &str = "MASKED";
 const LETTERS: &[u8; 16] = b"bcdfghjklmnpqrst";
 const CATEGORY_BYTES_MAX: usize = 16;
 /// 64 bits of a keyed hash.
@@ -28,7 +28,7 @@ pub(crate) fn new(category: &str, digits: &str) -> String {
     let code = digits.chars().rev().take(CODE_BYTES);
     let code = code.filter_map(|digit| LETTERS.get(digit.to_digit(16)? as usize));
     let code: String = code.map(|letter| char::from(*letter)).collect();
-    format!("{PREFIX}{}_{code}", category.to_ascii_uppercase())
+    format!("{PREFIX}_{}_{code}", category.to_ascii_uppercase())
 }
 
 /// Finds the placeholders in a text, in either case. If `is_open`, the last one may be partial.
@@ -53,13 +53,55 @@ fn read(bytes: &[u8]) -> (usize, usize) {
     if length < PREFIX.len() {
         return (length, 0);
     }
-    let category = bytes.iter().skip(length).take(CATEGORY_BYTES_MAX);
-    length += category.take_while(|it| it.is_ascii_alphabetic()).count();
-    if bytes.get(length) != Some(&b'_') {
-        return (length, 0);
+    let is_letter: fn(&u8) -> bool = u8::is_ascii_alphabetic;
+    let is_code: fn(&u8) -> bool = |byte| LETTERS.contains(&byte.to_ascii_lowercase());
+    let mut word_bytes = 0;
+    for (class, bytes_max) in [(is_letter, CATEGORY_BYTES_MAX), (is_code, CODE_BYTES)] {
+        // In Markdown a model may write `\_`.
+        length += usize::from(bytes.get(length) == Some(&b'\\'));
+        if bytes.get(length) != Some(&b'_') {
+            return (length, 0);
+        }
+        let word = bytes.iter().skip(length + 1).take(bytes_max);
+        word_bytes = word.take_while(|byte| class(byte)).count();
+        length += 1 + word_bytes;
     }
-    let code = bytes.iter().skip(length + 1).take(CODE_BYTES);
-    let code = code.take_while(|it| LETTERS.contains(&it.to_ascii_lowercase()));
-    let code_bytes = code.count();
-    (length + 1 + code_bytes, code_bytes)
+    (length, word_bytes)
+}
+
+/// Returns the spelling of a found placeholder under which its value is kept.
+pub(crate) fn key(placeholder: &str) -> String {
+    placeholder.replace('\\', "").to_ascii_lowercase()
+}
+
+/// Whether a found placeholder stands for a value of this category.
+#[must_use]
+pub fn has_category(placeholder: &str, category: &str) -> bool {
+    key(placeholder).starts_with(&key(&new(category, "")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_start_of_a_placeholder_is_held_and_every_spelling_is_found() {
+        let own = new("e-mail", "hmac:0123456789abcdef");
+        assert_eq!(own, "MASKED_EMAIL_tsrqpnmlkjhgfdcb");
+        for spelling in [own.clone(), own.to_lowercase(), own.replace('_', "\\_")] {
+            for length in 1..=spelling.len() {
+                let text = format!("x{}", spelling.split_at(length).0);
+                let found = find(&text, true).next().unwrap();
+                let expected = (1..text.len(), length < spelling.len());
+                assert_eq!((found.range, found.is_partial), expected, "{text}");
+            }
+            assert_eq!(key(&spelling), key(&own));
+            assert!(has_category(&spelling, "email") && !has_category(&spelling, "e"));
+        }
+        assert!(
+            find("masked_value_of_the_string MASKED_", false)
+                .next()
+                .is_none()
+        );
+    }
 }

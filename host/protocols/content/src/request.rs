@@ -22,7 +22,8 @@ pub fn request_text(call: &Call) -> Result<Text, Error> {
     Ok(Layout::of(&mut runs)?.1)
 }
 
-/// Like [`request_text`], but of a model call only the messages after the model's last one.
+/// Like [`request_text`], but of a model call only the user's last message and the tools' results, of
+/// those after the model's last message.
 ///
 /// # Errors
 /// As [`request_text`].
@@ -33,6 +34,11 @@ pub fn newest_turn_text(call: &Call) -> Result<Text, Error> {
         let newest = own.map(|run| run.source.turn).max().unwrap_or(0).max(1);
         // What follows the caller's newest turn is a prefill, which the caller wrote too.
         runs.retain(|run| run.source.turn >= newest && run.role != Role::System);
+        // A denied message gets no answer, and a client keeps it before the user's next one.
+        let is_users = |run: &Run| run.role == Role::User && run.rank == Rank::Prose;
+        let users = runs.iter().filter(|run| is_users(run));
+        let last = users.map(|run| run.source.message).max().unwrap_or(0);
+        runs.retain(|run| run.role != Role::User || run.source.message >= last);
     }
     Ok(Layout::of(&mut runs)?.1)
 }

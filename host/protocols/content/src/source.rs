@@ -23,6 +23,8 @@ pub struct Source {
     /// In a model request: 0 outside the messages, 1 for the caller's first messages, 2 for the model's
     /// answer to them, and so on.
     pub turn: u32,
+    /// In a model request: the number of its message, from 1.
+    pub message: u32,
 }
 
 /// A section of a model's message.

@@ -52,7 +52,7 @@ pub struct Placeholder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Skipped {
-    /// Everything in a request but the messages after the model's last one.
+    /// Everything in a request but the user's last message and the tools' newest results.
     EarlierTurns,
     /// The tool calls in an answer that the client runs.
     ToolCalls,

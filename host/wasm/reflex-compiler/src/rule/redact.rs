@@ -134,6 +134,10 @@ impl Values<'_, '_> {
                 self.refuse(name, "the pattern must not match the empty text")
             }
             Ok(nfa) => Some(nfa),
+            Err(message) if pattern.starts_with('*') => self.refuse(
+                name,
+                format!("{message}; this is a regular expression, so remove the `*`"),
+            ),
             Err(message) => self.refuse(name, message),
         }
     }

@@ -89,7 +89,7 @@ pub enum Turn {
     /// The whole request.
     #[default]
     All,
-    /// The user's messages and the tools' results after the model's last message.
+    /// The user's last message and the tools' results that the model has not answered.
     Newest,
 }
 

@@ -19,28 +19,22 @@ pub(in crate::reflexes) struct AnswerStage {
 
 impl AnswerStage {
     /// Returns the pass before the response rules, which may add one-way placeholders of their own, and
-    /// the pass after them, so that they do not redact the caller's own values. A pass is left out if
-    /// the model cannot know a placeholder.
+    /// the pass after them, so that they do not redact the caller's own values.
     pub fn pair(
         guarded: Vec<Guarded>,
         request: &InferenceCall,
         masks: Option<&Arc<Masks>>,
     ) -> [Option<Self>; 2] {
-        let body = String::from_utf8_lossy(request.body.as_bytes());
-        // There the provider may hold earlier turns.
-        let is_stateful =
-            request.api == InferenceApi::Responses || request.api.is_stored_response();
-        let (mut one_way, masked): (Vec<_>, Vec<_>) =
+        if matches!(
+            request.api,
+            InferenceApi::Embeddings | InferenceApi::CountTokens
+        ) {
+            return [None, None];
+        }
+        let (one_way, masked): (Vec<_>, Vec<_>) =
             (guarded.into_iter()).partition(|it| it.placeholder.text.is_some());
-        // A client may escape any character but a letter or a digit.
-        let is_in_body = |text: &str| {
-            let mut words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
-            words.all(|word| body.contains(word))
-        };
-        one_way.retain(|it| is_stateful || it.placeholder.text.as_deref().is_some_and(is_in_body));
         let masks = masks.cloned().unwrap_or_default();
-        let may_be_masked = || is_stateful || placeholder::find(&body, false).next().is_some();
-        let restores = !masks.is_empty() || (!masked.is_empty() && may_be_masked());
+        let restores = !masks.is_empty() || !masked.is_empty();
         let stage = |guarded, masks| Self {
             filter: ResponseFilter::new(Protocol::Model(request.api), Delivery::Incremental),
             guarded,
@@ -61,7 +55,9 @@ impl AnswerStage {
         let (mut passed, count) = (Vec::with_capacity(events.len()), events.len());
         for (index, event) in (1..).zip(events) {
             let is_last = has_last && index == count;
-            passed.extend(self.pass(|filter, scan| filter.push(event, is_last, scan))?);
+            let unchanged = self.only_checks().then(|| vec![event.clone()]);
+            let filtered = self.pass(|filter, scan| filter.push(event, is_last, scan))?;
+            passed.extend(unchanged.unwrap_or(filtered));
         }
         Ok(passed)
     }
@@ -74,9 +70,16 @@ impl AnswerStage {
     ) -> Result<Vec<Payload>, RuleDenial> {
         let mut passed = self.push(events, has_last)?;
         if !has_last {
-            passed.extend(self.pass(|filter, scan| filter.finish(scan))?);
+            let held = self.pass(|filter, scan| filter.finish(scan))?;
+            passed.extend(held.into_iter().filter(|_| !self.only_checks()));
         }
         Ok(passed)
+    }
+
+    /// Whether there is nothing to restore. Events then pass at once and unchanged: a denial comes
+    /// before the event that completes a tool call, and a client runs no incomplete call.
+    fn only_checks(&self) -> bool {
+        self.masks.as_ref().is_none_or(|masks| masks.is_empty())
     }
 
     fn pass(
@@ -100,8 +103,7 @@ impl AnswerStage {
     }
 }
 
-/// Nothing is held back: a part begins with enough of the text before it to contain a placeholder, and
-/// a client runs no call that has not ended.
+/// A part of a stream begins with enough of the text before it to contain a placeholder.
 fn check_tool_calls(guarded: &[Guarded], text: &Text) -> Result<Edits, RuleDenial> {
     for (part, source) in text.parts.iter().zip(&text.sources) {
         if let Section::ToolCall(tool) = &source.section {
@@ -176,9 +178,13 @@ fn value_for(
             _ => return Ok(value),
         },
         None => (
-            first_rule(guarded),
-            "its value is not in this request; send the whole conversation in place of \
-             `previous_response_id` or `conversation`, or let the model read the value again",
+            (guarded
+                .iter()
+                .find(|it| placeholder::has_category(placeholder, &it.placeholder.category)))
+            .map_or_else(|| first_rule(guarded), |it| Arc::clone(&it.reflex.name)),
+            "its value is not in this request. Let the model read the value again, and send the whole \
+             conversation, not `previous_response_id`. If the placeholder is meant as text, add the \
+             tool to the rule's `allow_in`",
         ),
     };
     let tool = tool.unwrap_or_default();
