@@ -165,6 +165,7 @@ fn the_python_peers_pass_the_linter() {
         .arg(root().join("tests/bench/agentdojo"))
         .arg(root().join("tests/clients/delegation"))
         .arg(root().join("tests/clients/models"))
+        .arg(root().join("host/wasm/reflex-compiler/examples"))
         .output()
         .unwrap();
     assert!(
