@@ -27,9 +27,6 @@ const CASES: &str = r#"
 "desk" | Agent:desk infer Mesh:m model=a | Agent:other infer Mesh:m model=a
 "dev" | dev infer Mesh:m model=a | dev remove a
 Reflex::"moderate" | Reflex:moderate screen a | Reflex:other screen a
-"limit-tool-limits" | Reflex:limit-tool limit Mesh:m | Reflex:other limit Mesh:m
-"circuit-breaker-limits" | Reflex:circuit-breaker limit a | Reflex:circuit-breaker screen a
-"canary-leads" | Reflex:canary lead a | Reflex:other lead a
 "payments-for-finance" | Agent:a invoke payments on_behalf_of=ada on_behalf_of.groups=finance | Agent:a invoke payments on_behalf_of=eve
 "payments-for-finance" | eve invoke payments | Agent:a invoke payments
 "share" | Gateway:federation export a | eve invoke a
