@@ -1,4 +1,4 @@
-//! What the commands say about a rule that cannot work, and the grant that lets a rule act.
+//! Warnings and faults of rules in the CLI, and `access grant --reflex`.
 
 use kgents_tests::until_computed;
 use serde_json::{Value, json};

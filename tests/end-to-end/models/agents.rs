@@ -1,4 +1,4 @@
-//! What coding agents and their providers need of the gateway.
+//! The gateway's compatibility with coding agents and their providers.
 
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Client, Sidecar};

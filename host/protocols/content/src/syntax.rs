@@ -5,7 +5,7 @@
 use crate::json;
 use crate::splice::Splice;
 
-/// What may come next.
+/// The state of the parser: the token that it expects.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum State {
     /// A document.

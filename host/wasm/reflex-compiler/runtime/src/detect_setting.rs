@@ -9,7 +9,7 @@ const QUOTE: Class = Class::NONE.and(b"\"'`");
 const WORDS: Class = Class::ALPHANUMERIC.and(b"_-.");
 const NAME: Class = WORDS.and(b"/");
 
-/// What ends a value.
+/// The terminator of a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     /// This quote, after this many backslashes. JSON within JSON has one.
