@@ -204,6 +204,7 @@ fn outcome(number: usize) -> (usize, Record) {
             audit_required: false,
             fault: None,
             retry_after_seconds: None,
+            cause: None,
         },
         routing: Some(Routing {
             latency_us: None,

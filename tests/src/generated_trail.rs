@@ -91,6 +91,7 @@ impl TrailWriter {
                 audit_required: false,
                 fault: None,
                 retry_after_seconds: None,
+                cause: None,
             },
             routing: None,
             trace: Trace {

@@ -368,6 +368,31 @@ pub struct Decision {
     /// The `Retry-After` that the agent sent with its fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_seconds: Option<u32>,
+    /// What lies behind a denial or failure, where `reason` and `policy` do not say it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Box<Cause>>,
+}
+
+/// The facts behind a denial or failure. They hold no content and no address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "AuditCause")]
+pub struct Cause {
+    /// A stable code, such as `CERTIFICATE_EXPIRED`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    /// The HTTP status with which the agent or provider answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<u16>,
+    /// The account whose budget refused the call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<String>,
+    /// The Cedar action that the policies denied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    /// Whether the policies denied the original caller, on whose behalf the call was made.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub denies_origin: bool,
 }
 
 /// A decision that was not enforced.

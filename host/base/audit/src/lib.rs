@@ -85,7 +85,7 @@ pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::{Damage, Error, Failure};
 pub use event::{
-    Action, Agent, AgentAuditEvent, Chain, Decision, DecisionOutcome, Inference, Processing,
+    Action, Agent, AgentAuditEvent, Cause, Chain, Decision, DecisionOutcome, Inference, Processing,
     ReflexMatch, Routing, Shadow, Trace, event_name, timestamp,
 };
 pub use following::Following;

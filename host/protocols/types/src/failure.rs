@@ -28,6 +28,10 @@ pub struct Failure {
     /// retry. Only the mesh sets this; no codec reads or writes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_undelivered: bool,
+    /// The source of the error, for the operator: addresses, a program's last lines, an upstream's
+    /// own words. It is never serialized, so it reaches no caller. Set it with [`Self::with_detail`].
+    #[serde(skip)]
+    pub detail: Option<Box<str>>,
 }
 
 /// An error that a model provider returned, passed through to the caller.
@@ -129,6 +133,7 @@ impl Failure {
             agent_error: None,
             provider_error: None,
             is_undelivered: false,
+            detail: None,
         }
     }
 

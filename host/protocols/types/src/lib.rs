@@ -7,6 +7,7 @@
 
 pub mod admin;
 mod call;
+pub mod cause;
 pub mod error_codes;
 mod failure;
 pub mod fault;
@@ -30,6 +31,7 @@ pub use call::{
     Call, DATA_CLASS_HEADER, Message, Operation, PheromoneDraft, Registration, ReplyHead,
     RouteCall, SUBJECT_HEADER, SenseFilter, Target,
 };
+pub use cause::Cause;
 pub use failure::{AgentError, Failure, FailureKind, ProviderError};
 pub use feedback::{FeedbackDraft, Verdict};
 pub use inference::{InferenceApi, InferenceCall};

@@ -176,6 +176,7 @@ impl Json<'_> {
             audit_required,
             fault,
             retry_after_seconds,
+            cause,
         } = decision;
         self.value(r#","decision":{"outcome":"#, outcome)?;
         self.text(r#","policy":"#, policy)?;
@@ -186,6 +187,7 @@ impl Json<'_> {
         self.optional(r#","audit_required":"#, audit_required.then_some(true))?;
         self.optional(r#","fault":"#, fault.as_ref())?;
         self.optional(r#","retry_after_seconds":"#, *retry_after_seconds)?;
+        self.optional(r#","cause":"#, cause.as_ref())?;
         self.raw("}");
         Ok(())
     }

@@ -80,6 +80,7 @@ pub(crate) fn outcome(number: usize) -> Record {
             audit_required: false,
             fault: None,
             retry_after_seconds: None,
+            cause: None,
         },
         routing: Some(Routing {
             latency_us: None,

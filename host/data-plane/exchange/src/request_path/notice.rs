@@ -67,6 +67,7 @@ impl Exchange {
                 audit_required: false,
                 fault: None,
                 retry_after_seconds: None,
+                cause: None,
             },
             routing: None,
             trace: Trace { trace_id, span_id },

@@ -135,6 +135,7 @@ pub fn event(name: &str) -> AgentAuditEvent {
                 audit_required: false,
                 fault: None,
                 retry_after_seconds: None,
+                cause: None,
             },
             routing: None,
             trace: Trace {

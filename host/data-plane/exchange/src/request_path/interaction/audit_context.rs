@@ -257,6 +257,7 @@ impl AuditContext {
                         .fault
                         .map(|(fault, _)| SmolStr::new_static(fault.name())),
                     retry_after_seconds: self.fault.and_then(|(_, seconds)| seconds),
+                    cause: None,
                 },
                 routing: self.routing.clone(),
                 trace: Trace {
