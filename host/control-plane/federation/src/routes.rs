@@ -19,7 +19,7 @@ use kgents_listener::shutdown::Shutdown;
 use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_peer::call;
 use kgents_peer::server::{read, respond};
-use kgents_ports::{blocking, bug};
+use kgents_ports::{blocking, interrupted};
 use kgents_replication::gossip::{Fault, Id, MESSAGE_BYTES_MAX};
 use kgents_storage_api::Documents;
 use kgents_svid::{Certificate, Refusal, nucleus_id};
@@ -128,7 +128,7 @@ impl Federation {
                 // Spawned, so that it finishes even if the operator's command disconnects.
                 tokio::spawn(self.perform(command))
                     .await
-                    .map_err(|_| bug())?
+                    .map_err(interrupted)?
             }
             (_, Connection::Cluster { id, expires_ms, .. }) if now_ms < expires_ms => {
                 let view = self.view.load_full();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use http::header;
 use kgents_oauth::{Error, Fetch, HttpRequest, HttpResponse};
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind};
 use kgents_upstream::dial::{InternalHttpClient, PostError, USER_AGENT};
 use kgents_upstream::endpoint::is_same_origin;
 
@@ -52,10 +52,14 @@ pub(crate) fn failure(place: &str, error: &Error) -> Failure {
     let message = format!("cannot log in at `{place}`: {error}");
     match error {
         Error::Unreachable { .. } => {
-            Failure::new(FailureKind::Unreachable, message).hint("try again shortly")
+            let failure = Failure::new(FailureKind::Unreachable, message).hint("try again shortly");
+            failure.caused_by(Cause::AuthorizationServer)
         }
         Error::Forbidden(_) => Failure::new(FailureKind::Refused, message)
             .hint("the operator can allow the range under `notifications.allow` in mesh.yaml"),
+        _ if error.is_invalid_client() => Failure::new(FailureKind::Refused, message)
+            .hint("the operator can check the client's id, secret and type at the authorization server")
+            .caused_by(Cause::AuthorizationServer),
         _ => Failure::new(FailureKind::Refused, message),
     }
 }

@@ -142,7 +142,7 @@ impl SingleSignOn {
                 tokens.refresh_token.get_or_insert(request.refresh_token);
                 Ok(self.session(tokens))
             }
-            Err(error @ Error::Refused(_)) if !error.is_invalid_client() => {
+            Err(error @ Error::Refused { .. }) if !error.is_invalid_client() => {
                 let message = format!("the login has ended: {error}");
                 Err(Failure::new(FailureKind::Unauthenticated, message).hint("log in again"))
             }

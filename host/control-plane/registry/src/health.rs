@@ -14,6 +14,7 @@ use kgents_engine::deciders::health::{Limits, Outcome, Probe as Judged, Status a
 use kgents_ports::clock::Clock;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::steering::Steering;
+use kgents_types::Failure;
 use kgents_upstream::Probe;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -234,9 +235,14 @@ impl Health {
     }
 
     /// Probes an agent's endpoint once, without changing its health.
-    pub async fn is_reachable(&self, agent: &Agent) -> bool {
-        let outcome = self.probe.probe(agent).await;
-        matches!(outcome, Outcome::Answered(_) | Outcome::Status(_))
+    ///
+    /// # Errors
+    /// If it does not respond, with the reason if that is known.
+    pub async fn check_reachable(&self, agent: &Agent) -> Result<(), Option<Failure>> {
+        match self.probe.probe(agent).await {
+            Outcome::Answered(_) | Outcome::Status(_) => Ok(()),
+            _ => Err(self.probe.probe_failure(agent)),
+        }
     }
 
     /// Probes all agents once. With many, that takes most of the interval. True when the state of
@@ -289,6 +295,8 @@ impl Health {
         if !matches!(outcome, Outcome::Answered(_)) {
             agent.renewal.request_refetch();
         }
+        let failure = self.probe.probe_failure(agent);
+        let failure = failure.filter(|_| matches!(outcome, Outcome::Unreachable));
         let now = self.clock.now_ms();
         let mut all = self.known.lock();
         let known = AgentHealth::of(&mut all, agent);
@@ -319,7 +327,12 @@ impl Health {
                 return false;
             }
         };
-        known.verdict = Some((from_wit(verdict.status), verdict.reason));
+        // Only the message, since every caller that may list the agent gets the reason.
+        let reason = match failure {
+            Some(failure) => format!("{}; {failure}", verdict.reason),
+            None => verdict.reason,
+        };
+        known.verdict = Some((from_wit(verdict.status), reason));
         self.assess(agent, known);
         let change = self.update_status(agent, known, Lineage::default());
         drop(all);

@@ -6,7 +6,7 @@ use super::groups::{self, texts};
 use crate::authority::{CRITICAL, TOKEN_BYTES_MAX, VERIFIED_CAPACITY, Verified};
 use crate::es512;
 use crate::key_endpoint::KeyEndpoint;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
@@ -15,7 +15,7 @@ use kgents_codecs::passthrough;
 use kgents_ports::Upstream;
 use kgents_ports::clock::Clock;
 use kgents_ports::principal::{Principal, escape_name};
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -88,6 +88,8 @@ pub struct Issuer {
     settings: IssuerSettings,
     trust_domain: String,
     keys: ArcSwap<JwkSet>,
+    /// Why the last attempt to fetch them failed.
+    fetch_error: ArcSwapOption<String>,
     /// Notified when a token names an unknown key.
     pub(crate) missed: Notify,
     /// The cache of verified tokens, keyed by digest because a token may have 32 KiB.
@@ -110,6 +112,7 @@ impl Issuer {
             settings,
             trust_domain: trust_domain.to_owned(),
             keys: ArcSwap::from_pointee(keys),
+            fetch_error: ArcSwapOption::empty(),
             missed: Notify::new(),
             mapping: None,
             verified: quick_cache::sync::Cache::new(VERIFIED_CAPACITY),
@@ -157,7 +160,16 @@ impl Issuer {
             .iter()
             .any(|audience| self.is_our_audience(audience))
         {
-            return Err(refuse("the token is meant for another audience"));
+            let ours = self
+                .settings
+                .audience
+                .iter()
+                .chain(&self.settings.addresses);
+            let detail = format!(
+                "its `aud` is {audiences:?}; the mesh accepts {:?}",
+                Vec::from_iter(ours)
+            );
+            return Err(refuse("the token is meant for another audience").with_detail(&detail));
         }
         let time = |name: &str| {
             let seconds = claims.get(name).and_then(Value::as_f64);
@@ -242,12 +254,23 @@ impl Issuer {
         self.known_keys().is_ok()
     }
 
+    /// For operators: why the last attempt to fetch the issuer's keys failed.
+    pub fn fetch_error(&self) -> Option<Arc<String>> {
+        self.fetch_error.load_full()
+    }
+
     fn known_keys(&self) -> Result<Arc<JwkSet>, Failure> {
         let keys = self.keys.load_full();
         if keys.keys.is_empty() {
             let message = "the keys of the token's issuer have not been fetched yet";
-            return Err(Failure::new(FailureKind::Unavailable, message)
-                .hint("retry shortly with the same token; the mesh's log has the cause"));
+            let failure = Failure::new(FailureKind::Unavailable, message)
+                .hint("retry shortly with the same token; the mesh's log has the cause");
+            return Err(match self.fetch_error() {
+                Some(why) => failure
+                    .caused_by(Cause::AuthorizationServer)
+                    .with_detail(&why),
+                None => failure,
+            });
         }
         Ok(keys)
     }
@@ -326,7 +349,7 @@ impl Issuer {
                     .fetch_card(url)
                     .await
                     .map(|body| body.as_bytes().clone())
-                    .map_err(|failure| failure.message),
+                    .map_err(|failure| failure.for_operator()),
             };
             match fetched.and_then(|body| key_set(&body)) {
                 Ok(keys) => self.set_keys(keys),
@@ -336,10 +359,12 @@ impl Issuer {
                         why,
                         "failed to load the keys for verifying `oauth` tokens"
                     );
+                    self.fetch_error.store(Some(Arc::new(why)));
                     clock.sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
+            self.fetch_error.store(None);
             clock.sleep(REFRESH_INTERVAL_MIN).await;
             clock
                 .timeout(REFRESH_INTERVAL, self.missed.notified())

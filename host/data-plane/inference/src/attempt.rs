@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use kgents_codecs::sse;
 use kgents_exchange::Interaction;
+use kgents_http_client::source_chain;
 use kgents_ports::ownership::{StoredState, TaskOwner};
+use kgents_types::cause::{bare_url, excerpt};
 use kgents_types::json::well_formed;
-use kgents_types::{FailureKind, Payload, ProviderError};
+use kgents_types::{Cause, FailureKind, Payload, ProviderError};
 use kgents_upstream::balancer::{InFlight, Verdict};
 use reqwest::Response;
 use serde_json::Value;
@@ -243,14 +245,31 @@ impl Attempt<'_> {
                 .body(body);
         }
         (self.progress.secrets, self.progress.last_activity) = (secrets, Some(Instant::now()));
-        request.send().await.map_err(|error| {
-            let why = if error.is_connect() {
-                "cannot be reached"
-            } else {
-                "closed the connection"
-            };
-            Fault::down(FailureKind::Unreachable, &target.provider.name, why)
-        })
+        match request.send().await {
+            Ok(response) => Ok(response),
+            Err(error) => {
+                let diagnosis = Box::pin(client.diagnose(&error)).await;
+                let detail = source_chain(&error.without_url());
+                Err(Fault::unreachable(
+                    &target.provider.name,
+                    &diagnosis,
+                    &detail,
+                ))
+            }
+        }
+    }
+
+    /// Adds the provider's URL to a fault, and logs one that is not the caller's.
+    pub fn explain(&self, mut fault: Fault) -> Fault {
+        let provider = &self.candidate.target.provider;
+        if !fault.may_fail_over {
+            return fault;
+        }
+        let url = bare_url(&provider.url);
+        let detail = (fault.failure.detail.take()).map_or(url.clone(), |it| format!("{url}: {it}"));
+        fault.failure = (fault.failure).with_detail(&fault::mask(&detail, &self.progress.secrets));
+        kgents_upstream::log_failure(&provider.name, &fault.failure);
+        fault
     }
 
     /// Reads a response that is one JSON document.
@@ -271,12 +290,10 @@ impl Attempt<'_> {
             }
         })?;
         if !self.request.is_charged() {
-            let body = if body.is_empty() {
-                Ok(Payload::EMPTY)
-            } else {
-                Payload::parse(body)
-            };
-            return body.map_err(|_| self.invalid("sent a response that is not JSON"));
+            if body.is_empty() {
+                return Ok(Payload::EMPTY);
+            }
+            return Payload::parse(body.clone()).map_err(|_| self.not_json(&body));
         }
         self.observe(
             &sse::Event {
@@ -296,7 +313,7 @@ impl Attempt<'_> {
     ) -> Result<(Event, Value), Fault> {
         // The caller gets a lone surrogate as it is, since the next event may have its other half.
         let value: Value = serde_json::from_slice(&well_formed(&event.data))
-            .map_err(|_| self.invalid("sent a response that is not JSON"))?;
+            .map_err(|_| self.not_json(&event.data))?;
         let (progress, now) = (&mut self.progress, Instant::now());
         let silence = progress
             .last_activity
@@ -325,6 +342,17 @@ impl Attempt<'_> {
             return Err(Fault::of(&self.candidate.target.provider.name, error, None));
         }
         Ok((kind, value))
+    }
+
+    fn not_json(&self, body: &[u8]) -> Fault {
+        let mut fault = self.invalid("sent a response that is not JSON");
+        let said = fault::mask(&excerpt(body), &self.progress.secrets);
+        fault.failure = (fault
+            .failure
+            .caused_by(Cause::WrongProtocol)
+            .with_detail(&said))
+        .hint("check its `url`, which often ends in `/v1`");
+        fault
     }
 
     pub fn invalid(&self, why: &str) -> Fault {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::{Interaction, Reply};
+use kgents_exchange::{Interaction, Reply, ReplyBody};
 use kgents_ports::affinity::ReplicaId;
-use kgents_ports::{bug, stopping};
-use kgents_types::{Failure, Payload};
+use kgents_ports::{bug, interrupted, stopping};
+use kgents_types::{Failure, Payload, ReplyHead};
 use kgents_upstream::balancer::{Failover, Verdict};
 use tracing::Instrument as _;
 
@@ -85,8 +85,15 @@ impl Call {
                 caller.end(reply).await;
             }
         };
-        tokio::spawn(running.in_current_span());
-        reply.await
+        let task = tokio::spawn(running.in_current_span());
+        if let Some(reply) = reply.await {
+            return reply;
+        }
+        let failure = task.await.map_or_else(interrupted, |()| bug());
+        Reply {
+            head: ReplyHead::default(),
+            body: ReplyBody::Once(Err(failure)),
+        }
     }
 
     /// Returns the response or the last event; `None` if the caller has left.
@@ -172,7 +179,10 @@ async fn watch(
     let (left, stopped) = (caller.left(), interaction.exchange().stopped());
     let reauthorization = interaction.reauthorization.clone();
     tokio::select! {
-        result = attempt.run(client, interaction, caller) => result.map_or_else(Outcome::Failed, Outcome::Answered),
+        result = attempt.run(client, interaction, caller) => match result {
+            Ok(payload) => Outcome::Answered(payload),
+            Err(fault) => Outcome::Failed(attempt.explain(fault)),
+        },
         () = left => Outcome::Cancelled(None),
         () = stopped => Outcome::Cancelled(Some(stopping())),
         refusal = reauthorization.revoked() => Outcome::Cancelled(Some(interaction.revoke(refusal))),

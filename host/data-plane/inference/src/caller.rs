@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use kgents_exchange::{EventStream, Interaction, Reply, ReplyBody};
 use kgents_ports::activity::Activity;
-use kgents_ports::bug;
 use kgents_types::{Failure, InferenceCall, Payload, ReplyHead};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -31,24 +30,25 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Also returns the response. Dropping it, or its stream, means that the caller has left.
-    pub fn new() -> (Self, impl Future<Output = Reply>) {
+    /// Also returns the response. Dropping it, or its stream, means that the caller has left. It is
+    /// `None` if the call ended without one.
+    pub fn new() -> (Self, impl Future<Output = Option<Reply>>) {
         let (start, started) = oneshot::channel();
         let (events, mut received) = mpsc::channel(EVENTS_MAX);
         let activity = Activity::default();
         let keep_alives = activity.clone();
         let reply = async move {
             let (head, body) = match started.await {
-                Ok(Start::Whole(reply)) => return reply,
+                Ok(Start::Whole(reply)) => return Some(reply),
                 Ok(Start::Stream(head)) => {
                     let stream =
                         futures_util::stream::poll_fn(move |context| received.poll_recv(context));
                     let events = EventStream::with_keep_alives(stream.boxed(), keep_alives);
                     (head, ReplyBody::Events(events))
                 }
-                Err(_) => (ReplyHead::default(), ReplyBody::Once(Err(bug()))),
+                Err(_) => return None,
             };
-            Reply { head, body }
+            Some(Reply { head, body })
         };
         (
             Self {

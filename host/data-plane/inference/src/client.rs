@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kgents_types::{Failure, FailureKind, InferenceCall};
+use kgents_http_client::{Diagnosis, is_from_tls_server};
+use kgents_types::{Cause, Failure, FailureKind, InferenceCall};
+use kgents_upstream::dial::TLS_TEST_TIMEOUT;
 use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response};
 
@@ -63,17 +65,18 @@ impl Client {
             }
         }
         let method = Method::from_bytes(call.api.method().as_bytes()).unwrap_or_default();
-        let mut secrets = headers::add(provider, call, &mut headers).map_err(|why| {
-            tracing::error!(
-                provider = provider.name,
-                why,
-                "cannot use a provider's `headers`"
-            );
-            unusable("headers")
-        })?;
+        let missing =
+            |what, why: String| (unusable(what).caused_by(Cause::SecretMissing)).with_detail(&why);
+        let mut secrets = headers::add(provider, call, &mut headers)
+            .map_err(|why| missing("headers", format!("`headers`: {why}")))?;
         let key = provider.key().map_err(|error| {
-            tracing::error!(provider = provider.name, file = ?provider.key_file, %error, "cannot read a provider's `key_file`");
-            unusable("key")
+            missing(
+                "key",
+                format!(
+                    "cannot read its `key_file` {:?}: {error}",
+                    provider.key_file.clone().unwrap_or_default()
+                ),
+            )
         })?;
         if let Some(key) = &key {
             let header = provider.key_header(key);
@@ -83,19 +86,38 @@ impl Client {
                 ""
             };
             let mut value = HeaderValue::try_from(format!("{scheme}{key}")).map_err(|_| {
-                tracing::error!(
-                    provider = provider.name,
-                    "a provider's `key_file` must hold one line of text"
-                );
-                unusable("key")
+                unusable("key").with_detail("its `key_file` must hold one line of text")
             })?;
             value.set_sensitive(true);
             headers.insert(header, value);
         }
         secrets.extend(key);
-        // Masking a part of a longer secret first would leave the rest of it.
-        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         Ok((self.0.request(method, url).headers(headers), secrets))
+    }
+
+    /// Why a request got no response. Most TLS servers close a plain HTTP connection without a word,
+    /// so only a handshake tells them from a provider that crashed.
+    pub async fn diagnose(&self, error: &reqwest::Error) -> Diagnosis {
+        let diagnosis = Diagnosis::of(error);
+        let is_broken = matches!(
+            diagnosis.cause,
+            Some(Cause::ConnectionClosed | Cause::WrongProtocol)
+        );
+        let plain = error
+            .url()
+            .filter(|url| is_broken && url.scheme() == "http");
+        let origin = plain.and_then(|url| url.host_str().zip(url.port_or_known_default()));
+        let Some((host, port)) = origin else {
+            return diagnosis;
+        };
+        let test = self
+            .0
+            .head(format!("https://{host}:{port}/"))
+            .timeout(TLS_TEST_TIMEOUT);
+        match test.send().await {
+            Err(error) if !is_from_tls_server(&error) => diagnosis,
+            _ => Diagnosis::expects_tls(),
+        }
     }
 }
 

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use kgents_http_client::{Diagnosis, asks_for_tls};
+use kgents_types::cause::excerpt;
+pub(crate) use kgents_types::cause::mask_secrets as mask;
+use kgents_types::fault::AGENT_STATUS;
 use kgents_types::json::well_formed;
-use kgents_types::{Failure, FailureKind, ProviderError};
+use kgents_types::{Cause, Failure, FailureKind, ProviderError};
 use kgents_upstream::balancer::Verdict;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
@@ -12,8 +16,6 @@ use serde_json::Value;
 const PAUSE: Duration = Duration::from_secs(5);
 const ACCOUNT_PAUSE: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// A shorter key is a placeholder, and may be an ordinary word.
-const SECRET_BYTES_MIN: usize = 6;
 /// How errors about the provider's account begin, in their message or one of their codes.
 #[rustfmt::skip]
 const ACCOUNT_FAULTS: [&str; 14] = [
@@ -21,6 +23,11 @@ const ACCOUNT_FAULTS: [&str; 14] = [
     "authentication_error", "billing_", "failed_precondition", "incorrect api key",
     "insufficient balance", "insufficient_quota", "invalid_api_key",
     "this organization has been disabled", "you have reached your specified", "your credit balance",
+];
+/// Those of them that are about its key.
+#[rustfmt::skip]
+const KEY_FAULTS: [&str; 5] = [
+    "api key ", "api_key_invalid", "authentication_error", "incorrect api key", "invalid_api_key",
 ];
 /// The same for errors about the request, where a stream has no status to say so.
 #[rustfmt::skip]
@@ -61,6 +68,15 @@ impl Fault {
         }
     }
 
+    /// The provider gave no response. `detail` has its URL and the error's sources.
+    pub fn unreachable(provider: &str, diagnosis: &Diagnosis, detail: &str) -> Self {
+        let failure = diagnosis.failure(&format!("the provider `{provider}`"));
+        Self {
+            failure: failure.with_detail(detail),
+            ..Self::down(FailureKind::Unreachable, provider, "")
+        }
+    }
+
     /// The provider exceeded the time limit that `setting` names. Trying it again may cost a caller
     /// as much time, so it stays ejected for that long.
     pub fn late(provider: &str, limit: Duration, setting: &str) -> Self {
@@ -98,7 +114,9 @@ impl Fault {
             _ => FailureKind::Unreachable,
         };
         let failure = |why: &str| Failure::new(kind, format!("the provider `{provider}` {why}"));
-        let failure = match status {
+        let detail = format!("HTTP {status}: {}", excerpt(error.body.as_bytes()));
+        let cause = cause_of(status, says(&KEY_FAULTS), &error.body);
+        let mut failure = match status {
             // The caller's client would blame its own key, and the body may quote part of the mesh's.
             401 | 407 => failure("refused the mesh's key").hint("check its `key_file`"),
             300..=399 => failure("answered with a redirect").hint("check its `url`"),
@@ -107,12 +125,27 @@ impl Fault {
                 ..failure(&format!("answered {status} with an error"))
             },
         };
+        if status != 200 {
+            failure = failure.fact(AGENT_STATUS, status.to_string());
+        }
         Self {
-            failure,
+            failure: (cause.into_iter()).fold(failure.with_detail(&detail), Failure::caused_by),
             verdict,
             may_fail_over,
         }
     }
+}
+
+fn cause_of(status: u16, blames_key: bool, body: &str) -> Option<Cause> {
+    Some(match status {
+        407 => Cause::Proxy,
+        _ if status == 401 || blames_key => Cause::CredentialsRejected,
+        // A 404 that names the model comes from the right path.
+        404 if body.to_lowercase().contains("model") => return None,
+        300..=399 | 404 | 405 => Cause::WrongPath,
+        _ if asks_for_tls(status, body) => Cause::ExpectsTls,
+        _ => return None,
+    })
 }
 
 /// The message and codes of an error, in lower case. Only their beginnings are compared, since the
@@ -132,15 +165,6 @@ fn labels(body: &str) -> Vec<String> {
         _ => None,
     };
     values.filter_map(text).collect()
-}
-
-/// Masks the provider's secrets in a text, also where JSON has escaped their slashes.
-pub(crate) fn mask(text: &str, secrets: &[String]) -> String {
-    let secrets = secrets.iter().filter(|it| it.len() >= SECRET_BYTES_MIN);
-    secrets.fold(text.to_owned(), |text, secret| {
-        text.replace(secret, "***")
-            .replace(&secret.replace('/', "\\/"), "***")
-    })
 }
 
 /// The provider's response headers that the caller gets: request ids, rate limits and advice on
@@ -224,9 +248,6 @@ mod tests {
             (failure.codes().status, failure.provider_error),
             (502, None)
         );
-        assert_eq!(
-            mask(r"abc/def and abc\/def", &["abc/def".into()]),
-            "*** and ***"
-        );
+        assert_eq!(mask(r"abc/def and abc\/def", &["abc/def"]), "*** and ***");
     }
 }

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 /// The largest response: a snapshot with the largest model and many cards.
 const BODY_BYTES_MAX: usize = 512 * 1024 * 1024;
+const CHECK_SIDECAR: &str = "check that it runs and has a current SVID: kgents sidecars list";
 
 /// The addresses of all processes that share one identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -265,23 +266,26 @@ pub async fn read_body(response: MtlsResponse) -> Result<Bytes, Failure> {
 }
 
 fn failed(to: &Endpoint, address: &str, error: &MtlsError) -> Failure {
-    tracing::debug!(peer = to.id, address, ?error, "a request to a peer failed");
-    match Refusal::of(error) {
+    let found = error.failure(&to.id);
+    let detail = format!("{address}: {}", found.detail.as_deref().unwrap_or_default());
+    let failure = match Refusal::of(error) {
         Some(refusal) => {
             let message = format!(
-                "the server at {address} is not `{}`: {}",
+                "the server that answered is not `{}`: {}",
                 to.id,
                 refusal.code()
             );
-            Failure::new(FailureKind::Denied, message)
+            let failure = Failure::new(FailureKind::Denied, message);
+            (found.cause().into_iter().fold(failure, Failure::caused_by))
                 .hint("check its sidecar: kgents sidecars list")
         }
-        None if error.was_sent() => unreachable(to, "dropped the connection"),
-        None => unreachable(to, &format!("cannot be reached at {address}")),
-    }
+        None => found.hint(CHECK_SIDECAR),
+    };
+    let failure = failure.with_detail(&detail);
+    kgents_upstream::log_failure(&to.id, &failure);
+    failure
 }
 
 fn unreachable(to: &Endpoint, why: &str) -> Failure {
-    Failure::new(FailureKind::Unreachable, format!("`{}` {why}", to.id))
-        .hint("check that it runs and has a current SVID: kgents sidecars list")
+    Failure::new(FailureKind::Unreachable, format!("`{}` {why}", to.id)).hint(CHECK_SIDECAR)
 }

@@ -1,7 +1,9 @@
 //! Failures that every adapter reports alike.
 
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind};
+use std::any::Any;
 use std::panic::Location;
+use tokio::task::JoinError;
 
 /// The hint of a call that an agent did not answer in time.
 pub const RAISE_TIMEOUT: &str =
@@ -24,6 +26,24 @@ pub fn stopping() -> Failure {
     Failure::new(FailureKind::Unavailable, "the mesh is shutting down")
 }
 
+/// The failure of a request whose code panicked with `payload`. Logs the panic's message.
+pub fn panicked(payload: Box<dyn Any + Send>) -> Failure {
+    let formatted = payload.downcast_ref::<String>().map(String::as_str);
+    let text = formatted.or_else(|| payload.downcast_ref::<&str>().copied());
+    let failure = Failure::new(FailureKind::Internal, "internal error: the mesh panicked")
+        .hint("this is a bug in kgents; report it with the panic in the mesh's log")
+        .caused_by(Cause::Panic)
+        .with_detail(text.unwrap_or("a panic without a message"));
+    let panic = failure.detail.as_deref();
+    tracing::error!(panic, "a request panicked; this is a bug in kgents");
+    failure
+}
+
+/// The failure of a task that did not end: it panicked, or the runtime is shutting down.
+pub fn interrupted(error: JoinError) -> Failure {
+    error.try_into_panic().map_or_else(|_| stopping(), panicked)
+}
+
 /// Runs `work` on the blocking pool.
 ///
 /// # Errors
@@ -31,10 +51,7 @@ pub fn stopping() -> Failure {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
-        tracing::error!(%error, "a blocking task was interrupted");
-        if error.is_panic() { bug() } else { stopping() }
-    })?
+    (tokio::task::spawn_blocking(work).await).map_err(interrupted)?
 }
 
 #[cfg(test)]
@@ -67,7 +84,10 @@ mod tests {
         let runtime = Builder::new_current_thread().build().unwrap();
         let work = blocking::<()>(|| panic!("broken work"));
         let (result, log) = with_log(|| runtime.block_on(work));
-        assert_eq!(result.unwrap_err().kind, FailureKind::Internal);
+        let failure = result.unwrap_err();
+        assert_eq!(failure.kind, FailureKind::Internal);
+        assert_eq!(failure.cause(), Some(Cause::Panic));
+        assert_eq!(failure.detail.as_deref(), Some("broken work"));
         assert!(log.contains("broken work"), "{log}");
     }
 

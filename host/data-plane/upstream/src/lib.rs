@@ -18,8 +18,10 @@
 pub mod balancer;
 pub mod dial;
 pub mod endpoint;
+mod failure_log;
 mod probe;
 mod retry_after;
 
+pub use failure_log::log_failure;
 pub use probe::Probe;
 pub use retry_after::retry_after;

@@ -1,9 +1,14 @@
 //! Sets up outgoing HTTP clients. [`builder`] starts a reqwest client, and [`client_config`]
-//! gives the same TLS configuration to clients that use hyper directly.
+//! gives the same TLS configuration to clients that use hyper directly. [`Diagnosis`] says why a
+//! request of either kind got no response.
 //!
 //! Invariants: certificates are always verified, the crypto provider is ring, and the
 //! system's roots are loaded once per process. No ALPN protocol is set, so a configuration
 //! fits both hyper-rustls (`with_tls_config`) and reqwest (`tls_backend_preconfigured`).
+
+mod diagnosis;
+
+pub use diagnosis::{Diagnosis, asks_for_tls, is_from_tls_server, source_chain};
 
 use std::io;
 use std::sync::{Arc, OnceLock};

@@ -1,6 +1,7 @@
 //! MCP errors and their codes. Source: MCP 2026-07-28, "Error Codes".
 
 use http::StatusCode;
+use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::object::Raw;
@@ -42,6 +43,9 @@ pub struct Fault {
     /// Whether the client's request provably did not reach the server.
     #[serde(skip)]
     pub is_undelivered: bool,
+    /// The failure that the mesh's transport reported, with its cause, hint and detail.
+    #[serde(skip)]
+    pub source: Option<Box<Failure>>,
 }
 
 impl Fault {
@@ -53,7 +57,24 @@ impl Fault {
             data: None,
             status: None,
             is_undelivered: false,
+            source: None,
         }
+    }
+
+    /// Wraps the failure of a server that did not respond.
+    #[must_use]
+    pub fn unreachable(failure: Failure) -> Self {
+        Self::new(INTERNAL, "")
+            .status(StatusCode::BAD_GATEWAY)
+            .because(failure)
+    }
+
+    /// Sets the failure that the exchange gets for this fault, and takes its message.
+    #[must_use]
+    pub fn because(mut self, failure: Failure) -> Self {
+        self.message.clone_from(&failure.message);
+        self.source = Some(Box::new(failure));
+        self
     }
 
     /// Marks a failure of the handshake, before the client's request was sent.

@@ -122,6 +122,11 @@ impl Client {
         })
     }
 
+    fn lenient<'a>(&'a self, http: &'a dyn Fetch) -> Lenient<'a> {
+        let secret = self.secret.as_deref();
+        Lenient { http, secret }
+    }
+
     /// Begins a flow. `parameters` are added to the authorization request.
     pub fn authorize(
         &self,
@@ -162,7 +167,7 @@ impl Client {
         if let Some(resource) = &self.resource {
             request = request.add_extra_param("resource", resource);
         }
-        tokens(request.request_async(&Lenient(http)).await)
+        tokens(request.request_async(&self.lenient(http)).await)
     }
 
     /// Gets new tokens. The server may accept each refresh token only once.
@@ -172,7 +177,7 @@ impl Client {
         if let Some(resource) = &self.resource {
             request = request.add_extra_param("resource", resource);
         }
-        tokens(request.request_async(&Lenient(http)).await)
+        tokens(request.request_async(&self.lenient(http)).await)
     }
 
     /// Asks the server to revoke a token, and returns whether it did. Source: RFC 7009.

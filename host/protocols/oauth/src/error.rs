@@ -1,5 +1,7 @@
 //! The errors of OAuth requests.
 
+use kgents_types::cause::{excerpt, mask_credentials, mask_secrets};
+
 /// A step of an OAuth flow has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -20,18 +22,26 @@ pub enum Error {
     /// Metadata or a response cannot be used.
     #[error("{0}")]
     Invalid(String),
-    /// The authorization server returned this error code.
-    #[error("the authorization server refused the request ({0})")]
-    Refused(String),
+    /// The authorization server returned an error.
+    #[error("the authorization server refused the request ({code}){}", .reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default())]
+    Refused {
+        /// Its error code.
+        code: String,
+        /// Its `error_description`, with credentials masked.
+        reason: Option<String>,
+    },
 }
 
 impl Error {
-    /// Keeps a code only if it looks like one, since a server may put a secret into any field.
-    pub(crate) fn refused(code: &str) -> Self {
+    /// A server may put a secret into any field. So a code is kept only if it looks like one, and
+    /// `secrets` are masked in the description.
+    pub(crate) fn refused(code: &str, description: Option<&str>, secrets: &[String]) -> Self {
         let is_word = |byte: u8| byte.is_ascii_lowercase() || byte == b'_';
-        match (1..=64).contains(&code.len()) && code.bytes().all(is_word) {
-            true => Self::Refused(code.to_owned()),
-            false => Self::Refused("unknown_error".to_owned()),
+        let is_code = (1..=64).contains(&code.len()) && code.bytes().all(is_word);
+        let masked = |text| mask_credentials(&excerpt(mask_secrets(text, secrets).as_bytes()));
+        Self::Refused {
+            code: if is_code { code } else { "unknown_error" }.to_owned(),
+            reason: description.map(masked),
         }
     }
 
@@ -52,6 +62,6 @@ impl Error {
     }
 
     fn is_one_of(&self, codes: &[&str]) -> bool {
-        matches!(self, Self::Refused(code) if codes.contains(&code.as_str()))
+        matches!(self, Self::Refused { code, .. } if codes.contains(&code.as_str()))
     }
 }

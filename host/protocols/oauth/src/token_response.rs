@@ -2,12 +2,16 @@
 
 use futures_util::future::BoxFuture;
 use oauth2::basic::BasicTokenType;
+use oauth2::url::form_urlencoded;
 use oauth2::{AsyncHttpClient, ExtraTokenFields, HttpRequest, HttpResponse, StandardTokenResponse};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::error::Error;
 use crate::fetch::{Fetch, send};
+
+/// The fields of a token request that an error must not quote.
+const SECRET_FIELDS: [&str; 3] = ["code", "code_verifier", "refresh_token"];
 
 pub(crate) type TokenResponse = StandardTokenResponse<OpenIdFields, BasicTokenType>;
 
@@ -25,7 +29,11 @@ impl std::fmt::Debug for OpenIdFields {
 impl ExtraTokenFields for OpenIdFields {}
 
 /// The HTTP client of token requests.
-pub(crate) struct Lenient<'a>(pub &'a dyn Fetch);
+pub(crate) struct Lenient<'a> {
+    pub http: &'a dyn Fetch,
+    /// The client's secret, which an error may quote.
+    pub secret: Option<&'a str>,
+}
 
 impl<'c> AsyncHttpClient<'c> for Lenient<'_> {
     type Error = Error;
@@ -33,17 +41,25 @@ impl<'c> AsyncHttpClient<'c> for Lenient<'_> {
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(async move {
-            let strict = normalize(&send(self.0, request).await?)?;
+            let fields = form_urlencoded::parse(request.body());
+            let sent = fields.filter(|(name, _)| SECRET_FIELDS.contains(&name.as_ref()));
+            let secrets = sent.map(|(_, value)| value.into_owned());
+            let secrets: Vec<String> = secrets.chain(self.secret.map(str::to_owned)).collect();
+            let strict = normalize(&send(self.http, request).await?, &secrets)?;
             Ok(HttpResponse::new(strict.to_string().into()))
         })
     }
 }
 
-fn normalize(response: &HttpResponse) -> Result<Value, Error> {
+fn normalize(response: &HttpResponse, secrets: &[String]) -> Result<Value, Error> {
     let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     // GitHub and Slack send errors with the status 200.
     if let Some(code) = text(&body, "error") {
-        return Err(Error::refused(code));
+        return Err(Error::refused(
+            code,
+            text(&body, "error_description"),
+            secrets,
+        ));
     }
     // Slack nests the user's token beside a bot's.
     let nested = body.get("authed_user");
@@ -84,7 +100,10 @@ mod tests {
     use super::*;
 
     fn check(body: &Value) -> Result<Value, Error> {
-        normalize(&HttpResponse::new(body.to_string().into()))
+        normalize(
+            &HttpResponse::new(body.to_string().into()),
+            &["S3CRET".into()],
+        )
     }
 
     #[test]
@@ -116,11 +135,23 @@ mod tests {
     }
 
     #[test]
+    fn an_error_keeps_the_server_s_description() {
+        let body =
+            json!({"error": "invalid_client", "error_description": "AADSTS7000218:\r\nno secret"});
+        let message = check(&body).unwrap_err().to_string();
+        assert!(
+            message.ends_with("(invalid_client): AADSTS7000218: no secret"),
+            "{message}"
+        );
+    }
+
+    #[test]
     fn an_error_with_the_status_200_is_an_error_and_quotes_no_token() {
         let error = check(&json!({"error": "bad_refresh_token"})).unwrap_err();
         assert!(error.is_invalid_grant());
         for body in [
             json!({"error": "S3CRET is spent"}),
+            json!({"error": "invalid_grant", "error_description": "S3CRET is spent"}),
             json!({"access_token": "S3CRET\r\n"}),
             json!({"access_token": "S3CRET", "token_type": "DPoP"}),
             json!({"access_token": "", "refresh_token": "S3CRET"}),

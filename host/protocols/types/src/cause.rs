@@ -4,7 +4,7 @@
 //! program's output and an upstream's own words, so it stays in memory and in the log.
 
 use crate::failure::Failure;
-use crate::json::clip;
+pub use crate::mask::{mask_credentials, mask_secrets};
 
 /// The metadata key of a failure's [`Cause`].
 pub const CAUSE: &str = "cause";
@@ -14,6 +14,8 @@ pub const ACCOUNT: &str = "account";
 pub const ACTION: &str = "action";
 /// Enough for the last lines of a stack trace.
 const DETAIL_CHARS_MAX: usize = 2000;
+/// Enough for an error message, or the title of an error page.
+const EXCERPT_BYTES_MAX: usize = 600;
 
 macro_rules! causes {
     ($($(#[$doc:meta])* $name:ident = $code:literal,)*) => {
@@ -67,6 +69,8 @@ causes! {
     WrongProtocol = "WRONG_PROTOCOL",
     /// The server or its issuer refused the mesh's credentials.
     CredentialsRejected = "CREDENTIALS_REJECTED",
+    /// The authorization server of the callee cannot be reached, or gave no token.
+    AuthorizationServer = "AUTHORIZATION_SERVER_FAILED",
     /// A variable or file that holds a credential is missing or empty.
     SecretMissing = "SECRET_MISSING",
     /// The program does not exist, or cannot be run.
@@ -79,10 +83,21 @@ causes! {
     Panic = "PANIC",
 }
 
-/// Overwrites whatever looks like a credential in `text`.
+/// The start of a response body, as one line. It is not masked.
 #[must_use]
-pub fn mask_credentials(text: &str) -> String {
-    text.to_owned()
+pub fn excerpt(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body.get(..EXCERPT_BYTES_MAX).unwrap_or(body));
+    let is_cut = body.len() > EXCERPT_BYTES_MAX;
+    // A secret that is cut in two could no longer be recognized.
+    let whole = text.trim_end_matches(|char| is_cut && !" \n\"<>,".contains(char));
+    let words: Vec<&str> = whole.split_whitespace().collect();
+    words.join(" ") + if is_cut { "…" } else { "" }
+}
+
+/// A URL without its userinfo, query and fragment, which may hold secrets.
+#[must_use]
+pub fn bare_url(url: &str) -> String {
+    mask_credentials(url.split(['?', '#']).next().unwrap_or_default()).replacen("***@", "", 1)
 }
 
 impl Failure {
@@ -100,10 +115,22 @@ impl Failure {
         Cause::ALL.iter().copied().find(|it| it.code() == code)
     }
 
+    /// The message with the text for the operator, which callers must not get.
+    #[must_use]
+    pub fn for_operator(&self) -> String {
+        match &self.detail {
+            Some(detail) => format!("{} ({detail})", self.message),
+            None => self.message.clone(),
+        }
+    }
+
     /// Sets the text for the operator, masked and truncated.
     #[must_use]
     pub fn with_detail(mut self, detail: &str) -> Self {
-        self.detail = Some(clip(&mask_credentials(detail), DETAIL_CHARS_MAX).into());
+        let start = |text: &str, chars_max| text.chars().take(chars_max).collect::<String>();
+        // More is masked than is kept, so that a credential at the end is seen whole.
+        let masked = mask_credentials(&start(detail, 4 * DETAIL_CHARS_MAX));
+        self.detail = Some(start(&masked, DETAIL_CHARS_MAX).into());
         self
     }
 }

@@ -79,7 +79,7 @@ impl Admin {
                 Some(page) => http_handler::json(&page),
                 None => http_handler::text(
                     StatusCode::NOT_FOUND,
-                    "not found; the endpoints are /federation, /metrics, /model, /policies, /problems, \
+                    "not found; the endpoints are /failures, /federation, /metrics, /model, /policies, /problems, \
                      /reflexes, /routing, /servers, /sidecars, /healthz and /readyz\n",
                 ),
             },
@@ -92,6 +92,7 @@ impl Admin {
             "/model" => self.model(),
             "/policies" => self.policies(),
             "/problems" => json!(tokio::task::block_in_place(|| self.inspector.problems())),
+            "/failures" => json!(self.inspector.failures()),
             "/servers" => json!(self.inspector.servers()),
             "/reflexes" => self.reflexes(),
             "/sidecars" => json!({ "sidecars": self.sidecars.list() }),

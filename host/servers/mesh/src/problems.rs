@@ -10,11 +10,14 @@ use kgents_admin::monitor::upkeep::Cause;
 use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
 use kgents_exchange::Exchange;
-use kgents_ports::{ServerStatus, Upstream};
+use kgents_identity::Issuer;
+use kgents_ports::{ServerStatus, Upstream as _};
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
 use kgents_registry::health::Health;
+use kgents_types::Failure;
 use kgents_types::resources::Credentials;
+use kgents_upstream::dial::UpstreamClient;
 use kgents_upstream::dial::variables::expand;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -54,16 +57,25 @@ pub enum Subject {
     Credentials,
 }
 
+/// The last failure of a request to an agent, with its text for the operator.
+#[derive(Serialize)]
+pub(super) struct LastFailure {
+    message: String,
+    hint: Option<String>,
+    detail: Option<Box<str>>,
+}
+
 /// Inspects a running mesh.
 pub(super) struct Inspector {
     card_loader: CardLoader,
     registry: Arc<Registry>,
     reflexes: Arc<Reflexes>,
     health: Arc<Health>,
-    upstream: Arc<dyn Upstream>,
+    upstream: Arc<UpstreamClient>,
     /// The mesh folder, and its mesh.yaml when the mesh started.
     folder: Option<(PathBuf, MeshFile)>,
     exchange: Exchange,
+    issuer: Option<Arc<Issuer>>,
     governance: Governance,
     /// The key of the gateways that the user runs. Only a start replaces it.
     gateway_key: Option<GatewayKey>,
@@ -80,9 +92,10 @@ impl Inspector {
             registry: Arc::clone(&nucleus.registry),
             reflexes: Arc::clone(&nucleus.reflexes),
             health: Arc::clone(&nucleus.health),
-            upstream: Arc::clone(&nucleus.upstream) as _,
+            upstream: Arc::clone(&nucleus.upstream),
             folder,
             exchange: nucleus.exchange.clone(),
+            issuer: nucleus.issuer.clone(),
             governance: layers.governance.clone(),
             gateway_key,
         }
@@ -122,6 +135,7 @@ impl Inspector {
             )
         }));
         problems.extend(self.gateway_problem());
+        problems.extend(self.issuer_problem());
         problems.extend(self.governance.warnings().into_iter().map(|found| {
             let subject = match found.cause {
                 Cause::Disk => Subject::Disk,
@@ -142,6 +156,13 @@ impl Inspector {
         unknown
             .map(|message| warning(Subject::Reflexes, message, UNKNOWN_NAME_FIX))
             .collect()
+    }
+
+    fn issuer_problem(&self) -> Option<Problem> {
+        let why = self.issuer.as_ref()?.fetch_error()?;
+        let message = format!("cannot fetch the keys of `oauth.issuer`: {why}");
+        let fix = "check the issuer, and `oauth` in mesh.yaml; the mesh keeps retrying";
+        Some(warning(Subject::Credentials, message, fix))
     }
 
     fn gateway_problem(&self) -> Option<Problem> {
@@ -171,6 +192,51 @@ impl Inspector {
             (agent.name.clone(), status)
         };
         servers.map(status).collect()
+    }
+
+    /// The last failure of each agent that has one, by name.
+    pub fn failures(&self) -> BTreeMap<String, LastFailure> {
+        let last = |agent: &Arc<Agent>| {
+            let Failure {
+                message,
+                hint,
+                detail,
+                ..
+            } = self.upstream.last_failure(agent)?;
+            Some((
+                agent.name.clone(),
+                LastFailure {
+                    message,
+                    hint,
+                    detail,
+                },
+            ))
+        };
+        self.registry
+            .directory()
+            .agents()
+            .filter_map(last)
+            .collect()
+    }
+
+    /// The problem of an agent that is failed or degraded.
+    fn health_problem(&self, agent: &Agent) -> Option<Problem> {
+        let (status @ (Status::Failed | Status::Degraded), reason) = self.health.shown(agent)
+        else {
+            return None;
+        };
+        let mut message = format!("`{}` is {}: {reason}", agent.name, status.name());
+        let mut fix = match self.health.has_failing_calls(agent) {
+            true => "see its log, and the last failure in `kgents agents show`".to_owned(),
+            false => "start it, or remove it from the mesh".to_owned(),
+        };
+        if let Some(failure) = self.upstream.last_failure(agent) {
+            let unsaid = Some(failure.message.as_str()).filter(|it| !reason.contains(it));
+            let lines = unsaid.into_iter().chain(failure.detail.as_deref());
+            message.extend(lines.flat_map(|line| ["\n", line]));
+            fix = failure.hint.unwrap_or(fix);
+        }
+        Some(warning(Subject::Agents, message, &fix))
     }
 
     fn folder_problems(&self, dir: &Path, started_with: &MeshFile) -> Vec<Problem> {
@@ -289,16 +355,8 @@ impl Inspector {
                 format!("`{name}` is paused"),
                 "end the pause with `kgents agents resume`",
             )
-        } else if let (status @ (Status::Failed | Status::Degraded), reason) =
-            self.health.shown(agent)
-        {
-            (
-                format!("`{name}` is {}: {reason}", status.name()),
-                match self.health.has_failing_calls(agent) {
-                    true => "see its log, and the last failure in `kgents agents show`",
-                    false => "start it, or remove it from the mesh",
-                },
-            )
+        } else if let Some(problem) = self.health_problem(agent) {
+            return Some(problem);
         } else if !status.left_out.is_empty() {
             (
                 with_lines(

@@ -134,7 +134,8 @@ pub struct Nucleus {
     /// Held while a server's tools are compared and recorded.
     recording_tools: tokio::sync::Mutex<()>,
     decisions: Arc<RouteCache>,
-    issuer: Option<Arc<Issuer>>,
+    /// Verifies the tokens of `oauth.issuer`.
+    pub issuer: Option<Arc<Issuer>>,
 }
 
 impl Nucleus {

@@ -74,7 +74,7 @@ impl Nucleus {
                 tracing::warn!(
                     agent = server.name,
                     failure.message,
-                    output = upstream.server_status(&server).output.join("\n"),
+                    detail = failure.detail.as_deref(),
                     "failed to list the MCP server's tools"
                 );
                 // The subscription is not polled during the sleep, and may hold a lock that others need.

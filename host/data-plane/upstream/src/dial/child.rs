@@ -2,22 +2,24 @@
 //! on the first request and is restarted after it exits, hangs, or gets a new secret. It gets only
 //! its configured environment variables and the few that `launch` passes on.
 
-use super::launch::{self, LastOutput};
+use super::exit_report::{self, ExitReport, not_running};
+use super::launch::{self, LastOutput, next_line};
 use super::multiplexer::{PendingRequests, QUEUE_CAPACITY, is_handshake};
 use super::process_group::ProcessGroup;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt as _, ready};
+use kgents_mcp::Fault;
 use kgents_mcp::message::Message;
 use kgents_mcp::remote::{Outgoing, Received, Wire};
+use kgents_types::cause::{mask_credentials, mask_secrets};
 use kgents_types::resources::Program;
-
-use kgents_mcp::{Fault, fault};
-
+use kgents_types::{Cause, Failure};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStderr, ChildStdin};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -55,11 +57,14 @@ struct State {
     /// The time of the last start. The next must be at least `backoff` later.
     started: Option<Instant>,
     backoff: Duration,
+    /// Why the last start failed, or how its process ended.
+    report: Option<ExitReport>,
 }
 
 struct Running {
     lines: mpsc::Sender<Bytes>,
     pending: Arc<PendingRequests>,
+    report: ExitReport,
     /// The tasks that read and write its standard streams.
     streams: JoinSet<()>,
     /// The task that owns its standard input.
@@ -70,7 +75,18 @@ struct Running {
     file_values: Option<Vec<String>>,
 }
 
+/// What a request needs of a process.
+type Connection = (mpsc::Sender<Bytes>, Arc<PendingRequests>, ExitReport);
+
 impl Running {
+    fn connection(&self) -> Connection {
+        (
+            self.lines.clone(),
+            Arc::clone(&self.pending),
+            self.report.clone(),
+        )
+    }
+
     /// Stops the process, starting by closing its standard input.
     fn end(&mut self) -> BoxFuture<'static, ()> {
         self.pending.close();
@@ -183,30 +199,31 @@ impl Wire for StdioTransport {
 impl Supervisor {
     async fn send(&self, outgoing: Outgoing) -> Result<Received, Fault> {
         let is_handshake = outgoing.body.as_deref().is_some_and(is_handshake);
-        let (lines, pending) = self.running(is_handshake).await?;
-        pending
-            .send(outgoing, lines)
-            .await
-            .ok_or_else(|| self.not_sent())
+        let (lines, pending, report) = self.running(is_handshake).await?;
+        let expects_response = outgoing.id.is_some();
+        let Some(mut received) = pending.send(outgoing, lines).await else {
+            return Err(self.not_sent().because(report.await));
+        };
+        if expects_response {
+            received.messages = exit_report::unless_answered(received.messages, report);
+        }
+        Ok(received)
     }
 
     /// The fault for a request that was not sent, and so is safe to retry.
     fn not_sent(&self) -> Fault {
-        Fault::unsent(format!("MCP server `{}` is not running", self.name))
+        Fault::unsent(format!("`{}` is not running", self.name))
     }
 
     /// Returns the running process. Only a handshake message starts a new one.
-    async fn running(
-        &self,
-        is_handshake: bool,
-    ) -> Result<(mpsc::Sender<Bytes>, Arc<PendingRequests>), Fault> {
+    async fn running(&self, is_handshake: bool) -> Result<Connection, Fault> {
         let mut state = self.state.lock().await;
         if let Some(running) = state
             .running
             .as_ref()
             .filter(|running| !running.lines.is_closed() && !running.pending.is_closed())
         {
-            return Ok((running.lines.clone(), Arc::clone(&running.pending)));
+            return Ok(running.connection());
         }
         state.running = None;
         if !is_handshake {
@@ -215,8 +232,9 @@ impl Supervisor {
         let now = Instant::now();
         if let Some(started) = state.started {
             let uptime = now.saturating_duration_since(started);
-            if uptime < state.backoff {
-                return Err(not_running(&self.name));
+            if let Some(report) = state.report.clone().filter(|_| uptime < state.backoff) {
+                drop(state);
+                return Err(Fault::unreachable(report.await));
             }
             state.backoff = if uptime >= HEALTHY_UPTIME {
                 BACKOFF_MIN
@@ -225,52 +243,72 @@ impl Supervisor {
             };
         }
         state.started = Some(now);
-        let running = self.start()?;
-        let found = (running.lines.clone(), Arc::clone(&running.pending));
+        let running = self.start().map_err(|failure| {
+            state.report = Some(ready(failure.clone()).boxed().shared());
+            Fault::unreachable(failure)
+        })?;
+        let found = running.connection();
+        state.report = Some(running.report.clone());
         state.running = Some(running);
         self.started.send_replace(());
         Ok(found)
     }
 
-    fn start(&self) -> Result<Running, Fault> {
-        let failed = |why: &dyn std::fmt::Display| {
-            tracing::error!(server = self.name, %why, "failed to start the MCP server");
-            self.output.push(why.to_string(), true);
-            not_running(&self.name)
+    fn start(&self) -> Result<Running, Failure> {
+        let failed = |what: &str, why: String| {
+            tracing::error!(server = self.name, why, "failed to start the MCP server");
+            let failure = not_running(&self.name, what, Cause::ProgramNotStarted).with_detail(&why);
+            self.output.push(why, true);
+            failure
         };
         // Read first, so that a change during the start is noticed later.
         let file_values = launch::file_values(&self.program);
-        let (mut command, secrets) = launch::command(&self.program).map_err(|why| failed(&why))?;
+        let (mut command, secrets) = launch::command(&self.program)
+            .map_err(|why| failed("the `env` or `cwd` of its program cannot be used", why))?;
         let mut process = ProcessGroup::start(&mut command).map_err(|error| {
+            let what = match error.kind() {
+                ErrorKind::NotFound => "its program was not found",
+                ErrorKind::PermissionDenied => "its program is not executable",
+                _ => "its program cannot be started",
+            };
             let program = command.as_std().get_program().display();
-            failed(&format!("cannot start `{program}`: {error}"))
+            failed(what, format!("cannot start `{program}`: {error}"))
         })?;
+        let ((stderr_open, stderr_end), exit) = (oneshot::channel(), process.exit());
+        let (name, last) = (self.name.clone(), Arc::clone(&self.output));
+        let report = exit_report::of_process(name.clone(), exit, stderr_end, Arc::clone(&last));
         let child = process.first();
         let (Some(input), Some(output), Some(errors)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
-            return Err(failed(&"cannot open the standard streams of the process"));
+            return Err(failed(
+                "its program cannot be started",
+                "cannot open its standard streams".to_owned(),
+            ));
         };
         tracing::info!(server = self.name, pid = child.id(), "started");
         let (lines, to_write) = mpsc::channel(QUEUE_CAPACITY);
         let pending = Arc::<PendingRequests>::default();
         let mut streams = JoinSet::new();
         let input = streams.spawn(write(input, to_write));
-        streams.spawn(read(
-            self.name.clone(),
-            output,
-            Arc::clone(&pending),
-            lines.clone(),
-        ));
-        streams.spawn(log_stderr(
-            self.name.clone(),
-            errors,
-            secrets,
-            Arc::clone(&self.output),
-        ));
+        let (reading, logged) = (
+            read(name.clone(), output, Arc::clone(&pending), lines.clone()),
+            report.clone(),
+        );
+        streams.spawn(async move {
+            if reading.await {
+                // Detached, since the next request drops these tasks.
+                tokio::spawn(logged.map(|failure| {
+                    let output = failure.detail.as_deref();
+                    tracing::warn!(problem = failure.message, output, "MCP server exited");
+                }));
+            }
+        });
+        streams.spawn(log_stderr(name, errors, secrets, last).map(|()| drop(stderr_open)));
         Ok(Running {
             lines,
             pending,
+            report,
             streams,
             input,
             process: Some(process),
@@ -292,12 +330,13 @@ async fn write(mut input: ChildStdin, mut lines: mpsc::Receiver<Bytes>) {
     }
 }
 
+/// Returns whether the output ended although the mesh had not stopped the process.
 async fn read(
     name: String,
     output: impl AsyncRead + Unpin,
     pending: Arc<PendingRequests>,
     lines: mpsc::Sender<Bytes>,
-) {
+) -> bool {
     let mut output = BufReader::new(output);
     while let Some(line) = next_line(&mut output, LINE_BYTES_MAX).await {
         match Message::read(&line) {
@@ -314,10 +353,9 @@ async fn read(
             }
         }
     }
-    if !pending.is_closed() {
-        tracing::warn!(server = name, "MCP server exited");
-        pending.close();
-    }
+    let has_exited = !pending.is_closed();
+    pending.close();
+    has_exited
 }
 
 /// Logs standard error and keeps its last lines, with `secrets` masked.
@@ -331,40 +369,13 @@ async fn log_stderr(
     let mut errors = BufReader::new(errors.chain(b"\n".as_slice()));
     let mut is_first = true;
     while let Some(line) = next_line(&mut errors, STDERR_LINE_BYTES_MAX).await {
-        let line = launch::masked(&String::from_utf8_lossy(&line), &secrets);
+        let line = mask_credentials(&mask_secrets(
+            String::from_utf8_lossy(&line).trim_end(),
+            &secrets,
+        ));
         tracing::debug!(server = name, %line, "MCP server stderr");
         output.push(line, std::mem::take(&mut is_first));
     }
-}
-
-/// Reads the next non-blank line, truncated to `max` bytes; `None` at the end.
-async fn next_line(output: &mut (impl AsyncBufRead + Unpin), max: usize) -> Option<Vec<u8>> {
-    let mut line = Vec::new();
-    loop {
-        let piece = output.fill_buf().await.ok()?;
-        if piece.is_empty() {
-            return None;
-        }
-        let end = piece.iter().position(|byte| *byte == b'\n');
-        let taken = end.map_or(piece.len(), |end| end + 1);
-        let fits = end.unwrap_or(taken).min(max.saturating_sub(line.len()));
-        line.extend_from_slice(piece.get(..fits).unwrap_or_default());
-        output.consume(taken);
-        if end.is_some() {
-            if !line.trim_ascii().is_empty() {
-                return Some(line);
-            }
-            line.clear();
-        }
-    }
-}
-
-fn not_running(name: &str) -> Fault {
-    Fault::new(
-        fault::INTERNAL,
-        format!("MCP server `{name}` is not running"),
-    )
-    .status(http::StatusCode::BAD_GATEWAY)
 }
 
 #[cfg(test)]
@@ -407,7 +418,10 @@ mod tests {
         assert!(matches!(answer, Some(Ok(Message::Response { .. }))));
         // The exit may be noticed before or after the request is sent.
         match send(2, "tools/list").await {
-            Ok(received) => assert_eq!(received.messages.count().await, 0),
+            Ok(mut received) => {
+                let fault = received.messages.next().await.unwrap().unwrap_err();
+                assert!(fault.message.contains("exited with code 0"), "{fault:?}");
+            }
             Err(fault) => assert!(fault.is_unsent()),
         }
     }

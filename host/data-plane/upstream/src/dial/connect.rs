@@ -12,7 +12,7 @@ use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
-use kgents_http_client::{Roots, client_config};
+use kgents_http_client::{Roots, client_config, is_from_tls_server};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::future::{Future, poll_fn};
@@ -28,6 +28,9 @@ use tower_service::Service;
 
 /// The longest wait for a connection to a pod, which is near and may have other replicas.
 const POD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest wait for the handshake that tests whether a port serves TLS.
+pub const TLS_TEST_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Opens connections, with TLS where the URL says https.
 pub(super) struct Connector {
@@ -176,9 +179,29 @@ impl Connector {
         let handshake = tls.connect(name, TokioIo::new(socket));
         let tls = tokio::time::timeout(timeout, handshake)
             .await
-            .map_err(failed)?;
-        let socket = MaybeHttpsStream::Https(TokioIo::new(tls.map_err(handshake_failed)?));
+            .map_err(|_| failed(HandshakeTimeout))?;
+        let socket = MaybeHttpsStream::Https(TokioIo::new(tls.map_err(failed)?));
         Ok(Connected { socket, proxy })
+    }
+
+    /// The error of a new connection that broke before its first response. Most TLS servers close a
+    /// plain HTTP connection without a word, so only a handshake tells them from a server that crashed.
+    pub async fn broken(&self, uri: &Uri, pod: Option<SocketAddr>, error: hyper::Error) -> Error {
+        let serves_tls = async {
+            let plain = uri.scheme_str() == Some("http");
+            let host = uri.host().filter(|_| plain)?;
+            let secure = format!("https://{host}:{}/", port_of(uri)).parse().ok()?;
+            let handshake = self.connect(&secure, pod, None).await;
+            Some(
+                handshake
+                    .err()
+                    .is_none_or(|error| is_from_tls_server(&error)),
+            )
+        };
+        match tokio::time::timeout(TLS_TEST_TIMEOUT, serves_tls).await {
+            Ok(Some(true)) => Error::ExpectsTls(error),
+            _ => Error::Broken(error),
+        }
     }
 
     async fn open_direct(
@@ -228,13 +251,10 @@ async fn open_proxy(
     Ok(tunnel.call(target.parse()?).await?)
 }
 
-fn handshake_failed(error: io::Error) -> Error {
-    let unknown_issuer = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
-    match error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&unknown_issuer) {
-        true => Error::UnknownIssuer(error),
-        false => failed(error),
-    }
-}
+/// The server accepted the connection, and did not answer the TLS handshake.
+#[derive(Debug, thiserror::Error)]
+#[error("the TLS handshake timed out")]
+pub(super) struct HandshakeTimeout;
 
 fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Error {
     Error::Connect(Box::new(error))

@@ -12,7 +12,7 @@ use kgents_ports::delegation::Hop;
 use kgents_ports::principal::Principal;
 use kgents_ports::{CallContext, SvidIssuer};
 use kgents_types::resources::Credentials;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind};
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,16 +138,17 @@ impl CredentialProvider {
         callee: Callee<'_>,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let failed = |reason: String| {
-            let message = format!("agent `{}`: {reason}", callee.name);
-            Failure::new(FailureKind::Unreachable, message)
-                .hint("fix `spec.credentials` in the agent's card")
+        let failed = |reason: Failure| Failure {
+            message: format!("agent `{}`: {}", callee.name, reason.message),
+            ..reason.hint("fix `spec.credentials` in the agent's card")
         };
         if let Some(request) = callee.token_request()? {
             // Boxed, so that it does not enlarge every call's future.
             let token = Box::pin(self.tokens.of(callee.name, &request, now_ms)).await;
             let token = token.map_err(|error| match error {
-                TokenError::Refused(code) => exchange_refused(callee.name, &code),
+                TokenError::Refused { code, said } => {
+                    exchange_refused(callee.name, &code).with_detail(&said)
+                }
                 TokenError::Failed(reason) if callee.is_per_user() => {
                     failed(reason).fact(USER_TOKEN, "UNAVAILABLE")
                 }
@@ -160,8 +161,8 @@ impl CredentialProvider {
                 Credentials::ClientCredentials(_)
                 | Credentials::TokenExchange(_)
                 | Credentials::AuthorizationCode(_) => continue,
-                Credentials::Svid => self.svid(callee, now_ms),
-                stored => stored_header(stored),
+                Credentials::Svid => self.svid(callee, now_ms).map_err(unusable),
+                other => stored(other),
             };
             let (header, value) = made.map_err(failed)?;
             headers.insert(header, value);
@@ -228,25 +229,36 @@ impl CredentialProvider {
 /// # Errors
 /// A message that contains no secret.
 pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), String> {
+    stored(credentials).map_err(logged)
+}
+
+/// Like [`stored_header`]. The detail of its failure names the file or variable.
+pub(super) fn stored(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), Failure> {
     match credentials {
-        Credentials::BearerFile(path) => bearer(&read_secret(path)?),
-        Credentials::BearerEnv(name) => bearer(&env_secret(name)?),
+        Credentials::BearerFile(path) => bearer(&read_secret(Some(path), None)?).map_err(unusable),
+        Credentials::BearerEnv(name) => bearer(&read_secret(None, Some(name))?).map_err(unusable),
         Credentials::Header(header) => {
             let name = HeaderName::try_from(header.name.as_str())
-                .map_err(|_| format!("`{}` is not a valid header name", header.name))?;
+                .map_err(|_| unusable(format!("`{}` is not a valid header name", header.name)))?;
             let secret = match &header.value {
-                Some(value) => super::variables::from_environment(value)?,
-                None => secret(header.file.as_deref(), header.env.as_deref())?,
+                Some(value) => super::variables::from_environment(value)
+                    .map_err(|why| unusable(why).caused_by(Cause::SecretMissing))?,
+                None => read_secret(header.file.as_deref(), header.env.as_deref())?,
             };
-            Ok((name, sensitive(&secret)?))
+            Ok((name, sensitive(&secret).map_err(unusable)?))
         }
         Credentials::Svid
         | Credentials::ClientCredentials(_)
         | Credentials::TokenExchange(_)
         | Credentials::AuthorizationCode(_) => {
-            Err("its credentials need an issued token".to_owned())
+            Err(unusable("its credentials need an issued token"))
         }
     }
+}
+
+/// The failure of a credential that the mesh cannot send.
+pub(super) fn unusable(why: impl Into<String>) -> Failure {
+    Failure::new(FailureKind::Unreachable, why)
 }
 
 /// The secret in a file, without a byte order mark or surrounding white space.
@@ -275,37 +287,54 @@ pub(super) fn sensitive(secret: &str) -> Result<HeaderValue, String> {
     Ok(value)
 }
 
-fn read_secret(path: &str) -> Result<String, String> {
-    let text = secret_file(path).map_err(|error| {
-        // The path goes to the log only, not to callers.
-        tracing::error!(path, %error, "failed to read a secret file");
-        "cannot read its secret".to_owned()
-    })?;
-    non_empty(&text)
-}
-
-fn env_secret(name: &str) -> Result<String, String> {
-    let text = std::env::var(name).map_err(|_| {
-        tracing::error!(name, "the environment variable of a secret is not set");
-        "the environment variable of its secret is not set".to_owned()
-    })?;
-    non_empty(&text)
-}
-
-fn non_empty(secret: &str) -> Result<String, String> {
-    if secret.is_empty() {
-        return Err("its secret is empty".to_owned());
+/// Like [`secret`]. The detail of its failure names the file or variable.
+pub(super) fn read_secret(file: Option<&str>, env: Option<&str>) -> Result<String, Failure> {
+    let missing = |why: &str, detail: String| {
+        (unusable(why).caused_by(Cause::SecretMissing)).with_detail(&detail)
+    };
+    let (place, text) = match (file, env) {
+        (Some(path), _) => {
+            let unread = |error| {
+                missing(
+                    "cannot read its secret",
+                    format!("`{path}` is unreadable: {error}"),
+                )
+            };
+            (path, secret_file(path).map_err(unread)?)
+        }
+        (None, Some(name)) => {
+            let why = "the environment variable of its secret is not set";
+            let unset = |_| {
+                missing(
+                    why,
+                    format!("`{name}` is not set in the environment of `kgents up`"),
+                )
+            };
+            (name, std::env::var(name).map_err(unset)?)
+        }
+        (None, None) => {
+            return Err(unusable(
+                "no file or environment variable is configured for its secret",
+            ));
+        }
+    };
+    match text.is_empty() {
+        true => Err(missing(
+            "its secret is empty",
+            format!("`{place}` is empty"),
+        )),
+        false => Ok(text),
     }
-    Ok(secret.to_owned())
 }
 
 /// Reads a secret from `file`, or else from the variable `env`.
 pub fn secret(file: Option<&str>, env: Option<&str>) -> Result<String, String> {
-    match (file, env) {
-        (Some(path), _) => read_secret(path),
-        (None, Some(name)) => env_secret(name),
-        (None, None) => {
-            Err("no file or environment variable is configured for its secret".to_owned())
-        }
-    }
+    read_secret(file, env).map_err(logged)
+}
+
+/// The path or variable goes to the log only, not to callers.
+fn logged(failure: Failure) -> String {
+    let detail = failure.detail.as_deref();
+    tracing::error!(detail, "cannot use a secret: {failure}");
+    failure.message
 }

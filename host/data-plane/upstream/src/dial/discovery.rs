@@ -1,13 +1,15 @@
 //! Fetches agent cards and key sets, and finds a card from its agent's base URL.
 
-use super::failures::{timed_out, unreachable};
+use super::failures::{request_failed, timed_out};
 use super::json::{invalid_response, read_body};
 use super::pool::{Error, Reply};
 use super::{UpstreamClient, get, redirect};
 use crate::endpoint::{card_urls, is_card};
 use http::StatusCode;
 use kgents_directory::{Freshness, RefetchResult};
+use kgents_http_client::{Diagnosis, asks_for_tls};
 use kgents_ports::Upstream as _;
+use kgents_types::cause::bare_url;
 use kgents_types::{Failure, FailureKind, Payload};
 
 /// Largest card that is fetched.
@@ -23,6 +25,7 @@ impl UpstreamClient {
         for candidate in card_urls(url) {
             match self.document(&candidate, known).await {
                 Ok((Some(document), _)) if !is_card(&document) => {
+                    let candidate = bare_url(&candidate);
                     let message =
                         format!("`url`: `{candidate}` returned JSON that is not an agent card");
                     failures.push(Failure::new(FailureKind::Refused, message));
@@ -38,31 +41,28 @@ impl UpstreamClient {
     pub(super) async fn document(&self, url: &str, known: &Freshness) -> RefetchResult {
         self.admits(url)?;
         let get = async {
-            let reply = self.get_document(url, known).await.map_err(|e| {
-                let hint = "check that the agent is running and serves its card at this URL";
-                unreachable(url, &e).hint(super::failures::settings_hint(&e).unwrap_or(hint))
+            let reply = self.get_document(url, known).await;
+            let reply = reply.map_err(|error| Failure {
+                is_undelivered: false,
+                ..request_failed(&bare_url(url), &error)
             })?;
             if reply.status == StatusCode::NOT_MODIFIED {
                 reply.discard();
                 return Ok((None, known.clone()));
             }
             if !reply.status.is_success() {
-                let failure = no_card(url, reply.status);
-                return Err(match redirect::target(&reply) {
-                    Some(to) => failure.hint(format!("it redirects to `{to}`; use that URL")),
-                    None => failure,
-                });
+                return Err(error_response(url, reply).await);
             }
             let freshness = Freshness::of(&reply.headers);
             let body = read_body(reply, CARD_BYTES_MAX).await;
             Ok((
-                Some(body.map_err(|w| invalid_response(url, &w))?),
+                Some(body.map_err(|w| invalid_response(&bare_url(url), &w))?),
                 freshness,
             ))
         };
         let (body, freshness) = tokio::time::timeout(self.timeouts.answer, get)
             .await
-            .map_err(|_| timed_out(url))??;
+            .map_err(|_| timed_out(&bare_url(url)))??;
         let parse = |body: bytes::Bytes| {
             let bom = if body.starts_with(b"\xef\xbb\xbf") {
                 3
@@ -72,7 +72,7 @@ impl UpstreamClient {
             Payload::parse(body.slice(bom..))
         };
         let document = body.map(parse).transpose().map_err(|_| {
-            let message = format!("`url`: `{url}` did not return JSON");
+            let message = format!("`url`: `{}` did not return JSON", bare_url(url));
             Failure::new(FailureKind::Refused, message)
         })?;
         Ok((document, freshness))
@@ -91,6 +91,18 @@ impl UpstreamClient {
         }
         reply.discard();
         self.pool.follow(url.to_owned(), plain).await
+    }
+}
+
+async fn error_response(url: &str, mut reply: Reply) -> Failure {
+    let failure = no_card(url, reply.status);
+    if let Some(to) = redirect::target(&reply) {
+        return failure.hint(format!("it redirects to `{to}`; use that URL"));
+    }
+    let said = reply.excerpt().await;
+    match asks_for_tls(reply.status.as_u16(), &said) {
+        true => Diagnosis::expects_tls().failure(&format!("`{}`", bare_url(url))),
+        false => failure.with_detail(&said),
     }
 }
 
@@ -122,7 +134,7 @@ const CARD_URL_HINT: &str =
 
 /// The failure for a URL that answered `status` instead of a card.
 pub(super) fn no_card(url: &str, status: StatusCode) -> Failure {
-    let message = format!("`url`: `{url}` answered {}", status.as_u16());
+    let message = format!("`url`: `{}` answered {}", bare_url(url), status.as_u16());
     let hint = match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             "the URL requires credentials: pass --bearer-file, --bearer-env or --header to \

@@ -1,47 +1,101 @@
 //! Converts transport errors into failures that name the agent.
 
-use super::pool::Error;
+use super::connect::HandshakeTimeout;
+use super::egress_allowlist::EgressError;
+use super::pool::{Error, Reply};
+use super::webhook::is_forbidden;
 use kgents_directory::Agent;
+use kgents_http_client::{Diagnosis, source_chain};
 use kgents_mcp::exchange_adapter::USER_TOKEN;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::cause::excerpt;
+use kgents_types::{Cause, Failure, FailureKind};
+use std::time::Duration;
 
-/// Converts the error of a request to `agent`.
-pub(super) fn request_failed(agent: &Agent, error: &Error) -> Failure {
-    let failure = match error {
-        Error::Egress(reason) => {
-            let message = format!("agent `{}`: {reason}", agent.name);
-            Failure::new(FailureKind::Unreachable, message).hint(reason.hint())
-        }
-        error => unreachable(&agent.name, error),
-    };
-    match error {
-        Error::Broken(_) => failure,
-        _ => failure.undelivered(),
+/// How long an error's body may take after its head.
+const EXCERPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// More than an excerpt has.
+const EXCERPT_READ_BYTES: usize = 2048;
+
+impl Reply {
+    /// Reads the start of an error's body, as one line. It is not masked.
+    pub(super) async fn excerpt(&mut self) -> String {
+        let mut body = Vec::new();
+        let reading = async {
+            while body.len() < EXCERPT_READ_BYTES
+                && let Some(Ok(data)) = self.data().await
+            {
+                body.extend_from_slice(&data);
+            }
+        };
+        let _ = tokio::time::timeout(EXCERPT_TIMEOUT, reading).await;
+        excerpt(&body)
     }
 }
 
-pub(super) fn unreachable(agent: &str, error: &Error) -> Failure {
-    tracing::debug!(agent, ?error, "unreachable");
-    let why = match error {
-        Error::Broken(_) => "dropped the connection".to_owned(),
-        _ if settings_hint(error).is_some() => format!("cannot be reached: {error}"),
-        _ => "cannot be reached".to_owned(),
-    };
-    let hint = "check that it is running at the URL in its card: kgents agents show NAME";
-    Failure::new(FailureKind::Unreachable, format!("`{agent}` {why}"))
-        .hint(settings_hint(error).unwrap_or(hint))
+impl Error {
+    /// Whether the server may have received the request.
+    pub(super) const fn was_sent(&self) -> bool {
+        matches!(self, Self::Broken(_) | Self::ExpectsTls(_))
+    }
+
+    pub(super) fn diagnosis(&self) -> Diagnosis {
+        let (cause, why) = match self {
+            Self::Egress(EgressError::Own(_)) => {
+                (Cause::AddressNotAllowed, "its URL is this mesh itself")
+            }
+            Self::Egress(EgressError::Url(_)) | Self::Path => {
+                (Cause::WrongPath, "its URL is not a valid http or https URL")
+            }
+            Self::Proxy(_) => (
+                Cause::Proxy,
+                "cannot connect through the proxy that `HTTPS_PROXY` or `HTTP_PROXY` names",
+            ),
+            Self::CaFile(_) => (Cause::CaFile, "cannot use its `caFile`"),
+            Self::ExpectsTls(_) => return Diagnosis::expects_tls(),
+            Self::Connect(error) if error.is::<HandshakeTimeout>() => (
+                Cause::NotTls,
+                "its URL says `https`, but its port does not answer a TLS handshake",
+            ),
+            _ if is_forbidden(self) => (
+                Cause::AddressNotAllowed,
+                "its host is not an allowed address",
+            ),
+            _ => match (self, Diagnosis::of(self)) {
+                // Only a TLS handshake reads from a new connection.
+                (Self::Connect(_), found) if found.cause == Some(Cause::ConnectionClosed) => (
+                    Cause::Tls,
+                    "it closed the connection during the TLS handshake, so its port may not serve TLS",
+                ),
+                (_, found) => return found,
+            },
+        };
+        Diagnosis::new(cause, why)
+    }
 }
 
-/// The fix for an error that a setting causes, although the agent may be running.
-pub(super) const fn settings_hint(error: &Error) -> Option<&'static str> {
-    match error {
-        Error::Proxy(_) => {
-            Some("check the proxy's URL and password, or list the host in `NO_PROXY`")
+/// Converts the error of a request to `callee`, which is an agent's name or a URL.
+pub(super) fn request_failed(callee: &str, error: &Error) -> Failure {
+    let diagnosis = error.diagnosis();
+    let fix = match (error, diagnosis.cause) {
+        (Error::Egress(reason), _) => reason.hint(),
+        (_, Some(Cause::AddressNotAllowed)) => {
+            "allow the range under `upstreams.allow` in mesh.yaml"
         }
-        Error::UnknownIssuer(_) | Error::CaFile(_) => Some(
-            "name its CA with `caFile` in its card, or with `--ca-file` of `kgents agents add`",
-        ),
-        _ => None,
+        (_, Some(Cause::UnknownIssuer | Cause::CaFile)) => {
+            "name its CA with `caFile` in its card, or with `--ca-file` of `kgents agents add`"
+        }
+        _ => diagnosis
+            .fix()
+            .unwrap_or("check that it is running at its URL"),
+    };
+    let failure = diagnosis.failure(&format!("`{callee}`"));
+    let failure = match kgents_types::is_label(callee) {
+        true => failure.hint(format!("{fix}; see `kgents agents show {callee}`")),
+        false => failure.hint(fix),
+    };
+    Failure {
+        is_undelivered: !error.was_sent(),
+        ..failure.with_detail(&source_chain(error))
     }
 }
 
@@ -78,14 +132,4 @@ pub(super) fn user_rejected(agent: &str) -> Failure {
     )
     .hint("check the user's access to it, and `audience` and `scope` in its card")
     .fact(USER_TOKEN, "REJECTED")
-}
-
-/// Replaces the first "the agent" in a message with the agent's name, which codecs do not
-/// know. An error that the agent itself returned is left unchanged.
-pub(super) fn named(agent: &str, mut failure: Failure) -> Failure {
-    if failure.kind != FailureKind::Agent {
-        let name = format!("`{agent}`");
-        failure.message = failure.message.replacen("the agent", &name, 1);
-    }
-    failure
 }

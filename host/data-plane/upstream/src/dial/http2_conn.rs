@@ -112,6 +112,10 @@ impl Http2Pool {
             // A pooled connection was closed before anything was sent, so a retry is safe.
             match error.take_message().filter(|_| !is_new) {
                 Some(unsent) => request = unsent,
+                None if is_new => {
+                    let diagnosis = self.connector.broken(&origin.uri, pod, error.into_error());
+                    return Err(Box::pin(diagnosis).await);
+                }
                 None => return Err(Error::Broken(error.into_error())),
             }
         }

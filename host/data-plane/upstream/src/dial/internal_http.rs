@@ -8,7 +8,7 @@ use super::{Allow, Rule, connect, default_headers};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use kgents_http_client::{Roots, client_config};
+use kgents_http_client::{Roots, client_config, source_chain};
 use rustls::ClientConfig;
 use std::path::Path;
 use std::sync::Arc;
@@ -167,8 +167,11 @@ impl InternalHttpClient {
         };
         let mut reply = result.map_err(|error| match error {
             Error::Broken(_) => PostError::Broken,
-            error if is_forbidden(&error) => PostError::Forbidden(chain(&error)),
-            error => PostError::Unreachable(chain(&error)),
+            error if is_forbidden(&error) => PostError::Forbidden(source_chain(&error)),
+            error => {
+                let (why, sources) = (error.diagnosis().why, source_chain(&error));
+                PostError::Unreachable(format!("{why} ({sources})"))
+            }
         })?;
         let mut body = BytesMut::new();
         while let Some(data) = reply.data().await {
@@ -183,16 +186,4 @@ impl InternalHttpClient {
         *response.headers_mut() = std::mem::take(&mut reply.headers);
         Ok(response)
     }
-}
-
-/// Formats an error with all its sources.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }

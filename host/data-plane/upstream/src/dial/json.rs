@@ -8,19 +8,23 @@ use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, red
 use crate::retry_after::retry_after_seconds;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_codecs::upstream::{self, Events, UpstreamRequest};
 use kgents_codecs::{Interface, head};
 use kgents_directory::Agent;
 use kgents_ports::activity::Activity;
 use kgents_ports::{Answer, CallContext};
-use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
+use kgents_types::cause::excerpt;
+use kgents_types::fault::AGENT_STATUS;
+use kgents_types::{Binding, Cause, Failure, FailureKind, Operation, Payload};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 /// JSON-RPC's "method not found", and "invalid request", which early servers answer instead.
 const UNKNOWN_METHOD: [i64; 2] = [-32601, -32600];
+/// The problem of a response whose connection closed early.
+const INCOMPLETE: &str = "an incomplete response";
 /// The content type of a streamed response.
 const EVENT_STREAM: &str = "text/event-stream";
 
@@ -68,7 +72,13 @@ impl UpstreamClient {
         let is_unsupported =
             matches!(&retried, Err(failure) if failure.kind == FailureKind::Unsupported);
         if is_unknown(&retried) || is_unsupported {
-            return outcome;
+            // Every A2A agent has this method in one of the versions.
+            let is_other_protocol = matches!(operation, Operation::SendMessage(_))
+                && matches!(&retried, Err(failure) if failure.codes().rpc_code == FailureKind::UnknownMethod.codes().rpc_code);
+            return outcome.map_err(|failure| match is_other_protocol {
+                true => failure.caused_by(Cause::WrongProtocol),
+                false => failure,
+            });
         }
         if retried.is_ok() {
             tracing::warn!(
@@ -100,12 +110,7 @@ impl UpstreamClient {
                 .send_with_credentials(agent, pod, request, call_context)
                 .await?;
             if let Some(to) = redirect::target(&reply) {
-                let message = format!(
-                    "the agent redirects to `{to}` (HTTP {}); only 307 and 308 within its origin are followed, at most three times",
-                    reply.status.as_u16()
-                );
-                return Err(Failure::new(FailureKind::Unreachable, message)
-                    .hint("add it again with that endpoint: kgents agents add CARD --url URL"));
+                return Err(redirected(reply.status, &to));
             }
             record_extensions(call_context, &reply.headers);
             let content_type = reply.headers.remove(header::CONTENT_TYPE);
@@ -122,8 +127,9 @@ impl UpstreamClient {
                 Err(_) if !status.is_success() => Bytes::new(),
                 read => read.map_err(|problem| invalid_response(&agent.name, &problem))?,
             };
-            let answer = upstream::answer(&expect, status, content_type, body);
+            let answer = upstream::answer(&expect, status, content_type, body.clone());
             answer
+                .map_err(|failure| with_response(failure, status, &body))
                 .map(Answer::Once)
                 .map_err(|failure| match retry_after {
                     Some(seconds) => failure
@@ -172,12 +178,40 @@ impl UpstreamClient {
                 .follow_redirects(request.url, outgoing, rebuild)
                 .await
         };
-        let reply = reply.map_err(|error| request_failed(agent, &error))?;
+        let reply = reply.map_err(|error| request_failed(&agent.name, &error))?;
         if callee.is_per_user() && matches!(reply.status.as_u16(), 401 | 403) {
             reply.discard();
             return Err(user_rejected(&agent.name));
         }
         Ok(reply)
+    }
+}
+
+fn redirected(status: StatusCode, to: &str) -> Failure {
+    let message = format!(
+        "the agent redirects (HTTP {}); only 307 and 308 within its origin are followed, at most three times",
+        status.as_u16()
+    );
+    Failure::new(FailureKind::Unreachable, message)
+        .hint(
+            "add it again with the endpoint that it redirects to: kgents agents add CARD --url URL",
+        )
+        .fact(AGENT_STATUS, status.as_str())
+        .with_detail(&format!("it redirects to {to}"))
+}
+
+/// Adds the start of a response that is not A2A to its failure.
+fn with_response(failure: Failure, status: StatusCode, body: &[u8]) -> Failure {
+    if failure.kind == FailureKind::Agent {
+        return failure;
+    }
+    let detail = format!("HTTP {}: {}", status.as_u16(), excerpt(body));
+    // An invalid result is still A2A, and holds content.
+    match (status.is_success(), failure.message.contains("JSON")) {
+        (false, _) => failure.with_detail(&detail),
+        (true, false) => failure,
+        (true, true) => (failure.caused_by(Cause::WrongProtocol).with_detail(&detail))
+            .hint("check the interface's URL and binding in the agent's card"),
     }
 }
 
@@ -208,8 +242,9 @@ fn events(
                         return Some((event, (reply, events, agent, done)));
                     }
                     Some(Err(error)) => {
-                        tracing::debug!(%error, agent, "failed to read the agent's stream");
-                        let failure = invalid_response(&agent, "an incomplete stream");
+                        let failure = invalid_response(&agent, "an incomplete stream")
+                            .caused_by(Cause::ConnectionClosed)
+                            .with_detail(&kgents_http_client::source_chain(&error));
                         return Some((Err(failure), (reply, events, agent, true)));
                     }
                     Some(Ok(data)) => {
@@ -231,7 +266,7 @@ pub(super) async fn read_body(mut reply: Reply, max: usize) -> Result<Bytes, Str
     let mut single: Option<Bytes> = None;
     let mut buffer = BytesMut::new();
     while let Some(data) = reply.data().await {
-        let data = data.map_err(|_| "an incomplete response".to_owned())?;
+        let data = data.map_err(|_| INCOMPLETE.to_owned())?;
         if single.as_ref().map_or(0, Bytes::len) + buffer.len() + data.len() > max {
             return Err(format!("more than {max} bytes"));
         }
@@ -266,8 +301,10 @@ fn use_legacy_headers(headers: &mut HeaderMap) {
 }
 
 pub(super) fn invalid_response(agent: &str, problem: &str) -> Failure {
-    Failure::new(
-        FailureKind::InvalidAgentResponse,
-        format!("`{agent}` returned {problem}"),
-    )
+    let message = format!("`{agent}` returned {problem}");
+    let failure = Failure::new(FailureKind::InvalidAgentResponse, message);
+    match problem {
+        INCOMPLETE => failure.caused_by(Cause::ConnectionClosed),
+        _ => failure,
+    }
 }

@@ -1,18 +1,19 @@
-//! Builds the command that starts an MCP server, and keeps what explains a failed start.
+//! Builds the command that starts an MCP server, reads its lines, and keeps what explains a failed start.
 
 use super::variables::from_environment;
 use kgents_types::resources::{EnvValue, Program};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::process::Stdio;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 use tokio::process::Command;
 
 /// The environment variables that a child process inherits from the mesh.
 const INHERITED: [&str; 6] = ["PATH", "HOME", "LANG", "TMPDIR", "SYSTEMROOT", "TZ"];
 /// Lines of standard error that are kept: enough for the message above a Node.js stack trace.
 const LINES_MAX: usize = 20;
-/// Shorter values are settings such as `true`, and masking them would garble the output.
-const SECRET_BYTES_MIN: usize = 6;
+/// The most characters of them that a failure keeps.
+const TAIL_CHARS_MAX: usize = 1800;
 
 /// The command, and the values of its configured variables, which may be secrets.
 ///
@@ -64,14 +65,29 @@ fn resolve(value: &EnvValue) -> Result<String, String> {
     }
 }
 
-/// `line` with each of `secrets` replaced by `***`.
-pub(super) fn masked(line: &str, secrets: &[String]) -> String {
-    let secrets = secrets
-        .iter()
-        .filter(|secret| secret.len() >= SECRET_BYTES_MIN);
-    secrets.fold(line.trim_end().to_owned(), |line, secret| {
-        line.replace(secret, "***")
-    })
+/// Reads the next non-blank line, truncated to `max` bytes; `None` at the end.
+pub(super) async fn next_line(
+    output: &mut (impl AsyncBufRead + Unpin),
+    max: usize,
+) -> Option<Vec<u8>> {
+    let mut line = Vec::new();
+    loop {
+        let piece = output.fill_buf().await.ok()?;
+        if piece.is_empty() {
+            return None;
+        }
+        let end = piece.iter().position(|byte| *byte == b'\n');
+        let taken = end.map_or(piece.len(), |end| end + 1);
+        let fits = end.unwrap_or(taken).min(max.saturating_sub(line.len()));
+        line.extend_from_slice(piece.get(..fits).unwrap_or_default());
+        output.consume(taken);
+        if end.is_some() {
+            if !line.trim_ascii().is_empty() {
+                return Some(line);
+            }
+            line.clear();
+        }
+    }
 }
 
 /// Why a program could not be started, or what it last wrote to standard error.
@@ -88,6 +104,13 @@ impl LastOutput {
             lines.pop_front();
         }
         lines.push_back(line);
+    }
+
+    /// The end of the lines, as one text.
+    pub fn tail(&self) -> String {
+        let text = self.lines().join("\n");
+        let excess = text.chars().count().saturating_sub(TAIL_CHARS_MAX);
+        text.chars().skip(excess).collect()
     }
 
     /// The lines, oldest first.

@@ -2,7 +2,7 @@
 
 use super::chain_clients::LatestHop;
 use super::credentials::{Callee, CredentialProvider, Purpose, bearer};
-use super::failures::user_rejected;
+use super::failures::{request_failed, user_rejected};
 use super::pool::{Error, Outgoing, Pool, Reply};
 use super::redirect;
 use super::token_mask::masked;
@@ -12,12 +12,16 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use kgents_http_client::{Diagnosis, source_chain};
+use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_mcp::remote::{Http, Sending};
 use kgents_mcp::{Fault, fault};
 use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
+use kgents_types::cause::{mask_credentials, mask_secrets};
+use kgents_types::fault::AGENT_STATUS;
 use kgents_types::resources::Credentials;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -71,24 +75,29 @@ impl ServerClient {
         added.map_err(|failure| no_credentials(failure, is_post))?;
         if let Some((server, tokens)) = &self.login {
             let user = hop.as_ref().and_then(|hop| hop.origin());
-            let user = user.ok_or_else(|| not_sent(&"it needs a user's login", is_post))?;
+            let user =
+                user.ok_or_else(|| not_sent(self.unreachable("it needs a user's login"), is_post))?;
             return Box::pin(self.send_as(user, server, tokens, url, outgoing)).await;
         }
         let request = self.secrets.send(&self.pool, callee, now_ms, url, outgoing);
-        let reply = request.await.map_err(|error| failed(&error, is_post))?;
-        if is_refusal(reply.status) {
-            if callee.is_per_user() {
-                return Err(forbidden(user_rejected(&self.name)));
-            }
-            return Err(unreachable(&match self.credentials.as_slice() {
-                [] => NEEDS_CREDENTIALS,
-                all if all.iter().any(Credentials::is_per_user) => {
-                    "it does not list its tools without a user (see `listAsClient` of `tokenExchange`)"
-                }
-                _ => "it rejected the mesh's credentials",
-            }));
+        let mut reply = (request.await).map_err(|error| self.failed(&error, is_post))?;
+        if !is_refusal(reply.status) {
+            return self.received(reply);
         }
-        received(reply)
+        let said = format!("HTTP {}: {}", reply.status.as_u16(), reply.excerpt().await);
+        if callee.is_per_user() {
+            return Err(forbidden(user_rejected(&self.name).with_detail(&said)));
+        }
+        let failure = self.unreachable(match self.credentials.as_slice() {
+            [] => NEEDS_CREDENTIALS,
+            all if all.iter().any(Credentials::is_per_user) => {
+                "it does not list its tools without a user (see `listAsClient` of `tokenExchange`)"
+            }
+            _ => "it rejected the mesh's credentials",
+        });
+        let failure = failure.fact(AGENT_STATUS, reply.status.as_str());
+        let failure = failure.caused_by(Cause::CredentialsRejected);
+        Err(Fault::unreachable(failure.with_detail(&said)))
     }
 
     /// Sends a request with the user's token. A 401 has no effect, so it is repeated with a new one.
@@ -116,19 +125,62 @@ impl ServerClient {
                 .entry(header::USER_AGENT)
                 .or_insert(USER_AGENT);
             let reply = self.pool.follow(url.clone(), request).await;
-            let reply = reply.map_err(|error| failed(&error, is_post))?;
+            let mut reply = reply.map_err(|error| self.failed(&error, is_post))?;
             if !is_refusal(reply.status) {
-                let sending = received(reply)?;
+                let sending = self.received(reply)?;
                 let body = masked(sending.body, token);
                 return Ok(Sending { body, ..sending });
             }
             if reply.status == StatusCode::FORBIDDEN || rejected.is_some() || is_optional {
                 let failure = tokens.refusal(server, user, reply.status, &reply.headers);
+                let said = mask_credentials(&mask_secrets(&reply.excerpt().await, &[token]));
+                let failure = with_reason(failure, reply.status, &said);
                 return Err(no_credentials(failure, is_post));
             }
             reply.discard();
             rejected = Some(token);
         }
+    }
+
+    fn received(&self, reply: Reply) -> Result<Sending, Fault> {
+        if let Some(to) = redirect::target(&reply) {
+            // Only the caller who registers a server gets the address. Its name is then its URL.
+            let failure = match kgents_types::is_label(&self.name) {
+                true => self.unreachable("it redirects; register the URL that it redirects to"),
+                false => self.unreachable(&format!("it redirects to `{to}`; register that URL")),
+            };
+            let failure = failure.with_detail(&format!("it redirects to {to}"));
+            return Err(Fault::unreachable(failure.caused_by(Cause::WrongPath)));
+        }
+        if reply.status == StatusCode::TOO_MANY_REQUESTS {
+            let seconds = retry_after_seconds(reply.status, &reply.headers);
+            return Err(Fault::rate_limited(seconds));
+        }
+        let (status, headers) = (reply.status, reply.headers.clone());
+        let broken = |error: hyper::Error| {
+            let failure = Diagnosis::of(&error).failure("the server");
+            Fault::unreachable(failure.with_detail(&source_chain(&error)))
+        };
+        let body = stream::unfold(reply, move |mut reply| async move {
+            Some((reply.data().await?.map_err(broken), reply))
+        });
+        Ok(Sending {
+            status,
+            headers,
+            body: body.boxed(),
+        })
+    }
+
+    fn failed(&self, error: &Error, is_post: bool) -> Fault {
+        not_sent(
+            request_failed(&self.name, error),
+            is_post && !error.was_sent(),
+        )
+    }
+
+    pub fn unreachable(&self, why: &str) -> Failure {
+        let message = format!("`{}` cannot be reached: {why}", self.name);
+        Failure::new(FailureKind::Unreachable, message)
     }
 }
 
@@ -136,34 +188,25 @@ fn is_refusal(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }
 
-fn received(reply: Reply) -> Result<Sending, Fault> {
-    if let Some(to) = redirect::target(&reply) {
-        return Err(unreachable(&format!(
-            "it redirects to `{to}`; register that URL"
-        )));
+/// Adds the server's reason for refusing a user's own token. She gets that of a 403, which a new
+/// login does not mend.
+fn with_reason(mut failure: Failure, status: StatusCode, said: &str) -> Failure {
+    let body: serde_json::Value = serde_json::from_str(said).unwrap_or_default();
+    let fields = ["/error/message", "/error_description", "/message"].into_iter();
+    let reason = fields
+        .filter_map(|field| body.pointer(field)?.as_str())
+        .next();
+    let reason = reason.unwrap_or(said);
+    if status == StatusCode::FORBIDDEN && !reason.is_empty() {
+        failure.message = format!("{} (the server says: {reason:.300})", failure.message);
     }
-    if reply.status == StatusCode::TOO_MANY_REQUESTS {
-        return Err(Fault::rate_limited(retry_after_seconds(
-            reply.status,
-            &reply.headers,
-        )));
-    }
-    let (status, headers) = (reply.status, reply.headers.clone());
-    let body = stream::unfold(reply, |mut reply| async move {
-        let piece = reply.data().await?;
-        Some((piece.map_err(|error| unreachable(&error)), reply))
-    });
-    Ok(Sending {
-        status,
-        headers,
-        body: body.boxed(),
-    })
+    failure.with_detail(&format!("HTTP {}: {said}", status.as_u16()))
 }
 
-fn not_sent(why: &dyn std::fmt::Display, is_post: bool) -> Fault {
+fn not_sent(failure: Failure, is_undelivered: bool) -> Fault {
     Fault {
-        is_undelivered: is_post,
-        ..unreachable(why)
+        is_undelivered,
+        ..Fault::unreachable(failure)
     }
 }
 
@@ -173,14 +216,10 @@ fn no_credentials(failure: Failure, is_post: bool) -> Fault {
             is_undelivered: is_post,
             ..forbidden(failure)
         },
-        _ => not_sent(&failure, is_post),
-    }
-}
-
-fn failed(error: &Error, is_post: bool) -> Fault {
-    match error {
-        Error::Broken(_) => unreachable(error),
-        _ => not_sent(error, is_post),
+        _ => {
+            let kind = FailureKind::Unreachable;
+            not_sent(Failure { kind, ..failure }, is_post)
+        }
     }
 }
 
@@ -204,10 +243,9 @@ impl Http for ServerClient {
 
 /// A fault that concerns one user, not the server.
 fn forbidden(failure: Failure) -> Fault {
-    Fault::new(fault::INTERNAL, failure.message).status(StatusCode::FORBIDDEN)
-}
-
-pub(super) fn unreachable(why: &dyn std::fmt::Display) -> Fault {
-    let message = format!("the server cannot be reached: {why}");
-    Fault::new(fault::INTERNAL, message).status(StatusCode::BAD_GATEWAY)
+    let source = Failure {
+        detail: failure.detail,
+        ..Failure::new(FailureKind::Denied, failure.message).fact(USER_TOKEN, "REJECTED")
+    };
+    (Fault::new(fault::INTERNAL, "").status(StatusCode::FORBIDDEN)).because(source)
 }

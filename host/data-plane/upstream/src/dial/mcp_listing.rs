@@ -74,7 +74,11 @@ impl UpstreamClient {
             // The message can have that user's link or account, and others get this failure.
             if refusal.kind != FailureKind::Unreachable {
                 let message = format!("`{}` refuses to list its tools for its users", agent.name);
+                // The server's own words are for the operator.
+                let said = refusal.agent_error.is_some().then_some(refusal.message);
+                let said = refusal.detail.map(String::from).or(said);
                 refusal = Failure::new(FailureKind::Denied, message).fact(USER_TOKEN, "REJECTED");
+                refusal = said.iter().fold(refusal, |it, said| it.with_detail(said));
             }
             self.servers.note_no_user(agent, Some(&refusal));
             return Err(refusal);

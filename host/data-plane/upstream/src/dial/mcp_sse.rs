@@ -3,7 +3,7 @@
 //! to. Callers share that one session, as they share a program's standard streams.
 //! Source: MCP 2024-11-05, "HTTP with SSE"; 2025-03-26, "Backwards Compatibility".
 
-use super::mcp_http::{ServerClient, unreachable};
+use super::mcp_http::ServerClient;
 use super::multiplexer::{self, PendingRequests, QUEUE_CAPACITY};
 use super::pool::Outgoing as Request;
 use super::redirect::within_origin;
@@ -12,9 +12,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use kgents_codecs::sse::Decoder;
-use kgents_mcp::Fault;
 use kgents_mcp::message::Message;
 use kgents_mcp::remote::{HttpWire, Outgoing, Received, Wire};
+use kgents_mcp::{Fault, fault};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -170,7 +170,11 @@ impl State {
                 });
         };
         let endpoint = within_origin(&self.client.url, endpoint.trim())
-            .ok_or_else(|| unreachable(&"its `endpoint` event points to a different origin"))?;
+            .ok_or_else(|| {
+                self.client
+                    .unreachable("its `endpoint` event points to a different origin")
+            })
+            .map_err(Fault::unreachable)?;
         let (outbox, queued) = mpsc::channel(QUEUE_CAPACITY);
         let pending = Arc::<PendingRequests>::default();
         let mut tasks = JoinSet::new();
@@ -232,20 +236,24 @@ impl Writer {
         while let Some(body) = queued.recv().await {
             while requests.try_join_next().is_some() {}
             let Ok(Message::Request { id, .. }) = Message::read(&body) else {
-                self.post(body).await;
+                let _ = self.post(body).await;
                 continue;
             };
             let writer = Arc::clone(&self);
             requests.spawn(async move {
-                if !writer.post(body).await {
-                    writer.pending.fail_unparsable(Some(&id));
+                match writer.post(body).await {
+                    Ok(status) if status.is_success() => {}
+                    Ok(status) => {
+                        let message = format!("the server returned {}", status.as_u16());
+                        (writer.pending).fail(Some(&id), Fault::new(fault::INTERNAL, message));
+                    }
+                    Err(fault) => writer.pending.fail(Some(&id), fault),
                 }
             });
         }
     }
 
-    /// Whether the server accepted the message.
-    async fn post(&self, body: Bytes) -> bool {
+    async fn post(&self, body: Bytes) -> Result<StatusCode, Fault> {
         let json = (
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/json"),
@@ -256,9 +264,7 @@ impl Writer {
             body,
             ..Request::default()
         };
-        let Ok(mut reply) = self.client.send_to(self.endpoint.clone(), request).await else {
-            return false;
-        };
+        let mut reply = self.client.send_to(self.endpoint.clone(), request).await?;
         if reply.status == StatusCode::NOT_FOUND {
             // The server has forgotten the session.
             self.pending.close();
@@ -266,6 +272,6 @@ impl Writer {
         // The connection is reused only after the body has been read.
         let draining = async { while let Some(Ok(_)) = reply.body.next().await {} };
         let _ = tokio::time::timeout(ENDPOINT_TIMEOUT, draining).await;
-        reply.status.is_success()
+        Ok(reply.status)
     }
 }

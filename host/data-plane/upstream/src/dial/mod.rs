@@ -11,6 +11,8 @@ mod detour;
 mod discovery;
 mod egress_allowlist;
 mod elicitation_routing;
+mod exit_report;
+mod explanation;
 mod failures;
 mod grpc;
 mod http1_conn;
@@ -38,7 +40,7 @@ mod user_login;
 pub mod variables;
 mod webhook;
 
-pub use connect::trusting_ca_file;
+pub use connect::{TLS_TEST_TIMEOUT, trusting_ca_file};
 pub use credentials::{secret, secret_file, stored_header};
 pub use detour::AgentTransport;
 pub use egress_allowlist::{Allow, Rule};
@@ -53,9 +55,9 @@ use crate::balancer::{Balancer, Replicas, choose_only};
 use backends::Backend;
 use connect::HttpVersion;
 use credentials::{Callee, CredentialProvider};
-use failures::{named, no_interface, timed_out};
+use explanation::LastFailures;
+use failures::{no_interface, timed_out};
 use futures_util::future::BoxFuture;
-use futures_util::stream::StreamExt;
 use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http2_conn::Http2Pool;
@@ -103,6 +105,7 @@ pub struct UpstreamClient {
     http2_pool: Arc<Http2Pool>,
     balancer: Balancer,
     servers: Servers,
+    last_failures: Arc<LastFailures>,
     allow: Arc<Allow>,
     timeouts: Timeouts,
     /// Headers of every request.
@@ -143,6 +146,7 @@ impl UpstreamClient {
             pool,
             http2_pool: Arc::new(Http2Pool::new(http2, Arc::clone(&allow))),
             balancer: Balancer::default(),
+            last_failures: Arc::new(LastFailures::new()),
             allow,
             timeouts,
             default_headers: default_headers(),
@@ -321,7 +325,7 @@ impl UpstreamClient {
         call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         // The larger futures are boxed, so that they do not enlarge that of every call.
-        match backend.interface.binding {
+        let result = match backend.interface.binding {
             Binding::Grpc => {
                 pin_in_place(|| self.call_grpc(agent, backend, operation, call_context)).await
             }
@@ -332,7 +336,8 @@ impl UpstreamClient {
                 self.negotiate_a2a_version(agent, backend, operation, call_context)
                     .await
             }
-        }
+        };
+        self.explained(agent, &backend.interface.url, result)
     }
 }
 
@@ -347,21 +352,12 @@ impl Upstream for UpstreamClient {
             return detour.send_operation(agent, operation, call_context);
         }
         pin_in_place(|| async move {
-            match self.balance_replicas(agent, operation, call_context).await {
-                Ok(Answer::Events(events)) => {
-                    let name = agent.name.clone();
-                    let events =
-                        events.map(move |event| event.map_err(|failure| named(&name, failure)));
-                    Ok(Answer::Events(events.boxed()))
-                }
-                result => result.map_err(|failure| {
-                    // The agent may have moved, so refresh its card soon.
-                    if failure.kind == FailureKind::Unreachable {
-                        agent.renewal.request_refetch();
-                    }
-                    named(&agent.name, failure)
-                }),
+            let result = self.balance_replicas(agent, operation, call_context).await;
+            // The agent may have moved, so refresh its card soon.
+            if matches!(&result, Err(failure) if failure.kind == FailureKind::Unreachable) {
+                agent.renewal.request_refetch();
             }
+            result
         })
     }
 

@@ -1,11 +1,13 @@
 //! Posts to one sidecar or nucleus over mutual TLS.
 
 use super::connect::{self, HttpVersion};
+use super::failures::request_failed;
 use super::json::read_body;
 use super::pool::{Error, Outgoing, Pool, PoolLimits, Reply};
 use super::{Allow, Rule};
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use kgents_types::Failure;
 use rustls::ClientConfig;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +75,12 @@ impl MtlsClient {
 impl MtlsError {
     /// Whether the server may have received the request.
     pub const fn was_sent(&self) -> bool {
-        matches!(self.0, Error::Broken(_))
+        self.0.was_sent()
+    }
+
+    /// The failure of a request to `callee`, with its cause, and the error's sources as its detail.
+    pub fn failure(&self, callee: &str) -> Failure {
+        request_failed(callee, &self.0)
     }
 }
 

@@ -220,9 +220,14 @@ impl PendingRequests {
         }
     }
 
-    /// Fails the request whose response was unparsable. Without an `id`, does so only if exactly
-    /// one request is pending.
+    /// Fails the request whose response was unparsable.
     pub fn fail_unparsable(&self, id: Option<&Id>) {
+        let message = "the server's response is not a JSON-RPC message, or is too large";
+        self.fail(id, Fault::new(fault::INTERNAL, message));
+    }
+
+    /// Fails a request. Without an `id`, does so only if exactly one request is pending.
+    pub fn fail(&self, id: Option<&Id>, fault: Fault) {
         let id = id.map(|id| id.as_str().to_owned()).or_else(|| {
             let waiting = self.waiting.lock();
             waiting
@@ -232,8 +237,7 @@ impl PendingRequests {
                 .cloned()
         });
         if let Some(Waiter { sender, .. }) = id.and_then(|id| self.abandon(&id)) {
-            let message = "the server's response is not a JSON-RPC message, or is too large";
-            answer(sender, None, Err(Fault::new(fault::INTERNAL, message)));
+            answer(sender, None, Err(fault));
         }
     }
 

@@ -2,12 +2,15 @@
 //! each user's token. The egress allowlist also applies to authorization servers, and their
 //! redirects are not followed.
 
-use super::credentials::{bearer, secret, sensitive};
+use super::credentials::{bearer, read_secret, sensitive, unusable};
 use super::json::read_body;
 use super::pool::{Outgoing, Pool};
 use super::token_request::TokenRequest;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use kgents_http_client::source_chain;
+use kgents_types::cause::{self, bare_url, mask_secrets};
+use kgents_types::{Cause, Failure};
 use quick_cache::sync::Cache;
 use serde::Deserialize;
 use std::convert::Infallible;
@@ -50,15 +53,20 @@ struct Fetched {
 /// Why there is no token. It contains no secret.
 #[derive(Clone)]
 pub(super) enum TokenError {
-    /// The authorization server refused to exchange a user's token, with this error code.
-    Refused(String),
-    /// Any other problem, as a sentence.
-    Failed(String),
+    /// The authorization server refused to exchange a user's token.
+    Refused {
+        /// Its error code.
+        code: String,
+        /// The start of its response.
+        said: String,
+    },
+    /// Any other problem.
+    Failed(Failure),
 }
 
 impl From<String> for TokenError {
     fn from(reason: String) -> Self {
-        Self::Failed(reason)
+        Self::Failed(unusable(reason))
     }
 }
 
@@ -122,7 +130,8 @@ impl TokenCache {
 
     /// Fetches a token, and returns it with its lifetime in milliseconds.
     async fn fetch(&self, request: &TokenRequest<'_>) -> Result<(HeaderValue, u64), TokenError> {
-        let secret = secret(request.secret_file, request.secret_env)?;
+        let secret =
+            read_secret(request.secret_file, request.secret_env).map_err(TokenError::Failed)?;
         let (form, basic) = request.encode(&secret);
         let mut headers =
             HeaderMap::from_iter([(header::ACCEPT, JSON), (header::CONTENT_TYPE, FORM)]);
@@ -137,12 +146,11 @@ impl TokenCache {
             ca_file: None,
         };
         let failed = |why: &dyn std::fmt::Display| {
-            // The URL and the details go to the log only, not to callers.
-            tracing::error!(
-                url = request.url, %why,
-                "failed to get a token from the authorization server"
-            );
-            TokenError::Failed("cannot get a token from its authorization server".to_owned())
+            let failure = unusable("cannot get a token from its authorization server")
+                .caused_by(Cause::AuthorizationServer)
+                .with_detail(&format!("{} failed: {why}", bare_url(request.url)));
+            crate::log_failure(&bare_url(request.url), &failure);
+            TokenError::Failed(failure)
         };
         let posted = timeout(FETCH_TIMEOUT, self.post(request.url, outgoing)).await;
         let (status, body) = posted
@@ -155,7 +163,7 @@ impl TokenCache {
                 return Err(failed(&why));
             }
             tracing::warn!(url = request.url, %why, "the authorization server refused a token exchange");
-            return Err(TokenError::Refused(code));
+            return Err(TokenError::Refused { code, said: why });
         }
         let response: TokenResponse =
             serde_json::from_slice(&body).map_err(|error| failed(&error))?;
@@ -183,7 +191,8 @@ impl TokenCache {
 
     async fn post(&self, url: &str, outgoing: Outgoing) -> Result<(StatusCode, Bytes), String> {
         let result = self.pool.send_pooled(url.to_owned(), outgoing).await;
-        let reply = result.map_err(|error| error.to_string())?;
+        let reply = result
+            .map_err(|error| format!("{} ({})", error.diagnosis().why, source_chain(&error)))?;
         let status = reply.status;
         let body = read_body(reply, ANSWER_BYTES_MAX).await;
         Ok((status, body.map_err(|problem| problem.to_string())?))
@@ -197,12 +206,10 @@ fn is_refusal(status: StatusCode, code: &str) -> bool {
 
 /// The start of an error response, without the secrets that a server may echo.
 fn excerpt(body: &[u8], subject: Option<&str>, secret: &str) -> String {
-    let mut text = String::from_utf8_lossy(body).into_owned();
     let encoded: String = form_urlencoded::byte_serialize(secret.as_bytes()).collect();
-    for hidden in subject.into_iter().chain([secret, encoded.as_str()]) {
-        text = text.replace(hidden, "***");
-    }
-    text.chars().take(256).collect()
+    let secrets = [subject.unwrap_or_default(), secret, &encoded];
+    let text = mask_secrets(&String::from_utf8_lossy(body), &secrets);
+    cause::mask_credentials(&cause::excerpt(text.as_bytes()))
 }
 
 /// The `error` field of a response, such as `invalid_grant`, or else its status.

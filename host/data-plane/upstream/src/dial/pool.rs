@@ -68,17 +68,17 @@ pub(super) enum Error {
     #[error("cannot connect")]
     Connect(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The proxy cannot be reached, or refused the tunnel.
-    #[error("cannot connect through the proxy that `HTTPS_PROXY` or `HTTP_PROXY` names: {0}")]
-    Proxy(Box<dyn std::error::Error + Send + Sync>),
-    /// No trusted CA has signed the server's certificate.
-    #[error("its certificate is not signed by a trusted CA")]
-    UnknownIssuer(#[source] std::io::Error),
+    #[error("cannot connect through the proxy")]
+    Proxy(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The agent's `caFile` is unusable.
-    #[error("cannot use its `caFile`: {0}")]
-    CaFile(std::io::Error),
+    #[error("cannot use the `caFile`")]
+    CaFile(#[source] std::io::Error),
     /// The connection closed, or the response is not HTTP.
     #[error("the connection was lost")]
     Broken(#[source] hyper::Error),
+    /// The same for plain HTTP, on a port that answers a TLS handshake.
+    #[error("the port serves TLS")]
+    ExpectsTls(#[source] hyper::Error),
 }
 
 /// A scheme and authority, with its idle connections.
@@ -162,6 +162,12 @@ impl Pool {
                     unsent: Some(unsent),
                     ..
                 }) if !is_new => request = *unsent,
+                Err(failure) if is_new && connection.proxy.is_none() => {
+                    let diagnosis = self
+                        .connector
+                        .broken(&origin.uri, origin.pod, failure.error);
+                    return Err(Box::pin(diagnosis).await);
+                }
                 Err(failure) => return Err(Error::Broken(failure.error)),
             }
         }

@@ -1,7 +1,9 @@
 //! Probes whether an agent, or one of its replicas, answers.
 
 use super::backends::Backend;
-use super::pool::Outgoing;
+use super::explanation::{Explainer, Source};
+use super::failures::request_failed;
+use super::pool::{Error, Outgoing};
 use super::{UpstreamClient, get};
 use crate::probe::Probe;
 use futures_util::future::BoxFuture;
@@ -11,7 +13,7 @@ use kgents_codecs::grpc;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
 use kgents_mcp::{Ask, Event, Service as _};
-use kgents_types::Binding;
+use kgents_types::{Binding, Failure};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +21,8 @@ use tokio::time::Instant;
 
 /// The standard gRPC health check. Any gRPC status counts as alive, including `UNIMPLEMENTED`.
 const GRPC_HEALTH: &str = "/grpc.health.v1.Health/Check";
+
+type Probing = BoxFuture<'static, Result<Outcome, Error>>;
 
 impl Probe for UpstreamClient {
     /// An agent passes if one of its replicas does.
@@ -48,22 +52,50 @@ impl Probe for UpstreamClient {
             if status.is_some_and(|status| status.tools.is_none() && status.error.is_some()) {
                 return Outcome::Unreachable;
             }
-            let probes = backends
-                .iter()
-                .map(|backend| self.probe_backend(agent, *backend));
+            let probes = backends.iter().map(|backend| {
+                let probing = self.probe_backend(agent, *backend);
+                async move { (probing.await, &backend.interface.url) }
+            });
             let mut probes: FuturesUnordered<_> = probes.collect();
-            let mut outcome = Outcome::Unreachable;
+            let (mut outcome, mut failure) = (Outcome::Unreachable, None);
             while !matches!(outcome, Outcome::Answered(_))
-                && let Some(next) = probes.next().await
+                && let Some((next, url)) = probes.next().await
             {
-                outcome = next;
+                let error = next.as_ref().err();
+                failure = error.map(|error| (request_failed(&agent.name, error), url));
+                outcome = next.unwrap_or(Outcome::Unreachable);
+            }
+            match failure {
+                Some((failure, url)) => {
+                    (self.last_failures).record(
+                        &Explainer::new(agent, url),
+                        Source::Probe,
+                        failure,
+                    );
+                }
+                None => self.last_failures.clear(agent, Source::Probe),
             }
             outcome
         })
     }
+
+    fn probe_failure(&self, agent: &Agent) -> Option<Failure> {
+        // An error of the server's own is for operators only.
+        let listing = self.servers.listing_failure(agent);
+        let listing = listing.filter(|failure| failure.agent_error.is_none());
+        listing.or_else(|| self.last_failures.get(agent, Source::Probe))
+    }
 }
 
 impl UpstreamClient {
+    /// For operators: why the agent's listing or probe fails, or else its last failed call.
+    pub fn last_failure(&self, agent: &Agent) -> Option<Failure> {
+        let kept = |source| self.last_failures.get(agent, source);
+        (self.servers.listing_failure(agent))
+            .or_else(|| kept(Source::Probe))
+            .or_else(|| kept(Source::Call))
+    }
+
     /// Whether the server responds to `ping`. An error response counts too.
     async fn is_responsive(&self, agent: &Agent, backend: Backend<'_>) -> bool {
         let mut events = self.servers.of(agent, backend).answer(Ask {
@@ -81,7 +113,7 @@ impl UpstreamClient {
     /// Whether one replica passes a probe.
     pub(super) fn responds(&self, agent: &Agent, backend: Backend<'_>) -> BoxFuture<'static, bool> {
         let probing = self.probe_backend(agent, backend);
-        Box::pin(async move { matches!(probing.await, Outcome::Answered(_)) })
+        Box::pin(async move { matches!(probing.await, Ok(Outcome::Answered(_))) })
     }
 
     /// Probes the HTTP server at the origin of `url`, by requesting an agent card.
@@ -90,10 +122,11 @@ impl UpstreamClient {
             return Outcome::Unreachable;
         };
         let url = format!("{scheme}://{authority}/.well-known/agent-card.json");
-        self.probe_url(url, (None, None), Binding::JsonRpc).await
+        let outcome = self.probe_url(url, (None, None), Binding::JsonRpc).await;
+        outcome.unwrap_or(Outcome::Unreachable)
     }
 
-    fn probe_backend(&self, agent: &Agent, backend: Backend<'_>) -> BoxFuture<'static, Outcome> {
+    fn probe_backend(&self, agent: &Agent, backend: Backend<'_>) -> Probing {
         let interface = backend.interface;
         let ca_file = agent.card.call_settings.ca_file.clone();
         self.probe_url(
@@ -108,7 +141,7 @@ impl UpstreamClient {
         url: String,
         (pod, ca_file): (Option<SocketAddr>, Option<Arc<str>>),
         binding: Binding,
-    ) -> BoxFuture<'static, Outcome> {
+    ) -> Probing {
         let (pool, http2_pool) = (Arc::clone(&self.pool), Arc::clone(&self.http2_pool));
         let timeout = self.timeouts.probe;
         let request = async move {
@@ -120,7 +153,7 @@ impl UpstreamClient {
                 let headers = HeaderMap::from_iter(headers);
                 let reply =
                     http2_pool.post(&url, (pod, ca_file), GRPC_HEALTH, headers, empty_message);
-                return Some(reply.await.ok()?.response.status());
+                return Ok::<_, Error>(reply.await?.response.status());
             }
             let reply = pool
                 .send_pooled(
@@ -131,20 +164,20 @@ impl UpstreamClient {
                         ..get()
                     },
                 )
-                .await
-                .ok()?;
+                .await?;
             let status = reply.status;
             reply.discard();
-            Some(status)
+            Ok(status)
         };
         Box::pin(async move {
             let started = Instant::now();
-            match tokio::time::timeout(timeout, request).await {
-                Err(_) => Outcome::TimedOut(millis(timeout)),
-                Ok(None) => Outcome::Unreachable,
-                Ok(Some(status)) if status.is_server_error() => Outcome::Status(status.as_u16()),
-                Ok(Some(_)) => Outcome::Answered(millis(started.elapsed())),
-            }
+            let Ok(status) = tokio::time::timeout(timeout, request).await else {
+                return Ok(Outcome::TimedOut(millis(timeout)));
+            };
+            Ok(match status? {
+                status if status.is_server_error() => Outcome::Status(status.as_u16()),
+                _ => Outcome::Answered(millis(started.elapsed())),
+            })
         })
     }
 }

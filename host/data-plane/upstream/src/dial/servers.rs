@@ -16,10 +16,11 @@ use futures_util::future::join_all;
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::remote::Remote;
-use kgents_mcp::{Fault, Service as _, SessionFiles, exchange_adapter};
+use kgents_mcp::{Service as _, SessionFiles, exchange_adapter};
 use kgents_ports::ServerStatus;
 use kgents_ports::clock::Clock;
 use kgents_ports::delegation::Hop;
+use kgents_types::cause::bare_url;
 use kgents_types::resources::{Credentials, Program};
 use kgents_types::{Failure, Payload};
 use parking_lot::Mutex;
@@ -56,8 +57,10 @@ struct ServerState {
     started: watch::Sender<()>,
     /// Notified each time that `offer` changes.
     listed: watch::Sender<()>,
-    /// Without `output`.
+    /// Without `output` and `error`.
     status: ServerStatus,
+    /// Why the last listing failed.
+    failure: Option<Failure>,
     output: Arc<LastOutput>,
     /// The transport to its process, if the mesh runs one.
     program: Option<StdioTransport>,
@@ -125,6 +128,7 @@ impl Servers {
             started: watch::Sender::default(),
             listed: watch::Sender::default(),
             status: ServerStatus::default(),
+            failure: None,
             output: Arc::default(),
             program: None,
         };
@@ -177,7 +181,7 @@ impl Servers {
     /// Builds the agent card of an unregistered server.
     pub async fn card(&self, url: &str) -> Result<Payload, Failure> {
         let target = ServerTarget {
-            name: url.to_owned(),
+            name: bare_url(url),
             url: url.to_owned(),
             credentials: Vec::new(),
             program: None,
@@ -186,7 +190,9 @@ impl Servers {
         };
         let remote = self.over_http(target, None, None);
         let offer = Offer::read(&remote).await;
-        Ok(offer.map_err(|fault| failed(url, fault))?.card(url))
+        Ok(offer
+            .map_err(|fault| failed(&bare_url(url), exchange_adapter::failure(fault)))?
+            .card(url))
     }
 
     /// Drops the servers that are no longer registered.
@@ -268,8 +274,10 @@ fn target_of(agent: &Agent) -> ServerTarget {
     }
 }
 
-fn failed(name: &str, fault: Fault) -> Failure {
-    let mut failure = exchange_adapter::failure(fault);
-    failure.message = format!("`{name}`: {}", failure.message);
+/// Names the server in a failed listing.
+fn failed(name: &str, mut failure: Failure) -> Failure {
+    if !failure.message.contains(&format!("`{name}`")) {
+        failure.message = format!("`{name}`: {}", failure.message);
+    }
     failure
 }

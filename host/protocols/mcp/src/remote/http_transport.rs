@@ -10,9 +10,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use kgents_codecs::sse::{Decoder, Event, Resume};
+use kgents_types::cause::excerpt;
+use kgents_types::fault::AGENT_STATUS;
+use kgents_types::{Cause, Failure, FailureKind};
 
-use super::{Outgoing, Received, Wire, ended_early};
+use super::{Outgoing, Received, Wire, ended_early, not_mcp};
 use crate::ask::Events;
+use crate::exchange_adapter;
 use crate::fault::{self, Fault};
 use crate::legacy::SESSION;
 use crate::message::{Id, Message};
@@ -147,22 +151,44 @@ async fn read_json_body(
         }
     }
     Some(match read(&whole, Some(&request_id)) {
-        Err(_) if !status.is_success() => {
-            let message = format!("the server returned {}", status.as_u16());
-            Err(Fault {
-                // These statuses blame the request, and not the server.
-                status: matches!(status.as_u16(), 400 | 409 | 413 | 422).then_some(status),
-                ..Fault::new(fault::INTERNAL, message)
-            })
-        }
+        Err(_) if !status.is_success() => Err(http_error(status, &whole)),
         answer => answer,
     })
+}
+
+/// The fault for an HTTP error whose body is not a JSON-RPC message.
+fn http_error(status: StatusCode, body: &[u8]) -> Fault {
+    let code = status.as_u16();
+    let fault = Fault {
+        // These statuses blame the request, and not the server.
+        status: matches!(code, 400 | 409 | 413 | 422).then_some(status),
+        ..Fault::new(fault::INTERNAL, format!("the server returned {code}"))
+    };
+    let failure = match code {
+        404 | 405 | 410 => {
+            let message = format!("the server has no MCP endpoint at its URL (HTTP {code})");
+            Failure::new(FailureKind::Unreachable, message)
+                .hint("correct the path of its URL, which is often `/mcp` or `/sse`")
+                .caused_by(Cause::WrongPath)
+                .fact(AGENT_STATUS, status.as_str())
+        }
+        500.. => exchange_adapter::failure(fault.clone()).fact(AGENT_STATUS, status.as_str()),
+        _ => exchange_adapter::failure(fault.clone()),
+    };
+    fault.because(failure.with_detail(&format!("HTTP {code}: {}", excerpt(body))))
 }
 
 /// Parses a message for the request `request_id`. Only a result must match the id, because some
 /// servers use another id for errors.
 fn read(message: &[u8], request_id: Option<&Id>) -> Result<Message, Fault> {
-    let message = Message::read(message).map_err(|_| unreadable())?;
+    let unreadable = |_| {
+        let failure = not_mcp(
+            "the server's response is not a JSON-RPC message",
+            &excerpt(message),
+        );
+        Fault::new(fault::INTERNAL, "").because(failure)
+    };
+    let message = Message::read(message).map_err(unreadable)?;
     match (&message, request_id) {
         (
             Message::Response {
@@ -271,13 +297,6 @@ impl EventReader {
             let _ = tokio::time::timeout(DRAIN_TIMEOUT, ending).await;
         });
     }
-}
-
-fn unreadable() -> Fault {
-    Fault::new(
-        fault::INTERNAL,
-        "the server's response is not a JSON-RPC message",
-    )
 }
 
 fn too_large() -> Fault {

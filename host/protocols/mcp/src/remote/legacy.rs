@@ -112,7 +112,7 @@ async fn resume_or_open_session(server: &Server, client: &Client) -> Result<Arc<
 pub(super) async fn supports_sessions(server: &Server, client: &Client) -> Result<bool, Fault> {
     let received = initialize(server, client).await?;
     if received.status.is_server_error() {
-        return Err(ended_early());
+        return Err(super::server_error(received).await);
     }
     let initialize_result = outcome(received.messages).await;
     let (Ok(initialize_result), Some(name)) = (initialize_result, received.session) else {
@@ -158,7 +158,14 @@ async fn open_session(server: &Server, client: &Client) -> Result<Arc<Session>, 
             if !(was_slow && fault.is_unreachable()) {
                 server.forget().await;
             }
-            return Err(fault);
+            if fault.code != crate::fault::METHOD_NOT_FOUND {
+                return Err(fault);
+            }
+            let failure = super::not_mcp(
+                "the server does not know MCP's `initialize`",
+                &fault.message,
+            );
+            return Err(fault.because(failure));
         }
     };
     let session = Arc::new(Session::new(

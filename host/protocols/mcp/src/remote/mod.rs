@@ -22,6 +22,8 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, StatusCode};
+use kgents_types::fault::AGENT_STATUS;
+use kgents_types::{Cause, Failure, FailureKind};
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::ask::{Ask, Client, Events, Service};
@@ -311,13 +313,37 @@ async fn outcome(
     Err(ended_early())
 }
 
+/// The fault for a handshake that was answered with an HTTP status of 500 or above.
+async fn server_error(received: Received) -> Fault {
+    let status = received.status;
+    let said = outcome(received.messages).await.err().map(|fault| {
+        let detail = fault.source.and_then(|source| source.detail);
+        detail.map_or(fault.message, String::from)
+    });
+    let message = format!("the server is failing or down (HTTP {})", status.as_u16());
+    let failure = Failure::new(FailureKind::Unreachable, message).hint("see its log");
+    let failure = failure.fact(AGENT_STATUS, status.as_str());
+    Fault::unreachable(failure.with_detail(&said.unwrap_or_default()))
+}
+
+/// The failure of a server that does not speak MCP. `said` is its response.
+fn not_mcp(message: &str, said: &str) -> Failure {
+    Failure::new(FailureKind::InvalidAgentResponse, message)
+        .hint("check that its URL is that of an MCP endpoint")
+        .caused_by(Cause::WrongProtocol)
+        .with_detail(said)
+}
+
 fn timed_out() -> Fault {
     Fault::new(fault::INTERNAL, "timed out waiting for the server").status(StatusCode::BAD_GATEWAY)
 }
 
 fn ended_early() -> Fault {
-    Fault::new(fault::INTERNAL, "the server's response ended unexpectedly")
-        .status(StatusCode::BAD_GATEWAY)
+    let failure = Failure::new(
+        FailureKind::Unreachable,
+        "the server's response ended unexpectedly",
+    );
+    Fault::unreachable(failure.caused_by(Cause::ConnectionClosed))
 }
 
 #[cfg(test)]

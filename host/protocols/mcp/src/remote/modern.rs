@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
 use tokio::sync::OnceCell;
 
-use super::{Era, Outgoing, Received, Server, ended_early, outcome};
+use super::{Era, Outgoing, Received, Server, outcome, server_error};
 use crate::ask::{
     Ask, CLIENT_CAPABILITIES, CLIENT_INFO, Event, Events, LOG_LEVEL, META, PROTOCOL_VERSION,
     SUBSCRIPTION_ID, once,
@@ -29,7 +29,7 @@ pub(super) async fn detect_era(server: &Server) -> Result<Era, Fault> {
     };
     let received = server.wire.send(outgoing(server.id()?, ask)).await?;
     if received.status.is_server_error() {
-        return Err(ended_early());
+        return Err(server_error(received).await);
     }
     Ok(match outcome(received.messages).await {
         Ok(result) => era(result.read("supportedVersions")),

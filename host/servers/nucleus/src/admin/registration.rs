@@ -83,10 +83,12 @@ impl Admin {
                 && interface.binding != Binding::Grpc
                 && !endpoint::is_same_origin(source, url)
         };
-        let problem = match agent.origin.url().filter(is_cross_origin) {
-            _ if !self.services.health.is_reachable(agent).await => "cannot be reached".to_owned(),
-            Some(source) => format!("is on a different origin than its card, `{source}`"),
-            None => return Vec::new(),
+        let reached = self.services.health.check_reachable(agent).await;
+        let problem = match (reached, agent.origin.url().filter(is_cross_origin)) {
+            (Err(Some(failure)), _) => failure.message.replacen(&format!("`{name}` "), "", 1),
+            (Err(None), _) => "cannot be reached".to_owned(),
+            (Ok(()), Some(source)) => format!("is on a different origin than its card, `{source}`"),
+            (Ok(()), None) => return Vec::new(),
         };
         vec![format!(
             "its endpoint `{url}` {problem}; if it is wrong, add the agent again with --url URL"

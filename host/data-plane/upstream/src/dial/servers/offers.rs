@@ -1,6 +1,7 @@
 //! Caches the tools, prompts and resources of each MCP server, and watches them for changes.
 
 use super::{LastRefresh, ServerState, Servers, failed, target_of};
+use crate::dial::explanation::Explainer;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
@@ -40,9 +41,20 @@ impl Servers {
             .filter(|known| known.target == target_of(agent));
         let status = |known: &ServerState| ServerStatus {
             output: known.output.lines(),
+            error: known
+                .failure
+                .as_ref()
+                .map(|failure| error_text(agent, failure)),
             ..known.status.clone()
         };
         known.map(status).unwrap_or_default()
+    }
+
+    /// Why the last attempt to fetch the server's offer failed.
+    pub fn listing_failure(&self, agent: &Agent) -> Option<Failure> {
+        let known = self.known.lock();
+        let known = known.get(&agent.name)?;
+        (known.failure.clone()).filter(|_| known.target == target_of(agent))
     }
 
     /// Fetches and caches the server's offer.
@@ -61,6 +73,13 @@ impl Servers {
         {
             read = Offer::read(remote).await;
         }
+        let read = read.map_err(|fault| {
+            let explainer = Explainer::new(agent, &target_of(agent).url);
+            failed(
+                &agent.name,
+                explainer.explain(exchange_adapter::failure(fault)),
+            )
+        });
         let mut known = self.known.lock();
         // The card may have changed during the fetch.
         let mut known = known
@@ -68,9 +87,9 @@ impl Servers {
             .filter(|known| known.target == target_of(agent));
         if let Some(known) = &mut known {
             known.status.awaits_login = false;
-            known.status.error = read.as_ref().err().map(|fault| fault.message.clone());
+            known.failure = read.as_ref().err().cloned();
         }
-        let mut read = read.map_err(|fault| failed(&agent.name, fault))?;
+        let mut read = read?;
         read.needs_session = remote.needs_session();
         let offer = Payload::of(&read);
         if let Some(known) = known.filter(|known| known.offer.as_ref() != Some(&offer)) {
@@ -97,7 +116,7 @@ impl Servers {
     pub fn note_no_user(&self, agent: &Agent, problem: Option<&Failure>) {
         if let Some(known) = self.known.lock().get_mut(&agent.name) {
             known.status.awaits_login = problem.is_none();
-            known.status.error = problem.map(exchange_adapter::failure_text);
+            known.failure = problem.cloned();
         }
     }
 
@@ -189,5 +208,21 @@ impl Servers {
     fn started(&self, name: &str) -> Option<watch::Receiver<()>> {
         let known = self.known.lock();
         known.get(name).map(|known| known.started.subscribe())
+    }
+}
+
+/// A failed listing as operators read it. A program's detail is its output, which is shown apart.
+fn error_text(agent: &Agent, failure: &Failure) -> String {
+    let text = match (&agent.card.program, &failure.hint) {
+        (Some(_), _) => failure.message.clone(),
+        (None, Some(hint)) => format!("{}; {hint}", failure.for_operator()),
+        (None, None) => failure.for_operator(),
+    };
+    match text.strip_prefix(&format!("`{}`", agent.name)) {
+        Some(rest) => match rest.strip_prefix(": ") {
+            Some(rest) => rest.to_owned(),
+            None => format!("the server{rest}"),
+        },
+        None => text,
     }
 }

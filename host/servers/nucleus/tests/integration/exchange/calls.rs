@@ -155,7 +155,9 @@ async fn a_panic_in_a_port_fails_one_call_and_is_audited() {
     world.agent.set_behavior(AgentBehavior::Panic);
     world.agent.set_behavior(AgentBehavior::Answer(costly(1)));
     let reply = world.ask("helper", send("hello")).await;
-    assert_eq!(failure(reply).kind, FailureKind::Internal);
+    let failure = failure(reply);
+    assert_eq!(failure.cause(), Some(kgents_types::Cause::Panic));
+    assert!(!failure.message.contains("scripted panic"));
     world
         .ended(DecisionOutcome::Failed, Some(FailureKind::Internal.code()))
         .await;

@@ -1,0 +1,183 @@
+//! Completes an agent's failure with its name, cause and URL, masks the agent's credentials in it,
+//! and keeps the last one for operators.
+
+use super::UpstreamClient;
+use super::credentials::stored;
+use crate::log_failure;
+use futures_util::StreamExt as _;
+use kgents_codecs::card::interface::STDIO_SCHEME;
+use kgents_directory::Agent;
+use kgents_http_client::{Diagnosis, asks_for_tls};
+use kgents_ports::Answer;
+use kgents_types::cause::{bare_url, mask_credentials, mask_secrets};
+use kgents_types::fault::AGENT_STATUS;
+use kgents_types::resources::Credentials;
+use kgents_types::{Cause, Failure, FailureKind, Payload};
+use quick_cache::sync::Cache;
+use std::sync::Arc;
+
+/// Each has at most a few kilobytes.
+const FAILURES_MAX: usize = 4096;
+
+impl UpstreamClient {
+    /// Completes and records the failure of a call to `agent` at `url`, also one that ends its stream.
+    pub(super) fn explained(
+        &self,
+        agent: &Agent,
+        url: &str,
+        result: Result<Answer, Failure>,
+    ) -> Result<Answer, Failure> {
+        let explain = || {
+            let (explainer, last) = (Explainer::new(agent, url), Arc::clone(&self.last_failures));
+            move |failure| last.record(&explainer, Source::Call, failure)
+        };
+        match result {
+            Ok(Answer::Once(payload)) => Ok(Answer::Once(payload)),
+            Ok(Answer::Events(events)) => {
+                let explain = explain();
+                let events = events.map(move |event| event.map_err(&explain));
+                Ok(Answer::Events(events.boxed()))
+            }
+            Err(failure) => Err(explain()(failure)),
+        }
+    }
+}
+
+/// What is needed to complete an agent's failures. A stream keeps it beyond the call.
+pub(super) struct Explainer {
+    name: String,
+    number: u64,
+    revision: u64,
+    url: String,
+    credentials: Vec<Credentials>,
+}
+
+impl Explainer {
+    /// For the requests to `agent` at `url`.
+    pub fn new(agent: &Agent, url: &str) -> Self {
+        Self {
+            name: agent.name.clone(),
+            number: agent.number(),
+            revision: agent.revision,
+            url: url.to_owned(),
+            credentials: agent.card.credentials.clone(),
+        }
+    }
+
+    /// Completes a failure. An error of the agent's own changes only where it quotes a credential.
+    pub fn explain(&self, failure: Failure) -> Failure {
+        let mut failure = self.masked(with_cause_of_status(failure));
+        if failure.kind != FailureKind::Agent {
+            failure.message = named(&self.name, &failure.message);
+        }
+        let is_own = failure.agent_error.is_some() && failure.detail.is_none();
+        if is_own || failure.agent_fault().is_none() || self.url.starts_with(STDIO_SCHEME) {
+            return failure;
+        }
+        let url = bare_url(&self.url);
+        match failure.detail.take() {
+            Some(detail) => failure.with_detail(&format!("{url}: {detail}")),
+            None => failure.with_detail(&url),
+        }
+    }
+
+    /// The secrets are read again here, so that a call that succeeds does not copy them.
+    fn masked(&self, mut failure: Failure) -> Failure {
+        let headers = self.credentials.iter().filter_map(|it| stored(it).ok());
+        let values = headers.filter_map(|(_, value)| Some(value.to_str().ok()?.to_owned()));
+        let without_scheme = |value: String| value.rsplit(' ').next().map(str::to_owned);
+        let secrets: Vec<String> = values.filter_map(without_scheme).collect();
+        let mask = |text: &str| mask_secrets(text, &secrets);
+        failure.message = mask(&failure.message);
+        failure.detail = failure.detail.map(|detail| mask(&detail).into());
+        if let Some(error) = &mut failure.agent_error {
+            error.data = error.data.take().and_then(|data| {
+                Payload::parse(mask(&String::from_utf8_lossy(data.as_bytes())).into()).ok()
+            });
+            // An issued token is known by its shape only.
+            if secrets.len() < self.credentials.len() {
+                failure.message = mask_credentials(&failure.message);
+            }
+        }
+        failure
+    }
+}
+
+/// Puts the name in place of "the agent" or "the server", since the codecs do not know it.
+fn named(name: &str, message: &str) -> String {
+    let name = format!("`{name}`");
+    match message.strip_prefix("the server") {
+        Some(rest) => format!("{name}{rest}"),
+        None => message.replacen("the agent", &name, 1),
+    }
+}
+
+/// Derives the cause from the HTTP status, unless one is known.
+fn with_cause_of_status(failure: Failure) -> Failure {
+    let status = failure.find_fact(AGENT_STATUS);
+    let status = status.and_then(|status| status.parse::<u16>().ok());
+    let Some(status) = status.filter(|_| failure.cause().is_none()) else {
+        return failure;
+    };
+    if asks_for_tls(status, failure.detail.as_deref().unwrap_or_default()) {
+        return Failure {
+            detail: failure.detail,
+            is_undelivered: failure.is_undelivered,
+            ..Diagnosis::expects_tls()
+                .failure("the agent")
+                .fact(AGENT_STATUS, "400")
+        };
+    }
+    let cause = match (failure.kind, status) {
+        (FailureKind::Unreachable, 401 | 403) => Cause::CredentialsRejected,
+        (FailureKind::Unreachable, 407) => Cause::Proxy,
+        (FailureKind::Unreachable, 300..=399 | 404 | 405 | 410) => Cause::WrongPath,
+        (_, 406 | 415 | 426) | (FailureKind::InvalidAgentResponse, 501) => Cause::WrongProtocol,
+        _ => return failure,
+    };
+    failure.caused_by(cause)
+}
+
+/// The kind of request that failed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Source {
+    Probe,
+    Call,
+}
+
+/// The last failures by [`Agent::number`], each with the revision of the agent's card.
+pub(super) struct LastFailures(Cache<(u64, Source), (u64, Failure)>);
+
+impl LastFailures {
+    pub fn new() -> Self {
+        Self(Cache::new(FAILURES_MAX))
+    }
+
+    /// Completes a failure, and keeps and logs it if the agent caused it.
+    pub fn record(&self, agent: &Explainer, source: Source, failure: Failure) -> Failure {
+        let (failure, key) = (agent.explain(failure), (agent.number, source));
+        if failure.agent_fault().is_none() && failure.cause().is_none() {
+            return failure;
+        }
+        // Probes repeat for as long as an agent is down.
+        let before = self.0.get(&key).filter(|_| source == Source::Probe);
+        if before.is_none_or(|(_, before)| before.message != failure.message) {
+            log_failure(&agent.name, &failure);
+        }
+        // An error of the agent's own holds content, and its caller has got it.
+        match failure.agent_error {
+            Some(_) => drop(self.0.remove(&key)),
+            None => self.0.insert(key, (agent.revision, failure.clone())),
+        }
+        failure
+    }
+
+    pub fn clear(&self, agent: &Agent, source: Source) {
+        self.0.remove(&(agent.number(), source));
+    }
+
+    pub fn get(&self, agent: &Agent, source: Source) -> Option<Failure> {
+        let (revision, failure) = self.0.get(&(agent.number(), source))?;
+        (revision == agent.revision).then_some(failure)
+    }
+}
