@@ -139,7 +139,10 @@ fn an_agent_one_may_not_see_looks_like_none_and_is_audited_as_denied() {
     let eve = mesh.client_of("eve");
     let hidden = eve.say("/agents/parrot", "hello");
     let absent = eve.say("/agents/nobody", "hello");
-    let text = |answer: &Answer, name: &str| answer.text().replace(name, "NAME");
+    let text = |answer: &Answer, name: &str| {
+        let event = answer.header("kgents-event").unwrap();
+        answer.text().replace(name, "NAME").replace(event, "EVENT")
+    };
     assert_eq!(text(&hidden, "parrot"), text(&absent, "nobody"));
     assert_eq!(hidden.refusal().status, 404);
     assert_eq!(hidden.refusal().reason, "UNKNOWN_AGENT");

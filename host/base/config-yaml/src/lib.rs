@@ -18,6 +18,7 @@ pub mod shape;
 pub mod stream;
 
 pub use encoding::decode;
+pub use kgents_types::spelling::distance;
 pub use node::{Key, Mistake, Node, Value};
 pub use read::{parse, parse_node, schema_of};
-pub use shape::{Formats, distance};
+pub use shape::Formats;

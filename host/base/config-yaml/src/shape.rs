@@ -6,6 +6,7 @@
 //! `const`, `anyOf`, `oneOf`, `minimum`, `maximum`, `exclusiveMinimum`, `minItems`,
 //! `minLength`, `maxLength`, and our own `format`s.
 
+use kgents_types::spelling::distance;
 use serde_json::Value as Json;
 
 use crate::node::{Key, Mistake, Node, Value};
@@ -280,27 +281,6 @@ fn join(path: &str, name: &str) -> String {
 
 fn list<'a>(schema: &'a Json, name: &str) -> Option<&'a [Json]> {
     schema.get(name).and_then(Json::as_array).map(Vec::as_slice)
-}
-
-/// Returns the Levenshtein distance of two strings. Source: Wagner and Fischer, 1974, keeping
-/// only one row.
-pub fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (above, letter) in left.chars().enumerate() {
-        let mut diagonal = above;
-        let mut before = above + 1;
-        for (cell, other) in row.iter_mut().skip(1).zip(&right) {
-            let replaced = diagonal + usize::from(letter != *other);
-            diagonal = *cell;
-            *cell = replaced.min(before + 1).min(diagonal + 1);
-            before = *cell;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = above + 1;
-        }
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 #[cfg(test)]

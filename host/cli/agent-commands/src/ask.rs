@@ -31,6 +31,7 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
     let message = Message {
         text: &text,
         data: None,
+        reply_to: None,
         id: new_id(),
         stream: args.stream,
     };
@@ -85,11 +86,21 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
 
 /// Runs `kgents call`.
 pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
-    let text = message_text(&args.text.join(" "))?;
-    let data = args.json.as_deref();
+    let (text, data) = match &args.tool {
+        Some(tool) => (
+            tool.clone(),
+            Some(tool_arguments::data_part(tool, args.json.as_deref())?),
+        ),
+        None => (message_text(&args.text.join(" "))?, args.json.clone()),
+    };
+    let reply_to = match &args.task {
+        Some(id) => Some(tasks::reply_to(Some(args.agent.get()), id, context).await),
+        None => None,
+    };
     let message = Message {
         text: &text,
-        data,
+        data: data.as_deref(),
+        reply_to: reply_to.as_ref(),
         id: new_id(),
         stream: args.stream,
     };
@@ -141,16 +152,17 @@ async fn wait_and_show(
     context: &Context,
 ) -> Result<Exit, Failure> {
     let first = content_of(&answer.result);
-    if let Some(id) = first
-        .task
-        .as_deref()
-        .filter(|_| should_wait && first.is_running())
-    {
+    let is_polled = should_wait && first.is_running();
+    if let Some(id) = first.task.as_deref().filter(|_| is_polled) {
         answer.result = wait_for_task(&answer.head, id, context).await?;
     } else if tasks::is_held(&first) {
         tasks::note_hold(&first, context);
     }
     show(&answer, context);
+    match is_polled {
+        true => tasks::note_task(&answer, context),
+        false => tasks::note_next_step(&answer.head, &first, context),
+    }
     Ok(exit(&answer.head, &content_of(&answer.result)))
 }
 
@@ -276,10 +288,13 @@ async fn show_stream(
         context.output.write(&format!("{}{line}", printer.gap()));
     }
     let Some(id) = unfinished else {
+        tasks::note_next_step(&head, &last, context);
         return Ok(exit(&head, &last));
     };
     let message = "the stream ended before the task finished, so the answer may be incomplete";
-    Err(Failure::new(Exit::Failed, "STREAM_CUT", message).hint(watch_hint(&id)))
+    let mut failure = Failure::new(Exit::Failed, "STREAM_CUT", message).hint(watch_hint(&id));
+    (failure.origin.agent, failure.origin.event) = (head.agent, head.event);
+    Err(failure)
 }
 
 /// Tracks streamed output, so that chunks of one artifact are joined and each new artifact

@@ -237,9 +237,15 @@ pub struct CallArgs {
     /// The agent's name in this mesh
     pub agent: Label,
     /// The message, with or without quotes; `-` reads it from stdin
-    #[arg(required = true)]
+    #[arg(required_unless_present = "tool")]
     pub text: Vec<String>,
-    /// Attach this JSON as a data part
+    /// Reply to this task, which waits for input
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    pub task: Option<String>,
+    /// Call this tool of an MCP server, with the arguments in --json
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["text", "task"])]
+    pub tool: Option<String>,
+    /// Attach this JSON as a data part; with --tool, the tool's arguments
     #[arg(long, value_name = "JSON", value_parser = json)]
     pub json: Option<Box<serde_json::value::RawValue>>,
     /// Stream the answer as it arrives

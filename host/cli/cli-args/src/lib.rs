@@ -259,7 +259,7 @@ pub enum Command {
     Ask(AskArgs),
     /// Send a message to an agent by name
     #[command(
-        after_help = "Examples:\n  kgents call b-gent \"allocate 2000 tokens to translation\"\n  kgents call b-gent allocate --json '{\"operation\": \"allocate\", \"account\": \"translation\", \"tokens\": 2000}'"
+        after_help = "Examples:\n  kgents call b-gent \"allocate 2000 tokens to translation\"\n  kgents call b-gent allocate --json '{\"operation\": \"allocate\", \"account\": \"translation\", \"tokens\": 2000}'\n  kgents call expenses --task 7f3a \"40 EUR\"\n  kgents call files --tool read --json '{\"path\": \"notes.txt\"}'"
     )]
     Call(CallArgs),
     /// List, show, cancel and wait for your tasks
@@ -274,6 +274,15 @@ pub enum Command {
         after_help = "Examples:\n  kgents requests stop evt-2025-12-11-143052-b7d9f0a1c2"
     )]
     Requests(RequestsCommand),
+    /// Explain why a request failed, or why an agent got it, and say what to do next
+    #[command(
+        after_help = "Examples:\n  kgents why\n  kgents why evt-2025-12-11-143052-b7d9f0a1c2"
+    )]
+    Why {
+        /// An event's name, a trace id or a task id [default: your last failure]
+        #[arg(value_name = "EVENT | TRACE | TASK")]
+        id: Option<String>,
+    },
     /// Read and verify the audit trail; most subcommands need no running mesh
     #[command(
         subcommand,

@@ -21,6 +21,16 @@ pub enum TasksCommand {
     /// Exits with 1 when the task failed, was rejected or was canceled.
     #[command(after_help = "Examples:\n  kgents tasks watch 7f3a")]
     Watch(TaskArgs),
+    /// Reply to a task that needs input, and print the answer
+    #[command(after_help = "Examples:\n  kgents tasks reply 7f3a \"40 EUR\"")]
+    Reply {
+        /// The task.
+        #[command(flatten)]
+        task: TaskArgs,
+        /// The reply, with or without quotes; `-` reads it from stdin
+        #[arg(required = true)]
+        text: Vec<String>,
+    },
 }
 
 /// `kgents tasks list`

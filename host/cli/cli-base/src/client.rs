@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use kgents_client::Client;
 pub use kgents_client::{
-    Answer, Body, Error, Events, Head, MCP_PATH, Message, MessageId, Refusal, Stream, chain,
+    Answer, Body, Error, Events, Head, MCP_PATH, Message, MessageId, Refusal, ReplyTo, Stream,
+    chain,
 };
 use kgents_identity::{Authority, Grant};
 use kgents_types::FailureKind;
@@ -303,7 +304,8 @@ impl From<Error> for Failure {
                 exit: exit_of(&refusal),
                 code: refusal.reason,
                 message: refusal.message,
-                hint: refusal.hint,
+                hint: refusal.hint.map(Into::into),
+                origin: refusal.origin,
             },
         }
     }

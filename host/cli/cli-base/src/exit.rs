@@ -1,5 +1,6 @@
 //! Exit codes, and the error type of all commands.
 
+use kgents_client::Origin;
 use kgents_config::Problems;
 use serde::Serialize;
 
@@ -55,6 +56,9 @@ pub struct Failure {
     /// The process's exit code.
     #[serde(serialize_with = "as_number", rename = "exit")]
     pub exit: Exit,
+    /// The call to the mesh that failed, if there was one.
+    #[serde(flatten)]
+    pub origin: Box<Origin>,
 }
 
 impl Failure {
@@ -64,6 +68,7 @@ impl Failure {
             code: code.to_owned(),
             message: message.into(),
             hint: None,
+            origin: Box::default(),
             exit,
         }
     }

@@ -137,6 +137,7 @@ async fn send(folder: &Folder, turn: u32) -> Result<(), Failure> {
         &Message {
             text: pick(&QUESTIONS, turn),
             data: None,
+            reply_to: None,
             id,
             stream: false,
         },

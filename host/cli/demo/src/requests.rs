@@ -283,6 +283,7 @@ fn new_message(text: &str, stream: bool) -> Message<'_> {
     Message {
         text,
         data: None,
+        reply_to: None,
         id: MessageId::new(clock::now_ms(), std::process::id(), number),
         stream,
     }

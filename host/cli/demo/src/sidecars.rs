@@ -193,6 +193,7 @@ impl MeshedAgent {
         let message = Message {
             text: other.question,
             data: None,
+            reply_to: None,
             id,
             stream: false,
         };

@@ -7,6 +7,7 @@ use kgents_directory::Agent;
 use kgents_exchange::{Admission, Admitted, Callee, Interaction, Refusal};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyDecision, PolicyRequest, Verdict, bug};
+use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind, InferenceCall, Operation};
 
 use crate::call::{Call, Services};
@@ -174,7 +175,12 @@ impl Callee for ModelCall<'_> {
         let is_served = !offers.is_empty();
         offers.retain(|offer| offer.target.provider.is_anthropic == api.is_anthropic());
         let Some(first) = offers.first().map(|offer| offer.target.clone()) else {
-            return Err(Refusal::new(decision, unserved(name, is_served)));
+            let mut meant = similar(name, self.catalog.names()).into_iter();
+            let meant = meant.find(|model| !is_served && check(model).is_ok());
+            return Err(Refusal::new(
+                decision,
+                unserved(name, is_served).suggesting(meant),
+            ));
         };
         if first.is_aliased {
             let requests: Vec<_> = offers

@@ -72,6 +72,13 @@ impl Catalog {
             .unwrap_or(name)
     }
 
+    /// The aliases, and the models that providers name without a pattern.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let models = self.providers.iter().flat_map(|provider| &provider.models);
+        let names = self.aliases.keys().chain(models).map(String::as_str);
+        names.filter(|name| !name.contains('*'))
+    }
+
     /// The targets of a canonical name, in the order in which they are tried.
     pub(crate) fn targets(&self, name: &str) -> Vec<Target> {
         let own = [name.to_owned()];

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{Error, Refusal};
+use crate::headers::Head;
 use crate::message::A2A_VERSION;
 
 /// Short, because the mesh is on this machine or in this cluster.
@@ -142,8 +143,9 @@ impl Client {
     /// # Errors
     /// When the mesh is unreachable or times out.
     pub async fn probe(&self, path: &str) -> Result<(StatusCode, Bytes), Error> {
-        self.fetch(self.json_request(Method::GET, path, Vec::new(), JSON)?)
-            .await
+        let request = self.json_request(Method::GET, path, Vec::new(), JSON)?;
+        let (status, _, body) = self.fetch(request).await?;
+        Ok((status, body))
     }
 
     /// Gets a page as text, such as `/metrics` of the admin listener.
@@ -151,7 +153,7 @@ impl Client {
     /// # Errors
     /// When the mesh is unreachable, times out or returns an error status.
     pub async fn text(&self, path: &str) -> Result<String, Error> {
-        let (status, body) = self.fetch(self.request(Method::GET, path)?).await?;
+        let (status, _, body) = self.fetch(self.request(Method::GET, path)?).await?;
         if !status.is_success() {
             return Err(Error::Refused(Refusal::bare(status)));
         }
@@ -165,9 +167,11 @@ impl Client {
         body: Vec<u8>,
     ) -> Result<T, Error> {
         let request = self.json_request(method, path, body, JSON)?;
-        let (status, body) = self.fetch(request).await?;
+        let (status, head, body) = self.fetch(request).await?;
         if !status.is_success() {
-            let refusal = Refusal::read(status, &body).unwrap_or_else(|| Refusal::bare(status));
+            let mut refusal = Refusal::read(status, &body).unwrap_or_else(|| Refusal::bare(status));
+            // A provider's own error has the event only in its headers.
+            refusal.origin.event = head.event.or(refusal.origin.event.take());
             return Err(Error::Refused(refusal));
         }
         // DELETE may succeed without a body.
@@ -176,7 +180,7 @@ impl Client {
     }
 
     /// Sends a request and reads its whole response within the timeout.
-    async fn fetch(&self, request: RequestBuilder) -> Result<(StatusCode, Bytes), Error> {
+    async fn fetch(&self, request: RequestBuilder) -> Result<(StatusCode, Head, Bytes), Error> {
         let failed = |error: reqwest::Error| match error.is_timeout() && !error.is_connect() {
             true => Error::Timeout {
                 url: self.url.clone(),
@@ -186,7 +190,12 @@ impl Client {
         };
         let response = request.timeout(self.timeout).send().await;
         let response = response.map_err(failed)?;
-        Ok((response.status(), response.bytes().await.map_err(failed)?))
+        let head = Head::read(response.headers());
+        Ok((
+            response.status(),
+            head,
+            response.bytes().await.map_err(failed)?,
+        ))
     }
 
     /// Sends a request without a timeout, and returns when the response headers arrive.

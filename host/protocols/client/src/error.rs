@@ -2,6 +2,9 @@
 
 use http::StatusCode;
 use kgents_types::FailureKind;
+use kgents_types::cause::CAUSE;
+use kgents_types::origin::{AGENT, EVENT, SOURCE};
+use serde::Serialize;
 use serde_json::Value;
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -52,7 +55,9 @@ pub struct Refusal {
     /// The error message.
     pub message: String,
     /// A suggested fix, if the mesh sent one.
-    pub hint: Option<String>,
+    pub hint: Option<Box<str>>,
+    /// The call that failed.
+    pub origin: Box<Origin>,
     /// If routing found no agent: the closest ones, as `NAME CONFIDENCE, …`.
     pub nearest: Option<Box<str>>,
     /// If the question was ambiguous: the agents that it could be for.
@@ -63,21 +68,43 @@ pub struct Refusal {
     pub status: u16,
 }
 
+/// The call that an error belongs to. A request that the mesh cannot decode has no event.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Origin {
+    /// The called agent, or `model:NAME`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent: Option<String>,
+    /// The audit event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub event: Option<String>,
+    /// The code of the underlying cause, such as `CONNECTION_REFUSED`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// `agent` if the error's message is the agent's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+}
+
 impl Refusal {
     /// Reads a JSON-RPC error or a google.rpc.Status, whichever `body` is.
     pub fn read(status: StatusCode, body: &[u8]) -> Option<Self> {
         let answer: Value = serde_json::from_slice(body).ok()?;
         let error = answer.get("error")?;
         let details = error.get("data").or_else(|| error.get("details"));
-        let info = details
+        let mut infos = details
             .and_then(Value::as_array)
             .into_iter()
             .flatten()
-            .find(|detail| {
+            .filter(|detail| {
                 let kind = detail.get("@type").and_then(Value::as_str);
                 kind == Some("type.googleapis.com/google.rpc.ErrorInfo")
             });
+        // The first may be the agent's. The errors of the model APIs have the metadata themselves.
+        let info = infos.clone().next();
+        let mesh = infos.find(|info| info.pointer("/metadata/event").is_some());
+        let metadata = mesh.or(info).unwrap_or(error).get("metadata");
         let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
+        let fact = |name| text(metadata.and_then(|metadata| metadata.get(name)));
         let reason = text(info.and_then(|info| info.get("reason")));
         let code = || {
             error
@@ -87,9 +114,17 @@ impl Refusal {
         Some(Self {
             message: text(error.get("message"))
                 .unwrap_or_else(|| format!("request failed with {status}")),
-            hint: text(info.and_then(|info| info.pointer("/metadata/hint"))),
-            nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))).map(Into::into),
-            ambiguous: text(info.and_then(|info| info.pointer("/metadata/ambiguous")))
+            hint: fact("hint")
+                .or_else(|| text(info?.pointer("/metadata/hint")))
+                .map(Into::into),
+            origin: Box::new(Origin {
+                agent: fact(AGENT),
+                event: fact(EVENT),
+                cause: fact(CAUSE),
+                source: fact(SOURCE),
+            }),
+            nearest: fact("nearest").map(Into::into),
+            ambiguous: fact("ambiguous")
                 .map(|agents| agents.split(", ").map(str::to_owned).collect())
                 .unwrap_or_default(),
             tool: info.and_then(|info| {
@@ -106,6 +141,7 @@ impl Refusal {
             reason: status.as_u16().to_string(),
             message: format!("the mesh returned {status}"),
             hint: None,
+            origin: Box::default(),
             nearest: None,
             ambiguous: Box::default(),
             tool: None,
@@ -160,6 +196,7 @@ mod tests {
                         reason: reason.into(),
                         message: "no".into(),
                         hint: Some("do this".into()),
+                        origin: Box::default(),
                         nearest: None,
                         ambiguous: Box::default(),
                         tool: None,

@@ -14,9 +14,9 @@ pub mod sync;
 
 pub use a2a::{Answer, Stream};
 pub use client::Client;
-pub use error::{Error, Refusal, chain};
+pub use error::{Error, Origin, Refusal, chain};
 pub use events::Events;
 pub use headers::Head;
 pub use mcp::MCP_PATH;
-pub use message::{Message, MessageId};
+pub use message::{Message, MessageId, ReplyTo};
 pub use reqwest::Body;

@@ -13,10 +13,23 @@ pub struct Message<'a> {
     pub text: &'a str,
     /// A data part: JSON, sent as it was written.
     pub data: Option<&'a RawValue>,
+    /// The task that the message continues.
+    pub reply_to: Option<&'a ReplyTo>,
     /// The message id.
     pub id: MessageId,
     /// Whether to use SendStreamingMessage.
     pub stream: bool,
+}
+
+/// A task that waits for a reply.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplyTo {
+    /// The task's id.
+    pub task_id: String,
+    /// Its conversation, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context_id: Option<String>,
 }
 
 /// A message id that is unique on this machine.
@@ -49,6 +62,8 @@ struct Body<'a> {
     message_id: &'a str,
     role: &'static str,
     parts: Vec<Part<'a>>,
+    #[serde(flatten)]
+    reply_to: Option<&'a ReplyTo>,
 }
 
 #[derive(Serialize)]
@@ -76,6 +91,7 @@ impl Message<'_> {
                     message_id: &self.id.0,
                     role: "ROLE_USER",
                     parts,
+                    reply_to: self.reply_to,
                 },
             },
         };
@@ -94,6 +110,7 @@ mod tests {
         let message = Message {
             text: "allocate",
             data: Some(&data),
+            reply_to: None,
             id: MessageId::new(255, 16, 1),
             stream: false,
         };

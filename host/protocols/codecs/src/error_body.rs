@@ -2,7 +2,8 @@
 //! have the same typed details. Source: A2A 1.0.1 §5.4 and §11.6.
 
 use kgents_types::error_codes::{DOMAIN_A2A, DOMAIN_MESH, ErrorCodes};
-use kgents_types::{Failure, Payload};
+use kgents_types::origin::EVENT;
+use kgents_types::{Failure, FailureKind, Payload};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -94,7 +95,8 @@ struct Status<'a> {
 
 /// The array of typed details: the agent's details, preceded by the mesh's ErrorInfo unless the
 /// agent sent a suitable one. For an A2A error that must be in A2A's domain. For an agent's custom
-/// error it must be in neither A2A's domain nor the mesh's.
+/// error it must be in neither A2A's domain nor the mesh's. The mesh's ErrorInfo then follows, as an
+/// `AGENT_ERROR`, to name the event. It is always the first detail that names one.
 struct Details<'a> {
     codes: ErrorCodes,
     failure: &'a Failure,
@@ -117,18 +119,33 @@ impl Serialize for Details<'_> {
                 info.kind == ERROR_INFO && domain_matches && info.domain != DOMAIN_MESH
             })
         });
-        let info = (!has_info).then_some(ErrorInfo {
+        let (codes, at) = match has_info {
+            true => (
+                FailureKind::Agent.codes(),
+                agent_details
+                    .iter()
+                    .take_while(|it| !names_event(it))
+                    .count(),
+            ),
+            false => (self.codes, 0),
+        };
+        let info = ErrorInfo {
             kind: ERROR_INFO,
-            reason: self.codes.reason,
-            domain: self.codes.domain,
+            reason: codes.reason,
+            domain: codes.domain,
             metadata: MetadataMap(self.failure),
-        });
-        serializer.collect_seq(
-            info.iter()
-                .map(Detail::Mesh)
-                .chain(agent_details.iter().copied().map(Detail::Agent)),
-        )
+        };
+        let mut details = Vec::from_iter(agent_details.into_iter().map(Detail::Agent));
+        if !has_info || self.failure.find_fact(EVENT).is_some() {
+            details.insert(at, Detail::Mesh(&info));
+        }
+        details.serialize(serializer)
     }
+}
+
+fn names_event(detail: &serde_json::value::RawValue) -> bool {
+    let detail = serde_json::from_str::<serde_json::Value>(detail.get());
+    detail.is_ok_and(|detail| detail.pointer("/metadata/event").is_some())
 }
 
 #[derive(Deserialize)]
@@ -156,7 +173,8 @@ struct ErrorInfo<'a> {
     reason: &'static str,
     /// The domain of the code: `a2a-protocol.org` or `kgents.io`.
     domain: &'static str,
-    /// Additional details by name; `hint` suggests a fix.
+    /// Additional details by name: `hint` suggests a fix, `event` is the audit event, and `agent` the
+    /// called agent.
     #[schemars(with = "std::collections::BTreeMap<String, String>")]
     metadata: MetadataMap<'a>,
 }

@@ -98,10 +98,18 @@ pub(crate) fn error(api: InferenceApi, failure: &Failure) -> Vec<u8> {
         (_, true) => "api_error",
         (_, false) => "server_error",
     };
-    let body = if api.is_anthropic() {
-        json!({ "type": "error", "error": { "message": message, "type": kind, "code": codes.reason } })
+    let mut error = if api.is_anthropic() {
+        json!({ "message": message, "type": kind, "code": codes.reason })
     } else {
-        json!({ "error": { "message": message, "type": kind, "param": null, "code": codes.reason } })
+        json!({ "message": message, "type": kind, "param": null, "code": codes.reason })
+    };
+    let origin = std::collections::BTreeMap::from_iter(failure.origin());
+    if let Some(fields) = error.as_object_mut().filter(|_| !origin.is_empty()) {
+        fields.insert("metadata".to_owned(), json!(origin));
+    }
+    let body = match api.is_anthropic() {
+        true => json!({ "type": "error", "error": error }),
+        false => json!({ "error": error }),
     };
     body.to_string().into_bytes()
 }

@@ -6,6 +6,7 @@ use http::StatusCode;
 use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_types::fault::AGENT_STATUS;
 pub use kgents_types::fault::USER_TOKEN;
+use kgents_types::origin::{AGENT, EVENT};
 use kgents_types::{AgentError, Failure, FailureKind, McpCall, Payload};
 
 use crate::ask::{Ask, Client, Event};
@@ -14,6 +15,8 @@ use crate::object::{Object, Raw};
 
 /// The field that encodes [`Event::Opened`].
 const OPENED: &str = "opened";
+/// In an error's `data`: the mesh's ErrorInfo.
+const ERROR: &str = "io.kgents/error";
 /// The metadata key of a failure that refuses one tool call. Its value is the tool's name.
 pub const REFUSED_TOOL: &str = "refusedTool";
 /// The same for a prompt or resource.
@@ -28,6 +31,19 @@ pub(crate) fn tool_error(text: &str) -> Object {
         "content": [{ "type": "text", "text": text }],
         "isError": true,
     }))
+}
+
+/// Builds the result of a tool call that ended in `failure`. A model sees only the text, so that names
+/// the agent and the event.
+pub(crate) fn failed_tool(failure: &Failure) -> Object {
+    let text = failure_text(failure);
+    tool_error(
+        &match (failure.find_fact(AGENT), failure.find_fact(EVENT)) {
+            (Some(agent), Some(event)) => format!("{text} [{agent}, {event}]"),
+            (None, Some(event)) => format!("{text} [{event}]"),
+            (_, None) => text,
+        },
+    )
 }
 
 /// A request as a call.
@@ -132,6 +148,12 @@ pub fn piece(event: Event) -> Result<Payload, Failure> {
 /// Converts an MCP error to an exchange failure.
 #[must_use]
 pub fn failure(fault: Fault) -> Failure {
+    if let Some(source) = fault.source {
+        return Failure {
+            is_undelivered: fault.is_undelivered,
+            ..*source
+        };
+    }
     if fault.is_unreachable() {
         return Failure {
             is_undelivered: fault.is_undelivered,
@@ -176,7 +198,7 @@ pub fn event(piece: Result<Payload, Failure>) -> Event {
                 .iter()
                 .any(|(name, _)| name == REFUSED_TOOL) =>
         {
-            return Event::End(Ok(tool_error(&fault_of(failure).message)));
+            return Event::End(Ok(failed_tool(&failure)));
         }
         Err(failure)
             if failure
@@ -184,7 +206,11 @@ pub fn event(piece: Result<Payload, Failure>) -> Event {
                 .iter()
                 .any(|(name, _)| name == REFUSED_ITEM) =>
         {
-            return Event::End(Err(Fault::params(fault_of(failure).message)));
+            let Fault { message, data, .. } = fault_of(failure);
+            return Event::End(Err(Fault {
+                data,
+                ..Fault::params(message)
+            }));
         }
         Err(failure) => return Event::End(Err(fault_of(failure))),
     };
@@ -209,7 +235,7 @@ pub(crate) fn tool_event(piece: Result<Payload, Failure>) -> Event {
                     FailureKind::Denied | FailureKind::RateLimited | FailureKind::BudgetExhausted
                 ) =>
         {
-            Event::End(Ok(tool_error(&failure_text(&failure))))
+            Event::End(Ok(failed_tool(&failure)))
         }
         piece => event(piece),
     }
@@ -228,8 +254,25 @@ pub fn failure_text(failure: &Failure) -> String {
     }
 }
 
-/// Converts a failure to an MCP error, preserving an upstream server's error.
+/// Converts a failure to an MCP error, preserving an upstream server's error. The mesh's ErrorInfo is
+/// added to the data, unless the server's data is not an object.
 pub(crate) fn fault_of(failure: Failure) -> Fault {
+    let (codes, has_event) = (failure.codes(), failure.find_fact(EVENT).is_some());
+    let metadata = std::collections::BTreeMap::from_iter(failure.origin());
+    let info =
+        serde_json::json!({ "reason": codes.reason, "domain": codes.domain, "metadata": metadata });
+    let fault = bare_fault(failure);
+    let data = fault.data.as_ref().map_or("{}", |data| data.get());
+    match serde_json::from_str::<Object>(data) {
+        Ok(mut data) if has_event => {
+            data.set(ERROR, &info);
+            fault.data(&data)
+        }
+        _ => fault,
+    }
+}
+
+fn bare_fault(failure: Failure) -> Fault {
     if let Some(error) = failure.agent_error {
         let data = error
             .data

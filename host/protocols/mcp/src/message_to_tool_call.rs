@@ -4,6 +4,7 @@
 //! read-only.
 
 use futures_util::stream::StreamExt;
+use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind, Message, Payload};
 use serde_json::json;
 
@@ -63,13 +64,30 @@ pub async fn answer(
     });
     while let Some(event) = events.next().await {
         if let Event::End(outcome) = event {
-            return to_a2a_message(&outcome.map_err(exchange_adapter::failure)?, message);
+            let result = outcome.map_err(exchange_adapter::failure);
+            let answer = result.and_then(|result| to_a2a_message(&result, message));
+            return answer.map_err(|failure| with_missing_arguments(failure, tool, &arguments));
         }
     }
     Err(exchange_adapter::failure(Fault::new(
         fault::INTERNAL,
         "the response ended unexpectedly",
     )))
+}
+
+/// Adds a hint to a server's error, if the call lacked arguments that the tool's schema requires.
+fn with_missing_arguments(failure: Failure, tool: &Object, arguments: &Object) -> Failure {
+    let schema = tool.object("inputSchema");
+    let mut missing: Vec<String> = schema.read("required").unwrap_or_default();
+    missing.retain(|name| !arguments.has(name));
+    missing.truncate(NAMED_MAX);
+    match failure.kind == FailureKind::Agent && !missing.is_empty() {
+        true => failure.hint(format!(
+            "add the required arguments: `{}`",
+            missing.join("`, `")
+        )),
+        false => failure,
+    }
 }
 
 fn data(message: &Message) -> Option<Object> {
@@ -111,12 +129,12 @@ fn not_run(tool: &Object, server: &str, why: &str) -> Failure {
     let name = tool.text("name").unwrap_or_default();
     let schema = serde_json::to_string(&tool.object("inputSchema")).unwrap_or_default();
     // The name appears inside single quotes, in a command that may be pasted into a shell.
-    let quoted = json!(name).to_string().replace('\'', "\\u0027");
+    let quoted = name.replace('\'', r"'\''");
     let is_read_only = tool.object("annotations").read("readOnlyHint") == Some(true);
     let facts =
         json!({ "server": server, "name": name, "readOnly": is_read_only, "schema": schema });
     invalid(format!("the tool `{name}` of `{server}` {why}")).fact("tool", facts.to_string()).hint(format!(
-    "send its arguments as data: kgents call {server} run --json '{{\"tool\": {quoted}, \"arguments\": {{…}}}}'; their schema is {schema}"
+    "send its arguments as data: kgents call {server} --tool '{quoted}' --json '{{…}}'; their schema is {schema}"
 ))
 }
 
@@ -135,7 +153,12 @@ pub fn select<'a>(tools: &'a [Object], message: &Message) -> Result<&'a Object, 
     let found = tools
         .iter()
         .find(|tool| tool.text("name").as_ref() == Some(&named));
-    found.ok_or_else(|| invalid(format!("unknown tool `{named}`")).hint(tool_choice_hint(tools)))
+    found.ok_or_else(|| {
+        let names = Vec::from_iter(tools.iter().filter_map(|tool| tool.text("name")));
+        let meant = similar(&named, names.iter().map(String::as_str));
+        let failure = invalid(format!("unknown tool `{named}`")).hint(tool_choice_hint(tools));
+        failure.suggesting(meant.first().copied())
+    })
 }
 
 fn tool_choice_hint(tools: &[Object]) -> String {

@@ -16,13 +16,16 @@ mod forwarding;
 mod inference;
 pub mod json;
 pub mod login;
+mod mask;
 mod mcp;
+pub mod origin;
 mod payload;
 mod protocol;
 pub mod push;
 pub mod resources;
 pub mod result_metadata;
 pub mod slug;
+pub mod spelling;
 mod task;
 pub mod validate;
 

@@ -1,16 +1,18 @@
-//! `kgents tasks`: lists, shows, cancels and waits for the caller's A2A tasks.
+//! `kgents tasks`: lists, shows, cancels, replies to and waits for the caller's A2A tasks.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{exit, show};
-use crate::Context;
+use super::{deliver, exit, new_id, show};
+use crate::tool_arguments::{command_line, quoted};
+use crate::{Context, message_text};
 use kgents_cli_args::{TaskArgs, TaskListArgs, TasksCommand};
-use kgents_cli_base::client::Answer;
+use kgents_cli_base::client::{Answer, Head, Message, ReplyTo};
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{Content, Style, content_of, one_line, shell_word, table};
 use kgents_config::values::Label;
+use kgents_types::approval_of_task;
 
 /// The first and the longest wait between two polls of a task. Each poll is an audit event.
 const POLL_FIRST: Duration = Duration::from_millis(100);
@@ -20,7 +22,9 @@ const POLL_MAX: Duration = Duration::from_secs(3);
 pub async fn run(command: TasksCommand, context: &Context) -> Result<Exit, Failure> {
     let request_and_show = async |method, args: &TaskArgs| {
         let agent = args.agent.as_ref().map(Label::get);
-        show(&request(method, agent, &args.id, context).await?, context);
+        let answer = request(method, agent, &args.id, context).await?;
+        show(&answer, context);
+        note_task(&answer, context);
         Ok(Exit::Done)
     };
     match command {
@@ -30,8 +34,73 @@ pub async fn run(command: TasksCommand, context: &Context) -> Result<Exit, Failu
         TasksCommand::Watch(args) => {
             let answer = wait(args.agent.as_ref().map(Label::get), &args.id, context).await?;
             show(&answer, context);
+            note_task(&answer, context);
             Ok(exit(&answer.head, &content_of(&answer.result)))
         }
+        TasksCommand::Reply { task, text } => {
+            let (agent, text) = (
+                task.agent.as_ref().map(Label::get),
+                message_text(&text.join(" "))?,
+            );
+            let message = Message {
+                text: &text,
+                data: None,
+                reply_to: Some(&reply_to(agent, &task.id, context).await),
+                id: new_id(),
+                stream: false,
+            };
+            deliver(context.mesh()?, agent, &message, true, context).await
+        }
+    }
+}
+
+/// Looks up the task's conversation: some frameworks start a new one for a reply that names none.
+/// If the lookup fails, the reply itself reports what is wrong.
+pub(super) async fn reply_to(agent: Option<&str>, id: &str, context: &Context) -> ReplyTo {
+    let task = request("GetTask", agent, id, context).await.ok();
+    let context_id = task
+        .as_ref()
+        .and_then(|it| it.result.pointer("/task/contextId")?.as_str());
+    // The conversation of a held message is the mesh's, and unknown to the agent.
+    let context_id = context_id.filter(|id| approval_of_task(id).is_none());
+    ReplyTo {
+        task_id: id.to_owned(),
+        context_id: context_id.map(str::to_owned),
+    }
+}
+
+/// Like [`note_next_step`], after a read of a task. The read has succeeded, so `why` gets the task's id.
+pub(super) fn note_task(answer: &Answer, context: &Context) {
+    let content = content_of(&answer.result);
+    let head = Head {
+        event: content.task.as_deref().map(quoted),
+        ..answer.head.clone()
+    };
+    note_next_step(&head, &content, context);
+}
+
+/// Prints the command that continues a waiting task, or explains a failed one.
+pub(super) fn note_next_step(head: &Head, content: &Content, context: &Context) {
+    match (
+        content.state.as_deref(),
+        &content.task,
+        &head.agent,
+        &head.event,
+    ) {
+        (
+            Some("TASK_STATE_INPUT_REQUIRED" | "TASK_STATE_AUTH_REQUIRED"),
+            Some(id),
+            Some(agent),
+            _,
+        ) => {
+            let call = format!("call {} --task {}", quoted(agent), quoted(&one_line(id)));
+            let command = command_line(vec![call], context);
+            context.output.note(&format!("reply with: {command} TEXT"));
+        }
+        (Some("TASK_STATE_FAILED" | "TASK_STATE_REJECTED"), _, _, Some(event)) => {
+            context.output.point_to_why(event);
+        }
+        _ => {}
     }
 }
 

@@ -8,6 +8,7 @@ use std::io::IsTerminal as _;
 
 use input_schema::InputSchema;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::{Context, language_model};
@@ -146,24 +147,18 @@ fn not_confirmed(call: &str) -> Failure {
 
 /// Returns a hint with the command that calls the tool in the same mesh, and its arguments.
 pub fn hint(tool: &Tool, args: &AskArgs, context: &Context) -> String {
-    let mut words = vec![context.environment.program_word()];
-    let target = context.remote.iter();
-    let flags = target.flat_map(|remote| remote.target.arguments());
-    words.extend(flags.map(|word| quoted(&without_login(word))));
     let example = parameter::example_arguments(&tool.schema);
-    words.push(format!(
-        "call {} run --json {}",
+    let mut words = vec![format!(
+        "call {} --tool {} --json {}",
         quoted(&one_line(&tool.server)),
-        shell_word(&printable(&tool.call(&example)))
-    ));
+        quoted(&one_line(&tool.name)),
+        shell_word(&printable(&example))
+    )];
     let class = args.data_class.iter();
     words.extend(class.map(|class| format!("--data-class {}", quoted(class.get()))));
     words.extend(args.stream.then(|| "--stream".to_owned()));
     words.extend(args.no_wait.then(|| "--no-wait".to_owned()));
-    if context.remote.is_none() {
-        words.extend(context.environment.data_flag(&context.data_dir));
-    }
-    let command = words.join(" ");
+    let command = command_line(words, context);
     let parameters = Parameter::all(&tool.schema);
     if parameters.is_empty() {
         return format!("run it with:\n  {command}");
@@ -173,6 +168,34 @@ pub fn hint(tool: &Tool, args: &AskArgs, context: &Context) -> String {
         "put your own values into this command, and run it:\n  {command}\nthe arguments are:\n  {}",
         labels.join("\n  ")
     )
+}
+
+/// Returns the command that runs `subcommand`, which is quoted already, in the same mesh.
+pub fn command_line(subcommand: Vec<String>, context: &Context) -> String {
+    let mut words = vec![context.environment.program_word()];
+    let target = context.remote.iter();
+    let flags = target.flat_map(|remote| remote.target.arguments());
+    words.extend(flags.map(|word| quoted(&without_login(word))));
+    words.extend(subcommand);
+    if context.remote.is_none() {
+        words.extend(context.environment.data_flag(&context.data_dir));
+    }
+    words.join(" ")
+}
+
+/// Returns the data part for `--tool` and `--json`. The arguments stay as they were written.
+pub fn data_part(tool: &str, arguments: Option<&RawValue>) -> Result<Box<RawValue>, Failure> {
+    let arguments = arguments.map_or("{}", RawValue::get);
+    let data = format!(r#"{{"tool":{},"arguments":{arguments}}}"#, json!(tool));
+    let data = RawValue::from_string(data).ok();
+    data.filter(|_| arguments.starts_with('{')).ok_or_else(|| {
+        Failure::new(
+            Exit::Usage,
+            "USAGE",
+            "a tool's arguments must be a JSON object",
+        )
+        .hint(r#"name each argument: --json '{"NAME": VALUE}'"#)
+    })
 }
 
 /// Removes the user and password from a word that is a URL.
@@ -187,7 +210,7 @@ fn without_login(word: String) -> String {
 }
 
 /// Quotes a word if a shell needs it.
-fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

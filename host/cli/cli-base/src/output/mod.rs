@@ -109,11 +109,38 @@ impl Output {
 
     fn failure_text(&self, failure: &Failure) -> String {
         let style = &self.error_style;
-        let mut text = format!("{} {}\n", style.red("error:"), safe(&failure.message));
+        let (origin, message) = (&failure.origin, &failure.message);
+        let message = match &origin.agent {
+            Some(agent) if origin.source.is_some() => format!("`{agent}` failed: {message}"),
+            Some(agent)
+                if !message.contains(&format!("`{}`", agent.trim_start_matches("model:"))) =>
+            {
+                format!("the call to `{agent}` failed: {message}")
+            }
+            _ => message.clone(),
+        };
+        let mut text = format!("{} {}\n", style.red("error:"), safe(&message));
         if let Some(hint) = &failure.hint {
             text.push_str(&format!("{} {}\n", style.cyan("hint:"), safe(hint)));
         }
+        if let Some(event) = &origin.event {
+            text.push_str(&self.why_line(event));
+            text.push('\n');
+        }
         text
+    }
+
+    /// Prints on stderr the command that explains a failed event.
+    pub fn point_to_why(&self, event: &str) {
+        print_stderr(&self.why_line(event));
+    }
+
+    fn why_line(&self, event: &str) -> String {
+        format!(
+            "{} kgents why {}",
+            self.error_style.cyan("next:"),
+            one_line(event)
+        )
     }
 }
 

@@ -3,6 +3,7 @@
 use kgents_admin::api;
 use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetView};
 use kgents_status::number;
+use kgents_types::spelling::{similar, suggest};
 
 use super::Context;
 use crate::cli::{BudgetCommand, BudgetGrouping};
@@ -42,6 +43,9 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
         });
         return Ok(Exit::Done);
     };
+    let accounts = list.budgets.iter().map(|view| view.account.as_str());
+    let meant = similar(&account, accounts).first().copied();
+    let hint = suggest(meant, "see: kgents budget list");
     let mut view = list
         .budgets
         .into_iter()
@@ -52,7 +56,7 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
                 "NO_ACCOUNT",
                 format!("no account that you may read is named `{account}`"),
             )
-            .hint("see: kgents budget list")
+            .hint(hint)
         })?;
     if let Some(by) = by {
         group(&mut view, by)?;

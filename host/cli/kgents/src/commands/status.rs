@@ -65,6 +65,7 @@ pub async fn terrarium(args: &StatusArgs, context: &Context) -> Result<Exit, Fai
                             &crate::client::Message {
                                 text: &text,
                                 data: None,
+                                reply_to: None,
                                 id,
                                 stream: false,
                             },

@@ -5,6 +5,7 @@ use super::deployed::{Deployed, Now};
 use super::permissions::how_to_permit;
 use super::run_log::{Outcome, ShownReaction};
 use kgents_engine::reflexes::{self as wit, CallTrigger, Manifest, Mode, ReflexAction, Trigger};
+use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -136,7 +137,9 @@ impl Reflexes {
     pub fn describe(&self, name: &str) -> Result<ReflexDetail, Failure> {
         let known = self.deployed.read().get(name).cloned();
         let Some(reflex) = known else {
-            return Err(not_found(name));
+            let names = self.names();
+            let meant = similar(name, names.iter().map(|name| &**name));
+            return Err(not_found(name).suggesting(meant.first().copied()));
         };
         let now = self.now();
         let version = reflex.version();

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use kgents_codecs::Address;
 use kgents_ports::activity::until_idle;
 use kgents_ports::boxed::pin_in_place;
-use kgents_ports::{Action, RAISE_TIMEOUT, bug, stopping};
+use kgents_ports::{Action, RAISE_TIMEOUT, bug, panicked, stopping};
 use kgents_types::{Call, Failure, FailureKind, Operation};
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -73,7 +73,7 @@ impl Exchange {
                 refusal = reauthorization.revoked() => Ok(Err(interaction.revoke(refusal))),
             }
         };
-        Performed::Reply(match performed.unwrap_or_else(|_| Err(bug())) {
+        Performed::Reply(match performed.unwrap_or_else(|panic| Err(panicked(panic))) {
             Ok(Done::Events(events)) => return Performed::Events(events),
             Ok(Done::Once(payload)) => interaction.finish(Ok(payload)).await,
             Ok(Done::Recorded(payload)) => Reply {
@@ -83,7 +83,7 @@ impl Exchange {
             // A change whose audit record was lost has been rolled back.
             Err(failure) if !interaction.is_open() => Reply {
                 head: interaction.head(),
-                body: ReplyBody::Once(Err(failure)),
+                body: ReplyBody::Once(Err(interaction.identify(failure))),
             },
             Err(failure) => interaction.finish(Err(failure)).await,
         })

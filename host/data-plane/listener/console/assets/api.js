@@ -74,8 +74,15 @@ function refreshIfDue() {
 /** @param {string} path below `/login/` @param {Json} [body] @returns {Promise<Json>} */
 export const signOn = async (path, body) => (await request(`login/${path}`, { body })).json();
 
-/** The message and hint of an error of the REST API, A2A or MCP. @param {Json} error */
-export const describe = (error) => [error.message, error.hint ?? error.details?.[0]?.metadata?.hint].filter(Boolean).join("; ");
+/** The message, hint, agent and event of an error of the REST API, A2A or MCP. `notice` links the event. @param {Json} error */
+export function describe(error) {
+  /** @type {Json[]} */
+  const infos = [error.details, error.data?.["io.kgents/error"]].flat();
+  const { hint, agent, event, source } = (infos.find((info) => info?.metadata?.event) ?? infos[0])?.metadata ?? {};
+  const message = source && agent ? `\`${agent}\` failed: ${error.message}` : error.message;
+  const text = [message, error.hint ?? hint].filter(Boolean).join("; ");
+  return event ? `${text} [${[agent, event].filter(Boolean).join(", ")}]` : text;
+}
 
 /**
  * Sends a request with the token as a header, never as a cookie. Throws unless it succeeds; the error's `cause` is the status.

@@ -4,7 +4,7 @@ import { describe, messageOf, messages, request, useAction, useApi } from "./api
 import { approvalOf, needsInput, useConversation } from "./conversation.js";
 import { escapeInvisible, escapeLines } from "./display.js";
 import { parseField, readArguments, schemaFields } from "./schema-form.js";
-import { Confirm, badge, card, field, link, loaded, notice } from "./widgets.js";
+import { Confirm, badge, card, field, link, loaded, notice, whyLink } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 /** @import { Turn } from "./conversation.js" */
@@ -171,6 +171,7 @@ function turnView(turn) {
       ${approval && html`<p class="dim">Keep this page open, and send <a href=${link("approvals", { id: approval })} target="_blank" rel="opener">the approval's address</a> to a reviewer.</p>`}
       ${turn.state === "stopped" && html`<p class="dim">The console stopped waiting. The agent may still finish the call.</p>`}
       ${notice(turn.error)}
+      ${!turn.error && turn.event && ["failed", "rejected"].includes(turn.state) && html`<p>Why it failed: ${whyLink(turn.event)}</p>`}
       ${turn.isDenied && html`<p><a href="#/audit?outcome=denied">Find the denial in the audit trail</a></p>`}
     </div>`;
 }

@@ -11,6 +11,7 @@ import { describe, messageOf, messages, request } from "./api.js";
  * @property {Json[]} said the parts of the agent's latest message
  * @property {Json[]} artifacts
  * @property {string} [agent]
+ * @property {string} [event]
  * @property {string} [taskId]
  * @property {string} [contextId]
  * @property {string} [error]
@@ -80,6 +81,7 @@ export function useConversation(base) {
     try {
       const response = await request(`${base}message:${canStream ? "stream" : "send"}`, { body: { message }, headers, signal });
       turn.agent = response.headers.get("kgents-agent") ?? undefined;
+      turn.event = response.headers.get("kgents-event") ?? undefined;
       for await (const event of messages(response)) show(advance(turn, event));
       while (isRunning(turn)) {
         if (!turn.taskId) throw new Error("The response ended without an answer");

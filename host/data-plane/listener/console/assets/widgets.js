@@ -44,8 +44,14 @@ export const tone = (word) => Object.entries(TONES).find(([, words]) => words.in
 /** @param {string} word */
 export const badge = (word) => html`<span class="badge ${tone(word)}">${word}</span>`;
 
+/** A link to the explanation of an event. @param {string} event */
+export const whyLink = (event) => html`<a href="#/why/${encodeURIComponent(event)}" title="Explain this call">${event}</a>`;
+
+/** Links the event with which `describe` ends an error. @param {string} text */
+const withWhyLink = (text) => text.split(/(evt-[0-9a-f-]+)(?=\])/).map((piece, index) => (index % 2 ? whyLink(piece) : piece));
+
 /** @param {string | false | undefined} message @param {string} [kind] */
-export const notice = (message, kind = "bad") => message && html`<p class="notice ${kind}" role="alert">${escapeLines(message)}</p>`;
+export const notice = (message, kind = "bad") => message && html`<p class="notice ${kind}" role="alert">${withWhyLink(escapeLines(message))}</p>`;
 
 /** @param {string} title @param {...View} content */
 export const card = (title, ...content) => html`<section class="card" aria-label=${title}><h2>${title}</h2>${content}</section>`;

@@ -48,14 +48,17 @@ pub fn trailers(result: Result<(), &Failure>) -> HeaderMap {
     }
     let mut packed = status.pack();
     if packed.len() > DETAILS_BYTES_MAX {
-        // Drop the agent's details, the hint and the metadata, so that the reason still fits.
+        // Drop the agent's details, the hint and most metadata, so that the reason and the event fit.
         let mut plain = failure.clone();
         plain
             .agent_error
             .iter_mut()
             .for_each(|error| error.data = None);
         plain.hint = None;
-        plain.metadata.clear();
+        let origin = failure
+            .origin()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        plain.metadata = origin.collect();
         packed = self::status(&plain).pack();
     }
     if let Ok(details) = HeaderValue::try_from(BINARY.encode(packed)) {

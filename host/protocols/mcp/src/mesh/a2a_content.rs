@@ -2,15 +2,16 @@
 
 use futures_util::StreamExt;
 use kgents_types::{
-    Failure, FailureKind, Message, Operation, Payload, ReplyHead, ResultMetadata, TaskState,
+    FailureKind, Message, Operation, Payload, ReplyHead, ResultMetadata, TaskState,
 };
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::tools::CallAgent;
-use super::{Answered, CallResponse, failure_text, refusal};
+use super::{Answered, CallResponse, refusal};
 use crate::ask::META;
+use crate::exchange_adapter::failed_tool;
 pub(super) use crate::exchange_adapter::tool_error;
 use crate::fault::Fault;
 use crate::object::{Object, Raw};
@@ -119,17 +120,13 @@ pub(super) async fn result(replied: CallResponse) -> Result<Object, Fault> {
         Err(failure) if failure.kind == FailureKind::Unauthenticated => {
             return Err(refusal(&failure));
         }
-        Err(failure) => failed(&failure),
+        Err(failure) => failed_tool(&failure),
     };
     Ok(with_reply_meta(result, &replied.head))
 }
 
 fn about(head: &ReplyHead) -> serde_json::Value {
     serde_json::to_value(head).unwrap_or_default()
-}
-
-fn failed(failure: &Failure) -> Object {
-    tool_error(&failure_text(failure))
 }
 
 /// The content fields of an A2A response. Other fields are not shown to a model.

@@ -30,7 +30,6 @@ use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, Ta
 use serde_json::json;
 
 use crate::ask::{self, Ask, Events, META, SERVER_INFO, Service, TASKS};
-use crate::exchange_adapter::failure_text;
 use crate::fault::{self, Fault};
 use crate::modern::LISTEN;
 use crate::object::Object;

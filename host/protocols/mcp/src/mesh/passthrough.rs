@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
-use kgents_types::{Failure, Operation, Payload, Target};
+use kgents_types::{Failure, Operation, Payload, ReplyHead, Target};
 
 use super::{Answered, CallResponse, Exchange, a2a_content, agent_part, call, tasks};
 use crate::ask::{self, Ask, Event, Events, Service};
@@ -111,11 +111,12 @@ impl Service for Passthrough {
             false => exchange_adapter::event,
         };
         let running = self.run(ask);
-        let answered = async move { running.await.body.pieces() };
-        let pieces = stream::once(answered).flatten();
         let server = self.clone();
-        let event = move |piece| match decode(piece) {
+        let event = move |piece, head: &ReplyHead| match decode(piece) {
             Event::End(Ok(result)) if lists => Event::End(Ok(header_annotations::admitted(result))),
+            Event::End(Ok(result)) if result.read("isError") == Some(true) => {
+                Event::End(Ok(a2a_content::with_reply_meta(result, head)))
+            }
             Event::End(Ok(result)) => Event::End(Ok(a2a_content::without_reply_meta(result))),
             Event::Notification { method, params } if method == ACKNOWLEDGED => {
                 let params = server.declared(params);
@@ -123,7 +124,11 @@ impl Service for Passthrough {
             }
             event => event,
         };
-        pieces.map(event).boxed()
+        let answered = async move {
+            let CallResponse { head, body } = running.await;
+            body.pieces().map(move |piece| event(piece, &head))
+        };
+        stream::once(answered).flatten().boxed()
     }
 
     fn release(&self, session: &str, servers: &[String]) {

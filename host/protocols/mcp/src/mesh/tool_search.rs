@@ -15,7 +15,7 @@ use super::a2a_content::tool_error;
 use super::rights::Rights;
 use super::tool_words::{named_in, parameter_words};
 use super::tools::{arguments, schema};
-use super::{Mesh, all_tools, failure_text, listed, servers, skills};
+use super::{Mesh, all_tools, listed, servers, skills};
 use crate::ask::{self, Ask, Event, Events, Service};
 use crate::catalog::Offer;
 use crate::fault::{self, Fault};
@@ -145,7 +145,7 @@ impl ToolSearch {
         let searched = searched(&rights, &tools, &whole_names);
         let ranking = match self.ranker.rank(query, searched).await {
             Ok(ranking) => ranking,
-            Err(failure) => return Ok(tool_error(&failure_text(&failure))),
+            Err(failure) => return Ok(crate::exchange_adapter::failed_tool(&failure)),
         };
         // Named tools come first, and without a `limit` all of them are returned.
         let named_count = named.iter().filter(|is_named| **is_named).count();

@@ -10,7 +10,7 @@ use kgents_ports::activity::Activity;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use kgents_ports::spans::{Step, Timings, sink};
-use kgents_ports::trace::{Propagators, TraceContext};
+use kgents_ports::trace::{Propagators, TraceContext, is_traceparent};
 use kgents_ports::{PolicyDecision, Random};
 use kgents_types::fault::AgentFault;
 use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 /// The caller's name in the audit event of an unauthenticated request.
 const UNKNOWN: &str = "unknown";
 /// Recorded in place of a target that is not a valid agent name.
-const NO_NAME: &str = "(not a name)";
+pub(crate) const NO_NAME: &str = "(not a name)";
 
 /// The facts about one request that its audit event and response headers are made from.
 /// Other crates only read it; they report their results to its [`Interaction`](super::Interaction).
@@ -106,9 +106,11 @@ pub struct AuditContext {
 }
 
 impl AuditContext {
-    /// Collects the facts that are known when `call` arrives.
+    /// Collects the facts that are known when `call` arrives. A call without a valid `traceparent`
+    /// continues that of its chain.
     pub(crate) fn open(
         call: &Call,
+        chain_traceparent: Option<&str>,
         principal: Option<Principal>,
         input_hash: SmolStr,
         now_ms: u64,
@@ -128,8 +130,9 @@ impl AuditContext {
             Target::Agent(name) if !kgents_types::is_label(name) => NO_NAME,
             Target::Agent(name) => name,
         };
-        let parent = call.traceparent.as_deref();
-        let parent = parent.filter(|_| Propagators::carry("traceparent"));
+        let own = call.traceparent.as_deref();
+        let own = own.filter(|it| Propagators::carry("traceparent") && is_traceparent(it));
+        let parent = own.or(chain_traceparent);
         let mut trace = TraceContext::new(parent, trace_random).propagating(&call.propagated);
         if let Some(parent) = parent.filter(|_| sink().is_none()) {
             trace.forward(parent);
@@ -268,6 +271,10 @@ impl AuditContext {
         );
         event.metadata.caller_event.clone_from(&self.caller_event);
         event.metadata.api_key.clone_from(&self.api_key);
+        if let Some(who) = &self.who {
+            event.metadata.group_count = Some(who.groups().len());
+            event.metadata.groups = who.groups().to_vec();
+        }
         event.metadata.chain = self.chain(cluster, outcome).map(Box::new);
         event
     }
@@ -296,6 +303,8 @@ impl AuditContext {
                 svid: origin.shared_svid(),
                 cluster: (origin.home_cluster().map_or(cluster, |home| &home.name)).into(),
             }),
+            origin_groups: delegated.map_or_else(Vec::new, |(origin, _)| origin.groups().to_vec()),
+            origin_groups_digest: None,
             via: via.map(|agent| agent.svid().to_owned()).collect(),
             invalid: self.presented.invalid.map(|it| it.code().to_owned()),
         })
@@ -333,6 +342,7 @@ impl AuditContext {
             confidence: kgents_ports::rounded(confidence),
             fallback,
             latency_us: self.routing_us,
+            rule: None,
         });
     }
 

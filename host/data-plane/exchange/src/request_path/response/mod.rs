@@ -6,6 +6,7 @@
 //! events back.
 
 pub(crate) mod events;
+mod failures;
 mod item_lists;
 pub(crate) mod reauthorize;
 pub(crate) mod reflexes;
@@ -81,7 +82,10 @@ impl Interaction {
         let result = result.and_then(|payload| self.run_response_steps(payload));
         let (mut held, result) = match result {
             Ok(last) => self.end_response_rules(last),
-            Err(failure) => (Vec::new(), Err(self.fail_response_rules(failure))),
+            Err(failure) => {
+                let failure = self.suggest_agent(failure);
+                (Vec::new(), Err(self.fail_response_rules(failure)))
+            }
         };
         let recorded = match &result {
             Ok(_) => self.succeed(),
@@ -99,7 +103,7 @@ impl Interaction {
         held.retain(|_| durable.is_ok());
         let reply = Reply {
             head: self.head(),
-            body: ReplyBody::Once(durable.and(result)),
+            body: ReplyBody::Once(durable.and(result).map_err(|it| self.identify(it))),
         };
         (held, reply)
     }

@@ -298,9 +298,8 @@ impl Relay {
             Err(failure) => Err(failure),
         };
         self.recorded = None;
-        durable
-            .map(|()| self.last.take())
-            .unwrap_or_else(|failure| Some(Err(failure)))
+        let last = durable.map_or_else(|failure| Some(Err(failure)), |()| self.last.take())?;
+        Some(last.map_err(|failure| self.interaction.identify(failure)))
     }
 
     fn agent(&self) -> &str {

@@ -35,7 +35,9 @@ async fn hidden_and_missing_agents_differ_only_in_the_audit_log() {
         assert_eq!(hidden.kind, FailureKind::UnknownAgent);
         let renamed = hidden.message.replace("helper", "nobody");
         assert_eq!((renamed, hidden.hint), (missing.message, missing.hint));
-        assert_eq!(hidden.metadata, missing.metadata);
+        let keys = |facts: Vec<(String, String)>| Vec::from_iter(facts.into_iter().map(|it| it.0));
+        assert_eq!(keys(hidden.metadata), ["event"]);
+        assert_eq!(keys(missing.metadata), ["event"]);
         let outcomes = world.outcomes();
         let ended: Vec<_> = outcomes.iter().map(|e| e.spec.decision.outcome).collect();
         assert_eq!(ended, [DecisionOutcome::Denied, DecisionOutcome::Failed]);

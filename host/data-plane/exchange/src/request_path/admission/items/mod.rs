@@ -17,6 +17,7 @@ use kgents_mcp::Object;
 use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyRequest, bug};
+use kgents_types::spelling::similar;
 use kgents_types::{Call, Failure, FailureKind, McpCall, Operation};
 use params::{
     checked_arguments, checked_prompt_arguments, has_relative_path, items, recorded,
@@ -224,8 +225,13 @@ impl Exchange {
         }
         // A lenient server might take an unknown name for that of a forbidden tool.
         let Some(tool) = tool else {
+            let permitted = self.permitted_tools(principal, server)?;
+            let meant = similar(name, permitted.iter().map(|tool| tool.name.as_str()));
+            let failure = self
+                .unknown_tool(server, name)
+                .suggesting(meant.first().copied());
             return Ok(Checked {
-                unknown_tool: Some(Box::new(self.unknown_tool(server, name))),
+                unknown_tool: Some(Box::new(failure)),
                 ..Checked::default()
             });
         };

@@ -1,0 +1,52 @@
+//! Completes a failure for the caller: its event, its agent, and the name that was meant.
+
+use crate::request_path::interaction::audit_context::NO_NAME;
+use crate::request_path::{ActionType, Interaction};
+use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::spelling::similar;
+use kgents_types::{Failure, FailureKind};
+
+impl Interaction {
+    /// Names this call's event and agent in `failure`.
+    pub(crate) fn identify(&self, failure: Failure) -> Failure {
+        let context = &self.context;
+        let is_target_known = match context.kind {
+            // The target of a model call is set only if the model exists, which a denial must not reveal.
+            ActionType::Infer => failure.kind != FailureKind::Denied,
+            ActionType::Invoke | ActionType::HoldCall | ActionType::Describe => true,
+            ActionType::GetTask | ActionType::CancelTask | ActionType::Subscribe => true,
+            _ => false,
+        };
+        let is_unknown = context.hidden || failure.kind == FailureKind::UnknownAgent;
+        let target = Some(context.target.as_str()).filter(|target| {
+            is_target_known
+                && !is_unknown
+                && context.who.is_some()
+                && !["mesh", NO_NAME].contains(target)
+        });
+        failure.in_call(&context.event, context.agent.as_deref().or(target))
+    }
+
+    /// If the addressed agent is unknown or hidden, suggests a similar one that the caller may list.
+    pub(super) fn suggest_agent(&self, failure: Failure) -> Failure {
+        let is_about_target = failure.kind == FailureKind::UnknownAgent
+            && failure == kgents_directory::unknown(&self.context.target);
+        let Some(principal) = self.context.who.as_ref().filter(|_| is_about_target) else {
+            return failure;
+        };
+        let directory = self.exchange.catalog.directory();
+        let may_list = |name: &&str| {
+            directory.agent(name).is_some_and(|agent| {
+                let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
+                let decisions = self.exchange.evaluate_all(principal, &[request]);
+                decisions.is_ok_and(|all| all.iter().any(|it| it.allowed))
+            })
+        };
+        let names = directory.agents().map(|agent| agent.name.as_str());
+        failure.suggesting(
+            similar(&self.context.target, names)
+                .into_iter()
+                .find(may_list),
+        )
+    }
+}
