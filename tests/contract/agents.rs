@@ -4,7 +4,6 @@ use kgents_engine::deciders::agents::{
     Budget, Change, Entry, Event, EventOutcome, Events, Evidence, Facts, Health, History, Inquiry,
     Lookup, Message, Need, Reply, Source, Step, Toolset,
 };
-use kgents_types::FailureKind;
 
 use crate::deciders::DECIDERS;
 
@@ -153,26 +152,6 @@ fn the_largest_events_are_reported_within_the_deciders_limits() {
         );
         assert!(!reply.text.contains('\u{1}'), "{topic}");
         serde_json::from_str::<serde_json::Value>(&reply.data).unwrap();
-    }
-}
-
-#[test]
-fn a_denial_is_explained_by_the_hosts_error_code() {
-    for (kind, cause) in [
-        (FailureKind::BudgetExhausted, "too few tokens"),
-        (FailureKind::RateLimited, "a rate limit"),
-        (FailureKind::Unauthenticated, "missing or invalid"),
-        (FailureKind::NobodyFound, "No agent fitted"),
-    ] {
-        let all = vec![event(kind.code())];
-        let reply = report(
-            "last-denial",
-            &Facts::Events(Events {
-                all,
-                is_auditor: true,
-            }),
-        );
-        assert!(reply.text.contains(cause), "{}", reply.text);
     }
 }
 

@@ -77,3 +77,4 @@ mod tutorial;
 mod usage;
 mod versions;
 mod views;
+mod why;

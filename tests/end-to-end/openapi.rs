@@ -201,6 +201,7 @@ fn audit(tour: &mut Tour) {
     let event = answer.header("kgents-event").unwrap();
     tour.get("/v1/audit/events?limit=1000");
     tour.get(&format!("/v1/audit/events/{event}/tree"));
+    tour.get(&format!("/v1/why?id={event}"));
     tour.get(&format!("/v1/audit/calls?events={event}"));
     tour.post(&format!("/v1/requests/{event}/stop"), json!({}));
     tour.get("/v1/audit/files/vkey?offset=1");

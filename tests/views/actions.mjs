@@ -193,6 +193,9 @@ async function showTree() {
 async function changePolicy() {
   await page.goto(`${mesh}/ui/#/audit?outcome=denied&target=echo`);
   await press("td a", "Explain");
+  await shows("The policy `no-echo` forbade `ada`");
+  await inspect("why");
+  await page.goto(`${mesh}/ui/#/policies?as=user:ada&action=invoke&resource=echo`);
   await shows("The policy `no-echo` forbids it");
   await shows('@id("no-echo")');
   await inspect("policies");

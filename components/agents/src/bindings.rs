@@ -7,4 +7,4 @@ wit_bindgen::generate!({
     additional_derives: [PartialEq],
 });
 
-pub use exports::kgents::agents::{answering, conversing, governing};
+pub use exports::kgents::agents::{answering, conversing, explaining, governing};

@@ -2,6 +2,7 @@
 
 use crate::answers;
 use crate::bindings::answering::{self, Budget, Evidence, Facts, History, Lookup, Step};
+use crate::bindings::explaining::{self, Explanation, Request, Trend};
 use crate::bindings::{self, conversing, governing};
 use crate::operation::{Message, Operation, Outcome, Reply, Unclear};
 
@@ -42,6 +43,16 @@ impl answering::Guest for Component {
 
     fn narrate(history: History) -> String {
         answers::narrate(&history)
+    }
+}
+
+impl explaining::Guest for Component {
+    fn find_cause(request: Request) -> Option<u32> {
+        crate::why::find_cause(&request).map(|index| index as u32)
+    }
+
+    fn explain(request: Request, trend: Option<Trend>) -> Explanation {
+        crate::why::explain(&request, trend)
     }
 }
 

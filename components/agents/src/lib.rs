@@ -13,8 +13,8 @@
 //! [`token`], [`number`], [`lexicon`], [`question_words`] and [`name`] (lexing), `mood` and
 //! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
 //! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply). [`inquiry`]
-//! parses questions to n-gent and t-gent, [`answers`] handles other questions about the mesh, and
-//! [`risk`] assesses proposals.
+//! parses questions to n-gent and t-gent, [`answers`] handles other questions about the mesh,
+//! [`why`] explains a request, and [`risk`] assesses proposals.
 
 pub mod answers;
 pub mod bindings;
@@ -35,6 +35,7 @@ pub mod question_words;
 pub mod risk;
 pub mod token;
 pub mod usage;
+pub mod why;
 
 #[cfg(target_family = "wasm")]
 mod component;

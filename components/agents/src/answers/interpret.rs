@@ -12,6 +12,13 @@ use crate::usage::unclear;
 pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
     let agent = message.agent.as_str();
     let is_inquiry = matches!(agent, "n-gent" | "t-gent");
+    if is_inquiry && let Some(id) = keywords::request_to_explain(&message.text) {
+        return Step::LookUp(Lookup {
+            topic: "explain-request".to_owned(),
+            subject: id,
+            source: Source::Nothing,
+        });
+    }
     let parsed = match is_inquiry {
         true => inquire(agent, &message.text).map_or_else(
             || Step::Unclear(unclear("the question is unclear".to_owned(), &[])),

@@ -131,8 +131,7 @@ mod tests {
         check(
             "last-denial",
             events(),
-            "The latest such request, by another caller: T eve\u{fffd} called parrot: DENIED.\n\
-             No policy refused it: its request had used up its cap.",
+            "The latest such request, by another caller: T eve\u{fffd} called parrot: DENIED.",
             r#""event":"evt-2","reason":"DENIED""#,
         );
     }

@@ -88,7 +88,8 @@ pub(super) fn recent_activity(words: &Words, events: &Events) -> Answer {
     }
 }
 
-/// Explains the latest denial of the named caller, else the caller's own, else anyone's.
+/// Chooses the latest denial of the named caller, else the caller's own, else anyone's. The host
+/// then has [`crate::why`] explain the event.
 pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events) -> Answer {
     let best = events.all.iter().max_by_key(|&event| {
         let is_named = words.iter().any(|word| word == event.caller);
@@ -110,14 +111,12 @@ pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events)
         true => "Your latest such request",
         false => "The latest such request, by another caller",
     };
-    let (cause, command) = delegation_cause(event).unwrap_or_else(|| {
-        let (text, command) = cause(event);
-        (text, command.to_owned())
-    });
+    // A sidecar writes its own events.
+    let name = Some(event.name.as_str()).filter(|name| is_label(name));
     let data = Object::new().text("event", &event.name);
     Answer {
-        lines: vec![format!("{head}: {}.", summary(event)), cause],
-        command,
+        lines: vec![format!("{head}: {}.", summary(event))],
+        command: format!("kgents why {}", name.unwrap_or("EVENT")),
         data: data.optional("reason", event.reason.as_deref().map(string)),
     }
 }
@@ -138,65 +137,4 @@ fn summary(event: &Event) -> String {
         detail.unwrap_or_default(),
         plain(event.reason.as_deref().unwrap_or("ok")),
     )
-}
-
-/// Like [`cause`], if a rule of the mesh refused the call, or a policy refused a delegated one.
-fn delegation_cause(event: &Event) -> Option<(String, String)> {
-    let rule = match event.policy.as_str() {
-        "invalid-chain" => "its chain of callers was changed, had ended or was not its own",
-        "request-stopped" => "its request had been stopped",
-        "loop-limit" => "its request reached a loop limit of `delegation` in mesh.yaml",
-        "request-cap" => "its request had used up its cap",
-        "stale-chain" => "its MCP session may have carried another user's chain",
-        "not-connected" => "its user had not logged in at that server",
-        _ => {
-            let origin = plain(event.on_behalf_of.as_ref()?);
-            let (text, command) = cause(event);
-            let text = format!(
-                "{text} The call was on behalf of {origin}, who needs permission too where \
-                 delegation is enforced."
-            );
-            let explain = "kgents policy explain --as AGENT --on-behalf-of USER invoke TARGET";
-            return (command == EXPLAIN).then(|| (text, explain.to_owned()));
-        }
-    };
-    // A sidecar writes its own events.
-    let request = Some(event.request.as_str()).filter(|name| is_label(name));
-    Some((
-        format!("No policy refused it: {rule}."),
-        format!("kgents audit tree {}", request.unwrap_or("EVENT")),
-    ))
-}
-
-/// Returns the cause of a denial or failure, and the command that shows more.
-fn cause(event: &Event) -> (String, &'static str) {
-    let is = |code| event.reason.as_deref() == Some(code);
-    let (text, command) = if is("BUDGET_EXHAUSTED") {
-        ("The budget had too few tokens left.", "kgents budget list")
-    } else if is("RATE_LIMITED") {
-        ("It exceeded a rate limit.", "kgents reflex explain NAME")
-    } else if is("UNAUTHENTICATED") {
-        (
-            "Its token or key was missing or invalid.",
-            "kgents token --help",
-        )
-    } else if is("NOBODY_FOUND") {
-        (
-            "No agent fitted the question.",
-            "kgents route QUESTION --explain",
-        )
-    } else if event.outcome == EventOutcome::Failed {
-        ("It was not denied, but failed.", "kgents status")
-    } else if event.has_approval {
-        ("Its approval was not granted.", "kgents approvals list")
-    } else if event.policy == "default-deny" {
-        (
-            "No policy permits it. Add a `permit` in policies/.",
-            EXPLAIN,
-        )
-    } else {
-        let policy = plain(&event.policy);
-        return (format!("The deciding policy was `{policy}`."), EXPLAIN);
-    };
-    (text.to_owned(), command)
 }

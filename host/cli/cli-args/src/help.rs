@@ -35,7 +35,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Monitoring and audit commands",
-        &["status", "ui", "terrarium", "audit", "compliance"],
+        &["why", "status", "ui", "terrarium", "audit", "compliance"],
     ),
     (
         "Deployment commands",

@@ -16,7 +16,7 @@ use kgents_peer::server::json;
 use kgents_ports::ownership::{TaskOwner, caller};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Policy as _, PolicyDecision, PolicyRequest, Resource};
-use kgents_ports::{blocking, bug};
+use kgents_ports::{blocking, interrupted};
 use kgents_reflex_host::reflexes::PermitRequest;
 use kgents_types::Failure;
 use std::collections::HashSet;
@@ -31,6 +31,9 @@ const CALLER_BYTES_MAX: usize = 300;
 
 /// The calling identity and its concurrency permit, which is held until the work ends.
 type Admission = (Principal, OwnedSemaphorePermit);
+
+/// Bounds the name under which a sidecar sends the text of a failure.
+const EVENT_CHARS_MAX: usize = 128;
 
 impl Sidecars {
     pub(crate) async fn lease(
@@ -125,6 +128,11 @@ impl Sidecars {
         batch: Batch,
     ) -> Result<Bytes, Failure> {
         self.members.lock().own(&principal, &batch.id)?;
+        for (event, text) in batch.failures.iter().take(kgents_peer::messages::FAILURES_MAX) {
+            let text = kgents_ports::FailureText::new(&text.message, &text.hint, &text.detail);
+            let event = kgents_types::json::clip(event, EVENT_CHARS_MAX);
+            (self.services.journal.failure_texts).insert(&batch.id, &event, text);
+        }
         to_completion(async move {
             let (_permit, mut view) = (permit, self.view(&principal).lock_owned().await);
             let from = match &batch.continuity {
@@ -366,5 +374,5 @@ fn describe_entries(entries: &[Entry]) -> String {
 async fn to_completion(
     work: impl Future<Output = Result<Bytes, Failure>> + Send + 'static,
 ) -> Result<Bytes, Failure> {
-    tokio::spawn(work).await.map_err(|_| bug())?
+    tokio::spawn(work).await.map_err(interrupted)?
 }

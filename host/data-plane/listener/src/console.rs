@@ -32,6 +32,7 @@ pub fn file(path: &str) -> Option<(&'static str, &'static [u8])> {
         "playground.js",
         "audit.js",
         "request.js",
+        "why.js",
         "proposals.js",
         "approvals.js",
         "display.js",

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 const RECORD_BYTES_USUAL: usize = 1024;
+/// The most texts of failures in a [`Batch`].
+pub const FAILURES_MAX: usize = 128;
 
 /// A nonce, answered by a signed [`Trust`]. The only request in plaintext.
 pub const TRUST: &str = kgents_listener::http_handler::peers::TRUST_PATH;
@@ -166,6 +168,9 @@ pub struct Batch {
     /// sidecars omit it, and the nucleus then skips the records that it already has.
     #[serde(default)]
     pub continuity: Option<Continuity>,
+    /// The words of its latest failures, by event. The nucleus keeps them in memory only.
+    #[serde(default)]
+    pub failures: Vec<(String, kgents_ports::FailureText)>,
 }
 
 impl Batch {
@@ -179,9 +184,12 @@ impl Batch {
             from,
             records,
             continuity,
+            failures,
         } = self;
-        let (id, continuity) = (json!(id), json!(continuity));
-        let start = format!(r#"{{"id":{id},"from":{from},"continuity":{continuity},"records":["#);
+        let (id, continuity, failures) = (json!(id), json!(continuity), json!(failures));
+        let start = format!(
+            r#"{{"id":{id},"from":{from},"continuity":{continuity},"failures":{failures},"records":["#
+        );
         let mut bytes = Vec::with_capacity(start.len() + records.len() * RECORD_BYTES_USUAL);
         bytes.extend_from_slice(start.as_bytes());
         for (place, (index, record)) in records.iter().enumerate() {

@@ -14,6 +14,7 @@ pub mod audience;
 pub mod boxed;
 pub mod clock;
 pub mod delegation;
+mod failure_texts;
 mod failures;
 mod interceptor;
 mod item;
@@ -33,7 +34,8 @@ pub mod trace;
 mod upstream;
 
 pub use accounts::{Accounts, Available, Balance};
-pub use failures::{RAISE_TIMEOUT, blocking, bug, stopping};
+pub use failure_texts::{FailureText, FailureTexts};
+pub use failures::{RAISE_TIMEOUT, blocking, bug, interrupted, panicked, stopping};
 pub use interceptor::{
     Canary, Ending, InterceptedCall, Interceptor, LimitedCall, Masks, ResponseOutcome,
     ResponseRules, RouteOverride, RuleDenial, Throttled, Verdict,
@@ -198,6 +200,9 @@ pub struct Effects {
     /// The changes of its request.
     #[serde(default, skip_serializing_if = "ChainEffects::is_empty")]
     pub chain: ChainEffects,
+    /// The words of its failure. They reach the leader's memory, and never the log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Box<FailureText>>,
 }
 
 /// The position of a record in the audit log.

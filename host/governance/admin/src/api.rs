@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::monitor::{
     BudgetList, CallRecords, Found as EventList, Member, StoppedRequest, TrailChunk, TrailFileList,
+    Why,
 };
 use crate::retention::{ErasureRequest, ErasureResponse, HoldList, NewHold};
 use crate::review::access::{AccessQuestion, AccessReport, GrantChange, NewGrant};

@@ -52,6 +52,9 @@ impl Audit for Journal {
         mut event: AgentAuditEvent,
         effects: Effects,
     ) -> Result<LogPosition, Failure> {
+        if let Some(text) = effects.failure {
+            self.shipper.add_failure(&event.metadata.name, *text);
+        }
         if !self.is_inbound {
             self.steering.note(&event);
             let name = event.metadata.name.clone();

@@ -132,6 +132,7 @@ impl Leases {
         };
         let failure = Failure::new(FailureKind::BudgetExhausted, message).hint(hint);
         Err(failure
+            .fact(kgents_types::cause::ACCOUNT, account)
             .fact("available", available.to_string())
             .fact(RETRY_AFTER_FACT, seconds.to_string()))
     }

@@ -10,11 +10,13 @@ use crate::rounds::Rounds;
 use anyhow::Context as _;
 use foldhash::{HashSet, HashSetExt as _};
 use kgents_audit::{Bookmark, Log, Position, Record};
-use kgents_peer::messages::{self, Acknowledgement, Batch, Continuity};
+use kgents_peer::messages::{self, Acknowledgement, Batch, Continuity, FAILURES_MAX};
+use kgents_ports::FailureText;
 use kgents_ports::clock::{Clock as _, SystemClock};
 use kgents_svid::files;
 use kgents_types::Failure;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,6 +51,7 @@ pub struct Shipper {
     diverged_at: Mutex<Option<u64>>,
     bookmark: Mutex<Option<Bookmark>>,
     rounds: Rounds,
+    failures: Mutex<VecDeque<(String, FailureText)>>,
 }
 
 impl Shipper {
@@ -69,12 +72,22 @@ impl Shipper {
             shipped: shipped.into(),
             bookmark: Mutex::default(),
             rounds: Rounds::default(),
+            failures: Mutex::default(),
         })
     }
 
     /// The name of the sidecar's agent.
     pub fn agent(&self) -> &str {
         self.link.who.agent_name()
+    }
+
+    /// Sends the words of a failure with the next batch, in place of the oldest if too many wait.
+    pub fn add_failure(&self, event: &str, text: FailureText) {
+        let mut failures = self.failures.lock();
+        if failures.len() >= FAILURES_MAX {
+            failures.pop_front();
+        }
+        failures.push_back((event.to_owned(), text));
     }
 
     pub fn unshipped(&self) -> u64 {
@@ -181,6 +194,8 @@ impl Shipper {
                 )
             }
         };
+        let is_sent = |event: &String| batch.failures.iter().any(|(sent, _)| sent == event);
+        self.failures.lock().retain(|(event, _)| !is_sent(event));
         self.was_dormant.store(false, Ordering::Relaxed);
         *self.diverged_at.lock() = (!is_own).then_some(shipped);
         if bookmark.is_some() {
@@ -249,6 +264,7 @@ impl Shipper {
                 id: self.link.id.clone(),
                 from,
                 records,
+                failures: self.failures.lock().iter().cloned().collect(),
                 continuity: Some(Continuity {
                     first_kept,
                     diverged_at: *self.diverged_at.lock(),

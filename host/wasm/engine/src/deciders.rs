@@ -102,6 +102,7 @@ pub mod agents {
     pub use super::bindings::agents::exports::kgents::agents::conversing::{
         Account, Amount, Consumer, Listing, Message, Operation, Outcome, Reply, Unclear,
     };
+    pub use super::bindings::agents::exports::kgents::agents::explaining;
     pub use super::bindings::agents::exports::kgents::agents::governing::{
         Assessment, Change, Inquiry, Permission,
     };

@@ -87,6 +87,7 @@ pub const fn mesh_access(command: &Command) -> MeshAccess {
         | Command::Call(_)
         | Command::Tasks(_)
         | Command::Requests(_)
+        | Command::Why { .. }
         | Command::Sidecars(_)
         | Command::Token(_)
         | Command::Keys(_)
@@ -144,6 +145,7 @@ pub async fn run(
         Command::Ask(args) => ask::ask(&args, context).await,
         Command::Call(args) => ask::call(&args, context).await,
         Command::Tasks(command) => tasks::run(command, context).await,
+        Command::Why { id } => requests::why(id, context).await,
         Command::Requests(command) => requests::run(command, context).await,
         Command::Audit(command) => audit::run(command, context).await,
         Command::Sidecars(command) => sidecars::list(&command, context).await,

@@ -1,12 +1,13 @@
-//! `kgents audit tree` and `kgents requests stop`.
+//! `kgents why`, `kgents audit tree` and `kgents requests stop`.
 
-use kgents_admin::api::{Empty, GetRequestTree, StopRequest};
+use kgents_admin::api::{Empty, ExplainRequest, GetRequestTree, StopRequest};
 use kgents_cli_args::RequestsCommand;
 use kgents_cli_base::Context;
 use kgents_cli_base::exit::{Exit, Failure};
-use kgents_cli_base::output::{Style, one_line};
+use kgents_cli_base::output::{Style, one_line, safe};
 use kgents_compliance::tree::{CallOutcome, Node, Tree};
 use kgents_ports::principal::is_segment;
+use kgents_types::admin::queries::WhyQuery;
 use kgents_types::json::escape_invisible;
 
 const COLUMNS: [&str; 6] = ["OUTCOME", "TIME", "TOKENS", "COST", "EVENT", "DETAILS"];
@@ -26,6 +27,21 @@ pub async fn run(command: RequestsCommand, context: &Context) -> Result<Exit, Fa
     context.output.show(&stopped, |_| {
         let request = one_line(&stopped.request);
         format!("stopped {request}: its further calls are refused, and its tasks will be cancelled")
+    });
+    Ok(Exit::Done)
+}
+
+/// Runs `kgents why`.
+pub(crate) async fn why(id: Option<String>, context: &Context) -> Result<Exit, Failure> {
+    let client = context.mesh()?.with_long_timeout();
+    let why = client.call::<ExplainRequest>("", &WhyQuery { id }).await?;
+    context.output.show(&why, |style| {
+        let paint = |line: &str| match line {
+            _ if line.ends_with("← the cause") => style.red(line),
+            _ if line.starts_with("Next: ") => style.bold(line),
+            _ => line.to_owned(),
+        };
+        Vec::from_iter(safe(&why.text).lines().map(paint)).join("\n")
     });
     Ok(Exit::Done)
 }

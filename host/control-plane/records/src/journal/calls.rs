@@ -86,7 +86,12 @@ impl Journal {
             task,
             conversations,
             mut chain,
+            failure,
         } = effects;
+        if let Some(text) = failure {
+            let (caller, name) = (&event.spec.agent.svid, &event.metadata.name);
+            self.failure_texts.insert(caller, name, *text);
+        }
         // This process has changed the chains of its own calls already.
         if standby.is_some() {
             state.caps.apply(&mut chain, self.calls(), at_ms);

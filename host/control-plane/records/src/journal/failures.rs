@@ -6,7 +6,12 @@ use kgents_types::{Failure, FailureKind};
 
 pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {
     let hint = "ask b-gent for the balance, or raise the budget in budgets/";
+    let (ledger::Error::Insufficient { account, .. }
+    | ledger::Error::CostLimit { account }
+    | ledger::Error::NoAccount { account }
+    | ledger::Error::OtherWindow { account, .. }) = error;
     let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string());
+    let failure = failure.fact(kgents_types::cause::ACCOUNT, account);
     let hint_of = |account: &str| {
         let account = ledger.account(account, now_ms);
         match account.and_then(|account| account.remaining_ms(now_ms)) {

@@ -32,8 +32,8 @@ use kgents_ports::Reservation;
 use kgents_ports::clock::Clock;
 use kgents_ports::delegation::{ChainEffects, OpenCalls};
 use kgents_ports::principal::Principal;
-use kgents_ports::{Audit as _, LogPosition};
-use kgents_types::{Failure, FailureKind};
+use kgents_ports::{Audit as _, LogPosition, interrupted};
+use kgents_types::Failure;
 use parking_lot::Mutex;
 use state::JournalState;
 use std::sync::Arc;
@@ -57,19 +57,20 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
-    /// Shutdown interrupted the operation.
-    #[error("the mesh is shutting down")]
-    Stopping,
+    /// Shutdown or a panic interrupted the operation.
+    #[error(transparent)]
+    Interrupted(Failure),
 }
 
 impl Error {
     /// Returns the stable error code.
-    pub const fn code(&self) -> &'static str {
+    pub fn code(&self) -> &'static str {
         match self {
             Self::Log(_) => "journal-log",
             Self::Store(_) => "journal-store",
             Self::Carried { .. } => "journal-carried",
-            Self::Stopping => "journal-stopping",
+            Self::Interrupted(failure) if failure.cause().is_some() => "journal-panic",
+            Self::Interrupted(_) => "journal-stopping",
         }
     }
 }
@@ -98,6 +99,8 @@ pub struct Journal {
     handover: handover::Handover,
     /// Learns of each fault as its outcome is appended.
     pub steering: Arc<kgents_ports::steering::Steering>,
+    /// The words of the latest failures, which their records leave out.
+    pub failure_texts: kgents_ports::FailureTexts,
 }
 
 /// A ledger change whose record is appended but not yet durable. Pass it to [`Journal::keep`].
@@ -182,6 +185,7 @@ impl Journal {
         Ok(Self {
             log,
             store,
+            failure_texts: Default::default(),
             steering: Arc::new(kgents_ports::steering::Steering::new(Arc::clone(&clock))),
             clock,
             state: Mutex::new(state),
@@ -214,7 +218,7 @@ impl Journal {
     pub async fn write_chains(&self) -> Result<(), Error> {
         let (chains, now_ms) = (Arc::clone(&self.chains), self.clock.now_ms());
         let saving = tokio::task::spawn_blocking(move || chains.save(now_ms));
-        Ok(saving.await.map_err(|_| Error::Stopping)??)
+        Ok(saving.await.map_err(|error| Error::Interrupted(interrupted(error)))??)
     }
 
     /// Reads from the ledger.
@@ -313,13 +317,7 @@ impl Journal {
             drop(changed.pending);
             result
         });
-        task.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a ledger update was interrupted");
-            Err(Failure::new(
-                FailureKind::Unavailable,
-                "the mesh is shutting down",
-            ))
-        })
+        task.await.map_err(interrupted)?
     }
 
     /// Writes a checkpoint to the store, and returns how many new records it covers. Called in
@@ -402,7 +400,7 @@ impl Journal {
             };
             displaced.map(|displaced| (owners, displaced))
         });
-        let (owners, displaced) = writing.await.map_err(|_| Error::Stopping)??;
+        let (owners, displaced) = writing.await.map_err(|error| Error::Interrupted(interrupted(error)))??;
         self.tasks.stored(&owners, &displaced);
         *written = number;
         Ok(())

@@ -17,6 +17,7 @@ import { Playground } from "./playground.js";
 import { Policies } from "./policies.js";
 import { Proposals } from "./proposals.js";
 import { Signals } from "./signals.js";
+import { Why } from "./why.js";
 
 /** The menu leaves out a page whose action the viewer lacks. @type {{path: string, title: string, Page: Function, needs?: string}[]} */
 const PAGES = [
@@ -25,6 +26,7 @@ const PAGES = [
   { path: "agents", title: "Agents", Page: Agents },
   { path: "call", title: "Call", Page: Call },
   { path: "playground", title: "Playground", Page: Playground, needs: "ask" },
+  { path: "why", title: "Why", Page: Why },
   { path: "audit", title: "Audit trail", Page: Audit, needs: "audit" },
   { path: "access", title: "Access", Page: Access, needs: "explain" },
   { path: "policies", title: "Policies", Page: Policies, needs: "explain" },

@@ -2,7 +2,6 @@
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
 import { escapeInvisible } from "./display.js";
-import { explainLink } from "./explain.js";
 import { RequestTree } from "./request.js";
 import { badge, bar, card, diffView, link, loaded, notice, submitted, table, utc } from "./widgets.js";
 
@@ -46,7 +45,7 @@ function list(events, withDetails) {
     utc(spec.timestamp), spec.agent.name, spec.action.type, spec.action.target,
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
     html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
-    html`${spec.decision.policy} ${spec.decision.outcome === "DENIED" && html`<a href=${explainLink(spec, metadata.chain)}>Explain</a>`}`,
+    html`${spec.decision.policy} <a href=${link("why", { id: metadata.name })}>Explain</a>`,
     escapeInvisible((spec.processing?.reflexes ?? []).map(reflexMatch).join("; ")),
     spec.trace?.trace_id && html`<a href=${link("audit", { trace: spec.trace.trace_id })}><code>${spec.trace.trace_id.slice(0, 8)}…</code></a>`,
     (metadata.chain?.onBehalfOf || ["INVOKE", "INFER"].includes(spec.action.type)) && html`<a href=${link("audit", { event: metadata.name })}>Tree</a>`,

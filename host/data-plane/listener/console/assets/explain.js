@@ -3,43 +3,11 @@ import { html, useEffect, useState } from "./vendor/preact.js";
 import { call, useAction } from "./api.js";
 import { escapeInvisible } from "./display.js";
 import { parseField } from "./schema-form.js";
-import { badge, card, facts, field, link, notice, shortName, submitted } from "./widgets.js";
+import { badge, card, facts, field, notice, shortName, submitted } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
 const ACTIONS = ["invoke", "list", "route", "ask", "infer", "register", "remove", "observe", "audit", "explain", "propose", "approve", "balance", "act-alone", "stop-request"];
-/** The actions of the audit event types that have another name. */
-const EVENT_ACTIONS = /** @type {Record<string, string>} */ ({
-  ROUTE: "ask", CARD: "list", DESCRIBE: "list", HOLD_CALL: "invoke",
-  GET_TASK: "read-task", LIST_TASKS: "read-task", SUBSCRIBE: "read-task", PUSH_CONFIG: "read-task", NOTIFY: "read-task",
-});
-
-/** The mesh's own rules that an event names in place of a policy. */
-const RULES = new Map([
-  ["invalid-chain", "its chain of callers was changed, had ended or was not its own"],
-  ["request-stopped", "its request had been stopped"],
-  ["loop-limit", "its request reached a loop limit"],
-  ["request-cap", "its request had used up its cap"],
-  ["stale-chain", "its MCP session may have carried another user's chain"],
-  ["not-connected", "its user had not logged in at that server"],
-]);
-
-/** The page that explains an audit event's request. @param {Json} event its `spec` @param {Json} [chain] its `metadata.chain` */
-export function explainLink({ agent, decision, action: { type, target, tool, operation } }, chain) {
-  const caller = {
-    as: agent.svid || "anonymous",
-    ...(RULES.has(decision.policy) ? { rule: decision.policy } : { denied: `${decision.reason}, policy ${decision.policy}` }),
-    ...(chain?.onBehalfOf && { origin: chain.onBehalfOf.svid || "anonymous", via: chain.via?.slice(0, -1).join(", ") ?? "" }),
-  };
-  if (type === "INVOKE" && operation) {
-    // The call was allowed, and a built-in agent refused the operation, recorded as "ACTION [ACCOUNT]".
-    const [action, resource = ""] = operation.split(" ");
-    return link("policies", { ...caller, action, resource });
-  }
-  const isRouted = type === "INVOKE" && target === "mesh";
-  const action = isRouted ? "ask" : EVENT_ACTIONS[type] ?? type.toLowerCase().replaceAll("_", "-");
-  return link("policies", { ...caller, action, resource: target.replace(/^model:/, ""), ...(tool && { tool }) });
-}
 
 /** @param {Json} answer */
 function reason({ allowed, approval, policy, checked, refusal, action }) {
@@ -91,9 +59,7 @@ export function Explain({ query }) {
     </div>
     <datalist id="actions">${ACTIONS.map((name) => html`<option value=${name} />`)}</datalist>
     <div class="row"><button class="primary" disabled=${asking.isBusy}>Explain</button>
-      <span class="dim">Uses the policies in force now. Audit events have no groups or arguments, so add those yourself.</span></div>
-    ${notice(RULES.has(query.rule) && `No policy refused the event that you came from: ${RULES.get(query.rule)}. The verdict below is only that of the policies.`, "warn")}
+      <span class="dim">Uses the policies in force now. For a call that has happened, see <a href="#/why">Why</a>.</span></div>
     ${notice(asking.error)}${answer && verdict(answer)}
-    ${answer?.allowed && notice(query.denied && `The event that you came from was denied (${query.denied}). The policies have changed since, or the cause is another: a budget, a reflex, or the request's details.`, "warn")}
   </form>`);
 }

@@ -8,6 +8,7 @@ mod agents;
 mod approval_webhook;
 mod approvals;
 mod connections;
+mod explain;
 mod inquiries;
 mod keys;
 
@@ -217,6 +218,10 @@ impl Governance {
             RestartAgent => self.agents.restart(interaction, principal, id).await,
             SearchEvents(query) => monitor.search_events(query).await,
             GetRequestTree => monitor.request_tree(interaction, principal, id).await,
+            ExplainRequest(query) => {
+                let (id, decider) = (query.id.as_deref(), &self.agents_decider);
+                monitor.explain_request(interaction, principal, id, decider).await
+            },
             ListCallRecords(query) => monitor.list_call_records(&query.events).await,
             StopRequest => monitor.stop_request(interaction, principal, id).await,
             ListTrailFiles => monitor.list_trail_files(),
@@ -227,13 +232,14 @@ impl Governance {
             GetReport(query) => self.scan(monitor, query, Monitor::report).await,
             EraseSubject(request) => {
                 let _guard = self.scan_lock.lock().await;
+                monitor.forget_failure_texts();
                 retention.erase(interaction, principal, request).await
             },
             ListHolds => retention.list_holds().await,
             PlaceHold(hold) => retention.place_hold(interaction, principal, hold).await,
             ReleaseHold => retention.release_hold(interaction, id).await,
             ListPolicies => review.list_policies(principal),
-            ExplainPolicy(question) => review.policy_context().explain(&question),
+            ExplainPolicy(question) => self.explain(principal, question).await,
             CheckPolicies(request) => review.check_policies(interaction, principal, request).await,
             ReplayPolicies(request) => self.scan(review, request, ReviewService::replay_policies).await,
             ExplainAccess(question) => review.explain_access(principal, question).await,

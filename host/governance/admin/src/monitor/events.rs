@@ -116,15 +116,27 @@ pub(crate) async fn find(
     after: u64,
     limit: usize,
 ) -> Result<Found, Failure> {
+    let is_owned = move |event: &AgentAuditEvent| {
+        (owner.as_ref()).is_none_or(|owner| owner == event.attributed_caller().1)
+    };
+    find_where(handles, follower, filter, is_owned, after, limit).await
+}
+
+/// Like [`find`], for the events that match both `filter` and `is_wanted`.
+pub(crate) async fn find_where(
+    handles: &Arc<Handles>,
+    follower: &Arc<Follower>,
+    filter: Filter,
+    is_wanted: impl Fn(&AgentAuditEvent) -> bool + Send + 'static,
+    after: u64,
+    limit: usize,
+) -> Result<Found, Failure> {
     let (handles, follower) = (Arc::clone(handles), Arc::clone(follower));
     blocking(move || {
         let (log, began) = (&handles.log, Instant::now());
         let after = after.max(log.segments().first().map_or(0, |segment| segment.first));
         let is_match = |event: &AgentAuditEvent| {
-            owner
-                .as_ref()
-                .is_none_or(|owner| owner == event.attributed_caller().1)
-                && row(event).is_some_and(|row| filter.matches(&row))
+            is_wanted(event) && row(event).is_some_and(|row| filter.matches(&row))
         };
         let (mut found, mut end) = (
             Found {

@@ -2,8 +2,8 @@
 //!
 //! Reading order: `follower` (tails the audit trail), `outcomes` (of agents' calls), `agents`,
 //! `budgets` (burn rates), `breakdown` (model
-//! calls), `database`, `upkeep` (disk and expiry), `status`, `events` (search, files and reports) and `requests` (trees and
-//! stops). The caller authorizes each operation but a stop; results are filtered here.
+//! calls), `database`, `upkeep` (disk and expiry), `status`, `events` (search, files and reports), `requests` (trees and
+//! stops) and `why` (explanations). The caller authorizes each operation but a stop and an explanation; results are filtered here.
 
 mod agents;
 mod breakdown;
@@ -17,6 +17,7 @@ mod requests;
 mod status;
 mod tool_changes;
 pub mod upkeep;
+mod why;
 
 use std::sync::Arc;
 
@@ -45,6 +46,7 @@ pub use events::{Found, TrailChunk, TrailFile, TrailFileList};
 pub use follower::time;
 pub use member::Member;
 pub use requests::{Found as CallRecords, StoppedRequest};
+pub use why::Why;
 
 use budgets::Budgets;
 use follower::Follower;
@@ -219,7 +221,25 @@ impl Monitor {
         principal: &Principal,
         event: &str,
     ) -> Result<Tree, Failure> {
-        requests::tree(&self.handles, interaction, principal, event).await
+        requests::tree(&self.handles, interaction, principal, event, true).await
+    }
+
+    /// Explains the request of an event, trace or task, or else the caller's last failure, as far as
+    /// the caller may see it.
+    pub async fn explain_request(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        id: Option<&str>,
+        decider: &kgents_engine::Agents,
+    ) -> Result<Why, Failure> {
+        let asker = why::Asker::new(&self.handles, &self.follower, interaction, principal)?;
+        asker.explain(interaction, id, decider).await
+    }
+
+    /// Forgets the words of all failures, which may quote a data subject.
+    pub fn forget_failure_texts(&self) {
+        self.handles.journal.failure_texts.clear();
     }
 
     /// Lists this cluster's records of the calls with these comma-separated events, for another cluster's tree.

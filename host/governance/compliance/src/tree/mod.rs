@@ -1,5 +1,6 @@
 //! Builds the tree of a request's calls from the records that its processes wrote. Pure.
 
+mod facts;
 mod part;
 #[cfg(test)]
 mod tests;
@@ -11,12 +12,15 @@ use std::iter::successors;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use facts::Facts;
 pub use part::{CallKind, CallOutcome, Part, Source};
 
 /// Deeper calls begin at the top again. JSON parsers limit nesting, `serde_json` to 128 levels.
 const DEPTH_MAX: usize = 48;
 /// The most processes that record one call.
 const PROCESSES_MAX: usize = 4;
+/// A sidecar's record may have text of any length.
+const TEXT_CHARS_MAX: usize = 300;
 
 /// A request's calls, and their totals.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -91,6 +95,9 @@ pub struct Node {
     pub cluster: Option<String>,
     /// The calls that its target made for it, by start.
     pub calls: Vec<Node>,
+    /// Its records, best first.
+    #[serde(skip)]
+    pub parts: Vec<Part>,
 }
 
 /// Nodes with their start times, by the event of their parent.
@@ -197,7 +204,12 @@ fn merge(event: &str, parts: &[&Part], cluster: &str) -> Option<Node> {
         cost: sum(parts, |part| part.cost_micros) as f64 / 1e6,
         cluster: best.clusters.last().filter(|it| *it != cluster).cloned(),
         calls: Vec::new(),
+        parts: parts.iter().copied().cloned().collect(),
     })
+}
+
+fn short(text: &str) -> String {
+    kgents_types::json::clip(text, TEXT_CHARS_MAX)
 }
 
 fn sum(parts: &[&Part], figure: fn(&Part) -> u64) -> u64 {

@@ -2,12 +2,10 @@
 
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
-use kgents_types::json::clip;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A sidecar's record may have text of any length.
-const TEXT_CHARS_MAX: usize = 300;
+use super::{Facts, short};
 
 /// The kind of a call's target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -109,11 +107,20 @@ pub struct Part {
     pub clusters: Vec<String>,
     /// Whether the callee is in another cluster than the caller.
     pub crosses_clusters: bool,
+    /// Why it ended as it did; absent without an outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub facts: Option<Box<Facts>>,
 }
 
 impl Part {
     /// The part of an event in the trail of `cluster`; `None` if it belongs to no request.
     pub fn of_event(event: &AgentAuditEvent, cluster: &str) -> Option<Self> {
+        let part = Self::of_any_event(event, cluster);
+        (part.kind.is_some() || !part.earlier.is_empty()).then_some(part)
+    }
+
+    /// Like [`Self::of_event`], also for an operation that belongs to no request.
+    pub fn of_any_event(event: &AgentAuditEvent, cluster: &str) -> Self {
         let (metadata, spec) = (&event.metadata, &event.spec);
         let (action, processing) = (&spec.action, &spec.processing);
         let chain = metadata.chain.as_deref();
@@ -121,16 +128,13 @@ impl Part {
         let mut items = [&action.tool, &action.prompt, &action.resource].into_iter();
         let tool = items.find_map(Option::as_deref).map(short);
         // An MCP client that is refused when it connects never gets to its call.
-        let is_refusal = origin.is_some() && spec.decision.outcome == DecisionOutcome::Denied;
+        let is_refusal = origin.is_some() && is_refusal(event);
         let is_mcp = action.kind == "DESCRIBE" && action.method != "DescribeAgent";
         let refused = is_refusal.then_some(match is_mcp {
             true => CallKind::Tool,
             false => CallKind::Agent,
         });
         let kind = kind_of(&action.kind, tool.is_some()).or(refused);
-        if kind.is_none() && origin.is_none() {
-            return None;
-        }
         let caller_event = Self::caller_event_of(event).map(short);
         let own = caller_event.as_deref().unwrap_or(&metadata.name);
         let via = chain.and_then(|chain| chain.via.split_last());
@@ -153,7 +157,7 @@ impl Part {
         };
         let inference = processing.inference.as_ref();
         let counts_tokens = kind != Some(CallKind::Model) || inference.is_some();
-        Some(Self {
+        Self {
             event: short(&metadata.name),
             request: short(chain.map_or(own, |chain| &chain.request)),
             parent: chain.and_then(|chain| chain.parent.as_deref()).map(short),
@@ -175,11 +179,12 @@ impl Part {
             cost_micros: inference.and_then(|call| call.cost_micros).unwrap_or(0),
             clusters: clusters.into_iter().flatten().map(short).collect(),
             crosses_clusters: processing.to_cluster.is_some(),
+            facts: Some(Box::new(Facts::of(event, cluster))),
             caller_event,
             tool,
             kind,
             outcome,
-        })
+        }
     }
 
     /// The part of an intent; `None` unless it announces a call.
@@ -237,6 +242,14 @@ impl Part {
     }
 }
 
+/// Whether the mesh denied an operation, or could not reach its target.
+fn is_refusal(event: &AgentAuditEvent) -> bool {
+    let decision = &event.spec.decision;
+    let reason = decision.reason.as_deref();
+    decision.outcome == DecisionOutcome::Denied
+        || matches!(reason, Some("UNREACHABLE" | "UNKNOWN_AGENT"))
+}
+
 fn kind_of(action: &str, has_tool: bool) -> Option<CallKind> {
     match action {
         "INFER" => Some(CallKind::Model),
@@ -248,8 +261,4 @@ fn kind_of(action: &str, has_tool: bool) -> Option<CallKind> {
 
 fn name_of(svid: &str) -> String {
     short(svid.rsplit('/').next().unwrap_or_default())
-}
-
-fn short(text: &str) -> String {
-    clip(text, TEXT_CHARS_MAX)
 }

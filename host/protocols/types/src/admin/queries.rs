@@ -127,6 +127,11 @@ queries! {
         /// The maximum number of events; default 100, at most 1000
         limit: Option<u64>,
     }
+    /// Selects the request to explain.
+    WhyQuery {
+        /// An event's name, a trace id or a task id; default the caller's last failure
+        id: Option<String>,
+    }
     /// Selects the records of calls.
     CallRecordQuery {
         /// The names of events, separated by commas

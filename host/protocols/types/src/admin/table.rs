@@ -35,6 +35,8 @@ macro_rules! admin_operations {
         /// Get the calls of the request that an event is part of, as a tree
         GetRequestTree: "GET" "/v1/audit/events/{id}/tree" ("The event's name")
             -> RequestTree, "AUDIT" needs "audit";
+        /// Explain why a request ended as it did: any for the action `audit`, otherwise your own
+        ExplainRequest: "GET" "/v1/why" query WhyQuery -> Why, "OBSERVE" fails [Refused];
         /// List this cluster's records of some calls, and of those that they caused
         ListCallRecords: "GET" "/v1/audit/calls"
             query CallRecordQuery -> CallRecords, "AUDIT" needs "audit";

@@ -1,6 +1,7 @@
 //! Handle of the agents decider, which parses messages to the built-in agents.
 
 use super::Handle;
+use super::agents::explaining::{Explanation, Request, Trend};
 use super::agents::{
     Assessment, Budget, Change, Evidence, Facts, History, Inquiry, Lookup, Message, Operation,
     Outcome, Reply, Step, Unclear,
@@ -89,6 +90,22 @@ impl Agents {
         self.0.pool.call(|store, guest| {
             let answering = guest.kgents_agents_answering();
             answering.call_separate_budgets(store, budgets)
+        })
+    }
+
+    /// Returns the index of the call that caused a request's failure, if one has failed.
+    pub fn find_cause(&self, request: &Request) -> Result<Option<u32>, Error> {
+        self.0.pool.call(|store, guest| {
+            let explaining = guest.kgents_agents_explaining();
+            explaining.call_find_cause(store, request)
+        })
+    }
+
+    /// Explains a request.
+    pub fn explain(&self, request: &Request, trend: Option<Trend>) -> Result<Explanation, Error> {
+        self.0.pool.call(|store, guest| {
+            let explaining = guest.kgents_agents_explaining();
+            explaining.call_explain(store, request, trend)
         })
     }
 

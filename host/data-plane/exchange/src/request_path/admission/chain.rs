@@ -100,6 +100,7 @@ impl Exchange {
             "have `{name}` pass on the `baggage` header of the call that it serves, or permit it \
              `act-alone` in a policy"
         ));
+        let failure = failure.fact(kgents_types::cause::ACTION, Action::ActAlone.name());
         Err(Refusal::new(decision, failure))
     }
 

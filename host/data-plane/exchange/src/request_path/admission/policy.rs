@@ -6,6 +6,7 @@ use kgents_directory::unknown;
 use kgents_ports::bug;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
+use kgents_types::cause::ACTION;
 use kgents_types::{Failure, FailureKind, Target};
 use std::sync::Arc;
 
@@ -157,7 +158,7 @@ pub fn denied(
         denied_caller(principal, decision),
         action.name()
     );
-    let failure = Failure::new(FailureKind::Denied, message);
+    let failure = Failure::new(FailureKind::Denied, message).fact(ACTION, action.name());
     if let Some(decision) = decision.filter(|decision| decision.is_forbidden()) {
         return failure.hint(format!(
             "the policy `{}` forbids it, and no `permit` overrides a `forbid`",

@@ -150,6 +150,10 @@ impl Exchange {
         }
         interaction.end_routing(started);
         self.decided(interaction, principal, &message.text, &route);
+        if let Some(routing) = interaction.context.routing.as_mut() {
+            let rule = route_override.filter(|_| route.method == "rule");
+            routing.rule = rule.map(|rule| rule.reflex.to_string());
+        }
         interaction.context.deprecated.clone_from(&route.instead_of);
         match route.agent.clone() {
             Some(agent) => Ok((agent, Some(route))),
@@ -237,6 +241,7 @@ pub(super) fn check_not_paused(call: &Call, agent: Option<&Arc<Agent>>) -> Resul
             .hint(format!(
                 "an operator can end the pause: kgents agents resume {name}"
             ))
+            .caused_by(kgents_types::Cause::Paused)
             .undelivered(),
     )
 }

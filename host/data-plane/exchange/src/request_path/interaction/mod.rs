@@ -2,6 +2,7 @@
 //! if it is cancelled or panics.
 
 pub(crate) mod audit_context;
+mod cause;
 mod chain;
 mod owners;
 mod results;
@@ -71,6 +72,10 @@ pub struct Interaction {
     traced: Option<Box<(AgentAuditEvent, SystemTime)>>,
     /// The reason to record if the agent's response says that its tool or task failed.
     pub(crate) reported_failure: Option<&'static str>,
+    /// The facts behind its failure, for the audit event.
+    cause: Option<Box<kgents_audit::Cause>>,
+    /// The words of its failure.
+    failure_text: Option<Box<kgents_ports::FailureText>>,
     open: bool,
 }
 
@@ -101,6 +106,8 @@ impl Interaction {
             invoke_span: Span::none(),
             traced: None,
             reported_failure: None,
+            cause: None,
+            failure_text: None,
             open: true,
         }
     }
@@ -152,7 +159,7 @@ impl Interaction {
         }
         self.open_call.iter().for_each(|call| call.observe(facts));
         if facts.state == Some(TaskState::Failed) {
-            self.reported_failure = Some("TASK_FAILED");
+            self.note_reported_failure("TASK_FAILED", payload);
         }
         if let Some(claimed) = self.usage.add(facts) {
             self.tokens = Some(self.bound_claim(claimed));
@@ -173,7 +180,7 @@ impl Interaction {
         let is_call =
             self.context.action.tool.is_some() && self.context.kind != ActionType::HoldCall;
         if is_call && McpCall::is_tool_error(event) {
-            self.reported_failure = Some("TOOL_ERROR");
+            self.note_reported_failure("TOOL_ERROR", event);
         }
     }
 
@@ -202,6 +209,7 @@ impl Interaction {
                 .and_then(|it| it.parse().ok());
             self.context.fault = failure.agent_fault().map(|fault| (fault, seconds));
         }
+        self.note_failure(failure);
         let outcome = outcome_of(&self.context, failure);
         self.close(outcome, Some(failure.codes().reason))
     }
@@ -281,9 +289,11 @@ impl Interaction {
         self.invoke_span = Span::none();
         self.count(outcome);
         self.context.processing.tokens = self.tokens;
-        let event = self
+        let mut event = self
             .context
             .outcome(&self.exchange.cluster, outcome, reason);
+        event.spec.decision.cause = self.cause.take();
+        (self.exchange.0.group_lists).shorten(&mut event, self.context.began_ms);
         self.traced = self
             .context
             .start_step()
@@ -293,6 +303,7 @@ impl Interaction {
             task: self.task.take(),
             conversations: std::mem::take(&mut self.conversations),
             chain: std::mem::take(&mut self.chain_effects),
+            failure: self.failure_text.take(),
         };
         self.exchange.audit.conclude(event, effects)
     }

@@ -17,7 +17,8 @@ use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind};
 
 use crate::monitor::Handles;
 pub use scan::Found;
-use scan::{Names, start_ms};
+use scan::Names;
+pub(crate) use scan::{add_texts, start_ms};
 pub use stop::StoppedRequest;
 pub(crate) use stop::stop;
 
@@ -71,12 +72,14 @@ impl Search {
 }
 
 /// Builds the tree of the request that `event` is part of. Other clusters apply their own policies
-/// to the caller. They are asked if a record names them, or if this cluster lacks the event.
+/// to the caller. With `asks_peers`, they are asked if a record names them, or if this cluster
+/// lacks the event.
 pub(crate) async fn tree(
     handles: &Arc<Handles>,
     interaction: &Interaction,
     principal: &Principal,
     event: &str,
+    asks_peers: bool,
 ) -> Result<Tree, Failure> {
     let (context, mut search) = (&handles.context, Search::default());
     search.names.insert(checked(event)?);
@@ -106,6 +109,7 @@ pub(crate) async fn tree(
                 search.asked.entry(peer).or_default();
             }
         }
+        (search.asked).retain(|cluster, _| asks_peers || cluster == context.cluster());
     }
     let truncated = search.truncated || !search.pending().is_empty();
     let parts = search.parts.into_values().collect();

@@ -24,6 +24,8 @@ use crate::monitor::Handles;
 const PARTS_MAX: usize = 3000;
 /// Further room for the events that were asked for. A runaway's first call ends last.
 const NAMED_MAX: usize = 500;
+/// The most records of one scan that get the words of their failure, besides the named ones.
+const TEXTS_MAX: usize = 100;
 const SCAN_TIME: Duration = Duration::from_secs(5);
 /// How far the clock that named an event may be ahead.
 const SKEW_MS: u64 = 10 * 60 * 1000;
@@ -44,7 +46,7 @@ pub struct Found {
 }
 
 /// The start of an event by its name, to the second; `None` if it is no event's name.
-pub(super) fn start_ms(name: &str) -> Option<u64> {
+pub(crate) fn start_ms(name: &str) -> Option<u64> {
     let rest = name.strip_prefix("evt-").filter(|_| is_segment(name))?;
     let (date, hour) = (rest.get(..10)?, rest.get(11..13)?);
     let (minute, second) = (rest.get(13..15)?, rest.get(15..17)?);
@@ -87,6 +89,7 @@ fn read_trail(
     let Some(records) = records_of(log, names) else {
         return Ok(());
     };
+    let mut texts = 0;
     let count = records.end.saturating_sub(records.start) as usize;
     for item in log.replay(Position::at(records.start)).take(count) {
         match item?.1 {
@@ -99,7 +102,10 @@ fn read_trail(
                 let is_named = names.contains(event.metadata.name.as_str())
                     || Part::caller_event_of(event).is_some_and(|name| names.contains(name));
                 if is_named || follows(event, names) {
-                    let part = Part::of_event(event, handles.context.cluster());
+                    let mut part = Part::of_event(event, handles.context.cluster());
+                    if let Some(part) = part.as_mut().filter(|_| is_named || texts < TEXTS_MAX) {
+                        texts += usize::from(add_texts(handles, event, part));
+                    }
                     found.add(part.filter(|it| is_named || it.kind.is_some()), is_named);
                 }
             }
@@ -110,6 +116,16 @@ fn read_trail(
         }
     }
     Ok(())
+}
+
+/// Adds the words of a failure to its part. Returns whether the mesh still has them.
+pub(crate) fn add_texts(handles: &Handles, event: &AgentAuditEvent, part: &mut Part) -> bool {
+    let Some(facts) = part.facts.as_mut().filter(|_| part.reason.is_some()) else {
+        return false;
+    };
+    let text = handles.journal.failure_texts.of(event);
+    facts.texts = text.map(|text| (text.message, text.hint, text.detail));
+    facts.texts.is_some()
 }
 
 fn follows(event: &AgentAuditEvent, names: &Names) -> bool {

@@ -14,8 +14,8 @@ use kgents_engine::deciders::agents::{
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource, RouteRequest, blocking, bug};
-use kgents_types::{Failure, Payload};
-use serde_json::Map;
+use kgents_types::{AdminCall, AdminOperation, Failure, Payload};
+use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 /// The decider requests each of the five kinds of evidence at most once.
@@ -93,6 +93,11 @@ impl Admin {
         mut lookup: Lookup,
     ) -> Result<Payload, Failure> {
         let principal = question.principal;
+        if lookup.topic == "explain-request" {
+            return self
+                .explain(interaction, question, lookup.subject, lookup.topic)
+                .await;
+        }
         let subject = match &lookup.subject {
             Some(name) => self.listed_agent(principal, name)?,
             None => None,
@@ -119,8 +124,49 @@ impl Admin {
             .map_err(|error| failed(&error))?
             .ok_or_else(|| bug())?;
         data.extend(serde_json::from_str::<Map<_, _>>(&reply.data).map_err(|_| bug())?);
+        let mut text = reply.text;
+        if let Some(event) = data.get("event").and_then(Value::as_str) {
+            let why = self
+                .why(interaction, principal, Some(event.to_owned()))
+                .await?;
+            let more = text.rsplit_once('\n').map_or("", |(_, more)| more);
+            text = format!("{}\n{more}", text_of(&why));
+            data.insert("explanation".to_owned(), why);
+        }
         interaction.set_operation(lookup.topic);
-        Ok(reply_message(question.reply_to, &reply.text, data.into()))
+        Ok(reply_message(question.reply_to, &text, data.into()))
+    }
+
+    /// Answers as `kgents why` does.
+    async fn explain(
+        &self,
+        interaction: &mut Interaction,
+        question: Question<'_>,
+        id: Option<String>,
+        topic: String,
+    ) -> Result<Payload, Failure> {
+        let why = self.why(interaction, question.principal, id).await?;
+        let data = json!({ "operation": topic, "explanation": why });
+        interaction.set_operation(topic);
+        Ok(reply_message(question.reply_to, text_of(&why), data))
+    }
+
+    async fn why(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        id: Option<String>,
+    ) -> Result<Value, Failure> {
+        let mut call = AdminCall::new(AdminOperation::ExplainRequest, None);
+        call.query.extend(id.map(|id| ("id".to_owned(), id)));
+        // The event keeps the decision that allowed the message.
+        let decision = interaction.context().judgement.clone();
+        let why = self
+            .governance()?
+            .perform(interaction, principal, &call)
+            .await;
+        interaction.set_decision(decision);
+        serde_json::from_slice(why?.as_bytes()).map_err(|_| bug())
     }
 
     /// Builds the reply to an unclear message. Examples default to those on the agent's card.
@@ -200,4 +246,8 @@ impl Admin {
         }
         Ok(visible)
     }
+}
+
+fn text_of(why: &Value) -> &str {
+    why.get("text").and_then(Value::as_str).unwrap_or_default()
 }

@@ -1,0 +1,161 @@
+//! Explains a request from its records. `blame` finds the call that caused a failure, `diagnosis`
+//! names the step that decided it, `remedy` says what to do, and `tree` draws the calls.
+
+mod blame;
+mod diagnosis;
+mod remedy;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+pub use blame::find_cause;
+
+use crate::bindings::explaining::{Call, Ending, Explanation, Finding, Request, Trend};
+use diagnosis::{Step, diagnose};
+
+const DAY_SECONDS: u64 = 24 * 60 * 60;
+
+/// Explains `request`. `trend` is about the call that [`find_cause`] chooses.
+pub fn explain(request: &Request, trend: Option<Trend>) -> Explanation {
+    let Some(focus) = request.calls.get(request.focus as usize) else {
+        let summary = "No call has failed since yesterday.".to_owned();
+        return Explanation {
+            text: format!("{summary} To explain another call, name its event, trace or task."),
+            summary,
+            rows: Vec::new(),
+            cause: None,
+            next: None,
+        };
+    };
+    let index = find_cause(request);
+    let cause = index.and_then(|index| Some((index, request.calls.get(index)?)));
+    let (rows, drawing) = tree::draw(request, index);
+    let mut lines = Vec::new();
+    let (finding, next) = match cause {
+        Some((index, call)) => {
+            let diagnosis = diagnose(call);
+            if focus.ending == Ending::Ok {
+                lines.push("The caller got an answer, but one call has failed.".to_owned());
+            }
+            lines.push(diagnosis.message.clone());
+            lines.extend(call.detail.iter().map(|line| format!("  | {line}")));
+            let is_down = matches!(
+                diagnosis.step,
+                Step::Connection | Step::Target | Step::Timeout
+            );
+            lines.extend(
+                trend
+                    .filter(|_| is_down)
+                    .and_then(|it| describe_trend(call, it)),
+            );
+            let next = remedy::after_failure(call, diagnosis.step, request.is_operator);
+            let finding = Finding {
+                index: index as u32,
+                step: diagnosis.step.name().to_owned(),
+                name: diagnosis.name,
+                message: diagnosis.message,
+            };
+            (Some(finding), Some(next))
+        }
+        None => {
+            lines.extend(describe_success(focus));
+            (None, remedy::without_failure(&request.calls, focus))
+        }
+    };
+    lines.extend(gaps(request));
+    lines.extend(next.iter().map(|next| match &next.command {
+        Some(command) => format!("Next: {}:\n  {command}", next.text),
+        None => format!("Next: {}.", next.text),
+    }));
+    let summary = summary(focus, request.now_ms);
+    let text = [summary.clone(), drawing, lines.join("\n")].join("\n\n");
+    Explanation {
+        text: text.trim_end().to_owned(),
+        summary,
+        rows,
+        cause: finding,
+        next,
+    }
+}
+
+fn summary(call: &Call, now_ms: u64) -> String {
+    let did = match (call.kind.as_str(), call.target.as_str()) {
+        ("INVOKE" | "HOLD_CALL", "mesh") => "sent a message".to_owned(),
+        ("INFER", "mesh") => "called a model".to_owned(),
+        ("INVOKE" | "HOLD_CALL" | "INFER" | "", _) => format!("called {}", tree::target(call)),
+        (_, "mesh") => format!("sent {}", call.method),
+        (_, target) => format!("sent {} to {target}", call.method),
+    };
+    let result = match call.ending {
+        Ending::Ok => "got an answer".to_owned(),
+        Ending::Denied | Ending::Failed => format!("got {}", call.reason),
+        Ending::Held => "had to wait for approval".to_owned(),
+        Ending::Running => "is waiting for the answer".to_owned(),
+        Ending::Unknown => "no outcome is recorded".to_owned(),
+    };
+    let age = match now_ms.saturating_sub(call.start_ms) / 1000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds if seconds < 2 * DAY_SECONDS => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / DAY_SECONDS),
+    };
+    format!(
+        "{}, {age} ago: {} {did} and {result}",
+        call.event, call.caller
+    )
+}
+
+fn describe_trend(call: &Call, trend: Trend) -> Option<String> {
+    let (target, minutes) = (&call.target, trend.since_ms / 1000 % DAY_SECONDS / 60);
+    match trend.failed {
+        0 => Some(format!("The latest call to `{target}` has succeeded.")),
+        1 => None,
+        failed => Some(format!(
+            "The latest {failed} calls to `{target}` have failed, since {:02}:{:02} UTC.",
+            minutes / 60,
+            minutes % 60
+        )),
+    }
+}
+
+/// Says why the target was chosen, and what rules did.
+fn describe_success(call: &Call) -> Vec<String> {
+    let target = &call.target;
+    let chosen = call.routing.iter().map(|routing| {
+        let why = match routing.method.as_str() {
+            "exact" => return format!("The request named `{target}`, or a task or skill of it."),
+            "rule" if routing.rule.is_empty() => return format!("A rule chose `{target}`."),
+            "rule" => return format!("The rule `{}` chose `{target}`.", routing.rule),
+            "fallback" => return format!("No agent matched, so the fallback `{target}` answered."),
+            "conversation" => "it last answered in this conversation",
+            "cache" => "it was chosen for the same text before",
+            "similar" => "it was chosen for a similar text before",
+            "classifier" => "the message resembles its examples",
+            "search" => "its card matches the message best",
+            "federated" => "it was the best choice among all clusters",
+            other => other,
+        };
+        let percent = routing.percent;
+        format!("The router chose `{target}`, with a confidence of {percent} %: {why}.")
+    });
+    let changed = call.rules.iter().map(|rule| {
+        let verb = match rule.is_enforced {
+            true => "acted on the call",
+            false => "is in audit mode, and would have acted",
+        };
+        format!(
+            "The rule `{}` {verb}: {}.",
+            rule.name,
+            rule.actions.join(", ")
+        )
+    });
+    chosen.chain(changed).collect()
+}
+
+fn gaps(request: &Request) -> impl Iterator<Item = String> {
+    let limit = "Calls may be missing: the search reached its limit of size or time.";
+    let missing = request.missing.iter();
+    let missing =
+        missing.map(|(name, error)| format!("The calls in `{name}` are missing: {error}."));
+    missing.chain(request.is_truncated.then(|| limit.to_owned()))
+}

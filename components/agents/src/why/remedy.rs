@@ -1,0 +1,233 @@
+//! Says what to do after a failure, with the command that mends it or checks the repair.
+
+use super::diagnosis::{Step, principal_name};
+use crate::bindings::explaining::{Advice, Call, Ending};
+
+const CHECK: &str = "kgents check";
+
+/// Each code of a cause, with the operator's repair. `{}` is the target's address, or else its name.
+#[rustfmt::skip]
+const REPAIRS: [(&str, &str); 14] = [
+    ("NAME_NOT_RESOLVED", "correct the host name of {}"),
+    ("CONNECTION_REFUSED", "start {}, or correct the port in its URL"),
+    ("NO_ROUTE", "check the host, firewall and network policies of {}"),
+    ("CONNECTION_CLOSED", "read the log of {}, which may have crashed"),
+    ("CERTIFICATE_EXPIRED", "renew the certificate of {}"),
+    ("CERTIFICATE_WRONG_NAME", "use a host name that the certificate of {} covers, or reissue it"),
+    ("CERTIFICATE_UNTRUSTED", "trust the CA of {} with `caFile` or `SSL_CERT_FILE`"),
+    ("CA_FILE_UNUSABLE", "correct the `caFile` of {}"),
+    ("TLS_NOT_SERVED", "change https to http in the URL of {}"),
+    ("TLS_REQUIRED", "change http to https in the URL of {}"),
+    ("WRONG_PATH", "correct the path in the URL of {}"),
+    ("WRONG_PROTOCOL", "correct the URL or the protocol in the card of {}"),
+    ("CREDENTIALS_REJECTED", "replace the mesh's credentials for {}"),
+    ("PROGRAM_NOT_STARTED", "install the program of {}, or correct its `command`"),
+];
+
+fn advice(text: impl Into<String>, command: impl Into<Option<String>>) -> Advice {
+    Advice {
+        text: text.into(),
+        command: command.into(),
+    }
+}
+
+/// Quotes a name for a POSIX shell. A sidecar or another cluster may have recorded any text.
+fn word(name: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:@/".contains(letter);
+    match !name.is_empty() && name.chars().all(is_plain) {
+        true => name.to_owned(),
+        false => format!("'{}'", name.replace('\'', "'\\''")),
+    }
+}
+
+/// The advice after the failure of `call` in `step`.
+pub(super) fn after_failure(call: &Call, step: Step, is_operator: bool) -> Advice {
+    let ask_operator = || {
+        let command = format!("kgents why {}", word(&call.event));
+        advice("ask an operator to run", command)
+    };
+    let is_operators = matches!(step, Step::Connection | Step::Mesh) && call.cause != "PAUSED";
+    if !is_operator && (is_operators || call.depth > 0 && step != Step::Login) {
+        return ask_operator();
+    }
+    let hint = || Some(advice(call.hint.trim_end_matches('.'), None));
+    let found = specific(call, step, is_operator)
+        .or_else(|| hint().filter(|hint| !hint.text.is_empty()))
+        .or_else(|| general(call, step, is_operator));
+    let mut next = found.unwrap_or_else(|| match is_operator {
+        true => advice("look for the cause with", CHECK.to_owned()),
+        false => ask_operator(),
+    });
+    if !call.decided_in.is_empty() {
+        next.text = format!("in the cluster `{}`, {}", call.decided_in, next.text);
+    }
+    next
+}
+
+/// Advice that is more exact than the error's own hint.
+fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
+    let (target, run) = (
+        word(&call.target),
+        if is_operator {
+            "run"
+        } else {
+            "ask an operator to run"
+        },
+    );
+    if let Some((_, repair)) = REPAIRS.iter().find(|(code, _)| *code == call.cause) {
+        let place = match call.address.as_str() {
+            "" => format!("`{}`", call.target),
+            address => format!("`{}` ({address})", call.target),
+        };
+        let text = format!("{}, then run", repair.replace("{}", &place));
+        return is_operator.then(|| advice(text, CHECK.to_owned()));
+    }
+    Some(match (step, call.cause.as_str()) {
+        (_, "PAUSED") => advice(
+            format!("to end the pause, {run}"),
+            format!("kgents agents resume {target}"),
+        ),
+        (_, "PROGRAM_EXITED") if is_operator => advice(
+            "correct what the program reports, then run",
+            format!("kgents agents restart {target}"),
+        ),
+        (Step::Policy, _) => permission(call, is_operator)?,
+        (Step::Login, _) => advice(
+            "the user logs in there with",
+            format!("kgents connect {target}"),
+        ),
+        (Step::Reflex | Step::RateLimit, _) if is_operator => {
+            let rule = word(call.policy.strip_prefix("reflex:")?);
+            let first = if step == Step::Reflex {
+                "change the request"
+            } else {
+                "wait"
+            };
+            advice(
+                format!("{first}, or edit the rule; to read it, run"),
+                format!("kgents reflex explain {rule}"),
+            )
+        }
+        (Step::Budget, _) if is_operator && !call.account.is_empty() => {
+            let resets = call.hint.split("; ").find(|part| part.contains("resets"));
+            let wait = resets.map_or_else(String::new, |resets| format!(" ({resets})"));
+            advice(
+                format!(
+                    "raise the budget of `{}`, or wait{wait}; for its use, run",
+                    call.account
+                ),
+                format!("kgents budget show {}", word(&call.account)),
+            )
+        }
+        _ => return None,
+    })
+}
+
+/// Advice for a failure without a hint.
+fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
+    let target = &call.target;
+    Some(match step {
+        Step::Target => advice(
+            format!("correct the request, or look in the log of `{target}` for the error"),
+            None,
+        ),
+        Step::Timeout => advice(
+            format!("find out why `{target}` is slow, or raise its caller's `timeout`"),
+            None,
+        ),
+        Step::Caller => advice("raise the timeout of the caller's own client", None),
+        Step::Authentication => advice("log in again, or use a valid API key", None),
+        Step::Routing => advice("list the agents with", "kgents agents list".to_owned()),
+        Step::Approval => advice(
+            "repeat the call to ask again; for the decision, run",
+            format!("kgents approvals show {}", word(&call.approval)),
+        ),
+        Step::Delegation if is_operator => advice(
+            "see all calls of the request with",
+            format!("kgents audit tree {}", word(&call.event)),
+        ),
+        Step::Reflex | Step::Request => advice("change the request", None),
+        Step::RateLimit | Step::Budget => advice("try again later", None),
+        _ => return None,
+    })
+}
+
+/// The grant, or else the policy, that would permit a denied action.
+fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
+    let you = if is_operator {
+        ""
+    } else {
+        "ask an operator to "
+    };
+    let (name, action) = (principal_name(call), call.denied_action.as_str());
+    match call.policy.as_str() {
+        "default-deny" => {}
+        "policy-error" => {
+            let text = format!("{you}correct the policy that the mesh's log names, then run");
+            return Some(advice(text, "kgents policy check".to_owned()));
+        }
+        policy => {
+            let text =
+                format!("{you}narrow or remove `{policy}`, since no grant overrides a `forbid`");
+            return Some(advice(text, None));
+        }
+    }
+    let (flag, entity) = match call.principal.rsplit('/').nth(1) {
+        Some("agents") => ("--calling-agent", "Agent"),
+        Some("reflexes") => {
+            let command = format!("kgents access grant --reflex {}", word(name));
+            return Some(advice(format!("{you}grant the access"), command));
+        }
+        _ => ("--user", "User"),
+    };
+    let what = match (action, call.target.strip_prefix("model:")) {
+        ("act-alone", _) => return None,
+        ("infer", Some(model)) => format!("--model {}", word(model)),
+        ("list" | "invoke", None) if call.is_tool => {
+            format!(
+                "--agent {} --tools {}",
+                word(&call.target),
+                word(&call.item)
+            )
+        }
+        ("list" | "invoke" | "route" | "read-task" | "cancel-task", None)
+            if call.target != "mesh" =>
+        {
+            format!("--agent {}", word(&call.target))
+        }
+        _ => {
+            return Some(advice(
+                format!(
+                    "{you}add a policy such as `permit (principal == {entity}::\"{name}\", action == Action::\"{action}\", resource);`"
+                ),
+                None,
+            ));
+        }
+    };
+    // A grant names only a cluster's own callers.
+    if !call.decided_in.is_empty() {
+        let text = format!(
+            "{you}add a policy that permits {} to {action} it",
+            call.principal
+        );
+        return Some(advice(text, None));
+    }
+    let command = format!("kgents access grant {flag} {} {what}", word(name));
+    Some(advice(format!("{you}grant the access"), command))
+}
+
+/// The advice for a request in which no call has failed, if it needs any.
+pub(super) fn without_failure(calls: &[Call], focus: &Call) -> Option<Advice> {
+    let is_waiting = |held: &&Call| {
+        let has_run = |call: &Call| call.approval == held.approval && call.ending != Ending::Held;
+        held.ending == Ending::Held && !held.approval.is_empty() && !calls.iter().any(has_run)
+    };
+    if let Some(held) = calls.iter().find(is_waiting) {
+        let command = format!("kgents approvals show {}", word(&held.approval));
+        return Some(advice("see whether an approver has decided", command));
+    }
+    let is_fallback = (focus.routing.as_ref()).is_some_and(|it| it.method == "fallback");
+    let text =
+        "add the question to an agent's examples; `kgents route QUESTION --explain` has the scores";
+    is_fallback.then(|| advice(text, None))
+}

@@ -1,0 +1,158 @@
+use super::*;
+use crate::bindings::explaining::Routing;
+use proptest::prelude::*;
+
+/// Parses `DEPTH TARGET REASON START-END`, where the reason `ok` is a success.
+fn call(line: &str) -> Call {
+    let [depth, target, reason, times] = line.split(' ').collect::<Vec<_>>()[..] else {
+        panic!("{line}");
+    };
+    let (start, end) = times.split_once('-').unwrap();
+    let (start_ms, end_ms): (u64, u64) = (start.parse().unwrap(), end.parse().unwrap());
+    Call {
+        event: format!("evt-{target}"),
+        depth: depth.parse().unwrap(),
+        caller: if depth == "0" { "ada" } else { "planner" }.into(),
+        principal: "spiffe://kgents.io/users/ada".into(),
+        target: target.into(),
+        item: String::new(),
+        is_tool: false,
+        kind: "INVOKE".into(),
+        method: "SendMessage".into(),
+        decided_in: String::new(),
+        cluster: String::new(),
+        address: String::new(),
+        ending: match reason {
+            "ok" => Ending::Ok,
+            "DENIED" => Ending::Denied,
+            _ => Ending::Failed,
+        },
+        start_ms,
+        duration_ms: Some(end_ms - start_ms),
+        tokens: 0,
+        was_sent: reason != "DENIED",
+        reason: reason.replace("ok", ""),
+        cause: String::new(),
+        status: None,
+        policy: "staff".into(),
+        denied_action: String::new(),
+        account: String::new(),
+        approval: String::new(),
+        routing: None,
+        rules: Vec::new(),
+        message: String::new(),
+        hint: String::new(),
+        detail: Vec::new(),
+    }
+}
+
+fn request(lines: &str) -> Request {
+    Request {
+        calls: lines.split(", ").map(call).collect(),
+        focus: 0,
+        now_ms: 12_000,
+        is_operator: true,
+        is_truncated: false,
+        missing: Vec::new(),
+    }
+}
+
+#[test]
+fn the_cause_is_the_deepest_failure_that_explains_the_one_above() {
+    for (lines, expected) in [
+        ("0 a ok 0-9, 1 b ok 1-2", None),
+        ("0 a AGENT_ERROR 0-9, 1 b ok 1-2", Some(0)),
+        (
+            "0 a AGENT_ERROR 0-9, 1 b TASK_FAILED 1-8, 2 c DENIED 2-3, 1 d ok 8-9",
+            Some(2),
+        ),
+        // A retry has made up for the failure.
+        (
+            "0 a AGENT_ERROR 0-9, 1 b UNREACHABLE 1-2, 1 b ok 3-4",
+            Some(0),
+        ),
+        ("0 a ok 0-9, 1 b UNREACHABLE 1-2, 1 b ok 3-4", None),
+        // The agent gave up on its other call.
+        (
+            "0 a AGENT_ERROR 0-9, 1 b UNREACHABLE 1-2, 1 c CANCELLED 1-9",
+            Some(1),
+        ),
+        ("0 a ok 0-9, 1 b ok 1-8, 2 c UNREACHABLE 2-3", Some(2)),
+        // The agent hung by itself, long after a failure.
+        ("0 a TIMED_OUT 0-900, 1 b UNREACHABLE 1-2", Some(0)),
+        (
+            "0 a TIMED_OUT 0-900, 1 b UNREACHABLE 1-2, 1 c ok 3-2000",
+            Some(2),
+        ),
+        // A rule refused the response.
+        ("0 a DENIED 0-9, 1 b UNREACHABLE 1-2", Some(0)),
+    ] {
+        assert_eq!(find_cause(&request(lines)), expected, "{lines}");
+    }
+}
+
+#[test]
+fn a_failure_is_drawn_with_its_cause_its_trend_and_its_repair() {
+    let mut request = request(
+        "0 planner AGENT_ERROR 0-2100, 1 model:small ok 9-109, 1 expenses UNREACHABLE 200-210",
+    );
+    request.calls[0].routing = Some(Routing {
+        method: "search".into(),
+        percent: 97,
+        rule: String::new(),
+    });
+    request.calls[1].tokens = 1515;
+    request.calls[2].cause = "CERTIFICATE_EXPIRED".into();
+    request.calls[2].address = "https://expenses.internal".into();
+    let trend = Trend {
+        failed: 14,
+        since_ms: (9 * 60 + 12) * 60_000,
+    };
+    assert_eq!(
+        explain(&request, Some(trend)).text,
+        "\
+evt-planner, 12 s ago: ada called planner and got AGENT_ERROR
+
+ada → planner              failed   2.1 s   routed by search, 97 %; allowed by staff
+├─ planner → model:small   ok       0.1 s   1,515 tokens
+└─ planner → expenses      failed   0.0 s   UNREACHABLE   ← the cause
+
+`expenses` presented a certificate that has expired or is not valid yet.
+The latest 14 calls to `expenses` have failed, since 09:12 UTC.
+Next: renew the certificate of `expenses` (https://expenses.internal), then run:
+  kgents check"
+    );
+}
+
+#[test]
+fn a_name_in_a_command_stays_one_word() {
+    let mut request = request("0 shop DENIED 0-1");
+    let call = &mut request.calls[0];
+    (call.policy, call.denied_action) = ("default-deny".into(), "invoke".into());
+    (call.item, call.is_tool) = ("it's; $(x)".into(), true);
+    assert_eq!(
+        explain(&request, None).next.unwrap().command.unwrap(),
+        r"kgents access grant --user ada --agent shop --tools 'it'\''s; $(x)'"
+    );
+}
+
+proptest! {
+    #[test]
+    fn any_tree_is_drawn_within_a_screen_with_its_cause(
+        calls in prop::collection::vec((0..4_u32, 0..5_usize, 0..99_u64), 1..200),
+        focus in 0..200_u32,
+    ) {
+        let reasons = ["ok", "DENIED", "TIMED_OUT", "CANCELLED", "AGENT_ERROR"];
+        let line = |(depth, reason, end): &(u32, usize, u64)| {
+            format!("{depth} t{end} {} 0-{end}", reasons[*reason])
+        };
+        let lines = calls.iter().map(line).collect::<Vec<_>>().join(", ");
+        let request = Request { focus: focus % calls.len() as u32, ..request(&lines) };
+        let explanation = explain(&request, None);
+        prop_assert!(explanation.rows.len() <= 38);
+        if let Some(cause) = explanation.cause {
+            prop_assert!(explanation.rows.iter().any(|row| row.index == cause.index));
+            prop_assert!(explanation.text.contains("\nNext: "));
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Keeps what lies behind a failure: facts for the audit event, and words for the leader's memory.
+
+use crate::request_path::Interaction;
+use kgents_audit::Cause;
+use kgents_ports::FailureText;
+use kgents_types::cause::{ACCOUNT, ACTION};
+use kgents_types::fault::AGENT_STATUS;
+use kgents_types::json::clip;
+use kgents_types::{Failure, Payload};
+use serde_json::Value;
+
+/// A failure may come from a sidecar or another cluster.
+const NAME_CHARS_MAX: usize = 256;
+/// Where a tool's error or a failed task has its first text.
+const TEXT_POINTERS: [&str; 4] = [
+    "/result/content/0/text",
+    "/task/status/message/parts/0/text",
+    "/statusUpdate/status/message/parts/0/text",
+    "/status/message/parts/0/text",
+];
+
+impl Interaction {
+    pub(super) fn note_failure(&mut self, failure: &Failure) {
+        let name = |fact| failure.find_fact(fact).map(|it| clip(it, NAME_CHARS_MAX));
+        // A denial by the callee's side has an action too, but this side's policies allowed the call.
+        let denial = self.context.judgement.as_ref().filter(|it| !it.allowed);
+        let hidden = self.context.hidden.then(|| "list".to_owned());
+        let provider = failure.provider_error.as_ref();
+        let status = failure.find_fact(AGENT_STATUS);
+        let status = status.and_then(|status| status.parse().ok());
+        let cause = Cause {
+            code: failure.cause().map(|cause| cause.code().to_owned()),
+            status: status.or(provider.map(|error| error.status)),
+            account: name(ACCOUNT),
+            action: denial.and_then(|_| name(ACTION).or(hidden)),
+            denies_origin: denial.is_some_and(|decision| decision.denies_origin),
+        };
+        self.cause = (cause != Cause::default()).then(|| Box::new(cause));
+        let detail = failure.detail.as_deref();
+        let detail = detail.or(provider.map(|error| error.body.as_str()));
+        self.failure_text = Some(Box::new(FailureText::new(
+            &failure.message,
+            failure.hint.as_deref().unwrap_or_default(),
+            detail.unwrap_or_default(),
+        )));
+    }
+
+    /// Notes that a response says that its tool or task failed.
+    pub(super) fn note_reported_failure(&mut self, reason: &'static str, response: &Payload) {
+        self.reported_failure = Some(reason);
+        // The reflexes on responses have yet to redact it.
+        if self.response_rules.is_some() {
+            return;
+        }
+        let response: Value = serde_json::from_slice(response.as_bytes()).unwrap_or_default();
+        let mut texts = TEXT_POINTERS.iter();
+        let text = texts.find_map(|pointer| response.pointer(pointer)?.as_str());
+        self.failure_text = text.map(|text| Box::new(FailureText::new("", "", text)));
+    }
+}

@@ -1,0 +1,249 @@
+//! Reduces a request's tree to the calls that the asker may see, as the decider takes them.
+//!
+//! An operator sees all. Any other caller sees her own calls with the errors that she was told, and
+//! the codes of the calls below them to targets that she may use.
+
+use kgents_compliance::tree::{CallOutcome, Facts, Node, Part, Source, Tree};
+use kgents_engine::deciders::agents::explaining::{Call, Ending, Routing, RuleMatch};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::Failure;
+use kgents_types::json::escape_invisible;
+
+use super::Asker;
+
+/// With the limits on texts, the calls take a few megabytes of the decider's memory.
+const CALLS_MAX: usize = 2000;
+/// From this many calls on, successful ones without calls of their own are left out.
+const SUCCESSES_MAX: usize = 1000;
+const NAME_BYTES_MAX: usize = 200;
+const SENTENCE_BYTES_MAX: usize = 1000;
+const DETAIL_LINES_MAX: usize = 20;
+/// The denials that a caller is told about. Any other is reported as a thing that does not exist.
+const OPEN_DENIALS: [&str; 4] = [
+    "DENIED",
+    "BUDGET_EXHAUSTED",
+    "RATE_LIMITED",
+    "LOOP_DETECTED",
+];
+
+/// Whether the asker made a call with this caller and original caller. An agent that is serving one
+/// user must not tell her what it did for another.
+pub(super) fn is_own(asker: &Principal, caller: &str, origin: Option<&str>) -> bool {
+    let serving = asker.chain().map(|chain| chain.origin.svid());
+    asker.is_identified() && caller == asker.svid() && (serving.is_none() || serving == origin)
+}
+
+impl Asker<'_> {
+    /// Returns the calls in the order of the tree, the index of the one with `event`, and whether
+    /// a limit has left some out.
+    pub(super) fn visible_calls(
+        &self,
+        tree: &Tree,
+        event: &str,
+    ) -> Result<(Vec<Call>, u32, bool), Failure> {
+        let (mut calls, mut focus, mut is_cut) = (Vec::new(), 0, false);
+        // A depth is `None` until a call is visible.
+        let top = self.is_operator.then_some(0);
+        let mut pending: Vec<_> = tree.calls.iter().rev().map(|node| (node, top)).collect();
+        while let Some((node, depth)) = pending.pop() {
+            let is_focus = node.event == event || node.parts.iter().any(|it| it.event == event);
+            let is_plain = node.outcome == CallOutcome::Allowed && node.calls.is_empty();
+            if !is_focus && calls.len() >= if is_plain { SUCCESSES_MAX } else { CALLS_MAX } {
+                is_cut = true;
+                continue;
+            }
+            let below = match self.visible_call(node, depth)? {
+                Some(call) => {
+                    focus = if is_focus { calls.len() as u32 } else { focus };
+                    let below = Some(call.depth + 1);
+                    calls.push(call);
+                    below
+                }
+                None => None,
+            };
+            pending.extend(node.calls.iter().rev().map(|child| (child, below)));
+        }
+        Ok((calls, focus, is_cut))
+    }
+
+    fn visible_call(&self, node: &Node, depth: Option<u32>) -> Result<Option<Call>, Failure> {
+        let cluster = self.handles.context.cluster();
+        let Some((nearest, deciding)) = ends(node) else {
+            return Ok(None);
+        };
+        if self.is_operator {
+            let mut call = convert(node, nearest, deciding, cluster);
+            (call.depth, call.address) = (depth.unwrap_or(0), self.address(&node.target));
+            return Ok(Some(call));
+        }
+        let origin = nearest.earlier.first().map(String::as_str);
+        let is_own = is_own(self.principal, &nearest.svid, origin);
+        if !is_own && depth.is_none() {
+            return Ok(None);
+        }
+        let may_know = self.may_know(&node.target)?;
+        let mut call = convert(node, nearest, nearest, cluster);
+        (call.depth, call.detail) = (depth.unwrap_or(0), Vec::new());
+        let was_told = call.was_sent || OPEN_DENIALS.contains(&call.reason.as_str());
+        if !is_own || !was_told && !call.reason.is_empty() {
+            (call.routing, call.rules) = (None, Vec::new());
+            (call.policy, call.denied_action) = (String::new(), String::new());
+        }
+        if !is_own {
+            (call.message, call.hint, call.account) = Default::default();
+            (call.item, call.approval) = Default::default();
+            return Ok(may_know.then_some(call));
+        }
+        if !was_told && !call.reason.is_empty() {
+            call.ending = Ending::Failed;
+            if !may_know {
+                (call.target, call.item, call.cluster) = ("mesh".into(), "".into(), "".into());
+            }
+        }
+        Ok(Some(call))
+    }
+
+    /// Whether the asker may list this agent, or use this model.
+    fn may_know(&self, target: &str) -> Result<bool, Failure> {
+        let directory = self.handles.registry.directory();
+        let request = match (target.strip_prefix("model:"), directory.agent(target)) {
+            (Some(model), _) => PolicyRequest::for_target(Action::Infer, model),
+            (None, Some(agent)) => PolicyRequest::new(Action::List, Resource::Agent(agent)),
+            (None, None) => return Ok(false),
+        };
+        self.handles.context.may(self.principal, request)
+    }
+
+    /// The first URL in the card of one of this cluster's agents, without its query.
+    fn address(&self, target: &str) -> String {
+        let directory = self.handles.registry.directory();
+        let agent = directory.agent(target).filter(|agent| !agent.is_remote());
+        let url = agent.and_then(|agent| agent.card.interfaces.first()?.url.split('?').next());
+        let url = url.filter(|url| url.contains("://"));
+        name(&kgents_types::cause::mask_credentials(
+            url.unwrap_or_default(),
+        ))
+    }
+}
+
+/// The record nearest to the caller, and the farthest one with the same outcome, where that
+/// outcome began.
+fn ends(node: &Node) -> Option<(&Part, &Part)> {
+    let distance = |part: &&Part| match part.source {
+        Source::CallerSidecar => 0,
+        Source::Nucleus => 1,
+        Source::OtherCluster => 2,
+        Source::CalleeSidecar => 3,
+        Source::OpenCall | Source::Intent | Source::Child => 4,
+    };
+    let nearest = node.parts.iter().min_by_key(distance)?;
+    let has_same_end = |part: &&Part| part.reason.is_some() && part.reason == nearest.reason;
+    let farthest = node.parts.iter().filter(has_same_end).max_by_key(distance);
+    Some((nearest, farthest.unwrap_or(nearest)))
+}
+
+fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call {
+    let none = Facts::default();
+    let (first, facts) = (nearest.facts.as_deref(), deciding.facts.as_deref());
+    let (first, facts) = (first.unwrap_or(&none), facts.unwrap_or(&none));
+    let optional = |text: &Option<String>| name(text.as_deref().unwrap_or_default());
+    let texts = facts.texts.as_ref().or(first.texts.as_ref());
+    let (message, hint, detail) = texts.cloned().unwrap_or_default();
+    let origin = deciding
+        .earlier
+        .first()
+        .filter(|_| facts.cause.denies_origin);
+    let all = node.parts.iter().filter_map(|part| part.facts.as_deref());
+    let rules = all
+        .clone()
+        .flat_map(|facts| &facts.reflexes)
+        .map(|found| RuleMatch {
+            name: name(&found.name),
+            is_enforced: found.mode != "audit",
+            actions: found
+                .actions
+                .iter()
+                .chain(&found.categories)
+                .map(|it| name(it))
+                .collect(),
+        });
+    // The nucleus routes a message that a sidecar relays.
+    let routings = all.filter_map(|facts| facts.routing.as_ref());
+    let routing = routings.min_by_key(|(method, ..)| method == "exact");
+    Call {
+        event: name(&node.event),
+        depth: 0,
+        caller: name(&node.caller),
+        principal: name(origin.unwrap_or(&deciding.svid)),
+        target: name(&node.target),
+        item: optional(&node.tool),
+        is_tool: facts.is_tool,
+        kind: name(&facts.action),
+        method: name(&facts.method),
+        decided_in: name(if facts.cluster == cluster {
+            ""
+        } else {
+            &facts.cluster
+        }),
+        cluster: optional(&node.cluster),
+        address: String::new(),
+        ending: match deciding.outcome {
+            CallOutcome::Allowed => Ending::Ok,
+            CallOutcome::Denied => Ending::Denied,
+            CallOutcome::Failed => Ending::Failed,
+            CallOutcome::Held => Ending::Held,
+            CallOutcome::Running => Ending::Running,
+            CallOutcome::Unknown => Ending::Unknown,
+        },
+        start_ms: nearest.start_ms,
+        duration_ms: node.duration_ms,
+        tokens: node.tokens,
+        was_sent: facts.sent,
+        reason: optional(&deciding.reason),
+        cause: optional(&facts.cause.code),
+        status: facts.cause.status,
+        policy: name(deciding.policy.as_ref().unwrap_or(&facts.policy)),
+        denied_action: optional(&facts.cause.action),
+        account: optional(&facts.cause.account),
+        approval: optional(&facts.approval),
+        routing: routing.map(|(method, percent, rule)| Routing {
+            method: name(method),
+            percent: *percent,
+            rule: optional(rule),
+        }),
+        rules: rules.collect(),
+        message: sentence(&message),
+        hint: sentence(&hint),
+        detail: last_lines(&detail),
+    }
+}
+
+/// The first line, which names the source, and the last ones, where a program says why it ends.
+fn last_lines(detail: &str) -> Vec<String> {
+    let lines = detail.lines().filter(|line| !line.trim().is_empty());
+    let left_out = 1..=lines.clone().count().saturating_sub(DETAIL_LINES_MAX);
+    let kept = lines
+        .enumerate()
+        .filter(|(index, _)| !left_out.contains(index));
+    kept.map(|(_, line)| sentence(&line.replace('\t', "    ")))
+        .collect()
+}
+
+/// Another cluster or a sidecar may have written any text.
+fn printable(text: &str, bytes_max: usize) -> String {
+    let head = |text: &str| {
+        text.split_at(text.floor_char_boundary(bytes_max))
+            .0
+            .to_owned()
+    };
+    head(&escape_invisible(&head(text)))
+}
+
+pub(super) fn name(text: &str) -> String {
+    printable(text, NAME_BYTES_MAX)
+}
+
+pub(super) fn sentence(text: &str) -> String {
+    printable(&text.replace('\n', " "), SENTENCE_BYTES_MAX)
+}

@@ -1,0 +1,128 @@
+//! Finds the event that an id stands for, among those that the asker may read.
+
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_compliance::tree::Part;
+use kgents_compliance::{Filter, Period};
+use kgents_types::json::clip;
+use kgents_types::{AdminOperation, Failure, FailureKind, approval_of_task};
+
+use super::Asker;
+use crate::monitor::follower::time;
+use crate::monitor::{events, requests};
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// How far back a trace or a task is looked for. An event's name has its own time.
+const SEARCHED_DAYS: u64 = 7;
+const ID_CHARS_MAX: usize = 80;
+
+impl Asker<'_> {
+    /// Finds the event with this name, the latest call of this trace or task, or the last failure.
+    pub(super) async fn find_event(
+        &self,
+        id: Option<&str>,
+    ) -> Result<Option<AgentAuditEvent>, Failure> {
+        let now_ms = self.handles.context.now_ms();
+        let Some(id) = id else {
+            return self.last_failure(now_ms.saturating_sub(DAY_MS)).await;
+        };
+        if let Some(start_ms) = requests::start_ms(id) {
+            let id = id.to_owned();
+            let is_named = move |event: &AgentAuditEvent| {
+                event.metadata.name == id || Part::caller_event_of(event) == Some(&id)
+            };
+            return self.latest(start_ms, is_named).await;
+        }
+        let from_ms = now_ms.saturating_sub(SEARCHED_DAYS * DAY_MS);
+        // A whole `traceparent` header has the trace id as its second field.
+        let trace = id.split('-').nth(1).filter(|part| part.len() == 32);
+        let (id, trace) = (id.to_owned(), trace.unwrap_or(id).to_lowercase());
+        let is_part = move |event: &AgentAuditEvent| {
+            let spec = &event.spec;
+            let approval = spec.action.approval.as_deref();
+            let is_of_task = spec.processing.task.as_ref() == Some(&id)
+                || approval.is_some() && approval == approval_of_task(&id);
+            is_of_task && is_call(event) || spec.trace.trace_id == trace
+        };
+        let Some(latest) = self.latest(from_ms, is_part).await? else {
+            return Ok(None);
+        };
+        if has_failed(&latest) {
+            return Ok(Some(latest));
+        }
+        // One trace may span several requests.
+        let trace = latest.spec.trace.trace_id.clone();
+        let has_trace = move |event: &AgentAuditEvent| {
+            event.spec.trace.trace_id == trace && has_failed(event) && is_first(event)
+        };
+        let from_ms = requests::start_ms(&latest.metadata.name).unwrap_or(from_ms);
+        Ok(self.latest(from_ms, has_trace).await?.or(Some(latest)))
+    }
+
+    /// The asker's last failure. An operator without one gets the last of any caller.
+    async fn last_failure(&self, from_ms: u64) -> Result<Option<AgentAuditEvent>, Failure> {
+        let is_failure = |event: &AgentAuditEvent| {
+            let method = AdminOperation::ExplainRequest.route().name;
+            // Clients end their idle streams by disconnecting.
+            let is_routine =
+                event.spec.decision.reason.as_deref() == Some("CANCELLED") && !is_call(event);
+            has_failed(event) && !is_routine && event.spec.action.method != method
+        };
+        let svid = self.principal.shared_svid();
+        let is_own =
+            move |event: &AgentAuditEvent| is_failure(event) && event.attributed_caller().1 == svid;
+        match self.latest(from_ms, is_own).await? {
+            None if self.is_operator => self.latest(from_ms, is_failure).await,
+            found => Ok(found),
+        }
+    }
+
+    /// The latest readable event that `is_wanted`, from the day of `from_ms` on.
+    async fn latest(
+        &self,
+        from_ms: u64,
+        is_wanted: impl Fn(&AgentAuditEvent) -> bool + Send + 'static,
+    ) -> Result<Option<AgentAuditEvent>, Failure> {
+        let (principal, is_operator) = (self.principal.clone(), self.is_operator);
+        let is_match = move |event: &AgentAuditEvent| {
+            let chain = event.metadata.chain.as_ref();
+            let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+            let origin = origin.map(|origin| origin.svid.as_str());
+            let is_own = || super::calls::is_own(&principal, event.attributed_caller().1, origin);
+            is_wanted(event) && (is_operator || is_own())
+        };
+        let filter = Filter::of(Period::from_day_of(time(from_ms)));
+        let found = events::find_where(self.handles, self.follower, filter, is_match, 0, 1);
+        let mut found = found.await?;
+        if found.events.is_empty() && !found.complete {
+            let message = "the search of the audit trail reached its time limit";
+            return Err(Failure::new(FailureKind::TimedOut, message)
+                .hint("name a recent event, or use `kgents audit tree EVENT`"));
+        }
+        Ok(found.events.pop())
+    }
+
+    pub(super) fn not_found(&self, id: &str) -> Failure {
+        let whose = if self.is_operator { "" } else { " of yours" };
+        let message = format!(
+            "found no finished call{whose} with the event, trace or task `{}`",
+            clip(id, ID_CHARS_MAX)
+        );
+        Failure::new(FailureKind::Refused, message).hint(format!(
+            "an error and the header `kgents-event` name the event; traces and tasks are searched \
+             for {SEARCHED_DAYS} days, and a sidecar's events arrive a moment later"
+        ))
+    }
+}
+
+fn has_failed(event: &AgentAuditEvent) -> bool {
+    event.spec.decision.outcome != DecisionOutcome::Allowed
+}
+
+fn is_call(event: &AgentAuditEvent) -> bool {
+    ["INVOKE", "INFER", "HOLD_CALL"].contains(&event.spec.action.kind.as_str())
+}
+
+/// Whether the event is the first call of its request.
+fn is_first(event: &AgentAuditEvent) -> bool {
+    (event.metadata.chain.as_ref()).is_none_or(|chain| chain.parent.is_none())
+}

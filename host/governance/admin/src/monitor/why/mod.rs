@@ -1,0 +1,163 @@
+//! Explains a request. `lookup` finds its event, `calls` reduces its tree to what the asker may see,
+//! the agents decider finds the cause and words it, and `response` is the API's form of that.
+
+mod calls;
+mod lookup;
+mod response;
+
+use std::sync::Arc;
+
+use kgents_audit::calls::{Calls, Pairing};
+use kgents_audit::event::read_timestamp;
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_compliance::tree::{CallKind, Part, Tree};
+use kgents_engine::Agents;
+use kgents_engine::deciders::agents::explaining::{Call, Request, Trend};
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::{Failure, FailureKind};
+
+use crate::context::mesh_decision;
+use crate::monitor::follower::Follower;
+use crate::monitor::{Handles, requests};
+pub use response::Why;
+
+/// The caller who asks for an explanation.
+pub(super) struct Asker<'a> {
+    handles: &'a Arc<Handles>,
+    follower: &'a Arc<Follower>,
+    principal: &'a Principal,
+    /// Whether it has the action `audit`. Any other caller learns only about its own calls.
+    is_operator: bool,
+}
+
+impl<'a> Asker<'a> {
+    pub fn new(
+        handles: &'a Arc<Handles>,
+        follower: &'a Arc<Follower>,
+        interaction: &mut Interaction,
+        principal: &'a Principal,
+    ) -> Result<Self, Failure> {
+        let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
+        let is_operator = handles
+            .context
+            .exchange
+            .judge(interaction, principal, audit)?;
+        if !is_operator {
+            interaction.set_decision(mesh_decision(true));
+        }
+        Ok(Self {
+            handles,
+            follower,
+            principal,
+            is_operator,
+        })
+    }
+
+    pub async fn explain(
+        &self,
+        interaction: &Interaction,
+        id: Option<&str>,
+        decider: &Agents,
+    ) -> Result<Why, Failure> {
+        let id = id.map(str::trim).filter(|id| !id.is_empty());
+        let (name, tree) = match (self.find_event(id).await?, id) {
+            (Some(event), _) => (
+                event.metadata.name.to_string(),
+                self.tree_of(interaction, &event).await?,
+            ),
+            // The call may still be running, or be in another cluster.
+            (None, Some(id)) if self.is_operator && requests::start_ms(id).is_some() => {
+                let tree = requests::tree(self.handles, interaction, self.principal, id, true);
+                (id.to_owned(), tree.await?)
+            }
+            (None, Some(id)) => return Err(self.not_found(id)),
+            (None, None) => (String::new(), Tree::default()),
+        };
+        let request = self.visible_request(&tree, &name)?;
+        let cause = decider.find_cause(&request).map_err(decider_failed)?;
+        let cause = cause.and_then(|index| request.calls.get(index as usize));
+        let trend = cause
+            .filter(|_| self.is_operator)
+            .and_then(|call| self.trend(call));
+        let explanation = decider.explain(&request, trend).map_err(decider_failed)?;
+        Ok(Why::new(&request, explanation))
+    }
+
+    /// The tree of an event's request. An operation that is no call stands alone.
+    async fn tree_of(
+        &self,
+        interaction: &Interaction,
+        event: &AgentAuditEvent,
+    ) -> Result<Tree, Failure> {
+        let (handles, name) = (self.handles, event.metadata.name.as_str());
+        let mut part = Part::of_any_event(event, handles.context.cluster());
+        if part.kind.is_some() && requests::start_ms(name).is_some() {
+            let (principal, asks_peers) = (self.principal, self.is_operator);
+            return requests::tree(handles, interaction, principal, name, asks_peers).await;
+        }
+        requests::add_texts(handles, event, &mut part);
+        let alone = Part {
+            kind: Some(CallKind::Agent),
+            parent: None,
+            ..part
+        };
+        Ok(Tree::build(vec![alone], name, handles.context.cluster()).unwrap_or_default())
+    }
+
+    /// Counts the failures among the latest calls to a target that the follower has in memory.
+    fn trend(&self, call: &Call) -> Option<Trend> {
+        let (state, mut pairs) = (self.follower.state.lock(), Calls::default());
+        let mut trend = None;
+        for (_, event) in &state.recent {
+            let spec = &event.spec;
+            let is_same = spec.action.target == call.target
+                && spec.action.kind == call.kind
+                && (spec.processing.sent || spec.decision.cause.is_some())
+                && spec.decision.outcome != DecisionOutcome::Denied
+                && spec.decision.reason.as_deref() != Some("CANCELLED");
+            if !is_same || pairs.pair(event) != Pairing::First {
+                continue;
+            }
+            let start_ms = read_timestamp(&spec.timestamp).unwrap_or(0);
+            let earlier = trend.filter(|it: &Trend| it.failed > 0);
+            trend = Some(match spec.decision.outcome {
+                DecisionOutcome::Allowed => Trend {
+                    failed: 0,
+                    since_ms: start_ms,
+                },
+                _ => Trend {
+                    failed: earlier.map_or(1, |it| it.failed + 1),
+                    since_ms: earlier.map_or(start_ms, |it| it.since_ms),
+                },
+            });
+        }
+        // A success before the call, or the call itself, says nothing about a recovery.
+        trend.filter(|it| it.failed > 0 || it.since_ms > call.start_ms)
+    }
+
+    fn visible_request(&self, tree: &Tree, event: &str) -> Result<Request, Failure> {
+        let (calls, focus, is_cut) = self.visible_calls(tree, event)?;
+        let missing = tree.missing.iter();
+        let missing = missing.map(|it| (calls::name(&it.cluster), calls::sentence(&it.error)));
+        Ok(Request {
+            calls,
+            focus,
+            now_ms: self.handles.context.now_ms(),
+            is_operator: self.is_operator,
+            is_truncated: self.is_operator && (tree.truncated || is_cut),
+            missing: missing.collect(),
+        })
+    }
+}
+
+fn decider_failed(error: kgents_engine::Error) -> Failure {
+    tracing::error!(code = error.code(), %error, "the agents decider failed");
+    Failure::new(
+        FailureKind::Unavailable,
+        "the agents decider could not explain the request",
+    )
+    .hint("try again, or read its calls with `kgents audit tree EVENT`")
+    .with_detail(&error.to_string())
+}

@@ -1,0 +1,77 @@
+//! What a record says about why its call ended as it did.
+
+use kgents_audit::{AgentAuditEvent, Cause, ReflexMatch};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::short;
+
+/// The most reflexes, and the most actions of each, that a record passes on.
+const MATCHES_MAX: usize = 8;
+
+/// The facts of a record that explain its outcome. Earlier releases send none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "CallRecordFacts")]
+pub struct Facts {
+    /// The cluster that recorded it.
+    pub cluster: String,
+    /// The event's `action.type`.
+    pub action: String,
+    /// The event's `action.method`.
+    pub method: String,
+    /// Whether the item that it names is a tool.
+    pub is_tool: bool,
+    /// The deciding policy, also of an allowed call.
+    pub policy: String,
+    /// Whether the call left for its target.
+    pub sent: bool,
+    /// The event's `decision.cause`.
+    pub cause: Cause,
+    /// The routing stage that chose the target, its confidence in percent, and its reflex.
+    pub routing: Option<(String, u8, Option<String>)>,
+    /// The reflexes that fired.
+    pub reflexes: Vec<ReflexMatch>,
+    /// The id of its approval.
+    pub approval: Option<String>,
+    /// The error's message, hint and source, while the cluster has them in memory.
+    pub texts: Option<(String, String, String)>,
+}
+
+impl Facts {
+    pub(super) fn of(event: &AgentAuditEvent, cluster: &str) -> Self {
+        let (spec, cut) = (&event.spec, |text: &Option<String>| {
+            text.as_deref().map(short)
+        });
+        let cause = spec.decision.cause.as_deref().map(|cause| Cause {
+            code: cut(&cause.code),
+            account: cut(&cause.account),
+            action: cut(&cause.action),
+            ..*cause
+        });
+        let names = |names: &[String]| names.iter().take(MATCHES_MAX).map(|it| short(it)).collect();
+        let reflexes = spec.processing.reflexes.iter().take(MATCHES_MAX);
+        let reflexes = reflexes.map(|found| ReflexMatch {
+            name: short(&found.name),
+            mode: short(&found.mode),
+            actions: names(&found.actions),
+            categories: names(&found.categories),
+        });
+        Self {
+            cluster: cluster.to_owned(),
+            action: short(&spec.action.kind),
+            method: short(&spec.action.method),
+            is_tool: spec.action.tool.is_some(),
+            policy: short(&spec.decision.policy),
+            sent: spec.processing.sent,
+            cause: cause.unwrap_or_default(),
+            routing: spec.routing.as_ref().map(|routing| {
+                let percent = (routing.confidence * 100.0).round().min(100.0) as u8;
+                (short(&routing.method), percent, cut(&routing.rule))
+            }),
+            reflexes: reflexes.collect(),
+            approval: cut(&spec.action.approval),
+            texts: None,
+        }
+    }
+}
