@@ -264,7 +264,7 @@ fn policies_approvals_pins_and_search_work_on_a_server_with_logins() {
     connect(&operator, &hosted, "suspended");
     assert_has(
         list(&operator, TICKETS, "tools"),
-        "does not allow your account",
+        "does not allow your account this request (the server says: suspended: Bearer ***)",
     );
     connect(&ada, &hosted, "ada");
     connect(&bob, &hosted, "bob");

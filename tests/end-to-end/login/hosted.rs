@@ -126,6 +126,11 @@ impl State {
         json!({"keys": [Jwk::from_encoding_key(&self.key, Algorithm::ES256).unwrap()]})
     }
 
+    /// A token of this issuer.
+    pub fn sign(&self, claims: &Value) -> String {
+        jsonwebtoken::encode(&Header::new(Algorithm::ES256), claims, &self.key).unwrap()
+    }
+
     fn answer(&mut self, request: &Received, reply: &mut Reply) {
         let base = format!("http://{}", request.header("host"));
         let at = |path: &str| format!("{base}/{path}");
@@ -247,7 +252,11 @@ impl State {
             body["params"]["name"].as_str(),
         ) {
             _ if request.method != "POST" => return reply.head(405, &[]),
-            _ if user == "suspended" => return reply.head(403, &[]),
+            _ if user == "suspended" => {
+                reply.head(403, &[]);
+                let message = format!("suspended: {}", request.header("authorization"));
+                return reply.write(&json!({"error": {"message": message}}).to_string());
+            }
             _ if body.get("id").is_none() => return reply.head(202, &[]),
             ("server/discover", _) => {
                 json!({"supportedVersions": ["2026-07-28"], "capabilities": {"tools": {}, "resources": {}}})

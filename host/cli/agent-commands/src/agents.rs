@@ -1,6 +1,7 @@
 //! `kgents agents`: register, list, show, pause, resume, restart, remove.
 
 mod add;
+mod last_error;
 mod lifecycle;
 
 use std::collections::BTreeMap;
@@ -194,13 +195,7 @@ async fn show(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, F
     {
         fields.insert("server".to_owned(), json!(status));
     }
-    // Only an operator can read the admin listener's pages.
-    if let Ok(page) = mesh.admin("/failures").await
-        && let Ok(mut failures) = serde_json::from_str::<BTreeMap<String, Value>>(&page)
-        && let Some((fields, failure)) = agent.as_object_mut().zip(failures.remove(args.name.get()))
-    {
-        fields.insert("last_error".to_owned(), failure);
-    }
+    last_error::add(&mut agent, args.name.get(), mesh).await;
     context
         .output
         .show(&agent, |style| agent_text(&agent, style));
@@ -250,17 +245,7 @@ fn agent_text(agent: &Value, style: &Style) -> String {
         );
     }
     fact("error", error.clone());
-    if let Some(last) = agent.get("last_error").filter(|_| error.is_empty()) {
-        fact("last error", text(last, "message"));
-        let detail = last
-            .get("detail")
-            .and_then(Value::as_str)
-            .unwrap_or_default();
-        detail
-            .lines()
-            .for_each(|line| fact("detail", one_line(line)));
-        fact("hint", text(last, "hint"));
-    }
+    last_error::facts(agent).for_each(|(name, value)| fact(name, value));
     output.for_each(|line| fact("stderr", line));
     lines_of("left_out").for_each(|item| fact("left out", item));
     fact("cluster", text(agent, "cluster"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kgents_http_client::{Diagnosis, is_from_tls_server};
 use kgents_types::{Cause, Failure, FailureKind, InferenceCall};
-use kgents_upstream::dial::TLS_TEST_TIMEOUT;
+use kgents_upstream::dial::{TLS_TEST_TIMEOUT, has_proxy};
 use reqwest::header::{HeaderMap, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response};
 
@@ -98,6 +98,18 @@ impl Client {
     /// Why a request got no response. Most TLS servers close a plain HTTP connection without a word,
     /// so only a handshake tells them from a provider that crashed.
     pub async fn diagnose(&self, error: &reqwest::Error) -> Diagnosis {
+        let is_proxied = error.url().is_some_and(|url| has_proxy(url.as_str()));
+        if error.is_connect() {
+            let diagnosis = Diagnosis::of_connecting(error);
+            return match diagnosis.cause {
+                Some(Cause::NameNotResolved | Cause::ConnectionRefused | Cause::NoRoute)
+                    if is_proxied =>
+                {
+                    Diagnosis::proxy()
+                }
+                _ => diagnosis,
+            };
+        }
         let diagnosis = Diagnosis::of(error);
         let is_broken = matches!(
             diagnosis.cause,
@@ -105,7 +117,7 @@ impl Client {
         );
         let plain = error
             .url()
-            .filter(|url| is_broken && url.scheme() == "http");
+            .filter(|url| is_broken && !is_proxied && url.scheme() == "http");
         let origin = plain.and_then(|url| url.host_str().zip(url.port_or_known_default()));
         let Some((host, port)) = origin else {
             return diagnosis;

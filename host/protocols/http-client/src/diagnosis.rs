@@ -33,6 +33,26 @@ impl Diagnosis {
         })
     }
 
+    /// Like [`Self::of`], for the error of a connection that was never established.
+    #[must_use]
+    pub fn of_connecting(error: &(dyn Error + 'static)) -> Self {
+        let found = Self::of(error);
+        // Only a TLS handshake reads from a new connection.
+        let why =
+            "it closed the connection during the TLS handshake, so its port may not serve TLS";
+        match found.cause {
+            Some(Cause::ConnectionClosed) => Self::new(Cause::Tls, why),
+            _ => found,
+        }
+    }
+
+    /// The diagnosis of a proxy that cannot be reached, or refuses the tunnel.
+    #[must_use]
+    pub fn proxy() -> Self {
+        let why = "cannot connect through the proxy that `HTTPS_PROXY` or `HTTP_PROXY` names";
+        Self::new(Cause::Proxy, why)
+    }
+
     /// The diagnosis of a plain HTTP request to a port that answers a TLS handshake.
     #[must_use]
     pub fn expects_tls() -> Self {
@@ -155,9 +175,7 @@ fn recognize(error: &(dyn Error + 'static)) -> Option<Diagnosis> {
         // hyper-util does not export the types of these errors.
         match error.to_string().as_str() {
             "dns error" => (Cause::NameNotResolved, "DNS cannot resolve its host name"),
-            text if text.starts_with("tunnel error") => {
-                (Cause::Proxy, "the proxy did not open a tunnel")
-            }
+            text if text.starts_with("tunnel error") => return Some(Diagnosis::proxy()),
             _ => return None,
         }
     };

@@ -46,10 +46,7 @@ impl Error {
             Self::Egress(EgressError::Url(_)) | Self::Path => {
                 (Cause::WrongPath, "its URL is not a valid http or https URL")
             }
-            Self::Proxy(_) => (
-                Cause::Proxy,
-                "cannot connect through the proxy that `HTTPS_PROXY` or `HTTP_PROXY` names",
-            ),
+            Self::Proxy(_) => return Diagnosis::proxy(),
             Self::CaFile(_) => (Cause::CaFile, "cannot use its `caFile`"),
             Self::ExpectsTls(_) => return Diagnosis::expects_tls(),
             Self::Connect(error) if error.is::<HandshakeTimeout>() => (
@@ -60,14 +57,8 @@ impl Error {
                 Cause::AddressNotAllowed,
                 "its host is not an allowed address",
             ),
-            _ => match (self, Diagnosis::of(self)) {
-                // Only a TLS handshake reads from a new connection.
-                (Self::Connect(_), found) if found.cause == Some(Cause::ConnectionClosed) => (
-                    Cause::Tls,
-                    "it closed the connection during the TLS handshake, so its port may not serve TLS",
-                ),
-                (_, found) => return found,
-            },
+            Self::Connect(_) => return Diagnosis::of_connecting(self),
+            _ => return Diagnosis::of(self),
         };
         Diagnosis::new(cause, why)
     }

@@ -47,6 +47,7 @@ pub use egress_allowlist::{Allow, Rule};
 pub use internal_http::{InternalHttpClient, PostError};
 pub use mcp_http::{NEEDS_CREDENTIALS, USER_AGENT};
 pub use mtls::{MtlsClient, MtlsError, MtlsResponse, SERVER_NAME};
+pub use proxy::has_proxy;
 pub use service_endpoints::{ServiceEndpoints, ServicePods};
 pub use user_login::{LoginServer, UserTokens};
 pub use webhook::WebhookClient;
