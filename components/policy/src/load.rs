@@ -236,6 +236,11 @@ fn number(policy: &Policy) -> usize {
     place.map_or(1, |place| place + 1)
 }
 
+/// A policy's id as written. Cedar's `Display` would escape its quotes.
+pub(crate) fn id_of(policy: &Policy) -> String {
+    AsRef::<str>::as_ref(policy.id()).to_owned()
+}
+
 /// Adds one file's policies to `policies`, and reports those with a duplicate id.
 fn admit<'a>(
     placed: Vec<LocatedPolicy<'a>>,
@@ -243,7 +248,7 @@ fn admit<'a>(
     problems: &mut Vec<Problem>,
 ) {
     for placed in placed {
-        let id = placed.policy.id().to_string();
+        let id = id_of(&placed.policy);
         let Some(first) = policies.get(&id) else {
             policies.insert(id, placed);
             continue;

@@ -6,7 +6,7 @@ use cedar_policy::Policy;
 
 use crate::evaluate::Evaluator;
 use crate::index::Indexes;
-use crate::load::load;
+use crate::load::{id_of, load};
 use crate::problem::{Problem, Source};
 use crate::query::{Query, Subject, Verdict};
 use crate::schema::Vocabulary;
@@ -36,7 +36,7 @@ impl PolicySet {
         let policies: Vec<_> = policies.map(|it| (it.policy, it.rule)).collect();
         let (ids, texts) = policies
             .iter()
-            .map(|(policy, _)| (policy.id().to_string(), text_with_id(policy)))
+            .map(|(policy, _)| (id_of(policy), text_with_id(policy)))
             .unzip();
         let has_shadows = sources.iter().any(|source| source.name == SHADOW);
         let evaluated = (0..)

@@ -15,6 +15,7 @@ use crate::expression::{
     ARGUMENTS, CALL, VIEWS, argument_paths, attribute, binary, comparison, context, context_path,
     has, has_argument, of_call, reads, tool_names, view, walk,
 };
+use crate::load::id_of;
 use crate::logic::Logic;
 use crate::problem::Mistake;
 use crate::views;
@@ -88,7 +89,7 @@ impl ToolRule {
         let is_permit = policy.effect() == Effect::Permit || approval.is_some();
         let only_holds = policy.effect() == Effect::Forbid && approval.is_some();
         let mut rewriter = Rewriter {
-            id: policy.id().to_string(),
+            id: id_of(policy),
             is_permit,
             restricts: policy.effect() == Effect::Forbid || approval.is_some(),
             comparisons: Vec::new(),
@@ -146,7 +147,7 @@ fn summarize(policy: &Policy, json: &Value, approval: Option<String>) -> Summary
     walk(json, |value| tools.extend(tool_names(value)));
     let paths = argument_paths(json).into_iter();
     Summary {
-        id: policy.id().to_string(),
+        id: id_of(policy),
         approval,
         reads_arguments: reads(json, &VIEWS),
         agent: match policy.resource_constraint() {

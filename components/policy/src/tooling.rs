@@ -3,7 +3,7 @@
 use cedar_policy_formatter::{Config, policies_str_to_pretty};
 
 use crate::limits::outline;
-use crate::load::load;
+use crate::load::{id_of, load};
 use crate::problem::Source;
 use crate::schema::Vocabulary;
 use crate::tool_rule::Summary;
@@ -25,7 +25,7 @@ pub fn annotated(sources: &[Source], names: &[String]) -> Vec<Vec<String>> {
         policies
             .iter()
             .filter(|it| it.policy.annotation(name).is_some())
-            .map(|it| it.policy.id().to_string())
+            .map(|it| id_of(&it.policy))
             .collect()
     };
     names.iter().map(ids).collect()

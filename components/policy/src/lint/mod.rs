@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::comparison::Comparison;
 use crate::condition::Condition;
 use crate::expression::of_call;
-use crate::load::{LocatedPolicy, load};
+use crate::load::{LocatedPolicy, id_of, load};
 use crate::logic::Logic;
 use crate::problem::Source;
 use crate::schema::Vocabulary;
@@ -154,7 +154,7 @@ impl<'a> Review<'a> {
         (!self.messages.is_empty()).then(|| Warning {
             source: located.source.name.clone(),
             line: located.line(),
-            policy: located.policy.id().to_string(),
+            policy: id_of(&located.policy),
             messages: self.messages,
             correction: correction.map(|text| text.trim_end().to_owned()),
         })
