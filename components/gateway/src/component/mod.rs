@@ -115,8 +115,8 @@ async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: Respon
         Err(failure) => {
             // An unauthenticated caller learns nothing about why its request was invalid.
             let failure = match token {
-                Some(_) => failure,
-                None => ingress::no_identity(),
+                None if !ingress::names_right_path(&failure) => ingress::no_identity(),
+                _ => failure,
             };
             return once(out, &ReplyHead::default(), &shape, Err(failure)).await;
         }

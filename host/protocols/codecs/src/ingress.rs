@@ -14,6 +14,7 @@ use crate::decode::{decode, decode_routed};
 use crate::exchange_wire::WireError;
 use crate::head::RequestHead;
 use crate::headers::{add_of_reply, media_type};
+pub use crate::path::names_right_path;
 use crate::path::{Refusal, Route, accepts, is_model_path};
 use crate::reply::{Encoded, ReplyBinding, ReplyShape};
 use crate::{content_encoding, openai};
@@ -160,9 +161,10 @@ where
     let route = accepts(head.method, head.path);
     let is_model = is_model_path(head.path);
     // An upload to an API that is not served is read too. Its sender would otherwise see a reset.
-    let needs_body = route
-        .as_ref()
-        .map_or(is_model && head.method == Method::POST, Route::needs_body);
+    let needs_body = match &route {
+        Ok(route) => route.needs_body(),
+        Err(it) => head.method == Method::POST && (is_model || names_right_path(&it.failure)),
+    };
     let (body, max) = match needs_body.then(max) {
         Some(max) => (read(max).await, max),
         None => (Ok(Bytes::new()), 0),

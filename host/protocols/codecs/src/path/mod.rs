@@ -1,6 +1,7 @@
 //! Matches a request's method and path to an endpoint, before the body is read.
 
 mod models;
+mod near_miss;
 mod route;
 
 use std::borrow::Cow;
@@ -17,6 +18,7 @@ use crate::head::Version;
 use crate::query;
 use crate::reply::{ALLOW_FACT, Encoded, ReplyBinding, ReplyShape};
 
+pub use near_miss::names_right_path;
 pub use route::{Endpoint, Route};
 
 /// The start of the REST paths whose parameter names an agent.
@@ -38,6 +40,10 @@ pub struct Refusal {
 /// `UnknownMethod` (404) for a path that does not exist, `MethodNotAllowed`
 /// (405) with `Allow`, `UnknownAgent` for an invalid agent name.
 pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal> {
+    match_path(method, path).map_err(|refusal| near_miss::explain(method, path, refusal))
+}
+
+fn match_path<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal> {
     let inner = path.strip_prefix('/').unwrap_or(path);
     let inner = inner.strip_suffix('/').unwrap_or(inner);
     if let Some((api, name)) = models::endpoint(method, inner) {
