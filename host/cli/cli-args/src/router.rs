@@ -63,15 +63,15 @@ pub enum RouterCommand {
     Model,
     /// Mark a routing decision as right or wrong, or list feedback
     ///
-    /// ID is the decision ID printed by `kgents route`, or the `kgents-decision_id` header of any
+    /// ID is the decision ID printed by `kgents route`, or the `kgents-event` header of any
     /// response. The router learns from feedback immediately, for all callers. Feedback is
     /// stored with the question text and its author until you undo it, which restores your
-    /// previous feedback on the same question. Without an ID, lists all active feedback.
+    /// previous feedback on the same question. Without arguments, lists all active feedback.
     ///
     /// The mesh remembers the questions of the latest 4,096 decisions, each available only to
-    /// the caller who asked. For other decisions, pass --text and --agent.
+    /// the caller who asked. For other decisions, pass --text and --agent in place of the ID.
     #[command(
-        after_help = "Examples:\n  kgents router feedback ID --right\n  kgents router feedback ID --wrong --should-be planner\n  kgents router feedback\n  kgents router feedback ID --undo"
+        after_help = "Examples:\n  kgents router feedback ID --right\n  kgents router feedback ID --wrong --should-be planner\n  kgents router feedback --text \"is my flight late?\" --agent weather --wrong\n  kgents router feedback\n  kgents router feedback ID --undo"
     )]
     Feedback(FeedbackArgs),
     /// Add training examples or counter-examples for an agent
@@ -186,10 +186,11 @@ pub struct ForgetArgs {
 
 /// `kgents router feedback`
 #[derive(Debug, Args)]
-#[command(group(clap::ArgGroup::new("verdict").args(["right", "wrong", "undo"]).requires("id")))]
+#[command(group(clap::ArgGroup::new("verdict").args(["right", "wrong", "undo"]).requires("decision")))]
+#[command(group(clap::ArgGroup::new("decision").args(["id", "text"]).multiple(true).requires("verdict")))]
 pub struct FeedbackArgs {
     /// Decision ID; with --undo, the feedback ID
-    #[arg(requires = "verdict", value_parser = decision_id)]
+    #[arg(value_parser = decision_id)]
     pub id: Option<String>,
     /// The chosen agent was right
     #[arg(long)]
@@ -198,19 +199,19 @@ pub struct FeedbackArgs {
     #[arg(long)]
     pub wrong: bool,
     /// Withdraw the feedback
-    #[arg(long)]
+    #[arg(long, requires = "id")]
     pub undo: bool,
     /// The agent that should have been chosen
     #[arg(long, value_name = "AGENT", requires = "wrong", conflicts_with_all = ["right", "undo"])]
     pub should_be: Option<String>,
     /// ID of the agent's skill that the question is about
-    #[arg(long, value_name = "ID", requires = "id", conflicts_with = "undo")]
+    #[arg(long, value_name = "ID", requires = "decision", conflicts_with = "undo")]
     pub skill: Option<String>,
     /// The question text, if the mesh no longer remembers the decision
-    #[arg(long, requires = "id", conflicts_with = "undo")]
+    #[arg(long, conflicts_with = "undo")]
     pub text: Option<String>,
     /// The agent that was chosen, if the mesh no longer remembers the decision
-    #[arg(long, requires = "id", conflicts_with = "undo")]
+    #[arg(long, requires = "decision", conflicts_with = "undo")]
     pub agent: Option<String>,
 }
 
@@ -347,5 +348,6 @@ mod tests {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
         assert!(parse("router feedback").is_ok(), "lists");
+        assert!(parse("router feedback --text x --agent a --wrong").is_ok());
     }
 }
