@@ -1,12 +1,10 @@
 //! One account of the ledger.
 
 use super::hierarchy::Role;
+use super::today::{self, Today};
 use super::{Error, ModelRows, Terms, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// Callers beyond the tracking limit are counted together under this name.
-pub const OTHERS: &str = "(others)";
 
 /// One account's balance in its current window. A transfer changes the limit of every later
 /// window too, like a grant.
@@ -31,6 +29,9 @@ pub struct Account {
     pub reserved: u64,
     /// Used in this window, by caller.
     pub consumers: BTreeMap<String, u64>,
+    /// Used today, unless its window is a day.
+    #[serde(default, skip_serializing_if = "Today::is_unused")]
+    today: Today,
     /// The model calls of this window.
     #[serde(default, skip_serializing_if = "ModelRows::is_empty")]
     pub models: ModelRows,
@@ -65,6 +66,7 @@ impl Account {
             spent: 0,
             reserved: 0,
             consumers: BTreeMap::new(),
+            today: Today::default(),
             models: ModelRows::default(),
             terms: Terms::default(),
             cost_spent: 0,
@@ -96,6 +98,18 @@ impl Account {
     /// The number of the window that `now_ms` falls into.
     pub(super) fn window_at(&self, now_ms: u64) -> u64 {
         self.window.number(self.terms.time_zone.as_deref(), now_ms)
+    }
+
+    fn day_at(&self, now_ms: u64) -> u64 {
+        Window::Day.number(self.terms.time_zone.as_deref(), now_ms)
+    }
+
+    /// The tokens used today by each caller, whatever its window.
+    pub fn consumers_today(&self) -> &BTreeMap<String, u64> {
+        match self.window {
+            Window::Day => &self.consumers,
+            _ => &self.today.consumers,
+        }
     }
 
     /// Milliseconds until it resets; `None` if it never does.
@@ -161,6 +175,10 @@ impl Account {
     /// frees tokens.
     pub(super) fn set_window(&mut self, window: Window, terms: Terms, now_ms: u64) {
         let is_other = (self.window, &self.terms.time_zone) != (window, &terms.time_zone);
+        if self.window == Window::Day && window != Window::Day {
+            (self.today.number, self.today.consumers) =
+                (self.window_number, self.consumers.clone());
+        }
         (self.window, self.terms) = (window, terms);
         if is_other {
             self.window_number = self.window_at(now_ms);
@@ -169,6 +187,9 @@ impl Account {
 
     /// Advances to the window that contains `now_ms`. It never moves backwards.
     pub(super) fn roll(&mut self, now_ms: u64) {
+        if self.window != Window::Day {
+            self.today.roll(self.day_at(now_ms));
+        }
         let number = self.window_at(now_ms);
         if number > self.window_number {
             self.window_number = number;
@@ -182,6 +203,7 @@ impl Account {
 
     /// Carries the usage of a future window into the one that contains `now_ms`.
     pub(super) fn rewind(&mut self, now_ms: u64) {
+        self.today.number = self.today.number.min(self.day_at(now_ms));
         let number = self.window_at(now_ms);
         if number < self.window_number {
             self.rewound_from.get_or_insert(self.window_number);
@@ -222,23 +244,26 @@ impl Account {
 
     pub(super) fn charge(&mut self, consumer: &str, tokens: u64, consumers_max: usize) {
         self.spent = self.spent.saturating_add(tokens);
-        if let Some(used) = self.consumers.get_mut(consumer) {
-            *used = used.saturating_add(tokens);
-            return;
+        today::add(&mut self.consumers, consumer, tokens, consumers_max);
+        if self.window != Window::Day {
+            today::add(&mut self.today.consumers, consumer, tokens, consumers_max);
         }
-        let has_room = self.consumers.len() < consumers_max;
-        let name = if has_room { consumer } else { OTHERS };
-        let used = self.consumers.entry(name.to_owned()).or_default();
-        *used = used.saturating_add(tokens);
     }
 
     /// Reverses a charge in the current window.
     pub(super) fn refund(&mut self, consumer: &str, tokens: u64) {
         self.spent = self.spent.saturating_sub(tokens);
-        let known = self.consumers.contains_key(consumer);
-        let name = if known { consumer } else { OTHERS };
-        if let Some(used) = self.consumers.get_mut(name) {
-            *used = used.saturating_sub(tokens);
+        today::subtract(&mut self.consumers, consumer, tokens);
+        today::subtract(&mut self.today.consumers, consumer, tokens);
+    }
+
+    /// Corrects a charge from `charged_ms`. One from an earlier day leaves today's usage as it is.
+    pub(super) fn amend(&mut self, charged_ms: u64, change: impl Fn(&mut Self)) {
+        let is_earlier = self.day_at(charged_ms) < self.today.number;
+        let kept = is_earlier.then(|| std::mem::take(&mut self.today));
+        change(self);
+        if let Some(today) = kept {
+            self.today = today;
         }
     }
 

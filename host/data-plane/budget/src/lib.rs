@@ -16,15 +16,17 @@ mod hierarchy;
 pub mod lease;
 mod models;
 mod shares;
+mod today;
 mod window;
 
-pub use account::{Account, OTHERS};
+pub use account::Account;
 pub use entry::Entry;
 pub use error::Error;
 pub use hierarchy::{DEPTH_MAX, Terms};
 pub use kgents_ports::Available;
 pub use models::{ModelRows, ModelUsage};
 pub use shares::{SHARE_NAME, Share, Shares};
+pub use today::OTHERS;
 pub use window::{Window, is_time_zone};
 
 use serde::{Deserialize, Serialize};
@@ -279,7 +281,7 @@ impl Ledger {
     fn amend(&mut self, name: &str, charged_ms: u64, change: impl Fn(&mut Account)) {
         self.update_lineage(name, charged_ms, |account, role| {
             if role.counts_tokens() && account.window_number() <= account.window_at(charged_ms) {
-                change(account);
+                account.amend(charged_ms, &change);
             }
         });
     }
@@ -410,6 +412,35 @@ mod tests {
         );
         assert_eq!(rows("ada", 0), [call]);
         assert!(rows("ada", DAY_MS).is_empty());
+    }
+
+    #[test]
+    fn todays_usage_ends_with_the_day_whatever_the_window() {
+        let charge = |tokens| Entry::Charge {
+            account: MESH_ACCOUNT.into(),
+            consumer: "ada".into(),
+            tokens,
+        };
+        for window in [Window::Hour, Window::Day, Window::Month] {
+            let mut ledger = ledger(100);
+            ledger.apply(charge(1), 0).unwrap();
+            let changed = Budget {
+                terms: Terms::default(),
+                account: MESH_ACCOUNT.into(),
+                tokens: 100,
+                window,
+            };
+            ledger.configure(&[changed], 0);
+            let today = |ledger: &Ledger, now_ms| {
+                let account = ledger.account(MESH_ACCOUNT, now_ms).unwrap();
+                account.consumers_today().values().sum::<u64>()
+            };
+            ledger.apply(charge(2), DAY_MS / 2).unwrap();
+            assert_eq!([DAY_MS - 1, DAY_MS].map(|at| today(&ledger, at)), [3, 0]);
+            ledger.apply(charge(4), DAY_MS).unwrap();
+            ledger.undo(&charge(2), DAY_MS / 2);
+            assert_eq!(today(&ledger, DAY_MS), 4, "{window:?}");
+        }
     }
 
     fn reserve(tokens: u64) -> Reservation {

@@ -172,17 +172,17 @@ fn gauges(status: &Status) -> [(&'static str, &'static str, Series<'_>); 15] {
         ),
         (
             "tokens_used",
-            "Tokens used of them today",
+            "Tokens used today, of budgets with any window",
             one(tokens.map(|it| it.used as f64)),
         ),
         (
             "tokens_projected",
-            "Their use at the end of the day",
+            "The use at the end of the day",
             one(tokens.and_then(|it| it.projected).map(|it| it as f64)),
         ),
         (
             "tokens_per_minute",
-            "Their use over the last 15 minutes",
+            "The use over the last 15 minutes",
             one(tokens.and_then(|it| it.burn_per_minute)),
         ),
         (

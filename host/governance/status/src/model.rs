@@ -220,14 +220,17 @@ pub struct Routing {
     pub latency_buckets: Vec<u64>,
 }
 
-/// The sum of the daily budgets that have no parent.
+/// Today's usage of all budgets that have no parent. Each counts the day in its own time zone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TokenStatus")]
 pub struct Tokens {
-    /// Their limits.
+    /// The limits of the daily ones.
     pub budget: u64,
     /// Tokens used today.
     pub used: u64,
+    /// The part of `used` that budgets with another window paid, and that `budget` does not limit.
+    #[serde(default)]
+    pub used_of_other_budgets: u64,
     /// The burn rate over the last 15 minutes; absent just after startup.
     pub burn_per_minute: Option<f64>,
     /// The projected usage at the end of the day, at that rate.
@@ -350,6 +353,8 @@ impl Tokens {
     pub fn add(&mut self, other: Self) {
         self.budget = self.budget.saturating_add(other.budget);
         self.used = self.used.saturating_add(other.used);
+        self.used_of_other_budgets =
+            (self.used_of_other_budgets).saturating_add(other.used_of_other_budgets);
         self.burn_per_minute = self
             .burn_per_minute
             .zip(other.burn_per_minute)

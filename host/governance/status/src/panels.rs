@@ -1,6 +1,6 @@
 //! The status as rows of text.
 
-use crate::model::{AgentCalls, Status};
+use crate::model::{AgentCalls, Status, Tokens};
 
 impl Status {
     /// The six panels as labels and values, which every text view shows.
@@ -143,12 +143,7 @@ impl Status {
                 "Token economy",
                 [
                     row("Daily budget", tokens.map(|it| number(it.budget))),
-                    row(
-                        "Used",
-                        tokens.map(|it| {
-                            format!("{} ({})", number(it.used), share(it.used, it.budget))
-                        }),
-                    ),
+                    row("Used", tokens.map(used_today)),
                     row("Projected", tokens.and_then(|it| it.projected).map(number)),
                     row(
                         "Top consumer",
@@ -222,6 +217,17 @@ impl AgentCalls {
             self.p95_ms.map(duration),
         ]
         .map(|figure| figure.unwrap_or_else(|| "-".to_owned()))
+    }
+}
+
+/// Today's tokens, and how full the daily budgets are.
+fn used_today(tokens: &Tokens) -> String {
+    let of_daily = tokens.used.saturating_sub(tokens.used_of_other_budgets);
+    let percent = of_daily as f64 / tokens.budget.max(1) as f64 * 100.0;
+    match (number(tokens.used), tokens.used_of_other_budgets) {
+        (used, 0) => format!("{used} ({percent:.1}%)"),
+        (used, _) if tokens.budget == 0 => used,
+        (used, _) => format!("{used} (daily: {percent:.1}%)"),
     }
 }
 

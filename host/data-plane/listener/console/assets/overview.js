@@ -35,7 +35,7 @@ function panels(status, ownCluster) {
   return html`
     ${status.missing.map((/** @type {Json} */ one) => notice(`No status from ${one.cluster}: ${one.reason}`, "warn"))}
     <div class="grid">
-      ${health(status.agents)}${routing(status.routing)}${tokens(status.tokens, status.other_budgets ?? [])}
+      ${health(status.agents)}${routing(status.routing)}${tokens(status.tokens, status.other_budgets ?? [], status.alerts.some((/** @type {Json} */ alert) => /^Budget/.test(alert.name)))}
       ${proposals(status.proposals, status.approvals)}${traffic(status)}${alerts(status, ownCluster)}
     </div>
     <div class="grid two">
@@ -73,12 +73,13 @@ function routing(it) {
     facts([["P99 latency", it ? `${it.p99_ms.toFixed(2)} ms` : NO_DATA], ["Fallback rate", percent(it?.fallback_rate)], ["Decisions", number(it?.decisions)]]));
 }
 
-/** @param {Json | null} it @param {Json[]} others the budgets that are not daily */
-function tokens(it, others) {
+/** @param {Json | null} it @param {Json[]} others the budgets that are not daily @param {boolean} isHeadingOver */
+function tokens(it, others, isHeadingOver) {
   const top = it?.top_consumers[0];
+  const elsewhere = it?.used_of_other_budgets ?? 0;
   return card("Token economy",
     headline(number(it?.used), "used today"),
-    bar(it ? [[it.used / it.budget, it.projected > it.budget ? "warn" : "accent"]] : []),
+    bar(it?.budget ? [[(it.used - elsewhere) / it.budget, isHeadingOver ? "warn" : "accent"]] : []),
     facts([["Daily budget", number(it?.budget)], ["Projected", number(it?.projected)], ["Top consumer", top ? `${top[0]} (${percent(top[1] / Math.max(it?.used, 1))})` : NO_DATA]]),
     ...others.slice(0, 3).map((one) => facts([[`${one.account} (${one.window})`, `${number(one.used)} of ${number(one.limit)}`]])),
     others.length > 3 && html`<a href="#/budgets">${others.length - 3} more budgets</a>`);

@@ -1,5 +1,6 @@
 //! Reports each budget account's usage, burn rate and projected usage.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use kgents_budget::{Account, Window};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_status::Burn;
+use kgents_status::{Burn, Tokens};
 use kgents_types::Failure;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -109,6 +110,33 @@ impl Budgets {
         self.accounts(now_ms).into_iter().map(view).collect()
     }
 
+    /// Today's usage of all accounts without a parent.
+    pub fn today(&self) -> Option<Tokens> {
+        let now_ms = self.handles.context.now_ms();
+        let accounts = self.accounts(now_ms).into_iter();
+        let roots = accounts.filter(|(_, account)| account.terms.parent.is_none());
+        let each = roots.map(|(name, account)| {
+            let consumers = account.consumers_today();
+            let used = (consumers.values()).fold(0, |sum: u64, it| sum.saturating_add(*it));
+            let (is_daily, burn) = (account.window == Window::Day, self.burn.lock());
+            let left_ms = Window::Day.remaining_ms(account.terms.time_zone.as_deref(), now_ms);
+            let burn_per_minute = burn.per_minute(&name);
+            Tokens {
+                budget: if is_daily { account.allocated() } else { 0 },
+                used,
+                used_of_other_budgets: if is_daily { 0 } else { used },
+                burn_per_minute,
+                projected: burn_per_minute.map(|rate| project(used, rate, left_ms.unwrap_or(0))),
+                top_consumers: largest(consumers),
+                history: burn.history(&name),
+            }
+        });
+        each.reduce(|mut sum, more| {
+            sum.add(more);
+            sum
+        })
+    }
+
     fn view(&self, name: String, account: Account, now_ms: u64) -> BudgetView {
         let (burn_per_minute, resets_in_ms) = (
             self.burn.lock().per_minute(&name),
@@ -121,13 +149,6 @@ impl Budgets {
             .min()
             .unwrap_or(0);
         let limit = account.allocated();
-        let mut top_consumers: Vec<_> = account
-            .consumers
-            .into_iter()
-            .filter(|(_, tokens)| *tokens > 0)
-            .collect();
-        top_consumers.sort_by_key(|(_, tokens)| std::cmp::Reverse(*tokens));
-        top_consumers.truncate(CONSUMERS_MAX);
         BudgetView {
             account: name,
             parent: account.terms.parent,
@@ -141,12 +162,8 @@ impl Budgets {
             cost_limit: account.terms.cost_micros.map(|micros| micros as f64 / 1e6),
             cost_used: account.cost_spent as f64 / 1e6,
             burn_per_minute,
-            projected: burn_per_minute.map(|rate| {
-                account
-                    .spent
-                    .saturating_add((rate * left_ms as f64 / 60_000.0) as u64)
-            }),
-            top_consumers,
+            projected: burn_per_minute.map(|rate| project(account.spent, rate, left_ms)),
+            top_consumers: largest(&account.consumers),
             breakdown: None,
         }
     }
@@ -204,4 +221,16 @@ impl Budgets {
             PolicyRequest::new(Action::TopConsumers, Resource::Account(account)),
         )
     }
+}
+
+fn project(used: u64, per_minute: f64, left_ms: u64) -> u64 {
+    used.saturating_add((per_minute * left_ms as f64 / 60_000.0) as u64)
+}
+
+/// The callers with the highest usage, highest first.
+fn largest(consumers: &BTreeMap<String, u64>) -> Vec<(String, u64)> {
+    let mut used: Vec<_> = consumers.iter().filter(|(_, it)| **it > 0).collect();
+    used.sort_by_key(|(_, tokens)| std::cmp::Reverse(**tokens));
+    let first = used.into_iter().take(CONSUMERS_MAX);
+    first.map(|(name, used)| (name.clone(), *used)).collect()
 }

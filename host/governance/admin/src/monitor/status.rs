@@ -10,7 +10,7 @@ use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_proposals::{Phase, Proposals};
-use kgents_status::{Alert, Metering, Missing, OtherBudget, Status, Tokens};
+use kgents_status::{Alert, Metering, Missing, OtherBudget, Status};
 use kgents_types::{AdminCall, AdminOperation, Failure};
 use parking_lot::Mutex;
 
@@ -155,7 +155,7 @@ impl Statuses {
             clusters: vec![handles.context.cluster().to_owned()],
             at_ms: now_ms,
             agents,
-            tokens: self.tokens(&budgets),
+            tokens: self.budgets.today(),
             other_budgets: other_budgets(&budgets),
             proposals: self.proposal_counts(now_ms),
             approvals: Some(handles.waiting_approvals(now_ms)),
@@ -189,24 +189,6 @@ impl Statuses {
         };
         let names = metering.unmetered().filter(should_report);
         names.take(UNMETERED_MAX).map(str::to_owned).collect()
-    }
-
-    fn tokens(&self, budgets: &[BudgetView]) -> Option<Tokens> {
-        let daily = budgets
-            .iter()
-            .filter(|view| view.window == Window::Day && view.parent.is_none());
-        let each = daily.map(|view| Tokens {
-            budget: view.limit,
-            used: view.used,
-            burn_per_minute: view.burn_per_minute,
-            projected: view.projected,
-            top_consumers: view.top_consumers.clone(),
-            history: self.budgets.burn.lock().history(&view.account),
-        });
-        each.reduce(|mut sum, more| {
-            sum.add(more);
-            sum
-        })
     }
 
     fn proposal_counts(&self, now_ms: u64) -> kgents_status::Proposals {
@@ -343,7 +325,7 @@ impl Statuses {
     }
 }
 
-/// The budgets that the daily totals leave out, fullest first.
+/// The budgets whose window is not a day, fullest first.
 fn other_budgets(budgets: &[BudgetView]) -> Vec<OtherBudget> {
     let mut others: Vec<_> = budgets
         .iter()
