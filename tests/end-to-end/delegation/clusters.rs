@@ -63,6 +63,8 @@ fn another_clusters_policies_and_trail_see_the_chain_its_data_class_and_its_subj
 
     let request = answer.header("kgents-event").unwrap();
     let [first, second] = ["b", "c"].map(|target| call_to(&it.eu, target));
+    let trace_of = |event: &Value| event["spec"]["trace"]["trace_id"].clone();
+    assert_eq!(trace_of(&second), trace_of(&event(&it.us, &answer)));
     let (a, b) = (
         "spiffe://us.example/agents/a",
         "spiffe://eu.example/agents/b",

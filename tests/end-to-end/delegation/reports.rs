@@ -307,7 +307,7 @@ fn explain_policy_tests_and_replay_decide_a_chain_as_the_exchange_does() {
         changed.len() == 1 && changed[0].ends_with("/ada"),
         "{changed:?}"
     );
-    assert_eq!(replay(r#"in Group::"interns""#), (vec![], unknown + 1));
+    assert_eq!(replay(r#"in Group::"interns""#), (vec![], unknown));
 
     mesh.write("policies/chains.test.yaml", &tests);
     assert_has(

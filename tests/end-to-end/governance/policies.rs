@@ -211,13 +211,12 @@ fn a_replay_covers_every_action_that_a_request_needed() {
         );
     }
 
-    // These policies could change a decision, but the audit event lacks the data to tell.
-    for rest in [
-        r#"principal == User::"eve", action == Action::"list", resource == Agent::"echo")"#,
-        r#"principal in Group::"oauth.interns", action == Action::"ask", resource)"#,
-    ] {
-        assert!(replay(rest).1 > 0, "{rest}");
-    }
+    // This policy could change a decision, but the audit event lacks the data to tell.
+    let listing =
+        r#"principal == User::"eve", action == Action::"list", resource == Agent::"echo")"#;
+    assert!(replay(listing).1 > 0);
+    let interns = r#"principal in Group::"oauth.interns", action == Action::"ask", resource)"#;
+    assert_eq!(replay(interns), (vec![], 0));
     eve.say("/agents/b-gent", "allocate 500 tokens to eve");
     assert_eq!(replay_forbidding("allocate").0, ["allocate eve"]);
     let large =

@@ -59,6 +59,9 @@ impl AgentAuditEvent {
                 caller_event: None,
                 caller_unverified: false,
                 api_key: None,
+                group_count: None,
+                groups: Vec::new(),
+                groups_digest: None,
                 chain: None,
             },
             spec,
@@ -95,6 +98,15 @@ pub struct Metadata {
     /// The id of the API key that the caller sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_key: Option<String>,
+    /// The number of the caller's groups. Absent if groups were not recorded, as in earlier versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group_count: Option<usize>,
+    /// All groups of the caller's token or key, sorted. Absent if it has none, or with `groupsDigest`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// Replaces a long list of groups that an event of the same caller had in full within a minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub groups_digest: Option<String>,
     /// The request that the call is part of. Absent for the call that begins one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chain: Option<Box<Chain>>,
@@ -114,6 +126,12 @@ pub struct Chain {
     /// The original caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<Agent>,
+    /// The original caller's groups, like the event's `groups`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub origin_groups: Vec<String>,
+    /// Replaces a long list of them, like the event's `groupsDigest`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_groups_digest: Option<String>,
     /// The SPIFFE IDs of the agents since, ending with the caller.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub via: Vec<String>,
@@ -419,6 +437,9 @@ pub struct Routing {
     /// The time that the router took, in microseconds; absent for a call by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latency_us: Option<u64>,
+    /// The reflex that chose the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
 }
 
 /// The W3C trace context.

@@ -7,7 +7,7 @@
 //! writer thread commits all pending records (a **group**) with one write and one `fdatasync`.
 //!
 //! In reading order:
-//! - [`event`] and [`record`]: the entries;
+//! - [`event`], [`groups`] and [`record`]: the entries;
 //! - [`frame`] and [`segment`]: the file format;
 //! - [`merkle`], [`note`] and [`keys`]: hashing and signing;
 //! - [`disk`], `store`, `queue` and [`log`]: the write path;
@@ -49,6 +49,7 @@ pub mod event;
 mod following;
 pub mod frame;
 mod group;
+pub mod groups;
 mod heads;
 mod integrity;
 pub mod keys;

@@ -90,7 +90,7 @@ pub struct ExplainArgs {
     pub action: String,
     /// The agent, account, pheromone type, model or proposal target
     pub resource: Option<String>,
-    /// A group of the principal; may be repeated
+    /// A group of the principal; may be repeated [default: those of its API key or latest call]
     #[arg(long = "group", value_name = "NAME")]
     pub groups: Vec<String>,
     /// The original caller, if the principal is an agent that calls for one

@@ -78,6 +78,9 @@ impl Json<'_> {
             caller_event,
             caller_unverified,
             api_key,
+            group_count,
+            groups,
+            groups_digest,
             chain,
         } = metadata;
         self.text(r#","metadata":{"name":"#, name)?;
@@ -85,6 +88,9 @@ impl Json<'_> {
         self.optional(r#","callerEvent":"#, caller_event.as_ref())?;
         self.optional(r#","callerUnverified":"#, caller_unverified.then_some(true))?;
         self.optional(r#","apiKey":"#, api_key.as_ref())?;
+        self.optional(r#","groupCount":"#, *group_count)?;
+        self.optional(r#","groups":"#, Some(groups).filter(|it| !it.is_empty()))?;
+        self.optional(r#","groupsDigest":"#, groups_digest.as_ref())?;
         self.optional(r#","chain":"#, chain.as_ref())?;
         self.raw("}");
         Ok(())
@@ -117,12 +123,14 @@ impl Json<'_> {
             confidence,
             fallback,
             latency_us,
+            rule,
         }) = routing
         {
             self.text(r#","routing":{"method":"#, method)?;
             self.value(r#","confidence":"#, confidence)?;
             self.value(r#","fallback":"#, fallback)?;
             self.optional(r#","latency_us":"#, *latency_us)?;
+            self.optional(r#","rule":"#, rule.as_ref())?;
             self.raw("}");
         }
         self.text(r#","trace":{"trace_id":"#, trace_id)?;
@@ -250,7 +258,8 @@ mod tests {
     fn templates() -> [Value; 2] {
         let metadata = json!({
             "name": "?", "?recordedBy": "?", "?callerEvent": "?", "?callerUnverified": true,
-            "?apiKey": "?", "?chain": { "request": "?", "via": ["?"] },
+            "?apiKey": "?", "?groupCount": 2, "?groups": ["?", "?"], "?groupsDigest": "?",
+            "?chain": { "request": "?", "via": ["?"] },
         });
         let spec = json!({
             "timestamp": "?",

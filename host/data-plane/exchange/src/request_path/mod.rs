@@ -50,7 +50,6 @@ pub use response::reflexes::DocumentRules;
 use arrival::unauthenticated_limit::UnauthenticatedLimit;
 use forward::detached_calls::DetachedCalls;
 use futures_util::stream::BoxStream;
-use kgents_ports::{bug, stopping};
 use kgents_types::{Call, Failure, Operation, Payload, ReplyHead};
 use operation_facts::input;
 use response::reauthorize::StreamChecks;
@@ -67,6 +66,7 @@ pub struct Exchange(Arc<Inner>);
 struct Inner {
     parts: Parts,
     unauthenticated_limit: Arc<UnauthenticatedLimit>,
+    group_lists: Arc<kgents_audit::groups::Deduplicator>,
     session_patterns: Arc<arrival::shared_session::SessionPatterns>,
     stop: Arc<Stop>,
     detached_calls: Arc<DetachedCalls>,
@@ -99,6 +99,7 @@ impl Exchange {
         Self(Arc::new(Inner {
             parts,
             unauthenticated_limit,
+            group_lists: Arc::default(),
             session_patterns: Arc::default(),
             stop: Arc::default(),
             detached_calls: Arc::default(),
@@ -114,10 +115,7 @@ impl Exchange {
         }
         let exchange = self.clone();
         let task = tokio::spawn(async move { exchange.authenticate(inbound).await });
-        task.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "an admin operation was interrupted");
-            Reply::plain(Err(if error.is_panic() { bug() } else { stopping() }))
-        })
+        (task.await).unwrap_or_else(|error| Reply::plain(Err(kgents_ports::interrupted(error))))
     }
 }
 

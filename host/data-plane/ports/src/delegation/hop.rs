@@ -34,6 +34,9 @@ pub struct Hop {
     /// The [`cancellation_key`](super::cancellation_key) of each call that led to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
+    /// The `traceparent` that its agent gets. The agent's calls continue it unless they have their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traceparent: Option<String>,
     /// Why the earlier callers of a call from another cluster were dropped.
     #[serde(skip)]
     pub invalid: Option<Invalid>,

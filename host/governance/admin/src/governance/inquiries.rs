@@ -39,18 +39,20 @@ impl Governance {
                 interaction.set_operation("explain".to_owned());
                 self.context
                     .authorize(interaction, principal, Action::Explain)?;
-                let context = self.review.policy_context();
                 let question = Question {
                     action,
                     resource,
                     ..Question::default()
                 };
                 let found = match named_principal {
-                    Some(principal) => context.explain(&Question {
-                        principal,
-                        ..question
-                    })?,
-                    None => context.explain_for(principal, &question)?,
+                    Some(name) => {
+                        let question = Question {
+                            principal: name,
+                            ..question
+                        };
+                        self.explain(principal, question).await?
+                    }
+                    None => (self.review.policy_context()).explain_for(principal, &question)?,
                 };
                 return Ok((found.to_string(), json!(found)));
             }
@@ -84,7 +86,14 @@ impl Governance {
                 .or_default() += 1
         });
         let total = found.events.len();
-        let latest = found.events.split_off(total.saturating_sub(LISTED_MAX));
+        let mut latest = found.events.split_off(total.saturating_sub(LISTED_MAX));
+        // An agent may read its own events, but not the groups of the users that it serves.
+        let chains = latest
+            .iter_mut()
+            .filter_map(|it| it.metadata.chain.as_mut());
+        for chain in chains.filter(|_| !is_auditor) {
+            (chain.origin_groups, chain.origin_groups_digest) = (Vec::new(), None);
+        }
         let history = History {
             subject,
             is_task,

@@ -47,6 +47,12 @@ pub struct Explanation {
     /// that some call is allowed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub depends_on: Option<String>,
+    /// The groups that the principal was taken to be in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// Where the groups came from, if the question did not give them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub group_notes: Vec<String>,
 }
 
 impl Explanation {
@@ -145,6 +151,7 @@ impl std::fmt::Display for Explanation {
             .then_some("an `@audit` policy applies")
             .into_iter()
             .chain(self.note.as_deref())
+            .chain(self.group_notes.iter().map(String::as_str))
             .try_for_each(|note| write!(f, "\nnote: {note}"))
     }
 }

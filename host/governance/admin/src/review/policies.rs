@@ -181,7 +181,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    fn principal(&self, text: &str) -> Result<Principal, Failure> {
+    pub(crate) fn principal(&self, text: &str) -> Result<Principal, Failure> {
         let home = self.trust_domain;
         let svid = match text.split_once(':') {
             None if text == "anonymous" => return Ok(Principal::anonymous(home)),

@@ -2,7 +2,7 @@
 //!
 //! A request is compared on every action that it needed, and only if the active policies still
 //! give the recorded verdict. It counts as unchanged only if the result cannot depend on data that
-//! its event lacks, such as the caller's groups or a tool's arguments. Otherwise it is not
+//! its event lacks, such as an amount of tokens or a tool's arguments. Otherwise it is not
 //! reproducible.
 
 mod compare;
@@ -111,8 +111,8 @@ pub(crate) fn replay(
         .context
         .now_ms()
         .saturating_sub(since_seconds.saturating_mul(1000));
-    let requests = recorded::since(handles, since_ms, &mut replayed.not_reproducible)?;
-    let mut comparison = Comparison::new(handles, other);
+    let (requests, lists) = recorded::since(handles, since_ms, &mut replayed.not_reproducible)?;
+    let mut comparison = Comparison::new(handles, other, &lists);
     for (request, count, event) in requests {
         match comparison.of(&request) {
             Finding::Unknown => replayed.not_reproducible += count,

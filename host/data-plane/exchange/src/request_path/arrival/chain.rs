@@ -253,7 +253,7 @@ impl Exchange {
     pub(crate) fn join(
         &self,
         context: &mut AuditContext,
-        (hop, caller): (Hop, Principal),
+        (mut hop, caller): (Hop, Principal),
         presented: Presented,
     ) {
         // The sender's event may have a receipt after its name.
@@ -261,6 +261,7 @@ impl Exchange {
             Some(event) => event.split('.').next().unwrap_or_default().into(),
             None => context.event.clone(),
         };
+        hop.traceparent = Some(context.trace.traceparent());
         context.trace.hop = Some(Arc::new(hop.made_by(caller, event)));
         if self.delegation.role == Role::Outbound {
             // The nucleus needs it if the call is relayed. It cannot know the restrictions of a sidecar's

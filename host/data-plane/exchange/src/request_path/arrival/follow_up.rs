@@ -62,6 +62,7 @@ impl Exchange {
         }
         presented.is_follow_up = true;
         hop.request.clone_from(&earlier.hop.request);
+        hop.traceparent.clone_from(&earlier.hop.traceparent);
         hop.parent = Some(earlier.hop.request.to_string());
         hop.account = current.account.clone().or(hop.account.take());
         if let Some(token) = &hop.user_token {

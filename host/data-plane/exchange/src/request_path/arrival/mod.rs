@@ -13,6 +13,7 @@ use crate::request_path::{
     AuditContext, Exchange, InboundCall, Interaction, Peer, Reauthorization, Reply, input,
 };
 use kgents_codecs::Address;
+use kgents_codecs::ingress::names_right_path;
 use kgents_ports::delegation::Hop;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
@@ -74,6 +75,7 @@ impl Exchange {
                 // Boxed, so that it does not enlarge every call's future.
                 Box::pin(self.refuse_unauthenticated(call, failure, self.clock.now_ms())).await
             }
+            (Err(failure), _) if names_right_path(failure) => self.refuse(failure.clone()),
             // An unauthenticated caller gets the authentication failure, not the decoding one.
             (Err(_), Err(failure)) => self.refuse(failure),
             (Err(failure), Ok(_)) => self.refuse(failure.clone()),
@@ -149,7 +151,7 @@ impl Exchange {
         let call = declaring.as_deref().unwrap_or(call);
         let constrained = self.constrain(&mut hop, &caller, call);
         let principal = self.acting(caller.clone(), &hop);
-        let mut interaction = self.begin(&principal, call);
+        let mut interaction = self.begin(&principal, call, &hop);
         (
             interaction.context.lineage,
             interaction.context.caller_event,
@@ -184,10 +186,11 @@ impl Exchange {
         }
     }
 
-    fn begin(&self, principal: &Principal, call: &Call) -> Interaction {
+    fn begin(&self, principal: &Principal, call: &Call, hop: &Hop) -> Interaction {
         let input_hash = self.audit.input_hash(input(&call.operation));
         let (who, now_ms) = (Some(principal.clone()), self.clock.now_ms());
-        let context = AuditContext::open(call, who, input_hash, now_ms, self.random.as_ref());
+        let (parent, random) = (hop.traceparent.as_deref(), self.random.as_ref());
+        let context = AuditContext::open(call, parent, who, input_hash, now_ms, random);
         Interaction::begin(self, context)
     }
 

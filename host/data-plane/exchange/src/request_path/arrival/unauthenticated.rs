@@ -28,7 +28,7 @@ impl Exchange {
         };
         let input_hash = self.audit.input_hash(input(&call.operation));
         let mut audit_context =
-            AuditContext::open(call, None, input_hash, now_ms, self.random.as_ref());
+            AuditContext::open(call, None, None, input_hash, now_ms, self.random.as_ref());
         let api_key = failure
             .metadata
             .iter()

@@ -287,6 +287,7 @@ impl DetachedCall {
         let input_hash = exchange.audit.input_hash(answer.as_bytes());
         let audit_context = AuditContext::open(
             &call,
+            None,
             principal,
             input_hash,
             now_ms,

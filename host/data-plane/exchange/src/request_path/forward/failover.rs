@@ -104,6 +104,7 @@ impl Exchange {
         let failed = &attempt.context;
         let mut context = AuditContext::open(
             call,
+            None,
             failed.who.clone(),
             failed.input_hash.clone(),
             self.clock.now_ms(),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use kgents_audit::groups::{LongLists, Recorded};
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Directory};
 use kgents_exchange::Exchange;
@@ -58,7 +59,8 @@ pub(super) struct Comparison<'a> {
     stores: [&'a PolicyStore; 2],
     directory: Arc<Directory>,
     accounts: Vec<String>,
-    /// The groups that the differing files name; `None` if they cannot be listed.
+    lists: &'a LongLists,
+    /// For events without groups: those that the differing files name; `None` if they cannot be listed.
     memberships: Option<Vec<Vec<String>>>,
     /// By caller and filtering action: whether both policy sets permit the same resources.
     filters: HashMap<(String, A), bool>,
@@ -66,7 +68,7 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    pub fn new(handles: &'a Handles, other: &'a PolicyStore) -> Self {
+    pub fn new(handles: &'a Handles, other: &'a PolicyStore, lists: &'a LongLists) -> Self {
         let stores = [&*handles.policies, other];
         let [old, new] = stores.map(|store| {
             let sets = store.sources().into_iter();
@@ -93,6 +95,7 @@ impl<'a> Comparison<'a> {
             accounts: handles
                 .journal
                 .ledger(|ledger| ledger.accounts().map(|(name, _)| name.to_owned()).collect()),
+            lists,
             memberships: groups::memberships(differing, is_of_token),
             filters: HashMap::new(),
             evaluations_left: EVALUATIONS_MAX,
@@ -104,7 +107,12 @@ impl<'a> Comparison<'a> {
     }
 
     fn find(&mut self, request: &Request) -> Option<Finding> {
-        let caller = self.principal(request, [&[], &[]], true);
+        let (lists, [own, of_origin]) = (self.lists, &request.groups);
+        let recorded = match own {
+            Recorded::Unknown => None,
+            _ => Some([lists.resolve(own)?, lists.resolve(of_origin)?]),
+        };
+        let caller = self.principal(request, recorded.unwrap_or_default(), true);
         match self.compare(request, &caller, 1)? {
             Finding::Unchanged => {}
             // The change must not depend on the assumed amount.
@@ -141,20 +149,11 @@ impl<'a> Comparison<'a> {
         if !request.needs.is_complete || lacks_region {
             return None;
         }
-        let memberships = self.memberships.clone()?;
-        // The first membership is the empty one.
-        let count = if request.earlier.is_empty() {
-            1
-        } else {
-            memberships.len()
+        let memberships = match recorded {
+            Some(_) => Vec::new(),
+            None => self.memberships.clone()?,
         };
-        let of_origin = memberships.iter().take(count);
-        let pairs = of_origin.flat_map(|origin| {
-            memberships
-                .iter()
-                .map(move |own| [own.as_slice(), origin.as_slice()])
-        });
-        for groups in pairs {
+        for groups in recorded.into_iter().chain(pairs(request, &memberships)) {
             for declares in [true].into_iter().chain(may_be_undeclared.then_some(false)) {
                 let possible = self.principal(request, groups, declares);
                 match self.compare(request, &possible, 1)? {
@@ -341,6 +340,17 @@ impl<'a> Comparison<'a> {
         let [old, new] = self.stores.map(|store| store.judge(principal, asks).ok());
         Some([old?, new?])
     }
+}
+
+/// The possible groups of the caller and of the original caller. The first membership is the empty one.
+fn pairs<'a>(request: &Request, memberships: &'a [Vec<String>]) -> Vec<[&'a [String]; 2]> {
+    let count = match request.earlier.is_empty() {
+        true => 1,
+        false => memberships.len(),
+    };
+    let each = || memberships.iter().map(Vec::as_slice);
+    let with_origin = |origin| each().map(move |own| [own, origin]);
+    each().take(count).flat_map(with_origin).collect()
 }
 
 fn ask<'a>(directory: &'a Directory, action: A, name: &'a str, tokens: u64) -> PolicyRequest<'a> {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use crate::context::unavailable;
 use kgents_audit::calls::{Calls, Pairing};
+use kgents_audit::groups::{LongLists, REPEAT_MS, Recorded};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Position, Record};
 use kgents_types::Failure;
 
@@ -46,6 +47,8 @@ pub(super) struct Request {
     pub earlier: Vec<String>,
     /// The original caller's cluster, if that is another one.
     pub origin_cluster: Option<String>,
+    /// The caller's groups, and those of the original caller.
+    pub groups: [Recorded; 2],
     pub data_class: Option<String>,
     pub needs: Needs,
     pub usage: Usage,
@@ -55,28 +58,32 @@ pub(super) struct Request {
     pub was_held: bool,
 }
 
+/// A request with its count and first event.
+type Counted = (Request, u64, String);
+
 /// Counts requests. A call that both ends recorded counts once, as the end that was denied, else
 /// knew the chain, else needed more permissions.
 #[derive(Default)]
 struct Tally {
     places: HashMap<Request, usize>,
-    requests: Vec<(Request, u64, String)>,
+    requests: Vec<Counted>,
+    lists: LongLists,
     calls: Calls,
     /// The index in `requests` of each call's first event, by the name of the caller's event.
     unpaired: HashMap<String, usize>,
     left_out: u64,
 }
 
-/// Returns the distinct requests since `since_ms`, each with its count and first event.
+/// Returns the distinct requests since `since_ms`, and the long lists of groups that they refer to.
 pub(super) fn since(
     handles: &Handles,
     since_ms: u64,
     left_out: &mut u64,
-) -> Result<Vec<(Request, u64, String)>, Failure> {
+) -> Result<(Vec<Counted>, LongLists), Failure> {
     let (log, since) = (&handles.log, kgents_audit::timestamp(since_ms));
     let is_over = |number| {
         log.signed_ms(number)
-            .is_ok_and(|at| at.is_some_and(|at| at < since_ms))
+            .is_ok_and(|at| at.is_some_and(|at| at < since_ms.saturating_sub(REPEAT_MS)))
     };
     let first = log
         .segments()
@@ -85,15 +92,16 @@ pub(super) fn since(
         .find_map(|segment| segment.end.filter(|_| is_over(segment.number)));
     let mut tally = Tally::default();
     for item in log.replay(Position::at(first.unwrap_or(0))) {
-        if let (_, Record::Outcome(outcome)) = item.map_err(unavailable)?
-            && outcome.event.spec.timestamp >= since
-        {
-            tally.add(&outcome.event, handles.context.cluster());
+        if let (_, Record::Outcome(outcome)) = item.map_err(unavailable)? {
+            match outcome.event.spec.timestamp >= since {
+                true => tally.add(&outcome.event, handles.context.cluster()),
+                false => _ = tally.lists.read(&outcome.event),
+            }
         }
     }
     *left_out += tally.left_out;
     tally.requests.retain(|(_, count, _)| *count > 0);
-    Ok(tally.requests)
+    Ok((tally.requests, tally.lists))
 }
 
 impl Tally {
@@ -103,7 +111,7 @@ impl Tally {
             self.left_out += u64::from(spec.decision.outcome == DecisionOutcome::Denied);
             return;
         }
-        let request = request(event, cluster);
+        let request = request(event, cluster, &mut self.lists);
         let call = metadata.caller_event.as_deref().unwrap_or(&metadata.name);
         let is_first = self.calls.pair(event) == Pairing::First;
         let other_end = (!is_first).then(|| self.unpaired.remove(call)).flatten();
@@ -145,8 +153,8 @@ impl Tally {
     }
 }
 
-fn request(event: &AgentAuditEvent, cluster: &str) -> Option<Request> {
-    let spec = &event.spec;
+fn request(event: &AgentAuditEvent, cluster: &str, lists: &mut LongLists) -> Option<Request> {
+    let (spec, groups) = (&event.spec, lists.read(event));
     let reason = spec.decision.reason.as_deref().unwrap_or_default();
     let home = (spec.agent.cluster != cluster).then(|| {
         (
@@ -172,6 +180,7 @@ fn request(event: &AgentAuditEvent, cluster: &str) -> Option<Request> {
         caller: spec.agent.svid.to_string(),
         needs: Needs::of(spec, home.is_some()),
         home,
+        groups,
         data_class: spec.processing.data_class.clone(),
         usage,
         was_held,
@@ -214,7 +223,7 @@ mod tests {
             (spec.action.kind, spec.action.tool) = (kind.into(), Some("refund".to_owned()));
             spec.action.approval = approval.map(str::to_owned);
             (spec.decision.outcome, spec.decision.reason) = (outcome, Some(reason.to_owned()));
-            let found = request(&event, "c").unwrap();
+            let found = request(&event, "c", &mut LongLists::default()).unwrap();
             assert_eq!(
                 (found.was_allowed, found.was_held),
                 expected,
@@ -230,12 +239,15 @@ mod tests {
         let origin = json!({ "name": "ada", "svid": "u", "cluster": "other" });
         let chain = json!({ "request": "0", "onBehalfOf": origin, "via": ["b", "s"] });
         let mut event = event(json!({ "name": "1", "chain": chain }), "exact");
-        let found = request(&event, "c").unwrap();
+        let found = request(&event, "c", &mut LongLists::default()).unwrap();
         assert_eq!(found.earlier, ["u", "b"]);
         assert_eq!(found.origin_cluster.as_deref(), Some("other"));
         for rule in RULES {
             event.spec.decision.policy = rule.into();
-            assert!(request(&event, "c").is_none(), "{rule}");
+            assert!(
+                request(&event, "c", &mut LongLists::default()).is_none(),
+                "{rule}"
+            );
         }
     }
 
