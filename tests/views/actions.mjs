@@ -153,6 +153,8 @@ async function lackRights() {
   await choose("echo");
   await say("hello");
   await shows("Find the denial");
+  await shows("[echo, evt-");
+  await page.waitForSelector('[role=alert] a[href^="#/why/evt-"]');
   assert.doesNotMatch(await page.$eval("nav", (nav) => nav.innerText), /Overview|Policies/);
   for (const [hash, message] of [["#/policies", "may not explain"], ["#/", "Your agents and tools"]]) {
     await page.evaluate((to) => location.assign(to), hash);
