@@ -224,7 +224,11 @@ fn a_redirect_is_followed_within_the_origin_only() {
     let mesh = mesh_with(&agent, Setup::default());
     assert_call_succeeds(&mesh);
     let refused = mesh.cli(&["call", "tides", "hi"]).ended(5);
-    assert!(refused.stderr.contains(&other.url), "{refused:?}");
+    assert!(refused.stderr.contains("redirects"), "{refused:?}");
+    // Only an operator gets the address.
+    assert!(!refused.stderr.contains(&other.url), "{refused:?}");
+    let shown = mesh.cli(&["agents", "show", "tides"]);
+    assert!(shown.stdout.contains(&other.url), "{shown:?}");
     assert!(other.received().is_empty());
 }
 

@@ -257,10 +257,8 @@ pub(crate) async fn post_anonymously(
     let pending = async {
         let response = client.post(url.to_owned(), request).await;
         let response = response.map_err(|error| {
-            unreachable(
-                kgents_svid::Refusal::of(&error)
-                    .map_or("the connection failed", |refusal| refusal.code()),
-            )
+            let refusal = kgents_svid::Refusal::of(&error);
+            unreachable(&refusal.map_or_else(|| error.why(), |it| it.code().to_owned()))
         })?;
         body(response, SMALL_BYTES_MAX).await
     };

@@ -78,6 +78,11 @@ impl MtlsError {
         self.0.was_sent()
     }
 
+    /// Its cause, as a clause about the server without its address.
+    pub fn why(&self) -> String {
+        self.0.diagnosis().why
+    }
+
     /// The failure of a request to `callee`, with its cause, and the error's sources as its detail.
     pub fn failure(&self, callee: &str) -> Failure {
         request_failed(callee, &self.0)

@@ -85,7 +85,13 @@ impl Admin {
         };
         let reached = self.services.health.check_reachable(agent).await;
         let problem = match (reached, agent.origin.url().filter(is_cross_origin)) {
-            (Err(Some(failure)), _) => failure.message.replacen(&format!("`{name}` "), "", 1),
+            (Err(Some(failure)), _) => {
+                let why = failure.message.replacen(&format!("`{name}`"), "it", 1);
+                format!(
+                    "cannot be reached: {}",
+                    why.trim_start_matches("it cannot be reached: ")
+                )
+            }
             (Err(None), _) => "cannot be reached".to_owned(),
             (Ok(()), Some(source)) => format!("is on a different origin than its card, `{source}`"),
             (Ok(()), None) => return Vec::new(),
