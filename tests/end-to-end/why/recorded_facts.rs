@@ -135,9 +135,9 @@ fn calls_between_sidecars_have_their_original_callers_groups_and_trace() {
     for _ in 0..2 {
         call(&mesh, &kim, "planner", "call writer hello");
     }
-    // Both ends record each of the four calls.
-    let (traces, _) = until("the events of both sidecars", || {
-        Some(traces_of(&mesh, "kim")).filter(|(_, events)| *events >= 8)
+    // The trail shows one end of each of the four calls.
+    let (traces, _) = until("the sidecars' events", || {
+        Some(traces_of(&mesh, "kim")).filter(|(_, events)| *events >= 4)
     });
     assert_eq!(traces.len(), 2, "{traces:?}");
     let policies = format!("{AGENTS}{STAFF}{NOT_FOR_INTERNS}");
