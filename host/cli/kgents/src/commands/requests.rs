@@ -34,7 +34,12 @@ pub async fn run(command: RequestsCommand, context: &Context) -> Result<Exit, Fa
 /// Runs `kgents why`.
 pub(crate) async fn why(id: Option<String>, context: &Context) -> Result<Exit, Failure> {
     let client = context.mesh()?.with_long_timeout();
-    let why = client.call::<ExplainRequest>("", &WhyQuery { id }).await?;
+    let why = client.call::<ExplainRequest>("", &WhyQuery { id }).await;
+    // Its own error must not point to `kgents why` again.
+    let why = why.map_err(|error| Failure {
+        origin: Box::default(),
+        ..Failure::from(error)
+    })?;
     context.output.show(&why, |style| {
         let paint = |line: &str| match line {
             _ if line.ends_with("← the cause") => style.red(line),
