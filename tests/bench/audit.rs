@@ -208,6 +208,7 @@ fn outcome(number: usize) -> (usize, Record) {
         },
         routing: Some(Routing {
             latency_us: None,
+            rule: None,
             method: "exact".into(),
             confidence: 0.93,
             fallback: false,

@@ -1,9 +1,11 @@
 //! The agents decider answers questions within its time and memory limits.
 
+use kgents_engine::deciders::agents::explaining::{Call, Ending, Request};
 use kgents_engine::deciders::agents::{
     Budget, Change, Entry, Event, EventOutcome, Events, Evidence, Facts, Health, History, Inquiry,
     Lookup, Message, Need, Reply, Source, Step, Toolset,
 };
+use kgents_types::Cause;
 
 use crate::deciders::DECIDERS;
 
@@ -202,4 +204,74 @@ fn a_change_of_an_unknown_type_has_medium_risk() {
         (found.risk, &*found.level, found.approvals),
         (0.5, "medium", 1)
     );
+}
+
+/// A failed call whose names are all `name`.
+fn failed_call(name: &str, depth: u32) -> Call {
+    Call {
+        event: name.into(),
+        depth,
+        caller: name.into(),
+        principal: name.into(),
+        target: name.into(),
+        item: name.into(),
+        is_tool: true,
+        kind: "INVOKE".into(),
+        method: name.into(),
+        decided_in: String::new(),
+        cluster: name.into(),
+        address: name.into(),
+        ending: Ending::Failed,
+        start_ms: 0,
+        duration_ms: Some(1),
+        tokens: 0,
+        was_sent: true,
+        reason: "SOME_ERROR".into(),
+        cause: String::new(),
+        status: None,
+        policy: name.into(),
+        denied_action: name.into(),
+        account: name.into(),
+        approval: name.into(),
+        routing: None,
+        rules: Vec::new(),
+        message: String::new(),
+        hint: String::new(),
+        detail: Vec::new(),
+    }
+}
+
+fn request(calls: Vec<Call>) -> Request {
+    Request {
+        calls,
+        focus: 0,
+        now_ms: 0,
+        is_operator: true,
+        is_truncated: false,
+        missing: Vec::new(),
+    }
+}
+
+#[test]
+fn every_cause_of_the_host_has_its_words_and_is_in_the_manual() {
+    let manual = include_str!("../../docs/reference/why.md");
+    for cause in Cause::ALL {
+        let call = Call {
+            cause: cause.code().into(),
+            ..failed_call("shop", 0)
+        };
+        let found = DECIDERS.agents.explain(&request(vec![call]), None).unwrap();
+        let message = found.cause.unwrap().message;
+        assert!(!message.contains("SOME_ERROR"), "{cause:?}: {message}");
+        assert!(manual.contains(&format!("`{}`", cause.code())), "{cause:?}");
+    }
+}
+
+#[test]
+fn the_largest_request_is_explained_within_the_deciders_limits() {
+    let call = |index: u32| failed_call(&format!("{index:x>200}"), index.min(47));
+    let request = request((0..2_000).map(call).collect());
+    assert_eq!(DECIDERS.agents.find_cause(&request).unwrap(), Some(1_999));
+    let found = DECIDERS.agents.explain(&request, None).unwrap();
+    assert_eq!(found.rows.len(), 48);
 }

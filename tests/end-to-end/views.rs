@@ -171,7 +171,7 @@ fn busy_mesh() -> (Mesh, Agent) {
     setup.yaml.push_str("health: { every: 200ms }\n");
     setup.files.extend([
         ("policies/a.cedar".into(), policy.into()),
-        // The status leaves a monthly budget out of its figures.
+        // The status counts a monthly budget's use today, but not its limit.
         (
             "budgets/kim.yaml".into(),
             budget("kim", "tokens: 1000000000, window: month"),
@@ -258,13 +258,13 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
             figure("Review queue", "/proposals/human_queue"),
             figure("Fallback rate", "/routing/fallback_rate")
         ],
-        [1234.0, 1e6, 1.0, 0.0]
+        [1454.0, 1e6, 1.0, 0.0]
     );
     for text in [
         &hits,
         &p99,
         &healthy,
-        "1,234",
+        "1,454",
         "Daily budget 1,000,000",
         "Review queue 1",
         "Waiting approvals 0",

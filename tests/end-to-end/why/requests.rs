@@ -41,7 +41,8 @@ fn outline(why: &Value) -> Vec<String> {
     why["calls"].as_array().unwrap().iter().map(line).collect()
 }
 
-/// An agent that fails each message: with a failed task for `task`, and otherwise with an error.
+/// An agent that fails each message: with a failed task for `task`, with a task that has failed by its
+/// next read for `later`, and otherwise with an error.
 fn crashing(name: &'static str) -> Scripted {
     Scripted::start(move |request, reply| {
         let (body, url) = (
@@ -53,10 +54,13 @@ fn crashing(name: &'static str) -> Scripted {
         let status = json!({"state": "TASK_STATE_FAILED", "message": message});
         let error =
             json!({"code": -32603, "message": format!("{LAST_WORDS}; password=hunter2hunter2")});
+        let task = |status: Value| json!({"id": "Job7", "contextId": "c", "status": status});
         reply.json(&match body["params"]["message"]["parts"][0]["text"].as_str() {
-            Some("task") => {
-                request.result(&json!({"task": {"id": "Job7", "contextId": "c", "status": status}}))
+            Some("task") => request.result(&json!({"task": task(status)})),
+            Some("later") => {
+                request.result(&json!({"task": task(json!({"state": "TASK_STATE_WORKING"}))}))
             }
+            None if body["method"] == "GetTask" => request.result(&task(status)),
             Some(_) => json!({"jsonrpc": "2.0", "id": body["id"], "error": error}),
             None => json!({
                 "name": name, "description": "Keeps the books.", "version": "1", "capabilities": {},
@@ -144,6 +148,20 @@ fn a_failures_words_stay_out_of_the_trail_and_its_codes_survive_a_restart() {
 }
 
 #[test]
+fn a_task_that_fails_after_its_answer_is_explained_once_it_is_read() {
+    let mesh = Mesh::with(setup("", ""));
+    let _books = add_crashing(&mesh, "books");
+    let event = event_of(&mesh.client().say("/agents/books", "later"));
+    assert!(mesh.json(&["why", "Job7"])["cause"].is_null());
+    let read = (mesh.client()).rpc("/agents/books", "GetTask", &json!({"id": "Job7"}));
+    for id in ["", "Job7", &event_of(&read)] {
+        let found = why(&mesh.client(), id);
+        assert_eq!(found["event"], event, "{id}");
+        assert_eq!(found["cause"]["detail"], LAST_WORDS, "{id}");
+    }
+}
+
+#[test]
 fn an_erasure_forgets_the_words_of_failures() {
     let mesh = Mesh::with(setup("", ""));
     let _books = add_crashing(&mesh, "books");
@@ -209,6 +227,22 @@ fn a_caller_learns_only_about_her_own_calls_and_the_agents_that_she_may_list() {
     });
     assert_eq!(hidden.1, absent.1);
     assert_eq!(why(&operator, &hidden.0)["cause"]["name"], "secret");
+}
+
+#[test]
+fn a_caller_cannot_tell_a_denied_model_from_one_that_does_not_exist() {
+    let yaml = "providers: {p: {url: 'http://127.0.0.1:9/v1', models: [secret-a]}}";
+    let policy = r#"forbid (principal == User::"ada", action == Action::"infer", resource);"#;
+    let mesh = Mesh::with(setup(yaml, policy));
+    let ada = mesh.client_of("ada");
+    let [served, absent] = ["secret-a", "secret-b"].map(|model| {
+        let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]});
+        let event = event_of(&ada.post("/v1/chat/completions", &body));
+        let found = why(&ada, &event);
+        let parts = json!([outline(&found), found["cause"], found["next"]]);
+        parts.to_string().replace(&event, "").replace(model, "")
+    });
+    assert_eq!(served, absent);
 }
 
 #[test]

@@ -65,7 +65,7 @@ const MESH_RULES: [(&str, Step, &str); 7] = [
 
 /// Each code of a cause, with what it says about the target.
 #[rustfmt::skip]
-const CAUSES: [(&str, Step, &str); 21] = [
+const CAUSES: [(&str, Step, &str); 22] = [
     ("NAME_NOT_RESOLVED", Step::Connection, "has a host name that DNS does not know"),
     ("CONNECTION_REFUSED", Step::Connection, "refused the connection: nothing listens on its port"),
     ("NO_ROUTE", Step::Connection, "is on a host that does not answer"),
@@ -82,6 +82,7 @@ const CAUSES: [(&str, Step, &str); 21] = [
     ("WRONG_PATH", Step::Connection, "serves nothing at the path of its URL"),
     ("WRONG_PROTOCOL", Step::Target, "did not answer in the protocol of its card"),
     ("CREDENTIALS_REJECTED", Step::Connection, "rejected the mesh's credentials"),
+    ("AUTHORIZATION_SERVER_FAILED", Step::Connection, "needs a token that its authorization server did not give"),
     ("SECRET_MISSING", Step::Connection, "needs a secret that the mesh does not have"),
     ("PROGRAM_NOT_STARTED", Step::Connection, "is a program that could not be started"),
     ("PROGRAM_EXITED", Step::Target, "is a program that exited"),
@@ -171,6 +172,7 @@ fn policy_denial(call: &Call) -> String {
     let target = call.target.strip_prefix("model:").unwrap_or(&call.target);
     let what = match (action.as_str(), call.item.as_str()) {
         ("act-alone", _) => format!("use `{target}` without a caller to act for (`act-alone`)"),
+        ("infer", _) if call.target == "mesh" => "use a model that no provider serves".to_owned(),
         ("infer", _) => format!("use the model `{target}`"),
         ("invoke", item) if !item.is_empty() => format!("use `{item}` of `{target}`"),
         ("list" | "invoke" | "route", _) => format!("{action} `{target}`"),
@@ -223,7 +225,7 @@ fn failure(call: &Call) -> (Step, String) {
         ),
         (_, "TOOL_ERROR") => (
             Step::Target,
-            format!("the tool `{}` of {target} returned an error", call.item),
+            format!("a tool of {target} returned an error"),
         ),
         (_, "INVALID_AGENT_RESPONSE") => (
             Step::Target,

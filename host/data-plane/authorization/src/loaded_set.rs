@@ -117,6 +117,7 @@ impl LoadedSet {
         });
         PolicyDecision {
             denies_origin: false,
+            error: verdict.errors.first().map(|error| error.as_str().into()),
             depends_on: depends_on.max().unwrap_or_default(),
             arguments_read: None,
             approval: rule(known)

@@ -265,6 +265,8 @@ pub struct PolicyDecision {
     pub approval: Option<Arc<str>>,
     /// Whether it is the denial of the original caller, on whose behalf the principal calls.
     pub denies_origin: bool,
+    /// For `policy-error`: the policy that failed to evaluate, and why. It may quote an argument.
+    pub error: Option<Arc<str>>,
 }
 
 impl PolicyDecision {
@@ -280,6 +282,7 @@ impl PolicyDecision {
             arguments_read: None,
             approval: None,
             denies_origin: false,
+            error: None,
         }
     }
 

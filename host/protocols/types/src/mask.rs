@@ -46,7 +46,8 @@ pub fn mask_credentials(text: &str) -> String {
             .or_else(|| known_key(rest))
             .or_else(|| scheme_value(word, rest))
             .or_else(|| named_value(word, rest));
-        let found = found.filter(|(_, secret)| !secret.is_empty());
+        // Hints have commands such as `Bearer $(kgents token)`.
+        let found = found.filter(|(_, secret)| !secret.is_empty() && !secret.starts_with("$("));
         let (kept_bytes, secret_bytes) = match found {
             Some((tail, secret)) => (rest.len() - tail.len(), secret.len()),
             None => (word.len().max(first.len_utf8()), 0),

@@ -84,6 +84,7 @@ pub(crate) fn outcome(number: usize) -> Record {
         },
         routing: Some(Routing {
             latency_us: None,
+            rule: None,
             method: "exact".into(),
             confidence: 1.0,
             fallback: false,

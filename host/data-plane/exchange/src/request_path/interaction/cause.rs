@@ -9,6 +9,7 @@ use kgents_types::json::clip;
 use kgents_types::{Failure, Payload};
 use serde_json::Value;
 
+const TASK_FAILED: &str = "TASK_FAILED";
 /// A failure may come from a sidecar or another cluster.
 const NAME_CHARS_MAX: usize = 256;
 /// Where a tool's error or a failed task has its first text.
@@ -38,6 +39,7 @@ impl Interaction {
         self.cause = (cause != Cause::default()).then(|| Box::new(cause));
         let detail = failure.detail.as_deref();
         let detail = detail.or(provider.map(|error| error.body.as_str()));
+        let detail = detail.or(denial.and_then(|decision| decision.error.as_deref()));
         self.failure_text = Some(Box::new(FailureText::new(
             &failure.message,
             failure.hint.as_deref().unwrap_or_default(),
@@ -45,9 +47,21 @@ impl Interaction {
         )));
     }
 
-    /// Notes that a response says that its tool or task failed.
-    pub(super) fn note_reported_failure(&mut self, reason: &'static str, response: &Payload) {
-        self.reported_failure = Some(reason);
+    /// A failed task fails its message. A later read of the task succeeds, and records what it saw.
+    pub(super) fn note_failed_task(&mut self, response: &Payload) {
+        if self.context.is_message {
+            self.reported_failure = Some(TASK_FAILED);
+        } else {
+            self.cause = Some(Box::new(Cause {
+                code: Some(TASK_FAILED.to_owned()),
+                ..Cause::default()
+            }));
+        }
+        self.note_reported_text(response);
+    }
+
+    /// Keeps the words of a response that says that its tool or task failed.
+    pub(super) fn note_reported_text(&mut self, response: &Payload) {
         // The reflexes on responses have yet to redact it.
         if self.response_rules.is_some() {
             return;

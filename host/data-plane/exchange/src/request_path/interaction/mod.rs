@@ -154,13 +154,13 @@ impl Interaction {
         {
             self.end_task(task);
         }
+        if facts.state == Some(TaskState::Failed) {
+            self.note_failed_task(payload);
+        }
         if !self.context.is_message {
             return;
         }
         self.open_call.iter().for_each(|call| call.observe(facts));
-        if facts.state == Some(TaskState::Failed) {
-            self.note_reported_failure("TASK_FAILED", payload);
-        }
         if let Some(claimed) = self.usage.add(facts) {
             self.tokens = Some(self.bound_claim(claimed));
         }
@@ -180,7 +180,8 @@ impl Interaction {
         let is_call =
             self.context.action.tool.is_some() && self.context.kind != ActionType::HoldCall;
         if is_call && McpCall::is_tool_error(event) {
-            self.note_reported_failure("TOOL_ERROR", event);
+            self.reported_failure = Some("TOOL_ERROR");
+            self.note_reported_text(event);
         }
     }
 

@@ -8,6 +8,7 @@ use kgents_engine::deciders::agents::explaining::{Call, Ending, Routing, RuleMat
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
+use kgents_types::cause::bare_url;
 use kgents_types::json::escape_invisible;
 
 use super::Asker;
@@ -85,8 +86,11 @@ impl Asker<'_> {
         let may_know = self.may_know(&node.target)?;
         let mut call = convert(node, nearest, nearest, cluster);
         (call.depth, call.detail) = (depth.unwrap_or(0), Vec::new());
-        let was_told = call.was_sent || OPEN_DENIALS.contains(&call.reason.as_str());
-        if !is_own || !was_told && !call.reason.is_empty() {
+        // An event names a denied model only if it exists.
+        let is_denied_model = call.denied_action == Action::Infer.name();
+        let is_open = OPEN_DENIALS.contains(&call.reason.as_str()) && !is_denied_model;
+        let is_concealed = !call.was_sent && !call.reason.is_empty() && !is_open;
+        if !is_own || is_concealed {
             (call.routing, call.rules) = (None, Vec::new());
             (call.policy, call.denied_action) = (String::new(), String::new());
         }
@@ -95,8 +99,10 @@ impl Asker<'_> {
             (call.item, call.approval) = Default::default();
             return Ok(may_know.then_some(call));
         }
-        if !was_told && !call.reason.is_empty() {
-            call.ending = Ending::Failed;
+        if is_concealed {
+            if !is_denied_model {
+                call.ending = Ending::Failed;
+            }
             if !may_know {
                 (call.target, call.item, call.cluster) = ("mesh".into(), "".into(), "".into());
             }
@@ -119,11 +125,9 @@ impl Asker<'_> {
     fn address(&self, target: &str) -> String {
         let directory = self.handles.registry.directory();
         let agent = directory.agent(target).filter(|agent| !agent.is_remote());
-        let url = agent.and_then(|agent| agent.card.interfaces.first()?.url.split('?').next());
-        let url = url.filter(|url| url.contains("://"));
-        name(&kgents_types::cause::mask_credentials(
-            url.unwrap_or_default(),
-        ))
+        let interface = agent.and_then(|agent| agent.card.interfaces.first());
+        let interface = interface.filter(|it| it.url.contains("://"));
+        interface.map_or_else(String::new, |it| name(&bare_url(&it.url)))
     }
 }
 
@@ -220,7 +224,7 @@ fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call 
 }
 
 /// The first line, which names the source, and the last ones, where a program says why it ends.
-fn last_lines(detail: &str) -> Vec<String> {
+pub(super) fn last_lines(detail: &str) -> Vec<String> {
     let lines = detail.lines().filter(|line| !line.trim().is_empty());
     let left_out = 1..=lines.clone().count().saturating_sub(DETAIL_LINES_MAX);
     let kept = lines

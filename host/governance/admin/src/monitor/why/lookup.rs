@@ -13,6 +13,7 @@ use crate::monitor::{events, requests};
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// How far back a trace or a task is looked for. An event's name has its own time.
 const SEARCHED_DAYS: u64 = 7;
+pub(super) const TASK_FAILED: &str = "TASK_FAILED";
 const ID_CHARS_MAX: usize = 80;
 
 impl Asker<'_> {
@@ -36,26 +37,44 @@ impl Asker<'_> {
         // A whole `traceparent` header has the trace id as its second field.
         let trace = id.split('-').nth(1).filter(|part| part.len() == 32);
         let (id, trace) = (id.to_owned(), trace.unwrap_or(id).to_lowercase());
+        let wanted = trace.clone();
         let is_part = move |event: &AgentAuditEvent| {
             let spec = &event.spec;
             let approval = spec.action.approval.as_deref();
             let is_of_task = spec.processing.task.as_ref() == Some(&id)
                 || approval.is_some() && approval == approval_of_task(&id);
-            is_of_task && is_call(event) || spec.trace.trace_id == trace
+            is_of_task && (is_call(event) || saw_failed_task(event)) || spec.trace.trace_id == trace
         };
         let Some(latest) = self.latest(from_ms, is_part).await? else {
             return Ok(None);
         };
-        if has_failed(&latest) {
+        if has_failed(&latest) || latest.spec.trace.trace_id != wanted {
             return Ok(Some(latest));
         }
         // One trace may span several requests.
-        let trace = latest.spec.trace.trace_id.clone();
         let has_trace = move |event: &AgentAuditEvent| {
-            event.spec.trace.trace_id == trace && has_failed(event) && is_first(event)
+            event.spec.trace.trace_id == wanted && has_failed(event) && is_first(event)
         };
         let from_ms = requests::start_ms(&latest.metadata.name).unwrap_or(from_ms);
         Ok(self.latest(from_ms, has_trace).await?.or(Some(latest)))
+    }
+
+    /// Finds the latest message of the task that `read` has seen fail.
+    pub(super) async fn find_message(
+        &self,
+        read: &AgentAuditEvent,
+    ) -> Result<Option<AgentAuditEvent>, Failure> {
+        let now_ms = self.handles.context.now_ms();
+        let read = read.spec.clone();
+        let is_message = move |event: &AgentAuditEvent| {
+            let spec = &event.spec;
+            is_call(event)
+                && spec.processing.task.is_some()
+                && spec.processing.task == read.processing.task
+                && (&spec.action.target, &spec.agent) == (&read.action.target, &read.agent)
+        };
+        let from_ms = now_ms.saturating_sub(SEARCHED_DAYS * DAY_MS);
+        self.latest(from_ms, is_message).await
     }
 
     /// The asker's last failure. An operator without one gets the last of any caller.
@@ -115,7 +134,13 @@ impl Asker<'_> {
 }
 
 fn has_failed(event: &AgentAuditEvent) -> bool {
-    event.spec.decision.outcome != DecisionOutcome::Allowed
+    event.spec.decision.outcome != DecisionOutcome::Allowed || saw_failed_task(event)
+}
+
+/// Whether the event is a read of a task that had failed after its message was answered.
+pub(super) fn saw_failed_task(event: &AgentAuditEvent) -> bool {
+    let cause = event.spec.decision.cause.as_ref();
+    cause.is_some_and(|cause| cause.code.as_deref() == Some(TASK_FAILED))
 }
 
 fn is_call(event: &AgentAuditEvent) -> bool {

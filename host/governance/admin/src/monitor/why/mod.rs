@@ -12,7 +12,7 @@ use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::tree::{CallKind, Part, Tree};
 use kgents_engine::Agents;
-use kgents_engine::deciders::agents::explaining::{Call, Request, Trend};
+use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Trend};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -62,7 +62,13 @@ impl<'a> Asker<'a> {
         decider: &Agents,
     ) -> Result<Why, Failure> {
         let id = id.map(str::trim).filter(|id| !id.is_empty());
-        let (name, tree) = match (self.find_event(id).await?, id) {
+        let found = self.find_event(id).await?;
+        let read = found.clone().filter(lookup::saw_failed_task);
+        let message = match &read {
+            Some(read) => self.find_message(read).await?,
+            None => None,
+        };
+        let (name, tree) = match (message.or(found), id) {
             (Some(event), _) => (
                 event.metadata.name.to_string(),
                 self.tree_of(interaction, &event).await?,
@@ -75,7 +81,14 @@ impl<'a> Asker<'a> {
             (None, Some(id)) => return Err(self.not_found(id)),
             (None, None) => (String::new(), Tree::default()),
         };
-        let request = self.visible_request(&tree, &name)?;
+        let mut request = self.visible_request(&tree, &name)?;
+        let focus = request.calls.get_mut(request.focus as usize);
+        if let Some((read, call)) = read.zip(focus.filter(|call| call.ending == Ending::Ok)) {
+            (call.ending, call.reason) = (Ending::Failed, lookup::TASK_FAILED.to_owned());
+            let text = self.handles.journal.failure_texts.of(&read);
+            let text = text.filter(|_| self.is_operator).unwrap_or_default();
+            call.detail = calls::last_lines(&text.detail);
+        }
         let cause = decider.find_cause(&request).map_err(decider_failed)?;
         let cause = cause.and_then(|index| request.calls.get(index as usize));
         let trend = cause
