@@ -7,7 +7,7 @@ const CHECK: &str = "kgents check";
 
 /// Each code of a cause, with the operator's repair. `{}` is the target's address, or else its name.
 #[rustfmt::skip]
-const REPAIRS: [(&str, &str); 14] = [
+const REPAIRS: [(&str, &str); 16] = [
     ("NAME_NOT_RESOLVED", "correct the host name of {}"),
     ("CONNECTION_REFUSED", "start {}, or correct the port in its URL"),
     ("NO_ROUTE", "check the host, firewall and network policies of {}"),
@@ -17,11 +17,22 @@ const REPAIRS: [(&str, &str); 14] = [
     ("CERTIFICATE_UNTRUSTED", "trust the CA of {} with `caFile` or `SSL_CERT_FILE`"),
     ("CA_FILE_UNUSABLE", "correct the `caFile` of {}"),
     ("TLS_NOT_SERVED", "change https to http in the URL of {}"),
+    ("TLS_FAILED", "use http in the URL of {} if its port has no TLS, or else check its TLS settings"),
     ("TLS_REQUIRED", "change http to https in the URL of {}"),
     ("WRONG_PATH", "correct the path in the URL of {}"),
     ("WRONG_PROTOCOL", "correct the URL or the protocol in the card of {}"),
-    ("CREDENTIALS_REJECTED", "replace the mesh's credentials for {}"),
-    ("PROGRAM_NOT_STARTED", "install the program of {}, or correct its `command`"),
+    ("CREDENTIALS_REJECTED", "set valid `credentials` in the card of {}"),
+    ("SECRET_MISSING", "provide the file or variable in the `credentials` of {}"),
+    ("PROGRAM_NOT_STARTED", "install the program of {} and make it executable, or correct its `command`, `cwd` or `env`"),
+];
+
+/// The repairs that differ for a provider of models, which has no card.
+#[rustfmt::skip]
+const PROVIDER_REPAIRS: [(&str, &str); 4] = [
+    ("CERTIFICATE_UNTRUSTED", "trust the CA of {} with `SSL_CERT_FILE`"),
+    ("WRONG_PATH", "correct the `url` of {} in mesh.yaml (OpenAI's API ends in `/v1`) and restart the mesh"),
+    ("CREDENTIALS_REJECTED", "put a valid key into the `key_file` of {}"),
+    ("SECRET_MISSING", "put the key into the `key_file` of {}"),
 ];
 
 fn advice(text: impl Into<String>, command: impl Into<Option<String>>) -> Advice {
@@ -51,6 +62,7 @@ pub(super) fn after_failure(call: &Call, step: Step, is_operator: bool) -> Advic
         return ask_operator();
     }
     let hint = || Some(advice(call.hint.trim_end_matches('.'), None));
+
     let found = specific(call, step, is_operator)
         .or_else(|| hint().filter(|hint| !hint.text.is_empty()))
         .or_else(|| general(call, step, is_operator));
@@ -64,6 +76,37 @@ pub(super) fn after_failure(call: &Call, step: Step, is_operator: bool) -> Advic
     next
 }
 
+/// The operator's repair for the call's cause.
+fn repair(call: &Call) -> Option<String> {
+    let (own, place): (&[_], _) = match call.target.strip_prefix("model:") {
+        Some(model) => (&PROVIDER_REPAIRS, format!("the provider of `{model}`")),
+        None if call.address.starts_with("http") => {
+            (&[], format!("`{}` ({})", call.target, call.address))
+        }
+        None => (&[], format!("`{}`", call.target)),
+    };
+    let mut repairs = own.iter().chain(&REPAIRS);
+    let (_, repair) = repairs.find(|(code, _)| *code == call.cause)?;
+    Some(repair.replace("{}", &place))
+}
+
+/// How to raise the limit of the account that refused a call.
+fn larger_budget(call: &Call) -> Advice {
+    let account = &call.account;
+    let raise = match account.strip_prefix("namespace.") {
+        Some(namespace) => {
+            format!("raise the share of `{namespace}` under `budget.shares` in the chart's values")
+        }
+        None => format!("raise `tokens` or `cost` in the Budget of `{account}`"),
+    };
+    let resets = call.hint.split("; ").find(|part| part.contains("resets"));
+    let wait = resets.map_or_else(String::new, |resets| format!(", or wait ({resets})"));
+    advice(
+        format!("{raise}{wait}; for its use, run"),
+        format!("kgents budget show {}", word(account)),
+    )
+}
+
 /// Advice that is more exact than the error's own hint.
 fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
     let (target, run) = (
@@ -74,13 +117,16 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             "ask an operator to run"
         },
     );
-    if let Some((_, repair)) = REPAIRS.iter().find(|(code, _)| *code == call.cause) {
-        let place = match call.address.as_str() {
-            "" => format!("`{}`", call.target),
-            address => format!("`{}` ({address})", call.target),
-        };
-        let text = format!("{}, then run", repair.replace("{}", &place));
-        return is_operator.then(|| advice(text, CHECK.to_owned()));
+    // The errors of a sidecar's own port name its SPIFFE ID.
+    if call.cause == "CONNECTION_REFUSED" && call.message.starts_with("`spiffe://") {
+        let text = format!(
+            "start the sidecar of `{}`, or correct its `--advertise`, then run",
+            call.target
+        );
+        return is_operator.then(|| advice(text, "kgents sidecars list".to_owned()));
+    }
+    if let Some(repair) = repair(call) {
+        return is_operator.then(|| advice(format!("{repair}, then run"), CHECK.to_owned()));
     }
     Some(match (step, call.cause.as_str()) {
         (_, "PAUSED") => advice(
@@ -88,9 +134,16 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             format!("kgents agents resume {target}"),
         ),
         (_, "PROGRAM_EXITED") if is_operator => advice(
-            "correct what the program reports, then run",
+            "correct what the program reports (it gets only the variables in its `env`), then run",
             format!("kgents agents restart {target}"),
         ),
+        (Step::Timeout, _) if is_operator && !call.was_sent && !call.approval.is_empty() => {
+            let id = word(&call.approval);
+            advice(
+                format!("review the call with `kgents approvals show {id}`; to permit it, run"),
+                format!("kgents approvals approve {id}"),
+            )
+        }
         (Step::Policy, _) => permission(call, is_operator)?,
         (Step::Login, _) => advice(
             "the user logs in there with",
@@ -108,17 +161,7 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
                 format!("kgents reflex explain {rule}"),
             )
         }
-        (Step::Budget, _) if is_operator && !call.account.is_empty() => {
-            let resets = call.hint.split("; ").find(|part| part.contains("resets"));
-            let wait = resets.map_or_else(String::new, |resets| format!(" ({resets})"));
-            advice(
-                format!(
-                    "raise the budget of `{}`, or wait{wait}; for its use, run",
-                    call.account
-                ),
-                format!("kgents budget show {}", word(&call.account)),
-            )
-        }
+        (Step::Budget, _) if is_operator && !call.account.is_empty() => larger_budget(call),
         _ => return None,
     })
 }
@@ -127,6 +170,10 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
 fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
     let target = &call.target;
     Some(match step {
+        Step::Target if target.starts_with("model:") => advice(
+            "correct the request or its model, as the provider says",
+            None,
+        ),
         Step::Target => advice(
             format!("correct the request, or look in the log of `{target}` for the error"),
             None,
@@ -136,7 +183,10 @@ fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             None,
         ),
         Step::Caller => advice("raise the timeout of the caller's own client", None),
-        Step::Authentication => advice("log in again, or use a valid API key", None),
+        Step::Authentication => advice(
+            "have the client log in, or send a key from `kgents keys create` as its bearer token",
+            None,
+        ),
         Step::Routing => advice("list the agents with", "kgents agents list".to_owned()),
         Step::Approval => advice(
             "repeat the call to ask again; for the decision, run",
@@ -163,7 +213,9 @@ fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
     match call.policy.as_str() {
         "default-deny" => {}
         "policy-error" => {
-            let text = format!("{you}correct the policy that the mesh's log names, then run");
+            let text = format!(
+                "{you}correct the policy, which must test an optional argument with `has`, then run"
+            );
             return Some(advice(text, "kgents policy check".to_owned()));
         }
         policy => {

@@ -60,12 +60,13 @@ impl Joins {
             .values()
             .filter(|used| used.serial == grant.serial)
             .count();
+        let spent = |why| refused_as(&grant.agent, why);
         if is_revoked(&grant) {
-            return Err(refused("the join token was revoked"));
+            return Err(spent("the join token was revoked"));
         } else if now_ms >= grant.expires_ms {
-            return Err(refused("the join token has expired"));
+            return Err(spent("the join token has expired"));
         } else if uses >= if grant.is_reusable { USES_MAX } else { 1 } {
-            return Err(refused("the join token was already used"));
+            return Err(spent("the join token was already used"));
         } else if let Some(known) = known {
             // A revoked secret may be stolen. The sidecar tries again with a new one.
             return Err(identity::revoked(&known.agent));
@@ -80,8 +81,12 @@ impl Joins {
 }
 
 fn refused(why: &str) -> Failure {
-    Failure::new(FailureKind::Unauthenticated, why)
-        .hint("pass a new token with --join: kgents identity join AGENT")
+    refused_as("AGENT", why)
+}
+
+fn refused_as(agent: &str, why: &str) -> Failure {
+    let hint = format!("pass a new token with --join, from `kgents identity join {agent}`");
+    Failure::new(FailureKind::Unauthenticated, why).hint(hint)
 }
 
 pub(crate) fn unavailable(error: &Error) -> Failure {

@@ -241,6 +241,7 @@ impl Sender<'_> {
             Some(policy) if spec.decision.reason.as_deref() == Some(unknown_agent()) => {
                 (spec.decision.outcome, spec.decision.policy) =
                     (DecisionOutcome::Denied, policy.into());
+                spec.decision.cause.get_or_insert_default().action = Some("list".to_owned());
             }
             _ => {}
         }

@@ -294,7 +294,7 @@ fn reason(error: &jsonwebtoken::errors::Error) -> &'static str {
         K::InvalidSignature => "the token was not signed by this mesh",
         K::MissingRequiredClaim(_) => "the token lacks sub, aud or exp",
         K::InvalidAlgorithm => "the token is not signed with ES256",
-        _ => "the token is not a JWT-SVID",
+        _ => "the token is not a JWT-SVID or an API key of this mesh",
     }
 }
 
@@ -425,8 +425,11 @@ mod tests {
             ),
             (&forged, "the token was not signed by this mesh"),
             (&critical, CRITICAL),
-            ("", "the token is not a JWT-SVID"),
-            ("a.b.c", "the token is not a JWT-SVID"),
+            ("", "the token is not a JWT-SVID or an API key of this mesh"),
+            (
+                "a.b.c",
+                "the token is not a JWT-SVID or an API key of this mesh",
+            ),
             (&"x".repeat(40_000), "the token is too long"),
         ] {
             let failure = ours.verify(token, 1).unwrap_err();

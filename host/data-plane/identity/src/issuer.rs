@@ -139,7 +139,8 @@ impl Issuer {
         };
         let trusted = &self.settings.issuer;
         let message = format!("the token's issuer{shown} is neither `{trusted}` nor this mesh");
-        Some(refuse(&message))
+        let hint = "use a token of the mesh's issuer, or set `oauth.issuer` in mesh.yaml to the token's exact `iss`";
+        Some(refuse(&message).hint(hint))
     }
 
     /// Verifies a token's signature, issuer, audience and validity period, and returns its user.
@@ -169,7 +170,9 @@ impl Issuer {
                 "its `aud` is {audiences:?}; the mesh accepts {:?}",
                 Vec::from_iter(ours)
             );
-            return Err(refuse("the token is meant for another audience").with_detail(&detail));
+            let hint = "request a token for this mesh, or set `oauth.audience` in mesh.yaml to the token's `aud`";
+            let refused = refuse("the token is meant for another audience").hint(hint);
+            return Err(refused.with_detail(&detail));
         }
         let time = |name: &str| {
             let seconds = claims.get(name).and_then(Value::as_f64);

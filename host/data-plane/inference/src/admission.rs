@@ -230,5 +230,5 @@ fn unserved(model: &str, is_in_other_api: bool) -> Failure {
         FailureKind::UnknownAgent,
         format!("no provider serves the model `{model}`"),
     )
-    .hint("add it to `providers` in mesh.yaml")
+    .hint("add it to the `models` of one of the `providers` in mesh.yaml")
 }

@@ -210,7 +210,7 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
                 Finding::fail(
                     "mesh folder",
                     mistake.to_string(),
-                    "correct that line; `kgents schema` prints the schema",
+                    "correct that line; `kgents schema --help` lists the schemas",
                 )
             };
             return (mistakes.iter().map(finding).collect(), None);

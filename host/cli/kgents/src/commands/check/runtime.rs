@@ -123,7 +123,10 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     if let (Ok(mesh), Some(folder)) = (&mesh, on_disk.folder)
         && uses_folder(run, folder)
     {
-        if let Some(ids) = &folder.policies {
+        // In Kubernetes, Policy resources are active too.
+        if let Some(ids) = &folder.policies
+            && folder.config.mesh.kubernetes.is_none()
+        {
             findings.push(active_policies(mesh, ids).await);
         }
         findings.extend(reflexes::in_running_mesh(mesh, on_disk.invalid_files).await);
