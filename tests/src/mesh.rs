@@ -405,6 +405,11 @@ impl Mesh {
         self.up();
     }
 
+    /// Adds a variable to the environment of its next start.
+    pub fn set_env(&mut self, name: &str, value: &str) {
+        self.setup.env.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Restarts the mesh with the binary under test.
     pub fn upgrade(&mut self) {
         self.setup.binary = None;

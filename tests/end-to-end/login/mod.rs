@@ -39,12 +39,12 @@ fn complete(user: &Client, redirect: &Value) -> Answer {
 }
 
 /// Connects a user of the mesh to her `account` at the server.
-fn connect(user: &Client, hosted: &Hosted, account: &str) {
+pub fn connect(user: &Client, hosted: &Hosted, account: &str) {
     let answer = complete(user, &hosted.log_in(&begin(user), account));
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
-fn is_connected(user: &Client) -> bool {
+pub fn is_connected(user: &Client) -> bool {
     user.get("/v1/connections").json()["connections"][0]["connected_ms"].is_u64()
 }
 

@@ -128,10 +128,14 @@ impl Cluster {
     }
 
     pub fn token(&self, namespace: &str, account: &str) -> String {
+        self.token_for("kgents", namespace, account)
+    }
+
+    pub fn token_for(&self, audience: &str, namespace: &str, account: &str) -> String {
         let mut header = Header::new(Algorithm::ES256);
         header.kid = Some("test".to_owned());
         let claims = json!({
-            "iss": ISSUER, "aud": ["kgents"], "exp": now_ms() / 1000 + 3600,
+            "iss": ISSUER, "aud": [audience], "exp": now_ms() / 1000 + 3600,
             "sub": format!("system:serviceaccount:{namespace}:{account}"),
         });
         jsonwebtoken::encode(&header, &claims, &self.key).unwrap()

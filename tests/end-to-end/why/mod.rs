@@ -1,7 +1,7 @@
 //! Failures name their cause, and `kgents why` explains them.
-mod mistakes;
-mod recorded_facts;
+mod causes;
 mod commands;
 mod errors;
+mod mistakes;
+mod recorded_facts;
 mod requests;
-mod causes;
