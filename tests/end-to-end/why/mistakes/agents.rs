@@ -196,7 +196,7 @@ pub const MISTAKES: &[Mistake<Agents>] = &[
             reconfigure(
                 &mut it.mesh,
                 &json!({ "upstreams": { "allow": ["private"] } }),
-            )
+            );
         },
         attempt: |it| checked(&it.mesh, "expenses").and_then(|()| it.call()),
         names: &["agents/expenses.yaml", "not an allowed address"],

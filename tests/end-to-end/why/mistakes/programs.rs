@@ -42,14 +42,13 @@ pub fn install(mesh: &Mesh, path: &str, script: &str) {
     fs::set_permissions(mesh.dir().join(path), Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Approves what waits for a reviewer.
+/// Approves the new definition of `search`. That of `read` waits too.
 fn approve(mesh: &Mesh) {
     let id = until("an approval", || {
-        Some(
-            mesh.json(&["approvals", "list"])["approvals"][0]["id"]
-                .as_str()?
-                .to_owned(),
-        )
+        let listed = mesh.json(&["approvals", "list", "--all"]);
+        let mut approvals = listed["approvals"].as_array()?.iter();
+        let approval = approvals.find(|it| it.to_string().contains("search"))?;
+        Some(approval["id"].as_str()?.to_owned())
     });
     mesh.cli(&["approvals", "approve", &id]).ended(0);
 }
