@@ -1,6 +1,6 @@
 //! The agents decider answers questions within its time and memory limits.
 
-use kgents_engine::deciders::agents::explaining::{Call, Ending, Request};
+use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Surroundings};
 use kgents_engine::deciders::agents::{
     Budget, Change, Entry, Event, EventOutcome, Events, Evidence, Facts, Health, History, Inquiry,
     Lookup, Message, Need, Reply, Source, Step, Toolset,
@@ -206,6 +206,12 @@ fn a_change_of_an_unknown_type_has_medium_risk() {
     );
 }
 
+const QUIET: Surroundings = Surroundings {
+    trend: None,
+    unlinked: None,
+    has_restarted: false,
+};
+
 /// A failed call whose names are all `name`.
 fn failed_call(name: &str, depth: u32) -> Call {
     Call {
@@ -213,6 +219,7 @@ fn failed_call(name: &str, depth: u32) -> Call {
         depth,
         caller: name.into(),
         principal: name.into(),
+        groups: None,
         target: name.into(),
         item: name.into(),
         is_tool: true,
@@ -260,7 +267,10 @@ fn every_cause_of_the_host_has_its_words_and_is_in_the_manual() {
             cause: cause.code().into(),
             ..failed_call("shop", 0)
         };
-        let found = DECIDERS.agents.explain(&request(vec![call]), None).unwrap();
+        let found = DECIDERS
+            .agents
+            .explain(&request(vec![call]), &QUIET)
+            .unwrap();
         let message = found.cause.unwrap().message;
         assert!(!message.contains("SOME_ERROR"), "{cause:?}: {message}");
         assert!(manual.contains(&format!("`{}`", cause.code())), "{cause:?}");
@@ -272,6 +282,6 @@ fn the_largest_request_is_explained_within_the_deciders_limits() {
     let call = |index: u32| failed_call(&format!("{index:x>200}"), index.min(47));
     let request = request((0..2_000).map(call).collect());
     assert_eq!(DECIDERS.agents.find_cause(&request).unwrap(), Some(1_999));
-    let found = DECIDERS.agents.explain(&request, None).unwrap();
+    let found = DECIDERS.agents.explain(&request, &QUIET).unwrap();
     assert_eq!(found.rows.len(), 48);
 }

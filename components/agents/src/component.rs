@@ -2,7 +2,7 @@
 
 use crate::answers;
 use crate::bindings::answering::{self, Budget, Evidence, Facts, History, Lookup, Step};
-use crate::bindings::explaining::{self, Explanation, Request, Trend};
+use crate::bindings::explaining::{self, Explanation, Request, Surroundings};
 use crate::bindings::{self, conversing, governing};
 use crate::operation::{Message, Operation, Outcome, Reply, Unclear};
 
@@ -51,8 +51,8 @@ impl explaining::Guest for Component {
         crate::why::find_cause(&request).map(|index| index as u32)
     }
 
-    fn explain(request: Request, trend: Option<Trend>) -> Explanation {
-        crate::why::explain(&request, trend)
+    fn explain(request: Request, surroundings: Surroundings) -> Explanation {
+        crate::why::explain(&request, &surroundings)
     }
 }
 

@@ -109,7 +109,7 @@ fn every_surface_gives_the_same_explanation_by_event_trace_or_task() {
         assert_has(said.unwrap(), body);
     }
     let unknown = mesh.cli(&["why", "no-such-task"]).ended(1);
-    assert_has(unknown.stderr, "found no finished call");
+    assert_has(unknown.stderr, "found no call");
 }
 
 #[test]
@@ -159,6 +159,68 @@ fn a_task_that_fails_after_its_answer_is_explained_once_it_is_read() {
         assert_eq!(found["event"], event, "{id}");
         assert_eq!(found["cause"]["detail"], LAST_WORDS, "{id}");
     }
+}
+
+#[test]
+fn a_failed_call_without_baggage_is_named_as_a_possible_cause() {
+    let mesh = Mesh::with(setup("delegation: {enforce: true}", ""));
+    let _agents = ["planner", "payments"].map(|name| Relay::join(&mesh, name));
+    let ada = mesh.client_of("ada");
+    let event = event_of(&ada.say("/agents/planner", "alone payments paid"));
+    let found = mesh.json(&["why", &event]);
+    assert_has(text(&found), "a call of `planner` to `payments` got DENIED");
+    let (_, other) = found["next"]["command"]
+        .as_str()
+        .unwrap()
+        .rsplit_once(' ')
+        .unwrap();
+    assert_has(text(&mesh.json(&["why", other])), "act-alone");
+    assert!(!text(&why(&ada, &event)).contains("payments"));
+}
+
+#[test]
+fn a_call_that_a_crash_of_the_mesh_cut_off_says_so_to_its_caller() {
+    let mut mesh = Mesh::with(setup("audit: {strict: true}", ""));
+    let planner = Relay::join(&mesh, "planner");
+    let message = kgents_tests::http::message("hold");
+    let ada = mesh.client_of("ada");
+    let _call = ada
+        .rpc_request("/agents/planner", "SendMessage", &message)
+        .start();
+    planner.baggage(0);
+    mesh.kill();
+    mesh.up();
+    let trail = mesh.json(&["audit", "tail"])["events"].take();
+    let mut records = trail.as_array().unwrap().iter();
+    let event = records.find_map(|it| it["event"].as_str()).unwrap();
+    assert_has(
+        text(&why(&mesh.client_of("ada"), event)),
+        "The mesh restarted",
+    );
+    let of_another = mesh.client_of("bob").get(&format!("/v1/why?id={event}"));
+    assert_eq!(of_another.status, 422);
+}
+
+#[test]
+fn a_secret_of_the_agent_is_masked_in_its_own_words() {
+    let mesh = Mesh::with(setup("", ""));
+    let (books, file) = (crashing("books"), mesh.scratch().join("token"));
+    std::fs::write(&file, "Example").unwrap();
+    let card = json!({
+        "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "books"},
+        "spec": {"description": "Keeps the books.", "interfaces": [{"url": books.url}], "credentials": {"bearerFile": file}},
+    });
+    mesh.write("agents/books.json", &card.to_string());
+    let event = until("the agent", || {
+        let answer = mesh.client().say("/agents/books", "task");
+        answer.json()["result"]
+            .is_object()
+            .then(|| event_of(&answer))
+    });
+    assert_has(
+        text(&why(&mesh.client(), &event)),
+        "no row for Sam *** in ledger 7",
+    );
 }
 
 #[test]

@@ -91,7 +91,9 @@ pub(super) fn recent_activity(words: &Words, events: &Events) -> Answer {
 /// Chooses the latest denial of the named caller, else the caller's own, else anyone's. The host
 /// then has [`crate::why`] explain the event.
 pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events) -> Answer {
-    let best = events.all.iter().max_by_key(|&event| {
+    let about =
+        |event: &&Event| subject.is_none_or(|name| name == event.target || name == event.caller);
+    let best = events.all.iter().filter(about).max_by_key(|&event| {
         let is_named = words.iter().any(|word| word == event.caller);
         let is_target = subject == Some(&event.target);
         (is_named, is_target, event.is_own, &event.timestamp)
@@ -111,11 +113,15 @@ pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events)
         true => "Your latest such request",
         false => "The latest such request, by another caller",
     };
+    let unnamed = match subject.is_none() && words.has("to can cannot") {
+        true => "You named no agent that you can see. ",
+        false => "",
+    };
     // A sidecar writes its own events.
     let name = Some(event.name.as_str()).filter(|name| is_label(name));
     let data = Object::new().text("event", &event.name);
     Answer {
-        lines: vec![format!("{head}: {}.", summary(event))],
+        lines: vec![format!("{unnamed}{head}: {}.", summary(event))],
         command: format!("kgents why {}", name.unwrap_or("EVENT")),
         data: data.optional("reason", event.reason.as_deref().map(string)),
     }

@@ -178,13 +178,18 @@ fn policy_denial(call: &Call) -> String {
         ("list" | "invoke" | "route", _) => format!("{action} `{target}`"),
         _ => format!("perform the action `{action}`"),
     };
+    let groups = match call.groups.as_deref() {
+        Some([]) if call.principal.contains("/users/") => format!(" `{name}` was in no group."),
+        Some([]) | None => String::new(),
+        Some(groups) => format!(" The groups of `{name}` were: {}.", groups.join(", ")),
+    };
     let text = match call.policy.as_str() {
-        "default-deny" => format!("No policy permitted {who} to {what}."),
+        "default-deny" => format!("No policy permitted {who} to {what}.{groups}"),
         "policy-error" => format!("A policy failed to evaluate, so {who} could not {what}."),
         policy => format!("The policy `{policy}` forbade {who} to {what}."),
     };
     match call.reason.as_str() {
-        "UNKNOWN_AGENT" => format!("{text} So the mesh said that the agent does not exist."),
+        "UNKNOWN_AGENT" => format!("{text} The caller was told that the agent does not exist."),
         _ => text,
     }
 }
@@ -250,6 +255,11 @@ fn failure(call: &Call) -> (Step, String) {
                 format!("{target} returned an error: {}", call.message),
             );
         }
+        // The mesh checks a message to an MCP server after it has counted the call as sent.
+        (_, "INVALID_PARAMS" | "TASK_NOT_FOUND" | "UNSUPPORTED_OPERATION") => (
+            Step::Request,
+            format!("the request was refused with {}", call.reason),
+        ),
         (_, reason) if call.was_sent => (
             Step::Target,
             format!("{target} answered with {reason}{status}"),

@@ -10,13 +10,15 @@ mod tree;
 
 pub use blame::find_cause;
 
-use crate::bindings::explaining::{Call, Ending, Explanation, Finding, Request, Trend};
-use diagnosis::{Step, diagnose};
+use crate::bindings::explaining::{
+    Call, Ending, Explanation, Finding, Request, Surroundings, Trend,
+};
+use diagnosis::{Diagnosis, Step, diagnose};
 
 const DAY_SECONDS: u64 = 24 * 60 * 60;
 
-/// Explains `request`. `trend` is about the call that [`find_cause`] chooses.
-pub fn explain(request: &Request, trend: Option<Trend>) -> Explanation {
+/// Explains `request`. `surroundings` are those of the call that [`find_cause`] chooses.
+pub fn explain(request: &Request, surroundings: &Surroundings) -> Explanation {
     let Some(focus) = request.calls.get(request.focus as usize) else {
         let summary = "No call has failed since yesterday.".to_owned();
         return Explanation {
@@ -30,38 +32,35 @@ pub fn explain(request: &Request, trend: Option<Trend>) -> Explanation {
     let index = find_cause(request);
     let cause = index.and_then(|index| Some((index, request.calls.get(index)?)));
     let (rows, drawing) = tree::draw(request, index);
-    let mut lines = Vec::new();
-    let (finding, next) = match cause {
+    let (mut lines, finding, mut next) = match cause {
         Some((index, call)) => {
             let diagnosis = diagnose(call);
-            if focus.ending == Ending::Ok {
-                lines.push("The caller got an answer, but one call has failed.".to_owned());
-            }
-            lines.push(diagnosis.message.clone());
-            lines.extend(call.detail.iter().map(|line| format!("  | {line}")));
-            let is_down = matches!(
-                diagnosis.step,
-                Step::Connection | Step::Target | Step::Timeout
-            );
-            lines.extend(
-                trend
-                    .filter(|_| is_down)
-                    .and_then(|it| describe_trend(call, it)),
-            );
             let next = remedy::after_failure(call, diagnosis.step, request.is_operator);
+            let lines = describe_failure(focus, call, &diagnosis, surroundings.trend);
             let finding = Finding {
                 index: index as u32,
                 step: diagnosis.step.name().to_owned(),
                 name: diagnosis.name,
                 message: diagnosis.message,
             };
-            (Some(finding), Some(next))
+            (lines, Some(finding), Some(next))
         }
         None => {
-            lines.extend(describe_success(focus));
-            (None, remedy::without_failure(&request.calls, focus))
+            let next = remedy::without_failure(request, focus);
+            (describe_success(focus), None, next)
         }
     };
+    // The mesh's own refusal needs no other cause.
+    if finding
+        .as_ref()
+        .is_none_or(|it| ["target", "timeout"].contains(&it.step.as_str()))
+    {
+        let call = cause.map_or(focus, |(_, call)| call);
+        if let Some((line, advice)) = remedy::from_surroundings(call, surroundings) {
+            lines.push(line);
+            next = Some(advice);
+        }
+    }
     lines.extend(gaps(request));
     lines.extend(next.iter().map(|next| match &next.command {
         Some(command) => format!("Next: {}:\n  {command}", next.text),
@@ -103,6 +102,30 @@ fn summary(call: &Call, now_ms: u64) -> String {
         "{}, {age} ago: {} {did} and {result}",
         call.event, call.caller
     )
+}
+
+fn describe_failure(
+    focus: &Call,
+    cause: &Call,
+    diagnosis: &Diagnosis,
+    trend: Option<Trend>,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    if focus.ending == Ending::Ok {
+        lines.push("The caller got an answer, but one call has failed.".to_owned());
+    }
+    lines.push(diagnosis.message.clone());
+    lines.extend(cause.detail.iter().map(|line| format!("  | {line}")));
+    let is_down = matches!(
+        diagnosis.step,
+        Step::Connection | Step::Target | Step::Timeout
+    );
+    lines.extend(
+        trend
+            .filter(|_| is_down)
+            .and_then(|it| describe_trend(cause, it)),
+    );
+    lines
 }
 
 fn describe_trend(call: &Call, trend: Trend) -> Option<String> {

@@ -1,7 +1,7 @@
 //! Says what to do after a failure, with the command that mends it or checks the repair.
 
 use super::diagnosis::{Step, principal_name};
-use crate::bindings::explaining::{Advice, Call, Ending};
+use crate::bindings::explaining::{Advice, Call, Ending, Request, Surroundings};
 
 const CHECK: &str = "kgents check";
 
@@ -126,7 +126,14 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
         return is_operator.then(|| advice(text, "kgents sidecars list".to_owned()));
     }
     if let Some(repair) = repair(call) {
-        return is_operator.then(|| advice(format!("{repair}, then run"), CHECK.to_owned()));
+        // A health probe passes at a target that answers, and providers get none.
+        let is_probed = call.status.is_none()
+            && call.cause != "WRONG_PROTOCOL"
+            && !call.target.starts_with("model:");
+        return is_operator.then(|| match is_probed {
+            true => advice(format!("{repair}, then run"), CHECK.to_owned()),
+            false => advice(format!("{repair}, then repeat the call"), None),
+        });
     }
     Some(match (step, call.cause.as_str()) {
         (_, "PAUSED") => advice(
@@ -138,11 +145,7 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             format!("kgents agents restart {target}"),
         ),
         (Step::Timeout, _) if is_operator && !call.was_sent && !call.approval.is_empty() => {
-            let id = word(&call.approval);
-            advice(
-                format!("review the call with `kgents approvals show {id}`; to permit it, run"),
-                format!("kgents approvals approve {id}"),
-            )
+            approval(call)
         }
         (Step::Policy, _) => permission(call, is_operator)?,
         (Step::Login, _) => advice(
@@ -170,7 +173,18 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
 fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
     let target = &call.target;
     Some(match step {
-        Step::Target if target.starts_with("model:") => advice(
+        Step::Target if target.starts_with("model:") && matches!(call.status, Some(402 | 429)) => {
+            advice(
+                "wait, or check the quota and the billing of the provider's account",
+                None,
+            )
+        }
+        Step::Target if call.status == Some(429) => advice("wait, and send fewer calls", None),
+        Step::Target if target.starts_with("model:") && call.status >= Some(500) => advice(
+            "try again later, or add another provider of this model",
+            None,
+        ),
+        Step::Target | Step::Request if target.starts_with("model:") && call.was_sent => advice(
             "correct the request or its model, as the provider says",
             None,
         ),
@@ -269,17 +283,47 @@ fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
 }
 
 /// The advice for a request in which no call has failed, if it needs any.
-pub(super) fn without_failure(calls: &[Call], focus: &Call) -> Option<Advice> {
+pub(super) fn without_failure(request: &Request, focus: &Call) -> Option<Advice> {
+    let calls = request.calls.as_slice();
     let is_waiting = |held: &&Call| {
         let has_run = |call: &Call| call.approval == held.approval && call.ending != Ending::Held;
         held.ending == Ending::Held && !held.approval.is_empty() && !calls.iter().any(has_run)
     };
     if let Some(held) = calls.iter().find(is_waiting) {
-        let command = format!("kgents approvals show {}", word(&held.approval));
-        return Some(advice("see whether an approver has decided", command));
+        return Some(match request.is_operator {
+            true => approval(held),
+            false => advice(
+                "wait for an approver; for the decision, run",
+                format!("kgents approvals show {}", word(&held.approval)),
+            ),
+        });
     }
     let is_fallback = (focus.routing.as_ref()).is_some_and(|it| it.method == "fallback");
     let text =
         "add the question to an agent's examples; `kgents route QUESTION --explain` has the scores";
     is_fallback.then(|| advice(text, None))
+}
+
+fn approval(call: &Call) -> Advice {
+    let id = word(&call.approval);
+    advice(
+        format!("review the call with `kgents approvals show {id}`; to permit it, run"),
+        format!("kgents approvals approve {id}"),
+    )
+}
+
+/// A sentence and the advice, if something outside the request's tree may explain `call`.
+pub(super) fn from_surroundings(call: &Call, around: &Surroundings) -> Option<(String, Advice)> {
+    let target = &call.target;
+    if around.has_restarted && call.ending != Ending::Ok {
+        let line = "The mesh restarted or changed its leader during this call, which cut off the calls that it was serving.";
+        let text = format!("check whether `{target}` has done the work, then repeat the call");
+        return Some((line.to_owned(), advice(text, None)));
+    }
+    let (event, callee, reason) = around.unlinked.as_ref()?;
+    let line = format!(
+        "Meanwhile a call of `{target}` to `{callee}` got {reason}. It had no `baggage` header, so it may belong to this request."
+    );
+    let text = format!("have `{target}` pass on `baggage`; to explain its call, run");
+    Some((line, advice(text, format!("kgents why {}", word(event)))))
 }

@@ -14,6 +14,7 @@ fn call(line: &str) -> Call {
         depth: depth.parse().unwrap(),
         caller: if depth == "0" { "ada" } else { "planner" }.into(),
         principal: "spiffe://kgents.io/users/ada".into(),
+        groups: None,
         target: target.into(),
         item: String::new(),
         is_tool: false,
@@ -43,6 +44,14 @@ fn call(line: &str) -> Call {
         message: String::new(),
         hint: String::new(),
         detail: Vec::new(),
+    }
+}
+
+const fn around(trend: Option<Trend>) -> Surroundings {
+    Surroundings {
+        trend,
+        unlinked: None,
+        has_restarted: false,
     }
 }
 
@@ -109,7 +118,7 @@ fn a_failure_is_drawn_with_its_cause_its_trend_and_its_repair() {
         since_ms: (9 * 60 + 12) * 60_000,
     };
     assert_eq!(
-        explain(&request, Some(trend)).text,
+        explain(&request, &around(Some(trend))).text,
         "\
 evt-planner, 12 s ago: ada called planner and got AGENT_ERROR
 
@@ -131,7 +140,11 @@ fn a_name_in_a_command_stays_one_word() {
     (call.policy, call.denied_action) = ("default-deny".into(), "invoke".into());
     (call.item, call.is_tool) = ("it's; $(x)".into(), true);
     assert_eq!(
-        explain(&request, None).next.unwrap().command.unwrap(),
+        explain(&request, &around(None))
+            .next
+            .unwrap()
+            .command
+            .unwrap(),
         r"kgents access grant --user ada --agent shop --tools 'it'\''s; $(x)'"
     );
 }
@@ -148,7 +161,7 @@ proptest! {
         };
         let lines = calls.iter().map(line).collect::<Vec<_>>().join(", ");
         let request = Request { focus: focus % calls.len() as u32, ..request(&lines) };
-        let explanation = explain(&request, None);
+        let explanation = explain(&request, &around(None));
         prop_assert!(explanation.rows.len() <= 38);
         if let Some(cause) = explanation.cause {
             prop_assert!(explanation.rows.iter().any(|row| row.index == cause.index));

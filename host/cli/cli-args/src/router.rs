@@ -205,7 +205,12 @@ pub struct FeedbackArgs {
     #[arg(long, value_name = "AGENT", requires = "wrong", conflicts_with_all = ["right", "undo"])]
     pub should_be: Option<String>,
     /// ID of the agent's skill that the question is about
-    #[arg(long, value_name = "ID", requires = "decision", conflicts_with = "undo")]
+    #[arg(
+        long,
+        value_name = "ID",
+        requires = "decision",
+        conflicts_with = "undo"
+    )]
     pub skill: Option<String>,
     /// The question text, if the mesh no longer remembers the decision
     #[arg(long, conflicts_with = "undo")]

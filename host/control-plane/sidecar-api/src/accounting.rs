@@ -128,7 +128,11 @@ impl Sidecars {
         batch: Batch,
     ) -> Result<Bytes, Failure> {
         self.members.lock().own(&principal, &batch.id)?;
-        for (event, text) in batch.failures.iter().take(kgents_peer::messages::FAILURES_MAX) {
+        for (event, text) in batch
+            .failures
+            .iter()
+            .take(kgents_peer::messages::FAILURES_MAX)
+        {
             let text = kgents_ports::FailureText::new(&text.message, &text.hint, &text.detail);
             let event = kgents_types::json::clip(event, EVENT_CHARS_MAX);
             (self.services.journal.failure_texts).insert(&batch.id, &event, text);

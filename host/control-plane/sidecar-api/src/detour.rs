@@ -50,7 +50,10 @@ impl ToSidecars {
                 FailureKind::Unreachable,
                 format!("`{}` has no running sidecar", agent.name),
             )
-            .hint("start it, or remove the agent: kgents agents remove NAME")
+            .hint(format!(
+                "start the sidecar, or remove the agent: kgents agents remove {}",
+                agent.name
+            ))
         })
     }
 

@@ -179,5 +179,6 @@ fn crowded(account: &str, has_cap: bool) -> Failure {
         .hint(
             "retry, set a lower output cap such as `max_tokens` on each call, or raise the budget",
         )
+        .fact(kgents_types::cause::ACCOUNT, account)
         .fact(RETRY_AFTER_FACT, "1")
 }

@@ -107,6 +107,11 @@ pub trait Upstream: Send + Sync {
         false
     }
 
+    /// Masks the agent's configured secrets in a text that it wrote.
+    fn mask_secrets(&self, _agent: &Agent, text: &str) -> String {
+        text.to_owned()
+    }
+
     /// Checks `url` against the egress allowlist. Host names are resolved and checked later, on
     /// connect.
     ///

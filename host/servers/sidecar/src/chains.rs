@@ -85,6 +85,7 @@ impl Inbound {
         // Without an entry, the agent's calls are relayed, and the nucleus finds their chain.
         let mut hop = self.link.peers.verify(sent?, &self.link.nucleus.id).ok()?;
         hop.tickets.push(token);
+        hop.traceparent = Some(trace.traceparent());
         let (hop, now_ms) = (Arc::new(hop), SystemClock.now_ms());
         Some(
             self.replica

@@ -218,7 +218,9 @@ impl Journal {
     pub async fn write_chains(&self) -> Result<(), Error> {
         let (chains, now_ms) = (Arc::clone(&self.chains), self.clock.now_ms());
         let saving = tokio::task::spawn_blocking(move || chains.save(now_ms));
-        Ok(saving.await.map_err(|error| Error::Interrupted(interrupted(error)))??)
+        Ok(saving
+            .await
+            .map_err(|error| Error::Interrupted(interrupted(error)))??)
     }
 
     /// Reads from the ledger.
@@ -400,7 +402,9 @@ impl Journal {
             };
             displaced.map(|displaced| (owners, displaced))
         });
-        let (owners, displaced) = writing.await.map_err(|error| Error::Interrupted(interrupted(error)))??;
+        let (owners, displaced) = writing
+            .await
+            .map_err(|error| Error::Interrupted(interrupted(error)))??;
         self.tasks.stored(&owners, &displaced);
         *written = number;
         Ok(())

@@ -73,20 +73,22 @@ impl Exchange {
                 refusal = reauthorization.revoked() => Ok(Err(interaction.revoke(refusal))),
             }
         };
-        Performed::Reply(match performed.unwrap_or_else(|panic| Err(panicked(panic))) {
-            Ok(Done::Events(events)) => return Performed::Events(events),
-            Ok(Done::Once(payload)) => interaction.finish(Ok(payload)).await,
-            Ok(Done::Recorded(payload)) => Reply {
-                head: interaction.head(),
-                body: ReplyBody::Once(Ok(payload)),
+        Performed::Reply(
+            match performed.unwrap_or_else(|panic| Err(panicked(panic))) {
+                Ok(Done::Events(events)) => return Performed::Events(events),
+                Ok(Done::Once(payload)) => interaction.finish(Ok(payload)).await,
+                Ok(Done::Recorded(payload)) => Reply {
+                    head: interaction.head(),
+                    body: ReplyBody::Once(Ok(payload)),
+                },
+                // A change whose audit record was lost has been rolled back.
+                Err(failure) if !interaction.is_open() => Reply {
+                    head: interaction.head(),
+                    body: ReplyBody::Once(Err(interaction.identify(failure))),
+                },
+                Err(failure) => interaction.finish(Err(failure)).await,
             },
-            // A change whose audit record was lost has been rolled back.
-            Err(failure) if !interaction.is_open() => Reply {
-                head: interaction.head(),
-                body: ReplyBody::Once(Err(interaction.identify(failure))),
-            },
-            Err(failure) => interaction.finish(Err(failure)).await,
-        })
+        )
     }
 
     /// Hands the interaction over to the stream of its events.

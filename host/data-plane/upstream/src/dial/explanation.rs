@@ -83,10 +83,7 @@ impl Explainer {
 
     /// The secrets are read again here, so that a call that succeeds does not copy them.
     fn masked(&self, mut failure: Failure) -> Failure {
-        let headers = self.credentials.iter().filter_map(|it| stored(it).ok());
-        let values = headers.filter_map(|(_, value)| Some(value.to_str().ok()?.to_owned()));
-        let without_scheme = |value: String| value.rsplit(' ').next().map(str::to_owned);
-        let secrets: Vec<String> = values.filter_map(without_scheme).collect();
+        let secrets = secrets_of(&self.credentials);
         let mask = |text: &str| mask_secrets(text, &secrets);
         failure.message = mask(&failure.message);
         failure.detail = failure.detail.map(|detail| mask(&detail).into());
@@ -101,6 +98,14 @@ impl Explainer {
         }
         failure
     }
+}
+
+/// The stored secrets of these credentials, without a scheme such as `Bearer`.
+pub(super) fn secrets_of(credentials: &[Credentials]) -> Vec<String> {
+    let headers = credentials.iter().filter_map(|it| stored(it).ok());
+    let values = headers.filter_map(|(_, value)| Some(value.to_str().ok()?.to_owned()));
+    let without_scheme = |value: String| value.rsplit(' ').next().map(str::to_owned);
+    values.filter_map(without_scheme).collect()
 }
 
 /// Puts the name in place of "the agent" or "the server", since the codecs do not know it.

@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// Concurrent calls per connection: the minimum that RFC 9113 §6.5.2 recommends servers allow.
@@ -25,6 +26,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The timeout of a keep-alive ping.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a cancelled call waits for the error of its connection.
+const ENDING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Open connections by origin.
 type Open = Mutex<HashMap<Origin, Vec<Http2Connection>>>;
@@ -93,10 +96,11 @@ impl Http2Pool {
         *request.uri_mut() = with_path(path).ok_or(Error::Path)?;
         *request.headers_mut() = headers;
         loop {
+            let (report, ending) = oneshot::channel();
             let (mut sender, call, is_new) = match self.take(&origin) {
                 Some((sender, call)) => (sender, call, false),
                 None => {
-                    let (sender, call) = self.connect(&origin).await?;
+                    let (sender, call) = self.connect(&origin, report).await?;
                     (sender, call, true)
                 }
             };
@@ -113,7 +117,14 @@ impl Http2Pool {
             match error.take_message().filter(|_| !is_new) {
                 Some(unsent) => request = unsent,
                 None if is_new => {
-                    let diagnosis = self.connector.broken(&origin.uri, pod, error.into_error());
+                    let mut error = error.into_error();
+                    // The connection ended first, and only it knows why.
+                    if error.is_canceled()
+                        && let Ok(Ok(source)) = tokio::time::timeout(ENDING_TIMEOUT, ending).await
+                    {
+                        error = source;
+                    }
+                    let diagnosis = self.connector.broken(&origin.uri, pod, error);
                     return Err(Box::pin(diagnosis).await);
                 }
                 None => return Err(Error::Broken(error.into_error())),
@@ -131,7 +142,12 @@ impl Http2Pool {
         Some((channel.sender.clone(), Arc::clone(&channel.calls)))
     }
 
-    async fn connect(&self, origin: &Origin) -> Result<(SendRequest<Full<Bytes>>, Arc<()>), Error> {
+    /// Opens a connection. If an error ends it, `report` gets that.
+    async fn connect(
+        &self,
+        origin: &Origin,
+        report: oneshot::Sender<hyper::Error>,
+    ) -> Result<(SendRequest<Full<Bytes>>, Arc<()>), Error> {
         let ca_file = origin.ca_file.as_deref();
         let socket = self
             .connector
@@ -169,6 +185,8 @@ impl Http2Pool {
                                 %error, origin = %origin.uri,
                                 "gRPC connection closed with an error"
                             );
+                            // Only the connection's first call waits for it.
+                            let _ = report.send(error);
                         }
                         return evict(&open, &origin, |channel| channel.sender.is_closed());
                     }

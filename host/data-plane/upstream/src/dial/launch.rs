@@ -47,6 +47,13 @@ pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), Strin
     Ok((command, values))
 }
 
+/// The values of a program's configured variables, which may be secrets.
+pub(super) fn values(program: &Program) -> Vec<String> {
+    command(program)
+        .map(|(_, values)| values)
+        .unwrap_or_default()
+}
+
 /// The contents of the files that a program's variables come from. `None` while one is missing or
 /// empty, as it is for a moment when it is rewritten.
 pub(super) fn file_values(program: &Program) -> Option<Vec<String>> {

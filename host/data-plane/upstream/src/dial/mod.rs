@@ -446,6 +446,12 @@ impl Upstream for UpstreamClient {
         }
     }
 
+    fn mask_secrets(&self, agent: &Agent, text: &str) -> String {
+        let mut secrets = explanation::secrets_of(&agent.card.credentials);
+        secrets.extend(agent.card.program.iter().flat_map(launch::values));
+        kgents_types::cause::mask_secrets(text, &secrets)
+    }
+
     fn server_status(&self, agent: &Agent) -> ServerStatus {
         let Some(detour) = self.detour(agent) else {
             return self.servers.status(agent);

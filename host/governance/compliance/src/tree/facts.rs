@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::short;
 
-/// The most reflexes, and the most actions of each, that a record passes on.
+/// The most groups, reflexes, and actions of each reflex, that a record passes on.
 const MATCHES_MAX: usize = 8;
 
 /// The facts of a record that explain its outcome. Earlier releases send none.
@@ -24,6 +24,8 @@ pub struct Facts {
     pub is_tool: bool,
     /// The deciding policy, also of an allowed call.
     pub policy: String,
+    /// The first groups of a denied caller, if its event has them.
+    pub groups: Option<Vec<String>>,
     /// Whether the call left for its target.
     pub sent: bool,
     /// The event's `decision.cause`.
@@ -63,6 +65,7 @@ impl Facts {
             method: short(&spec.action.method),
             is_tool: spec.action.tool.is_some(),
             policy: short(&spec.decision.policy),
+            groups: denied_groups(event),
             sent: spec.processing.sent,
             cause: cause.unwrap_or_default(),
             routing: spec.routing.as_ref().map(|routing| {
@@ -74,4 +77,17 @@ impl Facts {
             texts: None,
         }
     }
+}
+
+/// The groups of the caller that the policies denied, unless its event has only their digest.
+fn denied_groups(event: &AgentAuditEvent) -> Option<Vec<String>> {
+    let (metadata, cause) = (&event.metadata, event.spec.decision.cause.as_ref()?);
+    let count = cause.action.as_ref().and(metadata.group_count)?;
+    let (groups, is_whole) = match metadata.chain.as_ref().filter(|_| cause.denies_origin) {
+        Some(chain) => (&chain.origin_groups, chain.origin_groups_digest.is_none()),
+        None => (&metadata.groups, metadata.groups.len() == count),
+    };
+    let first = groups.iter().take(MATCHES_MAX).map(|group| short(group));
+    let more = (groups.len() > MATCHES_MAX).then(|| "…".to_owned());
+    is_whole.then(|| first.chain(more).collect())
 }

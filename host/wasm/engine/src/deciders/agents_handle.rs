@@ -1,7 +1,7 @@
 //! Handle of the agents decider, which parses messages to the built-in agents.
 
 use super::Handle;
-use super::agents::explaining::{Explanation, Request, Trend};
+use super::agents::explaining::{Explanation, Request, Surroundings};
 use super::agents::{
     Assessment, Budget, Change, Evidence, Facts, History, Inquiry, Lookup, Message, Operation,
     Outcome, Reply, Step, Unclear,
@@ -102,10 +102,14 @@ impl Agents {
     }
 
     /// Explains a request.
-    pub fn explain(&self, request: &Request, trend: Option<Trend>) -> Result<Explanation, Error> {
+    pub fn explain(
+        &self,
+        request: &Request,
+        surroundings: &Surroundings,
+    ) -> Result<Explanation, Error> {
         self.0.pool.call(|store, guest| {
             let explaining = guest.kgents_agents_explaining();
-            explaining.call_explain(store, request, trend)
+            explaining.call_explain(store, request, surroundings)
         })
     }
 

@@ -19,6 +19,7 @@ const CALLS_MAX: usize = 2000;
 const SUCCESSES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 200;
 const SENTENCE_BYTES_MAX: usize = 1000;
+const GROUPS_MAX: usize = 10;
 const DETAIL_LINES_MAX: usize = 20;
 /// The denials that a caller is told about. Any other is reported as a thing that does not exist.
 const OPEN_DENIALS: [&str; 4] = [
@@ -66,6 +67,17 @@ impl Asker<'_> {
             pending.extend(node.calls.iter().rev().map(|child| (child, below)));
         }
         Ok((calls, focus, is_cut))
+    }
+
+    /// Whether the call with `event` is among these, and is the asker's.
+    pub(super) fn has_own_call(&self, nodes: &[Node], event: &str) -> bool {
+        let is_named = |part: &Part| {
+            let origin = part.earlier.first().map(String::as_str);
+            part.event == event && is_own(self.principal, &part.svid, origin)
+        };
+        let has =
+            |node: &Node| node.parts.iter().any(is_named) || self.has_own_call(&node.calls, event);
+        nodes.iter().any(has)
     }
 
     fn visible_call(&self, node: &Node, depth: Option<u32>) -> Result<Option<Call>, Failure> {
@@ -180,6 +192,8 @@ fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call 
         depth: 0,
         caller: name(&node.caller),
         principal: name(origin.unwrap_or(&deciding.svid)),
+        groups: (facts.groups.as_ref())
+            .map(|all| all.iter().take(GROUPS_MAX).map(|it| name(it)).collect()),
         target: name(&node.target),
         item: optional(&node.tool),
         is_tool: facts.is_tool,

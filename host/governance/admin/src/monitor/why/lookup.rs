@@ -42,7 +42,7 @@ impl Asker<'_> {
             let spec = &event.spec;
             let approval = spec.action.approval.as_deref();
             let is_of_task = spec.processing.task.as_ref() == Some(&id)
-                || approval.is_some() && approval == approval_of_task(&id);
+                || approval == approval_of_task(&id).or(Some(&id));
             is_of_task && (is_call(event) || saw_failed_task(event)) || spec.trace.trace_id == trace
         };
         let Some(latest) = self.latest(from_ms, is_part).await? else {
@@ -123,7 +123,7 @@ impl Asker<'_> {
     pub(super) fn not_found(&self, id: &str) -> Failure {
         let whose = if self.is_operator { "" } else { " of yours" };
         let message = format!(
-            "found no finished call{whose} with the event, trace or task `{}`",
+            "found no call{whose} with the event, trace or task `{}`",
             clip(id, ID_CHARS_MAX)
         );
         Failure::new(FailureKind::Refused, message).hint(format!(

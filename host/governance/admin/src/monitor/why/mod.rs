@@ -1,18 +1,18 @@
 //! Explains a request. `lookup` finds its event, `calls` reduces its tree to what the asker may see,
-//! the agents decider finds the cause and words it, and `response` is the API's form of that.
+//! `surroundings` adds what happened meanwhile, the agents decider finds the cause and words it,
+//! and `response` is the API's form of that.
 
 mod calls;
 mod lookup;
 mod response;
+mod surroundings;
 
 use std::sync::Arc;
 
-use kgents_audit::calls::{Calls, Pairing};
-use kgents_audit::event::read_timestamp;
-use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_audit::AgentAuditEvent;
 use kgents_compliance::tree::{CallKind, Part, Tree};
 use kgents_engine::Agents;
-use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Trend};
+use kgents_engine::deciders::agents::explaining::{Ending, Request};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -73,10 +73,20 @@ impl<'a> Asker<'a> {
                 event.metadata.name.to_string(),
                 self.tree_of(interaction, &event).await?,
             ),
-            // The call may still be running, or be in another cluster.
-            (None, Some(id)) if self.is_operator && requests::start_ms(id).is_some() => {
-                let tree = requests::tree(self.handles, interaction, self.principal, id, true);
-                (id.to_owned(), tree.await?)
+            // The call may still be running, have been cut off, or be in another cluster.
+            (None, Some(id)) if requests::start_ms(id).is_some() => {
+                let (handles, asks_peers) = (self.handles, self.is_operator);
+                let tree =
+                    requests::tree(handles, interaction, self.principal, id, asks_peers).await;
+                // The error must not tell another caller's event from none.
+                let is_own = |tree: &Tree| self.has_own_call(&tree.calls, id);
+                match self.is_operator {
+                    true => (id.to_owned(), tree?),
+                    false => (
+                        id.to_owned(),
+                        tree.ok().filter(is_own).ok_or_else(|| self.not_found(id))?,
+                    ),
+                }
             }
             (None, Some(id)) => return Err(self.not_found(id)),
             (None, None) => (String::new(), Tree::default()),
@@ -90,11 +100,11 @@ impl<'a> Asker<'a> {
             call.detail = calls::last_lines(&text.detail);
         }
         let cause = decider.find_cause(&request).map_err(decider_failed)?;
-        let cause = cause.and_then(|index| request.calls.get(index as usize));
-        let trend = cause
-            .filter(|_| self.is_operator)
-            .and_then(|call| self.trend(call));
-        let explanation = decider.explain(&request, trend).map_err(decider_failed)?;
+        let call = request.calls.get(cause.unwrap_or(request.focus) as usize);
+        let surroundings = self.surroundings(call);
+        let explanation = decider
+            .explain(&request, &surroundings)
+            .map_err(decider_failed)?;
         Ok(Why::new(&request, explanation))
     }
 
@@ -117,37 +127,6 @@ impl<'a> Asker<'a> {
             ..part
         };
         Ok(Tree::build(vec![alone], name, handles.context.cluster()).unwrap_or_default())
-    }
-
-    /// Counts the failures among the latest calls to a target that the follower has in memory.
-    fn trend(&self, call: &Call) -> Option<Trend> {
-        let (state, mut pairs) = (self.follower.state.lock(), Calls::default());
-        let mut trend = None;
-        for (_, event) in &state.recent {
-            let spec = &event.spec;
-            let is_same = spec.action.target == call.target
-                && spec.action.kind == call.kind
-                && (spec.processing.sent || spec.decision.cause.is_some())
-                && spec.decision.outcome != DecisionOutcome::Denied
-                && spec.decision.reason.as_deref() != Some("CANCELLED");
-            if !is_same || pairs.pair(event) != Pairing::First {
-                continue;
-            }
-            let start_ms = read_timestamp(&spec.timestamp).unwrap_or(0);
-            let earlier = trend.filter(|it: &Trend| it.failed > 0);
-            trend = Some(match spec.decision.outcome {
-                DecisionOutcome::Allowed => Trend {
-                    failed: 0,
-                    since_ms: start_ms,
-                },
-                _ => Trend {
-                    failed: earlier.map_or(1, |it| it.failed + 1),
-                    since_ms: earlier.map_or(start_ms, |it| it.since_ms),
-                },
-            });
-        }
-        // A success before the call, or the call itself, says nothing about a recovery.
-        trend.filter(|it| it.failed > 0 || it.since_ms > call.start_ms)
     }
 
     fn visible_request(&self, tree: &Tree, event: &str) -> Result<Request, Failure> {

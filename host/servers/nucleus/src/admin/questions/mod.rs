@@ -129,8 +129,8 @@ impl Admin {
             let why = self
                 .why(interaction, principal, Some(event.to_owned()))
                 .await?;
-            let more = text.rsplit_once('\n').map_or("", |(_, more)| more);
-            text = format!("{}\n{more}", text_of(&why));
+            let (choice, more) = text.rsplit_once('\n').unwrap_or_default();
+            text = format!("{choice}\n\n{}\n{more}", text_of(&why));
             data.insert("explanation".to_owned(), why);
         }
         interaction.set_operation(lookup.topic);
