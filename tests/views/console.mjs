@@ -45,7 +45,7 @@ async function tour() {
   await press("nav a", "Audit trail");
   await shows("Latest events");
   await capture("audit");
-  await page.locator("td a").click();
+  await page.locator("td a code").click();
   await shows("↳ routing");
   await capture("trace");
 

@@ -27,6 +27,7 @@ mod limits;
 pub mod lint;
 mod load;
 mod logic;
+mod policy_id;
 mod policy_set;
 mod problem;
 mod query;

@@ -9,6 +9,7 @@ use cedar_policy::{
 use miette::Diagnostic;
 
 use crate::limits::{POLICIES_MAX, outline};
+use crate::policy_id::id_of;
 use crate::problem::{Mistake, Problem, Source};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR};
 use crate::schema::Vocabulary;
@@ -234,11 +235,6 @@ fn number(policy: &Policy) -> usize {
         .strip_prefix("policy")
         .and_then(|place| place.parse::<usize>().ok());
     place.map_or(1, |place| place + 1)
-}
-
-/// A policy's id as written. Cedar's `Display` would escape its quotes.
-pub(crate) fn id_of(policy: &Policy) -> String {
-    AsRef::<str>::as_ref(policy.id()).to_owned()
 }
 
 /// Adds one file's policies to `policies`, and reports those with a duplicate id.

@@ -6,7 +6,8 @@ use cedar_policy::Policy;
 
 use crate::evaluate::Evaluator;
 use crate::index::Indexes;
-use crate::load::{id_of, load};
+use crate::load::load;
+use crate::policy_id::id_of;
 use crate::problem::{Problem, Source};
 use crate::query::{Query, Subject, Verdict};
 use crate::schema::Vocabulary;

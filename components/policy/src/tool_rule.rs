@@ -15,8 +15,8 @@ use crate::expression::{
     ARGUMENTS, CALL, VIEWS, argument_paths, attribute, binary, comparison, context, context_path,
     has, has_argument, of_call, reads, tool_names, view, walk,
 };
-use crate::load::id_of;
 use crate::logic::Logic;
+use crate::policy_id::id_of;
 use crate::problem::Mistake;
 use crate::views;
 

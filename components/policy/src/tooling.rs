@@ -3,7 +3,8 @@
 use cedar_policy_formatter::{Config, policies_str_to_pretty};
 
 use crate::limits::outline;
-use crate::load::{id_of, load};
+use crate::load::load;
+use crate::policy_id::id_of;
 use crate::problem::Source;
 use crate::schema::Vocabulary;
 use crate::tool_rule::Summary;

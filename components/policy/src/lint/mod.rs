@@ -13,8 +13,9 @@ use serde_json::Value;
 use crate::comparison::Comparison;
 use crate::condition::Condition;
 use crate::expression::of_call;
-use crate::load::{LocatedPolicy, id_of, load};
+use crate::load::{LocatedPolicy, load};
 use crate::logic::Logic;
+use crate::policy_id::id_of;
 use crate::problem::Source;
 use crate::schema::Vocabulary;
 

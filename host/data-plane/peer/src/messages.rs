@@ -308,8 +308,10 @@ mod tests {
             (json!([]), json!(null)),
             (json!([[4, intent], [6, intent]]), continuity),
         ] {
-            let fields =
-                json!({ "id": "a\"b", "from": 4, "records": records, "continuity": continuity });
+            let failures = json!([["e", { "message": "a\"b", "hint": "", "detail": "c\nd" }]]);
+            let fields = json!({
+                "id": "a\"b", "from": 4, "records": records, "continuity": continuity, "failures": failures,
+            });
             let batch: Batch = serde_json::from_str(&fields.to_string()).unwrap();
             let encoded: serde_json::Value =
                 serde_json::from_slice(&batch.encode().unwrap()).unwrap();

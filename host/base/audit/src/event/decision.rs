@@ -47,7 +47,7 @@ pub struct Decision {
     /// The `Retry-After` that the agent sent with its fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_seconds: Option<u32>,
-    /// What lies behind a denial or failure, where `reason` and `policy` do not say it.
+    /// The underlying cause of a denial or failure, where `reason` and `policy` do not name it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<Cause>>,
 }

@@ -75,7 +75,7 @@ struct Running {
     file_values: Option<Vec<String>>,
 }
 
-/// What a request needs of a process.
+/// The handles of a process that a request uses.
 type Connection = (mpsc::Sender<Bytes>, Arc<PendingRequests>, ExitReport);
 
 impl Running {

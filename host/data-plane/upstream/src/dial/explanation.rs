@@ -43,7 +43,7 @@ impl UpstreamClient {
     }
 }
 
-/// What is needed to complete an agent's failures. A stream keeps it beyond the call.
+/// Adds an agent's name and URL to its failures. A stream keeps it beyond the call.
 pub(super) struct Explainer {
     name: String,
     number: u64,

@@ -16,9 +16,9 @@ pub struct Why {
     pub summary: String,
     /// The calls that it shows, each followed by those below it.
     pub calls: Vec<ExplainedCall>,
-    /// What decided the failure; null if no call has failed.
+    /// The cause of the failure; null if no call has failed.
     pub cause: Option<FailureCause>,
-    /// What to do next, if anything.
+    /// The advice, if there is any.
     pub next: Option<NextStep>,
 }
 
