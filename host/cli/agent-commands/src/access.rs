@@ -1,8 +1,9 @@
 //! `kgents access`.
 
 use kgents_admin::api;
+use kgents_admin::review::access::ResumeRequest;
 use kgents_admin::review::access::{
-    AccessQuestion, AccessReport, Caller, Entry, NewGrant, Verdict,
+    AccessQuestion, AccessReport, Caller, Entry, NewGrant, UserToReadmit, UserToRemove, Verdict,
 };
 use kgents_cli_args::{AccessCommand, GrantArgs, ShowAccessArgs};
 use kgents_cli_base::Context;
@@ -16,8 +17,11 @@ const COLUMNS: [&str; 5] = ["CALLER", "AGENT", "WHAT", "ACCESS", "POLICY"];
 pub async fn run(command: AccessCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
         AccessCommand::Grant(args) => grant(args, context).await?,
+        AccessCommand::Resume { id, all } => resume(&ResumeRequest { id, all }, context).await?,
         AccessCommand::Show(args) => show(args, context).await?,
         AccessCommand::Revoke { id } => revoke(&id, context).await?,
+        AccessCommand::RemoveUser { name, dry_run } => remove_user(name, dry_run, context).await?,
+        AccessCommand::ReadmitUser { name } => readmit_user(name, context).await?,
     }
     Ok(Exit::Done)
 }
@@ -71,6 +75,54 @@ async fn revoke(id: &str, context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
+async fn remove_user(user: String, dry_run: bool, context: &Context) -> Result<(), Failure> {
+    let request = UserToRemove { user, dry_run };
+    let mesh = context.mesh()?;
+    let removed = mesh.call::<api::RemoveUser>("", &request).await?;
+    let verb = if dry_run { "would remove" } else { "removed" };
+    let mut lines = vec![format!("{verb} {}", removed.users.join(", "))];
+    lines.push("  logins, tokens, sessions and streams: all".to_owned());
+    lines.extend(removed.items().map(|(kind, names)| match names {
+        [] => format!("  {kind}: none"),
+        _ => format!("  {kind}: {}", escape_invisible(&names.join(", "))),
+    }));
+    let mut notes = removed.notes.clone();
+    if removed.items().iter().all(|(_, names)| names.is_empty()) {
+        let check = "`kgents audit search` shows the names under which people have called";
+        notes.push(format!("nothing is stored under this name; {check}"));
+    }
+    let text = |_: &Style| with_notes(&lines.join("\n"), &notes);
+    context.output.show(&removed, text);
+    if removed.failures.is_empty() {
+        return Ok(());
+    }
+    let failures = escape_invisible(&removed.failures.join("; "));
+    let message = format!("she is locked out, but these items were not revoked: {failures}");
+    Err(Failure::new(Exit::Failed, "REMOVAL_INCOMPLETE", message)
+        .hint("fix the cause, and repeat the command"))
+}
+
+async fn readmit_user(user: String, context: &Context) -> Result<(), Failure> {
+    let (mesh, request) = (context.mesh()?, UserToReadmit { user });
+    let readmitted = mesh.call::<api::ReadmitUser>("", &request).await?;
+    let line = format!("readmitted {}", readmitted.users.join(", "));
+    let text = |_: &Style| with_notes(&line, &readmitted.notes);
+    context.output.show(&readmitted, text);
+    Ok(())
+}
+
+async fn resume(request: &ResumeRequest, context: &Context) -> Result<(), Failure> {
+    let mesh = context.mesh()?;
+    let done = mesh.call::<api::ResumeAccess>("", request).await?;
+    context
+        .output
+        .show(&done, |_| match done.resumed.is_empty() {
+            true => "no key or grant is suspended".to_owned(),
+            false => format!("resumed {}", escape_invisible(&done.resumed.join(", "))),
+        });
+    Ok(())
+}
+
 async fn show(args: ShowAccessArgs, context: &Context) -> Result<(), Failure> {
     let names = [&args.user, &args.calling_agent, &args.agent];
     let is_question = names.iter().any(|name| name.is_some()) || !args.groups.is_empty();
@@ -105,6 +157,12 @@ fn report_text(report: &AccessReport, is_question: bool, style: &Style) -> Strin
     if is_question {
         let rows = report.access.iter().map(row).collect();
         text = format!("{}\n\n{text}", section(&COLUMNS, rows, "no access"));
+    }
+    if !report.removed_users.is_empty() {
+        text = format!(
+            "{text}\n\nremoved users: {}",
+            report.removed_users.join(", ")
+        );
     }
     with_notes(&text, &report.notes)
 }

@@ -19,11 +19,43 @@ pub enum AccessCommand {
         after_help = "Examples:\n  kgents access show --user ada@acme.example\n  kgents access show --agent shop"
     )]
     Show(ShowAccessArgs),
+    /// Resume API keys and grants that a restore suspended
+    #[command(
+        after_help = "Examples:\n  kgents access resume key-3f9c01d2b7e4\n  kgents access resume --all"
+    )]
+    Resume {
+        /// The ID of a key or grant
+        #[arg(required_unless_present = "all")]
+        id: Option<String>,
+        /// Resume all that you have not revoked
+        #[arg(long, conflicts_with = "id")]
+        all: bool,
+    },
     /// Revoke a grant
     #[command(after_help = "Examples:\n  kgents access revoke grant-support-shop-3f9c01d2b7e4")]
     Revoke {
         /// The grant's ID
         id: String,
+    },
+    /// Remove a person: refuse her logins, and revoke all that she has
+    ///
+    /// Ends her API keys, tokens, grants, connections, sessions, streams, open requests, webhooks and
+    /// waiting approvals. She stays locked out until `kgents access readmit-user`.
+    #[command(
+        after_help = "Examples:\n  kgents access remove-user ada@acme.example --dry-run\n  kgents access remove-user oauth.00u1a2b3c4"
+    )]
+    RemoveUser {
+        /// Her name, email address or SPIFFE ID
+        name: String,
+        /// List the items that would be revoked, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Let a removed person log in again. Her earlier keys, tokens and grants stay revoked
+    #[command(after_help = "Examples:\n  kgents access readmit-user ada@acme.example")]
+    ReadmitUser {
+        /// Her name, email address or SPIFFE ID
+        name: String,
     },
 }
 

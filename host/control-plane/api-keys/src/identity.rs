@@ -1,4 +1,4 @@
-//! Adds API keys to an identity port.
+//! Adds API keys and removed users to an identity port.
 
 use std::sync::Arc;
 
@@ -15,14 +15,29 @@ pub struct KeyIdentity<T> {
     pub keys: Arc<ApiKeys>,
     /// Verifies all other tokens.
     pub tokens: T,
+    /// Returns when a verified token was issued, in milliseconds since the epoch.
+    pub issued_ms: fn(&str) -> u64,
 }
 
 impl<T: Identity> Identity for KeyIdentity<T> {
     fn identify(&self, token: Option<&str>, now_ms: u64) -> Result<Principal, Failure> {
         match token {
             Some(key) if key.starts_with(KEY_PREFIX) => self.keys.verify(key, now_ms),
-            _ => self.tokens.identify(token, now_ms),
+            _ => {
+                let principal = self.tokens.identify(token, now_ms)?;
+                let issued_ms = || token.map_or(0, self.issued_ms);
+                self.keys.removed_users.check(principal.svid(), issued_ms)?;
+                Ok(principal)
+            }
         }
+    }
+
+    fn check_user(&self, user: &str) -> Result<(), Failure> {
+        self.keys.removed_users.check(user, || u64::MAX)
+    }
+
+    fn removed_users(&self, since_ms: u64) -> Vec<(String, u64)> {
+        self.keys.removed_users.since(since_ms)
     }
 
     fn check_api_key(&self, id: &str, now_ms: u64) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kgents_ports::principal::{API_KEY_FACT, Principal};
+use kgents_ports::principal::{API_KEY_FACT, Principal, removed};
 use kgents_records::store::Store;
 use kgents_storage_api::Documents;
 use kgents_types::{Failure, FailureKind, Payload};
@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
 use crate::key::{ApiKey, CreatedKey, ID_BYTES, ID_PREFIX, KEY_PREFIX, NewKey, Status};
+use crate::removals::RemovedUsers;
 use crate::revocations::{Revocation, Revocations};
+use crate::suspension::Suspension;
 
 const SECRET_BYTES: usize = 32;
 /// Bounds the memory, and the list, which has no pages.
@@ -35,6 +37,8 @@ pub struct Settings {
 
 /// The API keys of a mesh.
 pub struct ApiKeys {
+    /// The users whose keys and tokens are all refused.
+    pub removed_users: RemovedUsers,
     settings: Settings,
     store: Arc<Store>,
     /// Never locked during I/O.
@@ -92,6 +96,11 @@ impl Entry {
             Status::Active => return Ok(()),
             Status::Expired => format!("the API key `{id}` has expired"),
             Status::Revoked => format!("the API key `{id}` was revoked"),
+            Status::Suspended => {
+                let failure = refuse(format!("the API key `{id}` was suspended by a restore"));
+                let hint = format!("an administrator can run `kgents access resume {id}`");
+                return Err(failure.hint(hint).fact(API_KEY_FACT, id.as_str()));
+            }
         };
         Err(refuse(message).fact(API_KEY_FACT, id.as_str()))
     }
@@ -104,15 +113,21 @@ impl ApiKeys {
     /// If the keys or the revocations cannot be read.
     pub fn open(store: Arc<Store>, settings: Settings) -> io::Result<Self> {
         let revocations = Revocations::read(&settings.documents)?;
+        let suspension = Suspension::read(&settings.documents)?;
         let mut entries = BTreeMap::new();
         for (id, bytes) in store.api_keys().map_err(io::Error::other)? {
             let mut row: Row = serde_json::from_slice(&bytes)?;
             if let Some(revocation) = revocations.0.get(&id) {
                 row.key.revoked_ms = Some(revocation.revoked_ms);
             }
+            row.key.status = match &suspension {
+                Some(all) if all.covers_key(&id, row.key.created_ms) => Status::Suspended,
+                _ => Status::Active,
+            };
             entries.insert(id, Entry::new(row, &settings.trust_domain));
         }
         Ok(Self {
+            removed_users: RemovedUsers::open(settings.documents.clone())?,
             settings,
             store,
             entries: RwLock::new(entries),
@@ -132,7 +147,7 @@ impl ApiKeys {
             .get(&id)
             .filter(|entry| bool::from(entry.row.sha256.as_bytes().ct_eq(hash.as_bytes())))
             .ok_or_else(unknown)?;
-        entry.check(now_ms)?;
+        self.check_entry(entry, now_ms)?;
         let principal = entry.principal.clone().ok_or_else(unknown)?;
         entry.used_ms.fetch_max(now_ms, Ordering::Relaxed);
         Ok(principal)
@@ -141,7 +156,15 @@ impl ApiKeys {
     /// Fails unless the key with this id is active.
     pub(crate) fn check(&self, id: &str, now_ms: u64) -> Result<(), Failure> {
         let entries = self.entries.read();
-        entries.get(id).ok_or_else(unknown)?.check(now_ms)
+        self.check_entry(entries.get(id).ok_or_else(unknown)?, now_ms)
+    }
+
+    /// A removal also covers a key that it could not revoke, as after a crash.
+    fn check_entry(&self, entry: &Entry, now_ms: u64) -> Result<(), Failure> {
+        let key = &entry.row.key;
+        (self.removed_users.check(&key.subject, || key.created_ms))
+            .map_err(|failure| failure.fact(API_KEY_FACT, key.id.as_str()))?;
+        entry.check(now_ms)
     }
 
     /// Returns the key with this id.
@@ -170,6 +193,11 @@ impl ApiKeys {
     ) -> Result<CreatedKey, Failure> {
         let settings = &self.settings;
         let principal = request.principal(&settings.trust_domain, &settings.reserved_prefixes)?;
+        if self.removed_users.removed_ms(principal.svid()).is_some() {
+            let mut failure = removed(principal.svid());
+            failure.kind = FailureKind::Refused;
+            return Err(failure);
+        }
         let digits = random_hex::<ID_BYTES>()?;
         Ok(CreatedKey {
             key: format!("{KEY_PREFIX}{digits}_{}", random_hex::<SECRET_BYTES>()?),
@@ -237,6 +265,21 @@ impl ApiKeys {
             .map_err(not_stored)?;
         self.save(std::slice::from_ref(&row), &[])?;
         Ok(Some(row.key))
+    }
+
+    /// Durably ends the suspension of the key or grant `id`, or without one of all. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` if that cannot be stored.
+    pub fn resume(&self, id: Option<&str>) -> Result<(), Failure> {
+        let _one_at_a_time = self.revocations.lock();
+        Suspension::resume(&self.settings.documents, id).map_err(not_stored)?;
+        for (own, entry) in self.entries.write().iter_mut() {
+            if id.is_none_or(|id| id == own) {
+                entry.row.key.status = Status::Active;
+            }
+        }
+        Ok(())
     }
 
     /// Stores the last uses, and removes the keys that expired long ago. Blocks.

@@ -1,5 +1,6 @@
 //! API keys: long-lived bearer tokens that can be revoked. [`ApiKeys`] holds them, and
-//! [`KeyIdentity`] adds them to the identity port.
+//! [`KeyIdentity`] adds them to the identity port. That port also refuses every credential of the
+//! [`RemovedUsers`].
 //!
 //! Invariants:
 //! - Only a key's SHA-256 hash is stored. A key has 256 random bits, so a slow hash adds nothing.
@@ -11,7 +12,9 @@
 mod identity;
 mod key;
 mod keys;
+mod removals;
 mod revocations;
+mod suspension;
 #[cfg(test)]
 mod tests;
 
@@ -20,4 +23,6 @@ pub use key::{
     ApiKey, CreatedKey, KeyList, NewKey, Status, TTL_SECONDS_MAX, check_groups, is_key_id,
 };
 pub use keys::{ApiKeys, Settings};
+pub use removals::{Removals, RemovedUsers};
 pub use revocations::Revocations;
+pub use suspension::Suspension;

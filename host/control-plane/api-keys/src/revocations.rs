@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use kgents_storage_api::Documents;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "identity/revoked-keys.json";
@@ -25,11 +26,7 @@ impl Revocations {
     /// # Errors
     /// If the file is unreadable or damaged.
     pub fn read(root: impl Into<Documents>) -> io::Result<Self> {
-        match root.into().read(FILE)? {
-            Some(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| io::Error::other(format!("`{FILE}` is damaged: {error}"))),
-            None => Ok(Self::default()),
-        }
+        read_or_default(&root.into(), FILE)
     }
 
     /// Durably adds these revocations to those of a mesh.
@@ -48,5 +45,17 @@ impl Revocations {
 
     pub(crate) fn write(&self, root: &Documents) -> io::Result<()> {
         root.write(FILE, &serde_json::to_vec(self)?)
+    }
+}
+
+/// Reads a JSON file that need not exist.
+pub(crate) fn read_or_default<T: DeserializeOwned + Default>(
+    root: &Documents,
+    file: &str,
+) -> io::Result<T> {
+    match root.read(file)? {
+        Some(bytes) => serde_json::from_slice(&bytes)
+            .map_err(|error| io::Error::other(format!("`{file}` is damaged: {error}"))),
+        None => Ok(T::default()),
     }
 }

@@ -142,7 +142,11 @@ impl Certificates {
         let pods = self.pods.lock();
         let (revoked, domain) = (self.keys.revoked()?, &self.settings.trust_domain);
         let by_id = |(name, at_ms): (_, &u64)| (format!("spiffe://{domain}/agents/{name}"), *at_ms);
-        self.peers.set_revoked(revoked.iter().map(by_id).collect());
+        // Sidecars meet users only in chains, so they need no removal that is older than any chain.
+        let chain_ms = self.exchange.delegation.settings.age_ms_max;
+        let since_ms = (self.exchange.clock.now_ms()).saturating_sub(chain_ms.saturating_mul(2));
+        let users = self.exchange.identity.removed_users(since_ms);
+        (self.peers).set_revoked(revoked.iter().map(by_id).chain(users).collect());
         pods.set_revoked(revoked);
         Ok(())
     }

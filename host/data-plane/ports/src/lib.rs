@@ -76,6 +76,20 @@ pub trait Identity: Send + Sync {
         Err(Failure::new(kind, "this process accepts no API keys"))
     }
 
+    /// Checks that an administrator has not removed a user, for work that outlasts her request.
+    /// `user` is a [`principal::removal_id`].
+    ///
+    /// # Errors
+    /// `Unauthenticated` until she is readmitted.
+    fn check_user(&self, _user: &str) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// The users who were removed at or after `since_ms` and are not readmitted, each with the time.
+    fn removed_users(&self, _since_ms: u64) -> Vec<(String, u64)> {
+        Vec::new()
+    }
+
     /// The JWKS that verifies the tokens this mesh issues; `None` if it issues none.
     fn key_set(&self) -> Option<Payload> {
         None

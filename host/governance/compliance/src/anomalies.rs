@@ -24,7 +24,7 @@ const ADMINISTRATION_MIN: u64 = 100;
 /// The one target of all administration. Its events name ids, which are new each time.
 const ADMINISTRATION: &str = "mesh:administration";
 /// The action types of administration.
-const ADMINISTRATION_KINDS: [&str; 18] = [
+const ADMINISTRATION_KINDS: [&str; 20] = [
     "APPROVE",
     "CONNECT_ACCOUNT",
     "CREATE_KEY",
@@ -35,8 +35,10 @@ const ADMINISTRATION_KINDS: [&str; 18] = [
     "HOLD",
     "PAUSE_AGENT",
     "PROPOSE",
+    "READMIT_USER",
     "REGISTER",
     "REMOVE",
+    "REMOVE_USER",
     "RESTART_AGENT",
     "RESUME_AGENT",
     "REVOKE_GRANT",

@@ -35,6 +35,14 @@ pub struct Link {
 }
 
 impl Link {
+    /// Fails if the nucleus has announced that this user is removed.
+    pub fn check_user(&self, user: &str) -> Result<(), Failure> {
+        match self.peers.revoked().revoked_ms(user) {
+            Some(_) => Err(kgents_ports::principal::removed(user)),
+            None => Ok(()),
+        }
+    }
+
     /// Whether the last request got a response.
     pub fn is_up(&self) -> bool {
         self.reachability.is_up()

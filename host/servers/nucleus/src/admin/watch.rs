@@ -182,13 +182,16 @@ impl Admin {
             && owner().is_none_or(|owner| self.notification_rules(key, &owner).is_guarded())
     }
 
-    /// Returns the task's owner, unless an API key that set a webhook is no longer valid.
+    /// Returns the task's owner, unless she was removed, or an API key that set a webhook is invalid.
     pub(super) fn watch_owner(&self, watched: &Watched) -> Option<Principal> {
         let now_ms = self.clock.now_ms();
         for id in &watched.api_keys {
             self.services.identity.check_api_key(id, now_ms).ok()?;
         }
-        self.services.push.who(watched)
+        let owner = self.services.push.who(watched)?;
+        let user = kgents_ports::principal::removal_id(owner.svid());
+        self.services.identity.check_user(&user).ok()?;
+        Some(owner)
     }
 
     /// Authorizes deliveries as reads by the task's owner.

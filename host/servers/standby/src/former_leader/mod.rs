@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use kgents_exchange::Exchange;
 use kgents_mcp::legacy::{Awaited, Sessions};
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Principal, PrincipalKind, removal_id, removed};
 use kgents_ports::{blocking, stopping};
 use kgents_replication::Update;
 use kgents_svid::Revocations;
@@ -153,9 +153,13 @@ struct Revoked {
 
 impl Revoked {
     fn check(&self, principal: &Principal) -> Result<(), Failure> {
-        let svid = principal.svid();
-        if self.identities.lock().revoked_ms(svid) > self.before.revoked_ms(svid) {
-            return Err(kgents_peer::identity::revoked(svid));
+        let is_revoked = |id: &str| self.identities.lock().revoked_ms(id) > self.before.revoked_ms(id);
+        if is_revoked(principal.svid()) && principal.kind() != PrincipalKind::User {
+            return Err(kgents_peer::identity::revoked(principal.svid()));
+        }
+        let (origin, user) = (principal.origin(), removal_id(principal.origin().svid()));
+        if origin.kind() == PrincipalKind::User && is_revoked(&user) {
+            return Err(removed(&user));
         }
         let failure = |id: &str| self.keys.lock().entry(id.to_owned()).or_default().clone();
         principal.api_key().and_then(failure).map_or(Ok(()), Err)

@@ -58,7 +58,13 @@ impl Exchange {
             let checked = self.check_lone_agent(hop, agent, target);
             checked.map_err(|_| invalid_chain(Invalid::Ended))?;
         }
-        if let Some(origin) = hop.origin().filter(|_| hop.callers.len() > 1)
+        let origin = hop.origin().filter(|_| hop.callers.len() > 1);
+        if let Some(Err(removed)) = origin.map(|origin| self.check_user(origin)) {
+            // The agent's own credential is valid, so it must not get 401.
+            let failure = Failure::new(FailureKind::Denied, removed.message);
+            return Err(Refusal::by_rule("invalid-chain", failure));
+        }
+        if let Some(origin) = origin
             && case.needs(Step::OriginKey)
             && self.check_api_key(origin).is_err()
         {

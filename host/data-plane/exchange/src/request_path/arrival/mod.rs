@@ -73,7 +73,7 @@ impl Exchange {
             }
             (Ok(call), Err(failure)) => {
                 // Boxed, so that it does not enlarge every call's future.
-                Box::pin(self.refuse_unauthenticated(call, failure, self.clock.now_ms())).await
+                Box::pin(self.refuse_at_rate(None, call, failure)).await
             }
             (Err(failure), _) if names_right_path(failure) => self.refuse(failure.clone()),
             // An unauthenticated caller gets the authentication failure, not the decoding one.
@@ -128,10 +128,9 @@ impl Exchange {
         lineage: Lineage,
         base_url: &Address,
     ) -> Reply {
-        if let Err(failure) = self.check_api_key(&principal) {
-            let now_ms = self.clock.now_ms();
+        if let Err(failure) = self.check_caller(&principal) {
             // Boxed, so that it does not enlarge every call's future.
-            return Box::pin(self.refuse_unauthenticated(call, failure, now_ms)).await;
+            return Box::pin(self.refuse_at_rate(None, call, failure)).await;
         }
         self.start_interaction(principal, credential, call, lineage, None, base_url)
             .await
@@ -146,6 +145,10 @@ impl Exchange {
         caller_event: Option<String>,
         base_url: &Address,
     ) -> Reply {
+        if let Err(failure) = self.control.check_caller(&principal) {
+            // Boxed, so that it does not enlarge every call's future.
+            return Box::pin(self.refuse_at_rate(Some(principal), call, failure)).await;
+        }
         let (mut hop, mut presented) = self.find_chain(&principal, &credential, call).await;
         let (caller, declaring) = self.inherit(principal, call, &mut presented);
         let call = declaring.as_deref().unwrap_or(call);

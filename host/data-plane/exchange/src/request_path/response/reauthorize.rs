@@ -7,7 +7,7 @@ use crate::request_path::admission::policy::unless_denied;
 use crate::request_path::{ActionType, AuditContext, Exchange, Peer, Refusal};
 use kgents_directory::{Agent, unknown};
 use kgents_ports::delegation::Hop;
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Principal, PrincipalKind, removal_id};
 use kgents_ports::{Action, Item, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Call, Failure, Operation, Target};
 use parking_lot::{Mutex, RwLock};
@@ -92,6 +92,21 @@ impl Exchange {
         principal.api_key().map_or(Ok(()), |id| {
             self.identity.check_api_key(id, self.clock.now_ms())
         })
+    }
+
+    /// Fails if the caller, or the user for whom it acts, has been removed.
+    pub(crate) fn check_user(&self, principal: &Principal) -> Result<(), Failure> {
+        let origin = principal.origin();
+        match origin.kind() {
+            PrincipalKind::User => self.identity.check_user(&removal_id(origin.svid())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks an authenticated caller again: that she is not removed, and her API key is valid.
+    pub fn check_caller(&self, principal: &Principal) -> Result<(), Failure> {
+        self.check_user(principal)?;
+        self.check_api_key(principal)
     }
 }
 
@@ -219,6 +234,7 @@ impl OpenStream {
     /// Fails if the caller's credential was revoked. A token's expiry ends only an endless stream,
     /// and an API key's ends every stream.
     fn authenticate(&self) -> Result<(), Failure> {
+        self.exchange.check_user(&self.principal)?;
         if self.principal.api_key().is_some() {
             return self.exchange.check_api_key(&self.principal);
         }

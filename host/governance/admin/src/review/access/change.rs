@@ -53,12 +53,12 @@ impl ReviewService {
             }
         }
         notes.extend(request.check(&viewer, &grant).await?);
-        notes.extend(viewer.doubt(&grant.caller));
+        notes.extend((viewer.removal_note(&grant.caller)).or_else(|| viewer.doubt(&grant.caller)));
         let mut changed = false;
         let is_needless = request.reflex.is_some() && grant.permits.is_empty();
         if !request.dry_run && !is_needless {
             let found = find(&viewer, &grant.id)?.map(|(_, source)| source);
-            changed = found.is_none();
+            changed = found.as_ref().is_none_or(|it| it.is_suspended);
             if found
                 .as_ref()
                 .is_none_or(|it| self.is_own_source(it, &target))
@@ -135,13 +135,13 @@ impl ReviewService {
     }
 
     /// Whether a source is the file or resource that [`Self::store`] writes for the target.
-    fn is_own_source(&self, source: &Listed, target: &Target) -> bool {
+    pub(super) fn is_own_source(&self, source: &Listed, target: &Target) -> bool {
         let extension = if self.cluster.is_some() { "" } else { ".cedar" };
         source.namespace == target.namespace && source.name == format!("{}{extension}", target.name)
     }
 }
 
-fn target(id: &str, namespace: Option<String>) -> Target {
+pub(super) fn target(id: &str, namespace: Option<String>) -> Target {
     Target {
         kind: TargetKind::Policy,
         namespace,

@@ -10,9 +10,13 @@
 mod change;
 mod grant;
 mod reflex;
+mod removal;
+mod removed_agent;
 mod report;
 mod request;
 mod store;
+mod suspension;
+mod user;
 mod viewer;
 
 use schemars::JsonSchema;
@@ -20,6 +24,10 @@ use serde::{Deserialize, Serialize};
 
 pub use grant::{Caller, Grant};
 pub use reflex::{Permit, Scope};
+pub use suspension::{ResumeRequest, ResumedAccess, suspend_grants};
+pub use removed_agent::names_agent;
+pub use removal::{ReadmittedUser, RemovedUser, UserToReadmit, UserToRemove};
+pub(crate) use user::UserPolicies;
 
 /// The body of `POST /v1/access/grants`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -84,6 +92,9 @@ pub struct AccessReport {
     pub access: Vec<Entry>,
     /// The grants for the question's caller and agent.
     pub grants: Vec<Grant>,
+    /// The users who are removed. Only an administrator gets them, and only without a question.
+    #[serde(default)]
+    pub removed_users: Vec<String>,
     /// Caveats, such as unknown groups or omitted rows.
     pub notes: Vec<String>,
 }

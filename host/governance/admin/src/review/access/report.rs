@@ -93,6 +93,7 @@ impl Survey {
                 own => own == caller,
             });
             self.note_caller(caller);
+            self.notes.extend(self.viewer.removal_note(caller));
         } else if question.agent.is_some() {
             named.extend(grants.iter().map(|grant| grant.caller.clone()));
             access = self.entries_of_all(named)?;
@@ -105,7 +106,9 @@ impl Survey {
             let note = "the latest policy files did not load, so these are the last valid policies";
             self.notes.insert(format!("{note}; run `kgents check`"));
         }
+        let is_overview = caller.is_none() && question.agent.is_none();
         Ok(AccessReport {
+            removed_users: Vec::from_iter(self.viewer.removed_users().filter(|_| is_overview)),
             access,
             grants,
             notes: self.notes.into_iter().collect(),
@@ -297,7 +300,7 @@ pub(super) fn items(handles: &Handles, server: &Agent) -> Option<Vec<(Kind, Stri
 }
 
 /// The users, groups and agents that a Cedar text names. An agent may be there as a resource.
-fn callers_in(text: &str) -> Vec<Caller> {
+pub(super) fn callers_in(text: &str) -> Vec<Caller> {
     let mut parts = text.split("::").map(str::trim).peekable();
     let mut callers = Vec::new();
     while let (Some(before), Some(after)) = (parts.next(), parts.peek()) {

@@ -30,6 +30,16 @@ impl ReviewService {
         let audit = &context.exchange.audit;
         let intent = audit.intend(interaction.context().intent(), None)?;
         audit.durable(intent).await?;
+        self.write_grant(target, from, to).await
+    }
+
+    /// Like [`Self::store`], for an operation that has recorded its intent.
+    pub(super) async fn write_grant(
+        &self,
+        target: Target,
+        from: Option<String>,
+        to: Option<String>,
+    ) -> Result<(), Failure> {
         let Some(cluster) = &self.cluster else {
             let (handles, lock) = (Arc::clone(&self.handles), Arc::clone(&self.grant_lock));
             return blocking(move || {
@@ -63,6 +73,10 @@ fn in_folder(
     from: Option<&str>,
     to: Option<&str>,
 ) -> Result<(), Failure> {
+    // A suspended grant that is granted again is resumed.
+    if to.is_some() && handles.policies.status().problems.is_empty() {
+        handles.api_keys.resume(Some(&target.name))?;
+    }
     // A file that was deleted by hand stays in force until the next reload.
     let current = from.filter(|_| to.is_none());
     folder::write(handles, target, current, to).map_err(|error| refused(target, error))?;

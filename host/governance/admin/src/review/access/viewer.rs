@@ -94,7 +94,7 @@ impl Viewer {
     }
 
     /// The prefixes of the names that OAuth and Kubernetes give to users and groups.
-    fn prefixes(&self) -> impl Iterator<Item = &str> {
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         let oauth = self.handles.oauth.iter().map(|oauth| oauth.prefix.as_str());
         oauth.chain(self.handles.kubernetes.iter().map(|_| PREFIX))
     }

@@ -1,0 +1,238 @@
+//! The users whom an administrator has removed. Their file outlasts a restore.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use kgents_ports::principal::{removal_id, removed};
+use kgents_storage_api::Documents;
+use kgents_types::{Failure, FailureKind};
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+
+use crate::revocations::read_or_default;
+
+const FILE: &str = "identity/removed-users.json";
+
+/// The contents of the file: the latest removal of each user, by [`removal_id`] of her SPIFFE ID.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Removals(BTreeMap<String, Removal>);
+
+/// An entry stays after a readmission, because the credentials from before it stay invalid.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Removal {
+    removed_ms: u64,
+    readmitted_ms: Option<u64>,
+}
+
+impl Removal {
+    fn changed_ms(self) -> u64 {
+        self.readmitted_ms.unwrap_or(self.removed_ms)
+    }
+}
+
+impl Removals {
+    /// Reads the removals among a mesh's documents; none if there is no such file.
+    ///
+    /// # Errors
+    /// If the file is unreadable or damaged.
+    pub fn read(root: impl Into<Documents>) -> io::Result<Self> {
+        read_or_default(&root.into(), FILE)
+    }
+
+    /// Durably adds these removals to those of a mesh. For each user, the later change wins.
+    ///
+    /// # Errors
+    /// If its file cannot be read or written.
+    pub fn add_to(&self, root: impl Into<Documents>) -> io::Result<()> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let root: Documents = root.into();
+        let mut merged = Self::read(&root)?;
+        for (user, removal) in &self.0 {
+            let entry = merged.0.entry(user.clone()).or_insert(*removal);
+            if removal.changed_ms() > entry.changed_ms() {
+                *entry = *removal;
+            }
+        }
+        merged.write(&root)
+    }
+
+    /// The SPIFFE IDs of the users who are not readmitted, each with the time of her removal.
+    pub fn in_force(&self) -> impl Iterator<Item = (&str, u64)> {
+        let removed = self.0.iter().filter(|(_, it)| it.readmitted_ms.is_none());
+        removed.map(|(user, removal)| (user.as_str(), removal.removed_ms))
+    }
+
+    fn write(&self, root: &Documents) -> io::Result<()> {
+        root.write(FILE, &serde_json::to_vec(self)?)
+    }
+}
+
+/// The removals of a running mesh.
+pub struct RemovedUsers {
+    documents: Documents,
+    /// Never locked during I/O.
+    current: RwLock<Removals>,
+    /// Held for the whole of each change, so that an older file cannot replace a newer one.
+    changing: Mutex<()>,
+}
+
+impl RemovedUsers {
+    pub(crate) fn open(documents: Documents) -> io::Result<Self> {
+        Ok(Self {
+            current: RwLock::new(Removals::read(&documents)?),
+            documents,
+            changing: Mutex::default(),
+        })
+    }
+
+    fn get(&self, svid: &str) -> Option<Removal> {
+        let current = self.current.read();
+        if current.0.is_empty() {
+            return None;
+        }
+        current.0.get(&*removal_id(svid)).copied()
+    }
+
+    /// When the user with this SPIFFE ID was removed, unless she is readmitted.
+    pub fn removed_ms(&self, svid: &str) -> Option<u64> {
+        let removal = self.get(svid)?;
+        (removal.readmitted_ms.is_none()).then_some(removal.removed_ms)
+    }
+
+    /// The users who were removed at or after `since_ms`, as in [`Removals::in_force`].
+    pub fn since(&self, since_ms: u64) -> Vec<(String, u64)> {
+        let current = self.current.read();
+        let recent = current.in_force().filter(|(_, at_ms)| *at_ms >= since_ms);
+        Vec::from_iter(recent.map(|(user, at_ms)| (user.to_owned(), at_ms)))
+    }
+
+    /// Fails if the user is removed, or her credential was issued before her last removal.
+    pub(crate) fn check(&self, svid: &str, issued_ms: impl FnOnce() -> u64) -> Result<(), Failure> {
+        match self.get(svid) {
+            Some(removal) if removal.readmitted_ms.is_none() => Err(removed(svid)),
+            Some(removal) if issued_ms() <= removal.removed_ms => {
+                let message = "this credential was issued before its user was removed";
+                Err(Failure::new(FailureKind::Unauthenticated, message)
+                    .hint("log in again, or get a new token or API key"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Durably removes the users with these SPIFFE IDs. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` if the file cannot be written. The users are then refused until a restart.
+    pub fn remove(&self, svids: &[String], now_ms: u64) -> Result<(), Failure> {
+        let _changing = self.changing.lock();
+        let mut current = self.current.write();
+        for svid in svids {
+            let user = removal_id(svid).into_owned();
+            // The changes of one user stay in order if the clock is set back.
+            let earliest_ms = (current.0.get(&user)).map_or(0, |it| it.changed_ms() + 1);
+            let removal = Removal {
+                removed_ms: now_ms.max(earliest_ms),
+                readmitted_ms: None,
+            };
+            current.0.insert(user, removal);
+        }
+        let removals = current.clone();
+        drop(current);
+        removals.write(&self.documents).map_err(not_stored)
+    }
+
+    /// Durably refuses the tokens that were issued to an agent so far. Its entry is dropped later,
+    /// once every token of that time has expired after `lifetime_ms`. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` if the file cannot be written. Nothing has changed then.
+    pub fn revoke_agent(&self, svid: &str, now_ms: u64, lifetime_ms: u64) -> Result<(), Failure> {
+        let _changing = self.changing.lock();
+        let mut removals = self.current.read().clone();
+        removals.0.retain(|id, it| {
+            !id.contains("/agents/") || it.removed_ms.saturating_add(lifetime_ms) >= now_ms
+        });
+        let removal = Removal {
+            removed_ms: now_ms,
+            readmitted_ms: Some(now_ms),
+        };
+        removals.0.insert(svid.to_owned(), removal);
+        removals.write(&self.documents).map_err(not_stored)?;
+        *self.current.write() = removals;
+        Ok(())
+    }
+
+    /// Durably lets the users with these SPIFFE IDs log in again. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` if the file cannot be written. Nothing has changed then.
+    pub fn readmit(&self, svids: &[String], now_ms: u64) -> Result<(), Failure> {
+        let _changing = self.changing.lock();
+        let mut removals = self.current.read().clone();
+        for svid in svids {
+            if let Some(removal) = removals.0.get_mut(&*removal_id(svid)) {
+                removal.readmitted_ms = Some(now_ms.max(removal.changed_ms() + 1));
+            }
+        }
+        removals.write(&self.documents).map_err(not_stored)?;
+        *self.current.write() = removals;
+        Ok(())
+    }
+}
+
+fn not_stored(error: impl std::fmt::Debug) -> Failure {
+    tracing::error!(?error, "failed to store the removed users");
+    Failure::new(FailureKind::Unavailable, "cannot store the removed users")
+        .hint("see the mesh's log, and repeat the command")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SAM: &str = "spiffe://home/users/sam";
+
+    fn open(dir: &std::path::Path) -> RemovedUsers {
+        RemovedUsers::open(dir.into()).unwrap()
+    }
+
+    #[test]
+    fn a_readmission_revives_no_earlier_credential() {
+        let dir = tempfile::tempdir().unwrap();
+        open(dir.path()).remove(&[SAM.into()], 5_000).unwrap();
+        assert!(open(dir.path()).check(SAM, || 6_000).is_err());
+        open(dir.path()).readmit(&[SAM.into()], 7_000).unwrap();
+        let users = open(dir.path());
+        assert!(users.check(SAM, || 5_000).is_err());
+        assert!(users.check(SAM, || 5_001).is_ok());
+        assert!(users.since(0).is_empty());
+    }
+
+    #[test]
+    fn only_an_email_address_matches_in_any_case() {
+        let dir = tempfile::tempdir().unwrap();
+        let users = open(dir.path());
+        let address = "spiffe://home/users/oauth.Ada_40acme.example";
+        users.remove(&[SAM.into(), address.into()], 1).unwrap();
+        let is_removed = |name| users.removed_ms(&format!("spiffe://home/users/{name}")) == Some(1);
+        assert!(is_removed("oauth.ada_40ACME.example"));
+        assert!(is_removed("sam") && !is_removed("Sam"));
+    }
+
+    #[test]
+    fn the_later_change_survives_a_merge_although_the_clock_was_set_back() {
+        let (older, newer) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        for dir in [&older, &newer] {
+            open(dir.path()).remove(&[SAM.into()], 5_000).unwrap();
+            open(dir.path()).readmit(&[SAM.into()], 6_000).unwrap();
+        }
+        open(newer.path()).remove(&[SAM.into()], 10).unwrap();
+        for (from, to) in [(&older, &newer), (&newer, &older)] {
+            let removals = Removals::read(from.path()).unwrap();
+            removals.add_to(to.path()).unwrap();
+            assert_eq!(open(to.path()).removed_ms(SAM), Some(6_001));
+        }
+    }
+}
