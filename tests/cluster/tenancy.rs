@@ -128,6 +128,11 @@ pub fn run(cluster: &Cluster) {
 
     // A released name goes to the namespace that is waiting for it.
     cluster.kubectl("-n owner delete agentcard ledger");
+    eventually(|| {
+        let card = cluster.json("-n other get agentcard ledger").to_string();
+        card.contains("is reserved for").then_some(()).ok_or(card)
+    });
+    cluster.kgents(&["agents", "remove", "ledger"]);
     cluster.in_force(other, "agentcard/ledger");
     cluster.kubectl("-n other delete kgents --all");
 }

@@ -260,11 +260,15 @@ fn connections(tour: &mut Tour) {
     );
     tour.get("/v1/connections");
     tour.delete("/v1/connections/tickets");
+    tour.post("/v1/agents/tickets/retire", json!({ "keep_access": true }));
 }
 
 fn grants(tour: &mut Tour) {
     let request = json!({ "user": "ada", "agent": "parrot" });
     let grant = tour.post("/v1/access/grants", request);
     tour.post("/v1/access/explain", json!({ "user": "ada" }));
+    tour.post("/v1/access/resume", json!({ "all": true }));
     tour.delete(&format!("/v1/access/grants/{}", text(&grant["id"])));
+    tour.post("/v1/access/remove-user", json!({ "user": "leaver" }));
+    tour.post("/v1/access/readmit-user", json!({ "user": "leaver" }));
 }

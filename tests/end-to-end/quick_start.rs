@@ -84,7 +84,8 @@ fn an_agent_is_added_by_url_by_card_file_and_by_yaml() {
     let again = add(&agent.card_url(), None);
     assert_eq!(again["created"], false, "{again}");
     let removed = mesh.json(&["agents", "remove", "planner"]);
-    assert_eq!(removed, json!({"name": "planner", "removed": true}));
+    let expected = json!({"name": "planner", "removed": true, "revoked": ["allow-planner"]});
+    assert_eq!(removed, expected);
     assert!(!names(&mesh.json(&["agents", "list"])).contains(&"planner"));
     let shown = mesh.json(&["agents", "show", "from-file"]);
     assert_eq!(shown["skills"][0]["id"], "repeat", "{shown}");

@@ -177,6 +177,33 @@ fn a_tenant_grants_and_sees_only_within_its_namespace() {
 
 #[test]
 #[ignore = "slow"]
+fn a_grant_outlasts_its_agent_card_until_the_name_is_released() {
+    let (cluster, agent) = (Cluster::start("proposals: [team]", ""), Agent::start());
+    let address = agent
+        .address()
+        .replace("127.0.0.1", "own.team.svc.localhost");
+    let interface = json!({ "url": format!("http://{address}/rpc") });
+    let key = Key::new("AgentCard", "team", "own");
+    let spec = json!({ "description": "Helps", "interfaces": [interface] });
+    let deploy = || cluster.apply(&key, &cluster.prepare(&key, &spec), 1);
+    let status = || cluster.pod("shop", "job").say("/agents/own", "hi").status;
+    deploy();
+    let request = json!({ "group": "namespace.shop", "agent": "own" });
+    let grant = with_controller(&cluster, || cluster.operator.post(GRANTS, &request));
+    cluster.delete(&key);
+    deploy();
+    assert_eq!(status(), 200);
+
+    cluster.delete(&key);
+    let release = cluster.operator.request("DELETE", "/v1/agents/own");
+    let released = with_controller(&cluster, || release.send());
+    assert_eq!(released["revoked"], json!([grant["id"]]));
+    deploy();
+    assert_eq!(status(), 404);
+}
+
+#[test]
+#[ignore = "slow"]
 fn warnings_about_a_tenants_policy_do_not_depend_on_other_tenants_agents() {
     let cluster = Cluster::start("", "");
     let apply = |key: &Key, spec: &Value| cluster.apply(key, &cluster.prepare(key, spec), 1);

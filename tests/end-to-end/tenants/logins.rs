@@ -40,6 +40,7 @@ fn a_tenants_server_has_users_logins_but_no_preset_client_and_no_other_namespace
     connect("first-account");
     assert_has(call(), "first-account");
     cluster.delete(&operators);
+    cluster.mesh.json(&["agents", "remove", "tickets"]);
 
     apply("team", json!({"clientId": "kgents"}));
     assert_has(

@@ -6,9 +6,12 @@
 
 pub mod cluster;
 mod guards;
+mod limits;
 mod logins;
+mod names;
 mod operations;
 mod pods;
+mod ports;
 mod revocation;
 mod shares;
 mod view;
@@ -50,8 +53,9 @@ impl World {
             "providers: {{ one: {{ url: '{}', models: [m], prices: {{ m: {{ input: 1, output: 2 }} }} }} }}",
             provider.url
         );
+        let audit = format!("audit: {{ capacity: {} }}", limits::CAPACITY_BYTES);
         Self {
-            cluster: Cluster::start(&kubernetes, &providers),
+            cluster: Cluster::start(&kubernetes, &format!("{providers}\n{audit}")),
             neighbour,
             sidecar: None,
         }
@@ -127,6 +131,34 @@ impl World {
     }
 }
 
+/// The neighbour uses up its stops, cancellations and searches, and the tenant uses its own.
+fn exhaust_shared_limits(shared: &World, alone: &World) {
+    let (cluster, neighbour) = (&shared.cluster, shared.neighbour);
+    let use_each = |world: &World| limits::use_each(&world.cluster.pod(TENANT, AGENT), AGENT);
+    assert_eq!(use_each(shared), use_each(alone));
+    limits::exhaust_stops(cluster, neighbour);
+    limits::exhaust_cancellations(cluster, neighbour);
+    let results = limits::while_searching(cluster, neighbour, || use_each(shared));
+    assert!(limits::are_served(&results), "{results:?}");
+    assert_eq!(results, use_each(alone));
+}
+
+/// The neighbour uses up its share of the audit disk, and is refused from then on.
+fn exhaust_disk(shared: &mut World, alone: &mut World) {
+    limits::exhaust_disk(&shared.cluster, shared.neighbour);
+    for account in operations::ACCOUNTS {
+        let (agent, text) = (AGENT, "hello".to_owned());
+        let call = Operation::Call {
+            account,
+            agent,
+            text,
+        };
+        let play = |world: &mut World| world.play(Actor::Tenant, &call, &Value::Null);
+        assert_eq!(play(shared), play(alone));
+    }
+    assert_eq!(view::events(&shared.cluster), view::events(&alone.cluster));
+}
+
 fn check(seed: u64, steps: usize) {
     let provider = Scripted::start(|request, reply| {
         let body = request.json();
@@ -150,9 +182,13 @@ fn check(seed: u64, steps: usize) {
         World::start(neighbour, &provider),
     );
     let mut operations = generator.opening();
+    let opening_steps = operations.len();
     operations.extend((0..steps).map(|_| generator.next()));
     let mut prepared = HashMap::new();
     for (step, (actor, operation)) in operations.iter().enumerate() {
+        if step == opening_steps {
+            exhaust_shared_limits(&shared, &alone);
+        }
         let content = prepared
             .entry(format!("{operation:?}"))
             .or_insert_with(|| match operation {
@@ -162,6 +198,12 @@ fn check(seed: u64, steps: usize) {
         let result = shared.play(*actor, operation, content);
         let place = format!("SEED={seed}, step {step}: {actor:?} {operation:?}");
         println!("{place} -> {result}");
+        if *actor == Actor::Tenant && result[1] == "copy" {
+            println!(
+                "DEBUG {}",
+                shared.cluster.operator.get("/v1/agents/copy").text()
+            );
+        }
         if *actor != Actor::Neighbour {
             assert_eq!(result, alone.play(*actor, operation, content), "{place}");
         }
@@ -199,6 +241,7 @@ fn check(seed: u64, steps: usize) {
             .all(|name| !name.ends_with("--filter")),
         "SEED={seed}"
     );
+    exhaust_disk(&mut shared, &mut alone);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use kgents_ports::ServerStatus;
 use kgents_status::{AgentCalls, FailedCall};
-use kgents_types::NucleusOperation::{DescribeAgent, ListAgents, RemoveAgent};
+use kgents_types::NucleusOperation::{DescribeAgent, ListAgents};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -39,6 +39,9 @@ pub struct Registered {
     /// Whether each user must log in at it.
     #[serde(default)]
     pub needs_login: bool,
+    /// The policies that already name it.
+    #[serde(default)]
+    pub named_by: Vec<String>,
 }
 
 /// The result of `agents add`: the registration and the state of its policy.
@@ -50,6 +53,8 @@ pub struct Added {
     created: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     needs_login: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    named_by: Vec<String>,
     /// The file of the policy that lets everyone use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
@@ -68,6 +73,7 @@ impl From<Registered> for Added {
             revision: registered.revision,
             created: registered.created,
             needs_login: registered.needs_login,
+            named_by: registered.named_by,
             policy: None,
             in_force: None,
             warnings: registered.warnings,
@@ -85,7 +91,7 @@ pub async fn run(command: AgentsCommand, context: &Context) -> Result<Exit, Fail
         AgentsCommand::Pause(args) => lifecycle::pause(&args, &mesh, context).await,
         AgentsCommand::Resume(args) => lifecycle::resume(&args, &mesh, context).await,
         AgentsCommand::Restart(args) => lifecycle::restart(&args, &mesh, context).await,
-        AgentsCommand::Remove(args) => remove(&args, &mesh, context).await,
+        AgentsCommand::Remove(args) => lifecycle::remove(&args, &mesh, context).await,
     }
 }
 
@@ -111,9 +117,14 @@ pub fn added_text(added: &Added, style: &Style) -> String {
             text.push_str(&format!("; everyone may use it ({path})"));
         }
         (Some(path), _) => text.push_str(&format!("; wrote {path}")),
+        (None, _) if !added.named_by.is_empty() => {}
         (None, _) => text.push_str(&style.dim(
             "\ncallers need a policy that permits them to use it (kgents access grant writes one)",
         )),
+    }
+    if !added.named_by.is_empty() {
+        let policies = one_line(&added.named_by.join(", "));
+        text.push_str(&format!("\nthese policies already name it: {policies}"));
     }
     if added.needs_login {
         text.push_str(&format!(
@@ -268,29 +279,6 @@ fn agent_text(agent: &Value, style: &Style) -> String {
     lines.join("\n")
 }
 
-async fn remove(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
-    let _: Value = mesh
-        .call_route(RemoveAgent.route(), args.name.get(), &())
-        .await?;
-    let removed = json!({ "name": args.name.get(), "removed": true });
-    context.output.show(&removed, |style| {
-        format!("{} {}", style.green("removed"), args.name)
-    });
-    let policy = mesh.run().mesh_dir.as_ref().map(|dir| {
-        dir.join(kgents_config::folder::POLICIES)
-            .join(format!("allow-{}.cedar", args.name))
-    });
-    if let Some(policy) = policy.filter(|policy| policy.exists()) {
-        let left = format!(
-            "its policy file {} was kept; delete it unless you will add an agent with this name \
-             again",
-            policy.display()
-        );
-        context.output.note(&left);
-    }
-    Ok(Exit::Done)
-}
-
 fn description(agent: &Value) -> String {
     let is_deprecated = agent.get("deprecated") == Some(&Value::Bool(true));
     let mark = if is_deprecated { "(deprecated) " } else { "" };
@@ -425,6 +413,7 @@ mod tests {
         let check = |in_force, expected: &str| {
             let added = Added {
                 needs_login: false,
+                named_by: Vec::new(),
                 warnings: Vec::new(),
                 name: "calc".into(),
                 revision: json!(3),

@@ -1,4 +1,4 @@
-//! The arguments of `kgents agents add`.
+//! The arguments of `kgents agents add` and `remove`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -88,6 +88,19 @@ impl AddArgs {
             || !self.headers.is_empty()
             || self.login.is_given()
     }
+}
+
+/// `kgents agents remove`
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    /// The agent's name in this mesh
+    pub name: Label,
+    /// Keep its grants, keys, approvals, tasks and feedback for the next agent of this name
+    #[arg(long)]
+    pub keep_access: bool,
+    /// In Kubernetes, let only an AgentCard in this namespace take the name
+    #[arg(long, value_name = "NAMESPACE")]
+    pub to_namespace: Option<Label>,
 }
 
 /// The options of an MCP server at which each user logs in.

@@ -178,8 +178,12 @@ pub enum AgentsCommand {
     #[command(after_help = "Examples:\n  kgents agents restart files")]
     Restart(NameArgs),
     /// Remove an agent from the mesh
-    #[command(after_help = "Examples:\n  kgents agents remove planner")]
-    Remove(NameArgs),
+    ///
+    /// Its grants, API keys, approvals, tasks and routing feedback end with it. If its card file or
+    /// AgentCard was deleted, this releases the name.
+    #[command(after_help = "Examples:\n  kgents agents remove planner\n  \
+                            kgents agents remove planner --keep-access")]
+    Remove(crate::RemoveArgs),
 }
 
 /// An agent by name.

@@ -55,6 +55,8 @@ pub const TABLES: [Table; 10] = [
 const VECTORS_CLEAN: &str = "vectors-clean";
 const LEDGER: &str = "ledger";
 const REVISION: &str = "revision";
+/// The prefix of a removed agent's name, in the key of its reservation.
+const RESERVED: &str = "reserved-name/";
 
 /// A checkpoint: the ledger at a position of the audit log.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -167,6 +169,18 @@ impl Store {
             .iter()
             .map(|(name, card)| CARDS.change(*name, *card));
         self.commit(cards.chain([META.put(REVISION, encode(&revision))]))
+    }
+
+    /// Reads the reservations of removed agents' names, by name.
+    pub fn reserved_names(&self) -> Result<Rows, Error> {
+        let rows = self.tables.scan(META, RESERVED)?.into_iter();
+        let by_name = |(key, row): (String, _)| (key.replacen(RESERVED, "", 1), row);
+        Ok(rows.map(by_name).collect())
+    }
+
+    /// Durably writes (`Some`) or removes (`None`) the reservation of a name.
+    pub fn change_reserved_name(&self, name: &str, row: Option<Vec<u8>>) -> Result<(), Error> {
+        self.commit([META.change(format!("{RESERVED}{name}"), row)])
     }
 
     /// Reads all routing feedback, by id.

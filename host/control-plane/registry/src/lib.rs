@@ -20,9 +20,11 @@ mod encode;
 pub mod endpoint;
 pub mod health;
 pub mod metrics;
+mod names;
 mod pauses;
 pub mod registrar;
 mod remote;
+mod removal;
 pub mod trust;
 mod verify_signatures;
 
@@ -30,12 +32,13 @@ pub use backfill::Step;
 pub use embed::Embedder;
 pub use encode::{Encode, EncodeError, Remote};
 pub use endpoint::{Endpoint, EndpointError, EndpointSettings};
+pub use names::Reservation;
 
 use crate::trust::Trust;
 use arc_swap::ArcSwap;
 use embed::LOCAL_BATCH;
 use kgents_codecs::card::Card;
-use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Origin, all_texts, unknown};
+use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Origin, all_texts};
 use kgents_records::store;
 use kgents_records::store::Store;
 use kgents_types::{Failure, FailureKind, Payload};
@@ -79,6 +82,7 @@ pub struct Registry {
     /// URLs of cards that mesh.yaml lists.
     listed: Mutex<Vec<String>>,
     pauses: Mutex<pauses::Pauses>,
+    names: names::Names,
 }
 
 /// A callback for directory changes. It must not block or change the registry.
@@ -143,6 +147,7 @@ impl Registry {
         embedder.metrics().count_waiting(built.waiting.len());
         waiting.changed(std::iter::empty(), built.waiting);
         Ok(Self {
+            names: names::Names::read(&store)?,
             store,
             directory: ArcSwap::from_pointee(built.directory),
             embedder,
@@ -192,7 +197,7 @@ impl Registry {
     /// async threads. Missing embeddings are computed in the background.
     ///
     /// # Errors
-    /// `Refused` for a built-in agent's name or a card that is too large for the index, and
+    /// `Refused` for a built-in or reserved name, or a card that is too large for the index, and
     /// `Unavailable` if the store fails. Nothing changes on error.
     pub fn put(&self, entries: Vec<Entry>) -> Result<(u64, Vec<bool>), Failure> {
         for entry in &entries {
@@ -236,6 +241,7 @@ impl Registry {
         let mut created = Vec::new();
         let mut agents: Vec<Arc<Agent>> = Vec::new();
         for entry in entries {
+            self.claim_name(&entry)?;
             created.push(old.agent(&entry.name).is_none());
             let stored = StoredCard {
                 card: entry.card.raw().clone(),
@@ -270,24 +276,11 @@ impl Registry {
         self.waiting.changed(names, changed.waiting);
         self.embedder.metrics().count_waiting(self.waiting());
         self.replace(changed.directory);
-        Ok((revision, created))
-    }
-
-    /// Removes an agent durably and returns the new revision.
-    ///
-    /// # Errors
-    /// `UnknownAgent`; `Refused` for a built-in agent or one that the mesh folder would register
-    /// again; `Unavailable` if the store fails.
-    pub fn remove(&self, name: &str) -> Result<u64, Failure> {
-        let directory = self.directory();
-        let agent = directory.agent(name);
-        self.check_api_managed(name)?;
-        if let Some(url) = agent.and_then(|agent| self.listed_url(agent)) {
-            let message = format!("mesh.yaml lists `{url}`, so `{name}` would be registered again");
-            return Err(Failure::new(FailureKind::Refused, message)
-                .hint("delete that line from `agents` in mesh.yaml, then remove the agent"));
+        for (name, _) in &rows {
+            // A failure is logged. The reservation of a registered name has no effect.
+            let _ = self.unreserve(name);
         }
-        self.withdraw(name)
+        Ok((revision, created))
     }
 
     /// Checks that API callers may replace or remove the named agent.
@@ -316,44 +309,6 @@ impl Registry {
         );
         Err(Failure::new(FailureKind::Refused, message)
             .hint("edit or delete it there; restart the mesh after changing mesh.yaml"))
-    }
-
-    /// Like [`Registry::remove`], but regardless of the agent's source, for when its file is gone.
-    pub fn withdraw(&self, name: &str) -> Result<u64, Failure> {
-        if self
-            .directory()
-            .agent(name)
-            .is_some_and(|agent| agent.is_builtin())
-        {
-            let message = format!("`{name}` is a built-in agent and cannot be removed");
-            return Err(Failure::new(FailureKind::Refused, message));
-        }
-        let _guard = self.changing.lock();
-        let old = self.directory();
-        if old.agent(name).is_none() {
-            return Err(unknown(name));
-        }
-        let revision = old.revision + 1;
-        let changed = old
-            .changed(revision, &[name], Vec::new(), &self.embedder)
-            .map_err(too_large)?;
-        self.store
-            .change_cards(revision, &[(name, None)])
-            .map_err(unavailable)?;
-        self.waiting.changed(std::iter::once(name), changed.waiting);
-        self.embedder.metrics().count_waiting(self.waiting());
-        self.replace(changed.directory);
-        Ok(revision)
-    }
-
-    /// Returns the URL in mesh.yaml that an agent's card came from. An agent whose name differs
-    /// from its card's was registered separately, so it does not count.
-    fn listed_url(&self, agent: &Agent) -> Option<String> {
-        let Origin::Registered { source } = &agent.origin else {
-            return None;
-        };
-        let is_listed = self.listed.lock().contains(source);
-        (is_listed && agent.card.label().as_ref() == Some(&agent.name)).then(|| source.clone())
     }
 }
 

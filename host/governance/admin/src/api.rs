@@ -24,6 +24,8 @@ use crate::monitor::{
 };
 use crate::retention::{ErasureRequest, ErasureResponse, HoldList, NewHold};
 use crate::review::access::{AccessQuestion, AccessReport, GrantChange, NewGrant};
+use crate::review::access::{ReadmittedUser, RemovedUser, UserToReadmit, UserToRemove};
+use crate::review::access::{ResumeRequest, ResumedAccess};
 use crate::review::policies::Explanation as PolicyExplanation;
 use crate::review::warnings::{PolicyCheck, PolicyWarnings};
 use crate::review::{PolicyList, ProposalComment, ReplayRequest, Replayed};
@@ -40,6 +42,27 @@ pub struct AgentState {
     pub name: String,
     /// Whether it is paused.
     pub paused: bool,
+}
+
+/// The body of `POST /v1/agents/{id}/retire`.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Retirement {
+    /// Whether the next agent of this name gets the grants, keys, approvals, tasks and feedback.
+    pub keep_access: bool,
+    /// In Kubernetes, the namespace to reserve the name for; otherwise any agent may take it.
+    pub to_namespace: Option<String>,
+}
+
+/// The effects of an agent's removal. Only an administrator gets the details.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct EndedAccess {
+    /// The ids of the grants, policies and API keys that were revoked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked: Vec<String>,
+    /// The policies and routing examples that still name the agent, and any failure to revoke.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// Adds the schema of a body to a generator, and returns a reference to it.

@@ -1,5 +1,5 @@
-//! Keeps the registry in line with the AgentCard resources. A name stays with its holder; when
-//! it is free, the oldest resource that wants it gets it.
+//! Keeps the registry in line with the AgentCard resources. A name stays with its namespace, also
+//! without a card. Once an administrator releases it, the oldest resource that wants it gets it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,6 +80,7 @@ pub(crate) fn register(
                 card,
                 source: Origin::source_in(namespace),
             })
+            .and_then(|entry| unless_reserved(&services.registry, key, entry))
         };
         match entry {
             Ok(entry) => drop(entries.insert(&key.name, (key, entry))),
@@ -97,6 +98,21 @@ pub(crate) fn register(
         }
     }
     problems
+}
+
+/// Refuses a name that is reserved for another, without revealing that namespace to the tenant.
+fn unless_reserved(registry: &Registry, key: &Key, entry: Entry) -> Result<Entry, Problem> {
+    let holder = match registry.conflicting_reservation(&entry) {
+        None => return Ok(entry),
+        Some(reservation) if reservation.namespace.is_some() => "another namespace",
+        Some(_) => "a removed agent from outside Kubernetes",
+    };
+    let (name, namespace) = (&key.name, &key.namespace);
+    let message = format!(
+        "the name `{name}` is reserved for {holder}; choose another name, or ask the operator to \
+         run `kgents agents remove {name} --to-namespace {namespace}`"
+    );
+    Err(Problem::new("NameConflict", message))
 }
 
 /// Reports a name conflict without revealing the other namespace to the tenant.

@@ -48,7 +48,7 @@ pub struct Resources {
     reflexes: Reflexes,
     /// Why valid resources are not active, by kind.
     problems: BTreeMap<Kind, Problems>,
-    /// The registry's revision that the resources were last checked against.
+    /// The registry's `name_changes` when the resources were last checked against it.
     revision: u64,
     changes: u64,
 }
@@ -298,9 +298,10 @@ impl Resources {
             self.activate_dependents();
         }
         let records = self.stored.of_kind(Kind::AgentCard);
+        // Read first, so that a concurrent release causes another pass.
+        self.revision = self.services.registry.name_changes();
         let problems = cards::register(&self.services, &self.stored.settings, &records, changed);
         self.problems.insert(Kind::AgentCard, problems);
-        self.revision = self.services.registry.directory().revision;
         self.activate_dependents();
         self.changes += 1;
     }
@@ -336,8 +337,8 @@ impl Resources {
 
     /// A number that changes whenever [`Self::observe`] may, except for the state of reflexes.
     pub(crate) fn version(&mut self) -> u64 {
-        // An agent from outside Kubernetes may have been removed, freeing a name.
-        if self.revision != self.services.registry.directory().revision {
+        // A name may have been released.
+        if self.revision != self.services.registry.name_changes() {
             self.activate(&BTreeSet::new());
         }
         self.changes + self.services.health.changes()

@@ -10,7 +10,7 @@ use kgents_registry::registrar::Registrar;
 use kgents_registry::{Entry, Registry};
 use kgents_types::{Failure, FailureKind};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -25,6 +25,8 @@ pub struct CardLoader {
     pub registrar: Registrar,
     pub cards: Arc<Cards>,
     pub upstream: Arc<dyn Upstream>,
+    /// See [`kgents_config::Config::rules_dir`].
+    pub rules_dir: PathBuf,
 }
 
 impl CardLoader {
@@ -42,8 +44,14 @@ impl CardLoader {
             }
         }
         for agent in self.registry.directory().agents() {
-            if agent.origin.file().is_some() && !entries.contains_key(&agent.name) {
-                match self.registry.withdraw(&agent.name) {
+            if let Some(file) = agent.origin.file()
+                && !entries.contains_key(&agent.name)
+            {
+                let withdrawn = match self.is_being_edited(file, &entries) {
+                    true => self.registry.withdraw_until_edited(&agent.name),
+                    false => self.registry.withdraw(&agent.name),
+                };
+                match withdrawn {
                     Ok(_) => {
                         tracing::info!(agent = agent.name, "agent removed: its file was deleted")
                     }
@@ -55,6 +63,14 @@ impl CardLoader {
                 }
             }
         }
+        entries.retain(|_, entry| {
+            let claimed = self.registry.claim_name(entry);
+            claimed
+                .inspect_err(|failure| {
+                    tracing::warn!(failure.message, failure.hint, "a card waits")
+                })
+                .is_ok()
+        });
         if let Err(failure) = self.registrar.register(entries.into_values().collect()) {
             tracing::error!(
                 failure.message,
@@ -62,6 +78,14 @@ impl CardLoader {
                 "cannot register the cards in agents/"
             );
         }
+    }
+
+    /// Whether a card file exists without a usable card, as in the middle of a slow save.
+    fn is_being_edited(&self, file: &str, entries: &BTreeMap<String, Entry>) -> bool {
+        let source = format!("file:{file}");
+        !kgents_config::folder::is_mesh_file(file)
+            && self.rules_dir.join(file).is_file()
+            && entries.values().all(|entry| entry.source != source)
     }
 
     /// Fetches and registers the cards that are given as URLs, retrying until all succeed.

@@ -47,6 +47,11 @@ impl MeshFolder for Folder {
         refreshed.map_err(|error| format!("cannot update `{}`: {error:#}", file.display()))
     }
 
+    fn reload_cards(&self) {
+        let _unchanging = self.reloader.shared.as_ref().map(|it| it.replica.lock());
+        self.reloader.reload_cards(&self.dir, &self.mesh);
+    }
+
     fn reload(&self) -> Vec<String> {
         self.reloader.reload(&self.dir, &self.mesh, None);
         self.reflex_loader.reload(&self.reloader.rules_dir);
@@ -95,6 +100,10 @@ impl kgents_nucleus::admin::Governance for GovernancePort {
 
     fn calls_of(&self, agent: &str) -> Option<kgents_status::AgentCalls> {
         self.0.calls_of(agent)
+    }
+
+    fn names(&self) -> Arc<kgents_admin::governance::NameService> {
+        self.0.names()
     }
 
     fn answer<'a>(
@@ -168,6 +177,9 @@ pub async fn start(
         api_keys: Arc::clone(&nucleus.api_keys),
         certificates: crate::settings::sidecars::certificates(config),
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
+        capacity_bytes: config.mesh.audit.capacity,
+        sealed_bytes: Default::default(),
+        searches: Arc::default(),
     };
     let retention = kgents_admin::retention::Handles {
         context: context.clone(),

@@ -83,6 +83,7 @@ impl Layers {
             registrar: nucleus.registrar.clone(),
             cards: Arc::clone(&nucleus.cards),
             upstream: Arc::clone(&nucleus.upstream) as _,
+            rules_dir: config.rules_dir.clone().unwrap_or_default(),
         };
         block_in_place(|| card_loader.register_files(&config.cards));
         let reloader = Arc::new(Reloader {
@@ -92,6 +93,7 @@ impl Layers {
             journal: Arc::clone(&nucleus.journal),
             trainer: Arc::clone(&nucleus.trainer),
             pheromones: Arc::clone(&nucleus.pheromones),
+            documents: state.documents(),
             shared,
             rules_dir: config.rules_dir.clone().unwrap_or_default(),
             loading_policies: Default::default(),

@@ -2,7 +2,7 @@
 //! invalid file is logged, and the active version stays.
 
 use crate::agents::CardLoader;
-use crate::deciders::sources;
+use crate::deciders::sources_in_force;
 use crate::settings::budgets;
 use crate::shared_config::SharedConfig;
 use kgents_authorization::PolicyStore;
@@ -24,6 +24,7 @@ pub struct Reloader {
     pub journal: Arc<Journal>,
     pub trainer: Arc<Trainer>,
     pub pheromones: Arc<Pheromones>,
+    pub documents: kgents_storage_api::Documents,
     /// Set on a database.
     pub shared: Option<Arc<SharedConfig>>,
     /// See [`kgents_config::Config::rules_dir`].
@@ -60,16 +61,7 @@ impl Reloader {
                 "invalid budgets; keeping the active ones"
             ),
         }
-        match folder::read_copied_cards(dir, mesh, mesh_dir) {
-            Ok(cards) => {
-                log_warnings(mesh_dir, mesh, &cards);
-                self.card_loader.register_files(&cards);
-            }
-            Err(errors) => tracing::error!(
-                mistakes = join(&errors),
-                "invalid cards; keeping the active ones"
-            ),
-        }
+        self.reload_cards(mesh_dir, mesh);
         match (folder::read_examples(dir), cluster) {
             (Ok(files), Some(cluster)) => cluster.update_folder(|folder| folder.examples = files),
             (Ok(files), None) => self.trainer.set_example_files(files),
@@ -90,9 +82,27 @@ impl Reloader {
         }
     }
 
+    /// Registers the folder's cards. Blocks.
+    pub fn reload_cards(&self, mesh_dir: &Path, mesh: &MeshFile) {
+        match folder::read_copied_cards(&self.rules_dir, mesh, mesh_dir) {
+            Ok(cards) => {
+                log_warnings(mesh_dir, mesh, &cards);
+                self.card_loader.register_files(&cards);
+            }
+            Err(errors) => tracing::error!(
+                mistakes = join(&errors),
+                "invalid cards; keeping the active ones"
+            ),
+        }
+    }
+
     fn reload_policies(&self, dir: &Path) {
         let _one_at_a_time = self.loading_policies.lock();
-        match folder::read_policies(dir).map(|files| self.policies.reload(&sources(&files))) {
+        let files = folder::read_policies(dir).map_err(|errors| join(&errors));
+        let sources = files.and_then(|files| {
+            sources_in_force(&files, &self.documents).map_err(|error| error.to_string())
+        });
+        match sources.map(|sources| self.policies.reload(&sources)) {
             Ok(Ok(())) => tracing::info!(policies = self.policies.status().in_force, "policies"),
             Ok(Err(error)) => {
                 for problem in self.policies.status().problems {
@@ -100,8 +110,7 @@ impl Reloader {
                 }
                 tracing::debug!(code = error.code(), "policies");
             }
-            Err(errors) => {
-                let mistakes = join(&errors);
+            Err(mistakes) => {
                 self.policies.unreadable(mistakes.clone());
                 tracing::error!(
                     mistakes,

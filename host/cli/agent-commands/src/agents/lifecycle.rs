@@ -1,12 +1,22 @@
-//! `kgents agents pause`, `resume` and `restart`.
+//! `kgents agents pause`, `resume`, `restart` and `remove`.
 
-use kgents_admin::api::AgentState;
+use kgents_admin::api::{AgentState, EndedAccess, RetireAgent, Retirement};
 use kgents_admin::api::{Empty, PauseAgent, RestartAgent, ResumeAgent};
-use kgents_cli_args::NameArgs;
+use kgents_cli_args::{NameArgs, RemoveArgs};
 use kgents_cli_base::Context;
 use kgents_cli_base::client::Mesh;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::one_line;
+use kgents_types::NucleusOperation::RemoveAgent;
+use serde::Serialize;
+
+#[derive(Serialize)]
+struct Removal<'a> {
+    name: &'a str,
+    removed: bool,
+    #[serde(flatten)]
+    access: &'a EndedAccess,
+}
 
 pub async fn pause(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
     let state = mesh.call::<PauseAgent>(args.name.get(), &Empty {}).await?;
@@ -23,6 +33,38 @@ pub async fn restart(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<
     let client = mesh.with_long_timeout();
     let state = client.call::<RestartAgent>(args.name.get(), &Empty {});
     Ok(show("restarted", &state.await?, context))
+}
+
+pub async fn remove(args: &RemoveArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
+    // The mesh responds once every grant is out of force.
+    let (name, client) = (args.name.get(), mesh.with_long_timeout());
+    let request = Retirement {
+        keep_access: args.keep_access,
+        to_namespace: args.to_namespace.as_ref().map(|it| it.get().to_owned()),
+    };
+    let access: EndedAccess = match request.keep_access || request.to_namespace.is_some() {
+        true => client.call::<RetireAgent>(name, &request).await?,
+        false => client.call_route(RemoveAgent.route(), name, &()).await?,
+    };
+    let removal = Removal {
+        name,
+        removed: true,
+        access: &access,
+    };
+    context.output.show(&removal, |style| {
+        let removed = format!("{} {name}", style.green("removed"));
+        match access.revoked.is_empty() {
+            true => removed,
+            false => format!(
+                "{removed}\nrevoked {}",
+                one_line(&access.revoked.join(", "))
+            ),
+        }
+    });
+    for note in &access.notes {
+        context.output.note(&format!("note: {}", one_line(note)));
+    }
+    Ok(Exit::Done)
 }
 
 fn show(verb: &str, state: &AgentState, context: &Context) -> Exit {

@@ -9,13 +9,16 @@
 //! exactly the records up to the newest one.
 
 mod calls;
+mod disk_shares;
 mod effects;
 mod failures;
 mod handover;
+mod removed_agents;
 mod sidecars;
 mod standbys;
 mod state;
 
+pub use disk_shares::{DiskShares, Room};
 pub use effects::{charged_tokens, owners, reserved_tokens};
 pub use sidecars::Shipped;
 pub use standbys::{Known, Origin};
@@ -99,6 +102,8 @@ pub struct Journal {
     handover: handover::Handover,
     /// Learns of each fault as its outcome is appended.
     pub steering: Arc<kgents_ports::steering::Steering>,
+    /// Limits the records of each tenant when the disk runs low.
+    pub disk_shares: Arc<DiskShares>,
     /// The words of the latest failures, which their records leave out.
     pub failure_texts: kgents_ports::FailureTexts,
 }
@@ -150,7 +155,11 @@ impl Journal {
                  been replaced"
             );
         }
+        let disk_shares = Arc::new(DiskShares::new(
+            shares.as_ref().map(|it| it.operator.clone()),
+        ));
         let mut state = JournalState {
+            disk_shares: Arc::clone(&disk_shares),
             ledger: checkpoint.ledger.with_shares(shares),
             open: checkpoint.open.into_iter().collect(),
             sidecars: checkpoint.sidecars,
@@ -185,6 +194,7 @@ impl Journal {
         Ok(Self {
             log,
             store,
+            disk_shares,
             failure_texts: Default::default(),
             steering: Arc::new(kgents_ports::steering::Steering::new(Arc::clone(&clock))),
             clock,

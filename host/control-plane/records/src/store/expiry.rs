@@ -5,6 +5,7 @@
 
 use super::{CALLERS, Error, PUSH, Store, TASKS, decode, encode, owners};
 use kgents_ports::ownership::TaskOwner;
+use kgents_storage_api::Change;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -70,9 +71,41 @@ impl Store {
                 Some(_) => {}
             }
         }
+        self.commit_expiry(changes, &expired)?;
+        Ok((
+            expired,
+            keys.get(PAGE_ROWS - 1).map(|key| (*key).to_owned()),
+        ))
+    }
+
+    /// Expires the owners that `is_ended` selects, whatever their age. Returns them.
+    pub(crate) fn end_owners(
+        &self,
+        is_ended: impl Fn(&TaskOwner) -> bool,
+    ) -> Result<Vec<TaskOwner>, Error> {
+        let (mut after, mut all) = (None::<String>, Vec::new());
+        loop {
+            let _exclusive = self.checkpointing.lock();
+            let page = self.tables.rows_after(TASKS, after.as_deref(), PAGE_ROWS)?;
+            let ended = page.iter().filter_map(|(key, row)| {
+                let owner: TaskOwner = decode(key, row).ok()?;
+                (!owner.is_tombstone() && is_ended(&owner)).then(|| (TASKS.delete(key), owner))
+            });
+            let (changes, ended): (Vec<_>, Vec<_>) = ended.unzip();
+            self.commit_expiry(changes, &ended)?;
+            all.extend(ended);
+            after = page.get(PAGE_ROWS - 1).map(|(key, _)| key.clone());
+            if after.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Commits `changes`, which delete the rows of `expired`, with the tombstones that these need.
+    fn commit_expiry(&self, mut changes: Vec<Change>, expired: &[TaskOwner]) -> Result<(), Error> {
         let callers = owners::read(&*self.tables, CALLERS, expired.iter().map(owners::task_key))?;
         let mut tombstones = Vec::new();
-        for owner in &expired {
+        for owner in expired {
             let task = owners::task_key(owner);
             match callers
                 .get(&task)
@@ -91,9 +124,6 @@ impl Store {
         if !changes.is_empty() {
             self.commit(changes)?;
         }
-        Ok((
-            expired,
-            keys.get(PAGE_ROWS - 1).map(|key| (*key).to_owned()),
-        ))
+        Ok(())
     }
 }

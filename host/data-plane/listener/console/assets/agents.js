@@ -83,7 +83,7 @@ function Actions({ agent: { name, source } }) {
       ${source !== "own" && html`<button class="bad" disabled=${action.isBusy} onClick=${() => setAsking(true)}>Remove</button>`}
     </p>
     ${notice(action.error)}
-    ${isAsking && html`<${Confirm} question="Remove ${name}?" verb="Remove" onAnswer=${answer}><p>Calls to it will fail. Policies that name it stay.</p><//>`}`;
+    ${isAsking && html`<${Confirm} question="Remove ${name}?" verb="Remove" onAnswer=${answer}><p>Calls to it will fail, and its grants and keys are revoked. Other policies that name it stay.</p><//>`}`;
 }
 
 /** `paused`, or else the agent's health. @param {Json} agent */

@@ -73,7 +73,7 @@ impl AgentService {
         Ok(AgentState { name, paused })
     }
 
-    fn authorize(
+    pub fn authorize(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,

@@ -11,6 +11,10 @@ mod connections;
 mod explain;
 mod inquiries;
 mod keys;
+mod names;
+mod users;
+
+pub use names::NameService;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,12 +61,15 @@ pub struct Governance {
     agents: agents::AgentService,
     approvals: ApprovalService,
     keys: KeyService,
+    names: Arc<NameService>,
+    users: users::UserService,
     connections: ConnectionService,
     /// Formats the answers of n-gent.
     agents_decider: kgents_engine::Agents,
     webhook: Option<Arc<Webhook>>,
     /// Reading the whole audit trail takes a core, so only one request does it at a time.
     scan_lock: Arc<tokio::sync::Mutex<()>>,
+    searches: Arc<crate::monitor::Searches>,
 }
 
 impl Governance {
@@ -79,9 +86,19 @@ impl Governance {
         let context = monitor.context.clone();
         let agents_decider = review.risk_decider.clone();
         let review = Arc::new(ReviewService::open(review).await?);
+        let names = Arc::new(NameService::new(&review, &approvals));
         let connections = ConnectionService {
             context: context.clone(),
             store: Arc::clone(&retention.connections),
+        };
+        let users = users::UserService {
+            context: context.clone(),
+            review: Arc::clone(&review),
+            keys: Arc::clone(&api_keys),
+            approvals: Arc::clone(&approvals),
+            connections: Arc::clone(&retention.connections),
+            push: Arc::clone(&retention.push),
+            store: Arc::clone(&retention.store),
         };
         let retention = Arc::new(Retention::new(retention)?);
         let is_retention_failing = {
@@ -105,6 +122,9 @@ impl Governance {
             },
             webhook: webhook_url.map(Webhook::new).transpose()?.map(Arc::new),
             agents_decider,
+            searches: Arc::clone(&monitor.searches),
+            names,
+            users,
             connections,
             context,
             monitor: Arc::new(Monitor::new(
@@ -128,6 +148,11 @@ impl Governance {
         self.monitor.calls_of(agent)
     }
 
+    /// Returns the service that ends the access of removed agents.
+    pub fn names(&self) -> Arc<NameService> {
+        Arc::clone(&self.names)
+    }
+
     /// Returns the warnings about the disk, API keys and certificates. Blocks.
     pub fn warnings(&self) -> Vec<crate::monitor::upkeep::Warning> {
         self.monitor.warnings()
@@ -143,7 +168,9 @@ impl Governance {
         tokio::join!(
             self.monitor.run(),
             self.retention.run(),
+            self.retention.rotate_keys(),
             self.review.run(),
+            self.names.run(),
             self.approvals.sweep(),
             notifying
         );
@@ -216,20 +243,21 @@ impl Governance {
             PauseAgent => self.agents.set_paused(interaction, principal, id, true).await,
             ResumeAgent => self.agents.set_paused(interaction, principal, id, false).await,
             RestartAgent => self.agents.restart(interaction, principal, id).await,
-            SearchEvents(query) => monitor.search_events(query).await,
+            RetireAgent(request) => self.names.retire(&self.agents, interaction, principal, id, request).await,
+            SearchEvents(query) => monitor.search_events(principal, query).await,
             GetRequestTree => monitor.request_tree(interaction, principal, id).await,
             ExplainRequest(query) => {
                 let (id, decider) = (query.id.as_deref(), &self.agents_decider);
                 monitor.explain_request(interaction, principal, id, decider).await
             },
-            ListCallRecords(query) => monitor.list_call_records(&query.events).await,
+            ListCallRecords(query) => monitor.list_call_records(principal, &query.events).await,
             StopRequest => monitor.stop_request(interaction, principal, id).await,
             ListTrailFiles => monitor.list_trail_files(),
             ReadTrailFile(query) => {
                 let (monitor, name) = (Arc::clone(monitor), id.to_owned());
                 blocking(move || monitor.read_trail_file(&name, query.offset.unwrap_or(0))).await
             },
-            GetReport(query) => self.scan(monitor, query, Monitor::report).await,
+            GetReport(query) => self.scan(principal, monitor, query, Monitor::report).await,
             EraseSubject(request) => {
                 let _guard = self.scan_lock.lock().await;
                 monitor.forget_failure_texts();
@@ -241,10 +269,13 @@ impl Governance {
             ListPolicies => review.list_policies(principal),
             ExplainPolicy(question) => self.explain(principal, question).await,
             CheckPolicies(request) => review.check_policies(interaction, principal, request).await,
-            ReplayPolicies(request) => self.scan(review, request, ReviewService::replay_policies).await,
+            ReplayPolicies(request) => self.scan(principal, review, request, ReviewService::replay_policies).await,
             ExplainAccess(question) => review.explain_access(principal, question).await,
             CreateGrant(request) => review.grant(interaction, principal, request).await,
             RevokeGrant => review.revoke(interaction, principal, id).await,
+            ResumeAccess(request) => review.resume(interaction, principal, request).await,
+            RemoveUser(request) => self.users.remove(interaction, principal, request).await,
+            ReadmitUser(request) => self.users.readmit(interaction, principal, request).await,
             ListProposals => review.list_proposals(interaction, principal),
             CreateProposal(draft) => review.propose(interaction, principal, draft).await,
             GetProposal => review.get_proposal(interaction, principal, id),
@@ -269,16 +300,19 @@ impl Governance {
     /// Runs `work` on a blocking thread, which holds the scan lock even if the caller disconnects.
     async fn scan<T: Send + Sync + 'static, Request: Send + 'static, Response: Send + 'static>(
         &self,
+        asker: &Principal,
         part: &Arc<T>,
         request: Request,
         work: fn(&T, Request) -> Result<Response, Failure>,
     ) -> Result<Response, Failure> {
+        // First, so that one caller cannot fill the lock's queue.
+        let turn = self.searches.enter(asker).await?;
         let (guard, part) = (
             Arc::clone(&self.scan_lock).lock_owned().await,
             Arc::clone(part),
         );
         blocking(move || {
-            let _guard = guard;
+            let _guards = (turn, guard);
             work(&part, request)
         })
         .await

@@ -52,6 +52,9 @@ pub trait MeshFolder: Send + Sync {
     /// Brings a stale file up to the configuration that the replicas share, before it is changed.
     fn refresh(&self, file: &Path) -> Result<(), String>;
 
+    /// Registers the folder's cards again.
+    fn reload_cards(&self);
+
     /// Reloads the folder. Returns the problems of its reflexes.
     fn reload(&self) -> Vec<String>;
 }

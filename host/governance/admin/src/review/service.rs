@@ -21,7 +21,7 @@ const POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// Serves proposals, policy explanations and policy replays.
 pub struct ReviewService {
-    pub(super) handles: Arc<Handles>,
+    pub(crate) handles: Arc<Handles>,
     proposals: Arc<Proposals>,
     pub(super) cluster: Option<Arc<Cluster>>,
     /// Held while a grant is written to the mesh folder, loaded and perhaps rolled back.

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::review::Handles;
+use crate::review::access::Grant;
 
 /// The target that is authorized for text that no single target names.
 pub(super) const ANY_POLICY: &str = "Policy/*";
@@ -31,13 +32,24 @@ pub(super) struct Listed {
     target: Option<String>,
     /// Null unless the caller may approve a change to it.
     pub text: Option<String>,
+    /// Whether it is a grant that a restore suspended, so that its text is not in force.
+    #[serde(rename = "suspended", default)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspended: bool,
 }
 
 pub(crate) fn list(handles: &Handles, principal: &Principal) -> Result<PolicyList, Failure> {
-    let may_read = |target: &str| {
+    list_where(handles, |target| {
         let request = PolicyRequest::for_target(Action::Approve, target);
         handles.context.may(principal, request)
-    };
+    })
+}
+
+/// Lists the policies, with the text of those whose target `may_read` accepts.
+pub(super) fn list_where(
+    handles: &Handles,
+    may_read: impl Fn(&str) -> Result<bool, Failure>,
+) -> Result<PolicyList, Failure> {
     // In Kubernetes, a proposal changes resources and never the mesh folder.
     let is_folder_writable = handles.kubernetes.is_none() && handles.folder.is_some();
     let mut policies = Vec::new();
@@ -55,11 +67,13 @@ pub(crate) fn list(handles: &Handles, principal: &Principal) -> Result<PolicyLis
                     .map(|stem| format!("Policy/{stem}")),
             };
             let is_readable = may_read(target.as_deref().unwrap_or(ANY_POLICY))?;
+            let suspended = Grant::text_before_suspension(&source.text);
             policies.push(Listed {
                 name: source.name,
                 namespace: namespace.clone(),
                 target,
-                text: is_readable.then_some(source.text),
+                is_suspended: suspended.is_some(),
+                text: is_readable.then_some(suspended.unwrap_or(source.text)),
             });
         }
     }

@@ -30,6 +30,9 @@ macro_rules! admin_operations {
         /// Restart an MCP server that the mesh runs as a program
         RestartAgent: "POST" "/v1/agents/{id}/restart" ("The agent's name in this mesh")
             body Empty -> AgentState, "RESTART_AGENT" fails [UnknownAgent, Refused, Unreachable];
+        /// Remove an agent or release its reserved name, and choose what happens to its access
+        RetireAgent: "POST" "/v1/agents/{id}/retire" ("The agent's name in this mesh")
+            body Retirement -> EndedAccess, "REMOVE" fails [UnknownAgent, Refused];
         /// Find the latest audit events
         SearchEvents: "GET" "/v1/audit/events" query EventQuery -> EventList, "AUDIT" needs "audit";
         /// Get the calls of the request that an event is part of, as a tree
@@ -80,6 +83,14 @@ macro_rules! admin_operations {
         /// Revoke a grant
         RevokeGrant: "DELETE" "/v1/access/grants/{id}" ("The grant's id")
             -> GrantChange, "REVOKE_GRANT";
+        /// Resume API keys and grants that a restore suspended
+        ResumeAccess: "POST" "/v1/access/resume"
+            body ResumeRequest -> ResumedAccess, "RESUME_ACCESS" fails [Refused];
+        /// Remove a user: refuse her logins, and revoke all that she has
+        RemoveUser: "POST" "/v1/access/remove-user" body UserToRemove -> RemovedUser, "REMOVE_USER";
+        /// Let a removed user log in again
+        ReadmitUser: "POST" "/v1/access/readmit-user" body UserToReadmit
+            -> ReadmittedUser, "READMIT_USER";
         /// List proposals, newest first
         ListProposals: "GET" "/v1/proposals" -> ProposalList, "OBSERVE";
         /// Propose a change

@@ -2,6 +2,7 @@
 
 use super::Admin;
 use futures_util::future::BoxFuture;
+use kgents_admin::governance::NameService;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_engine::deciders::agents::Inquiry;
 use kgents_exchange::Interaction;
@@ -31,6 +32,9 @@ pub trait Governance: Send + Sync {
 
     /// Sums up the recent calls of an agent, if it has had any.
     fn calls_of(&self, agent: &str) -> Option<kgents_status::AgentCalls>;
+
+    /// Returns the service that ends the access of removed agents.
+    fn names(&self) -> Arc<NameService>;
 
     /// Answers a question to n-gent or t-gent, as text and as data.
     fn answer<'a>(

@@ -2,6 +2,9 @@
 
 use super::views::{RegisteredAgent, RemovedAgent};
 use super::{Admin, fetch_card, parse_remote_card};
+use kgents_admin::api::{EndedAccess, Retirement};
+use kgents_admin::context::sentence;
+use kgents_admin::governance::NameService;
 use kgents_exchange::Interaction;
 use kgents_mcp::version::MODERN;
 use kgents_ports::blocking;
@@ -49,23 +52,47 @@ impl Admin {
         }
         interaction.set_target(&entry.name);
         self.services.registry.check_api_managed(&entry.name)?;
+        let mut warnings = Vec::from_iter(self.take_name(principal, &entry).await?);
         let needs_login = entry.card.user_login().is_some();
         let (registry, name) = (Arc::clone(&self.services.registry), entry.name.clone());
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
         self.metrics
             .count_agents(self.services.registry.directory().len());
         let created = created.first().copied().unwrap_or(false);
-        let warnings = match registration.probe {
-            true => self.endpoint_warnings(&name).await,
-            false => Vec::new(),
-        };
+        if registration.probe {
+            warnings.extend(self.endpoint_warnings(&name).await);
+        }
+        let named_by = self.names().map(|it| it.policies_naming(principal, &name));
         Ok(Payload::of(&RegisteredAgent {
             name: &name,
             revision,
             created,
             warnings,
             needs_login,
+            named_by: named_by.unwrap_or_default(),
         }))
+    }
+
+    fn names(&self) -> Option<Arc<NameService>> {
+        Some(self.governance().ok()?.names())
+    }
+
+    /// Ends the access of another agent that had the entry's name, unless a namespace holds that
+    /// name. Returns a warning if anything was revoked.
+    async fn take_name(
+        &self,
+        principal: &Principal,
+        entry: &Entry,
+    ) -> Result<Option<String>, Failure> {
+        let reservation = self.services.registry.conflicting_reservation(entry);
+        let is_free_to_take = reservation.is_some_and(|it| it.namespace.is_none());
+        let Some(names) = self.names().filter(|_| is_free_to_take) else {
+            return Ok(None);
+        };
+        let ending = names.release_for(principal, &entry.name, Retirement::default());
+        let revoked = ending.await?.revoked.join(", ");
+        Ok((!revoked.is_empty())
+            .then(|| format!("another agent had this name, so these were revoked: {revoked}")))
     }
 
     /// Returns reasons why calls to a newly registered agent may fail.
@@ -172,6 +199,24 @@ impl Admin {
         principal: &Principal,
         target: &Target,
     ) -> Result<Payload, Failure> {
+        let registry = Arc::clone(&self.services.registry);
+        if let (Target::Agent(name), Some(names)) = (target, self.names())
+            && registry.reservation(name).is_some()
+            && names.is_administrator(principal)
+        {
+            interaction.set_target(name);
+            let request = PolicyRequest::new(Action::Remove, Resource::AgentName(name));
+            self.authorize(interaction, principal, request, name)?;
+            self.intend(interaction).await?;
+            let access = names.release_for(principal, name, Retirement::default());
+            let access = access.await?;
+            let revision = registry.directory().revision;
+            return Ok(Payload::of(&RemovedAgent {
+                name,
+                revision,
+                access,
+            }));
+        }
         let agent = self.visible(interaction, principal, target)?;
         let name = agent.name.clone();
         self.authorize(
@@ -197,20 +242,26 @@ impl Admin {
                 )
                 .await;
         }
-        let registry = Arc::clone(&self.services.registry);
-        let revision = blocking(move || {
-            let revision = registry.remove(&agent.name)?;
-            if let Err(error) = registry.set_paused(&agent, false) {
-                tracing::warn!(%error, agent = agent.name, "cannot end the pause of a removed agent");
-            }
-            Ok(revision)
-        }).await?;
+        let revision = blocking(move || registry.remove(&agent.name)).await?;
         self.metrics
             .count_agents(self.services.registry.directory().len());
         Ok(Payload::of(&RemovedAgent {
             name: &name,
             revision,
+            access: self.end_access(principal, &name).await,
         }))
+    }
+
+    /// The agent is gone by now, so a failure is only a note.
+    async fn end_access(&self, principal: &Principal, name: &str) -> EndedAccess {
+        let Some(names) = self.names() else {
+            return EndedAccess::default();
+        };
+        let ending = names.release_for(principal, name, Retirement::default());
+        ending.await.unwrap_or_else(|failure| EndedAccess {
+            notes: vec![sentence(&failure)],
+            ..EndedAccess::default()
+        })
     }
 }
 

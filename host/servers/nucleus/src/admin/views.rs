@@ -89,13 +89,17 @@ pub struct RegisteredAgent<'a> {
     pub revision: u64,
     /// Whether the agent is new; false if it replaced one of the same name.
     pub created: bool,
-    /// Reasons why calls to it may fail; only with `probe`.
+    /// Reasons why calls to it may fail. Its endpoint is checked only with `probe`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(default)]
     pub warnings: Vec<String>,
     /// Whether it is an MCP server at which each user must log in.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_login: bool,
+    /// The files and resources whose policies already name it; only for an administrator.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(default)]
+    pub named_by: Vec<String>,
 }
 
 /// An agent that was removed.
@@ -105,6 +109,9 @@ pub struct RemovedAgent<'a> {
     pub name: &'a str,
     /// The registry revision after the removal.
     pub revision: u64,
+    /// The access that has ended with it.
+    #[serde(flatten)]
+    pub access: kgents_admin::api::EndedAccess,
 }
 
 impl Admin {

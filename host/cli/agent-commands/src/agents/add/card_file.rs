@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use kgents_admin::api::{RetireAgent, Retirement};
+use kgents_admin::review::access::names_agent;
 use kgents_types::NucleusOperation::ListAgents;
 use kgents_types::Payload;
 use kgents_types::resources::{AgentCard, CredentialList, Credentials};
@@ -16,7 +18,7 @@ use kgents_cli_base::Context;
 use kgents_cli_base::client::{Error, chain};
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_config::exposure::{FIX, Folders};
-use kgents_config::folder::AGENTS;
+use kgents_config::folder::{AGENTS, POLICIES, readable_policies};
 use kgents_config::templates;
 
 /// How long the mesh may take to notice a file.
@@ -98,18 +100,39 @@ async fn add_as_given(
             created: true,
             warnings,
             needs_login: parsed.user_login().is_some(),
+            named_by: policies_naming(name, &folder),
         })
     };
     let mut failure: Failure = match startup.await {
         Ok(registered) => return Ok(registered),
         Err(failure) => failure,
     };
+    let was_loaded = matches!(get_agent(name, context).await, Ok(Some(_)));
     match std::fs::remove_file(&path) {
         // Ignore cleanup errors, and report the original failure.
+        Ok(()) if was_loaded => drop(free_name(name, context).await),
         Ok(()) => drop(wait_for(name, false, context).await),
         Err(error) => failure.message += &format!("\ncannot remove `{}`: {error}", path.display()),
     }
     Err(failure)
+}
+
+/// Undoes the reservation for an agent that failed to start. Otherwise the corrected card would
+/// count as another agent, and end the access that was prepared for it.
+async fn free_name(name: &str, context: &Context) -> Result<(), Failure> {
+    wait_for(name, false, context).await?;
+    let request = Retirement {
+        keep_access: true,
+        to_namespace: None,
+    };
+    context.mesh()?.call::<RetireAgent>(name, &request).await?;
+    Ok(())
+}
+
+fn policies_naming(agent: &str, folder: &Path) -> Vec<String> {
+    let files = readable_policies(folder).into_iter();
+    let files = files.filter(|file| names_agent(&file.text, agent));
+    files.map(|it| format!("{POLICIES}/{}", it.name)).collect()
 }
 
 /// Warns of a program that is given the mesh folder or the data folder.

@@ -14,6 +14,8 @@ use crate::review::sources::Listed;
 /// With two names of this length, an id is still a Kubernetes label.
 const ID_NAME_BYTES_MAX: usize = 20;
 const ID_HASH_DIGITS: usize = 12;
+/// Begins the loaded text of a suspended grant. Its own text follows, as a JSON string.
+const SUSPENDED: &str = "// suspended: ";
 
 /// A user, group, agent or reflex, by its name in policies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -79,13 +81,17 @@ pub struct Grant {
     /// In Kubernetes, the namespace of its Policy resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
+    /// Whether a restore suspended it, so that it gives no access.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
 }
 
 impl Grant {
-    /// The JSON without the id. It is one line, since JSON escapes line breaks.
+    /// The JSON without the id and the suspension. It is one line, since JSON escapes line breaks.
     fn definition(&self) -> String {
-        let id = String::new();
-        serde_json::to_string(&Self { id, ..self.clone() }).unwrap_or_default()
+        let mut plain = self.clone();
+        (plain.id, plain.suspended) = (String::new(), false);
+        serde_json::to_string(&plain).unwrap_or_default()
     }
 
     /// Derives the id from the other fields.
@@ -165,22 +171,34 @@ impl Grant {
 
     /// Reads the text of a file. Returns `None` if more than its layout and comments was edited,
     /// since the definition would then misstate what the policy permits.
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let mut comments = text.lines().filter_map(|line| line.strip_prefix("// "));
         let grant: Self = comments.find_map(|line| serde_json::from_str(line).ok())?;
         let grant = grant.with_id();
-        let code = |text: &str| -> String {
-            let lines = text.split(['\n', '\r']);
-            let lines = lines.filter(|line| !line.trim_start().starts_with("//"));
-            lines.flat_map(str::split_whitespace).collect()
-        };
         (code(text) == code(&grant.policies())).then_some(grant)
+    }
+
+    /// The text to load instead of its own `text` while it is suspended. A need for approval stays,
+    /// since it also holds the calls that other policies permit.
+    pub(super) fn suspended_text(&self, text: &str) -> String {
+        let policies = self.policies();
+        let hold = policies.split("\n\n").next().filter(|_| self.approval);
+        let hold = hold.unwrap_or_default().replace("\npermit (", "\nforbid (");
+        format!("{SUSPENDED}{}\n{hold}", Value::from(text))
+    }
+
+    /// Reverses [`Self::suspended_text`]; `None` for any other text.
+    pub(in crate::review) fn text_before_suspension(loaded: &str) -> Option<String> {
+        let json = loaded.strip_prefix(SUSPENDED)?.lines().next()?;
+        let text: String = serde_json::from_str(json).ok()?;
+        (Self::parse(&text)?.suspended_text(&text) == loaded).then_some(text)
     }
 
     /// The grant that a file or resource holds. A copy in another namespace is none, so a tenant
     /// cannot take the id of the operator's grant.
     pub(super) fn in_source(source: &Listed) -> Option<Self> {
-        let grant = Self::parse(source.text.as_deref()?)?;
+        let mut grant = Self::parse(source.text.as_deref()?)?;
+        grant.suspended = source.is_suspended;
         (source.namespace.is_none() || source.namespace == grant.namespace).then_some(grant)
     }
 
@@ -197,9 +215,17 @@ impl Grant {
     }
 }
 
+/// A policy's text without its layout and comments.
+pub(super) fn code(text: &str) -> String {
+    let lines = text.split(['\n', '\r']);
+    let lines = lines.filter(|line| !line.trim_start().starts_with("//"));
+    lines.flat_map(str::split_whitespace).collect()
+}
+
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |names: &BTreeSet<String>| Vec::from_iter(names.clone()).join(", ");
+        f.write_str(if self.suspended { "suspended: " } else { "" })?;
         if let Caller::Reflex(_) = self.caller {
             let permits = self.permits.iter().map(Permit::to_string).collect();
             return write!(f, "{} may {}", self.caller, list(&permits));

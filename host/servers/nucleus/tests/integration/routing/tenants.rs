@@ -31,6 +31,7 @@ fn allowed(operator: &str, tenant: &str) -> [Vec<&'static str>; 5] {
         ..entry("boats", "Fold paper boats", "Folds boats out of paper")
     };
     world.registry.withdraw("boats").unwrap();
+    world.registry.release_name("boats", None).unwrap();
     world.registry.put(vec![boats]).unwrap();
     world.policies.reload(&sources(operator)).unwrap();
     let set = world.policies.load_namespace("acme", &sources(tenant));

@@ -10,6 +10,7 @@ fn tenants() -> World {
         let mut entry = entry(name);
         entry.source = Origin::source_in(namespace);
         world.registry.withdraw(name).unwrap();
+        world.registry.release_name(name, None).unwrap();
         world.registry.put(vec![entry]).unwrap();
     }
     world.agent.behave(|_, _| AgentBehavior::Answer(costly(1)));

@@ -1,0 +1,239 @@
+//! Ends the access of a removed agent, and then releases its reserved name.
+//!
+//! A removal through the API does that at once. A deleted card may be part of a deploy, so its
+//! access ends only when another agent wants the name, or when an administrator says so.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_api_keys::Status as KeyStatus;
+use kgents_approvals::{Approvals, Kind, Status};
+use kgents_exchange::Interaction;
+use kgents_identity::TTL_MAX;
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
+use kgents_types::validate::invalid;
+use kgents_types::{Failure, FailureKind, is_label};
+
+use super::agents::AgentService;
+use crate::api::{EndedAccess, Retirement};
+use crate::context::{ADMINISTRATOR, AdminEvent, unavailable};
+use crate::review::{Handles, ReviewService};
+
+/// Releases the names of removed agents.
+pub struct NameService {
+    handles: Arc<Handles>,
+    review: Arc<ReviewService>,
+    approvals: Arc<Approvals>,
+    /// Held during a release, so that a second one cannot revoke the next agent's access.
+    releasing: tokio::sync::Mutex<()>,
+}
+
+impl NameService {
+    pub(super) fn new(review: &Arc<ReviewService>, approvals: &Arc<Approvals>) -> Self {
+        Self {
+            handles: Arc::clone(&review.handles),
+            review: Arc::clone(review),
+            approvals: Arc::clone(approvals),
+            releasing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Releases the names that card files, card URLs and sidecars want. Never returns.
+    pub(super) async fn run(&self) {
+        let registry = &self.handles.registry;
+        loop {
+            for name in registry.wanted_names().await {
+                let result = self.release(&name, Retirement::default()).await;
+                // Last, because a failed attempt reloads the folder, which claims the name again.
+                registry.dismiss_claim(&name);
+                match result {
+                    Ok(revoked) => tracing::info!(name, ?revoked, "a new agent takes the name"),
+                    Err(failure) => tracing::error!(failure.message, failure.hint, "name reserved"),
+                }
+            }
+        }
+    }
+
+    /// Whether the caller administers the mesh.
+    pub fn is_administrator(&self, principal: &Principal) -> bool {
+        let decision = self.handles.context.administrator_decision(principal);
+        decision.is_ok_and(|decision| decision.allowed)
+    }
+
+    /// Lists the policies that name an agent; none unless the caller is an administrator.
+    pub fn policies_naming(&self, principal: &Principal, name: &str) -> Vec<String> {
+        let policies = self.is_administrator(principal);
+        let policies = policies.then(|| self.review.policies_naming(name));
+        policies.and_then(Result::ok).unwrap_or_default()
+    }
+
+    /// Removes the agent if it is registered, and releases its name as an administrator asks.
+    pub(super) async fn retire(
+        &self,
+        agents: &AgentService,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        name: &str,
+        request: Retirement,
+    ) -> Result<EndedAccess, Failure> {
+        let (context, registry) = (&self.handles.context, Arc::clone(&self.handles.registry));
+        let decision = context.administrator_decision(principal)?;
+        let is_administrator = decision.allowed;
+        interaction.set_decision(decision);
+        if !is_administrator {
+            let message = "only an administrator can release a name, or pass its access on";
+            return Err(Failure::new(FailureKind::Denied, message).hint(ADMINISTRATOR));
+        }
+        if let Some(namespace) = &request.to_namespace
+            && (self.handles.kubernetes.is_none() || !is_label(namespace))
+        {
+            return Err(invalid(
+                "`to_namespace` needs Kubernetes, and a namespace's name",
+            ));
+        }
+        let is_registered = registry.reservation(name).is_none();
+        match is_registered {
+            true => drop(agents.authorize(interaction, principal, name)?),
+            false => interaction.set_target(name),
+        }
+        let access = if request.keep_access { "kept" } else { "ended" };
+        let next = request.to_namespace.as_deref().unwrap_or("any agent");
+        interaction.set_operation(format!("access {access}, name released to {next}"));
+        context.exchange.intend(interaction).await?;
+        if is_registered {
+            let name = name.to_owned();
+            blocking(move || registry.remove(&name)).await?;
+        }
+        self.release_for(principal, name, request).await
+    }
+
+    /// Like `release`, and describes the result as far as the caller may see it.
+    ///
+    /// # Errors
+    /// If some access cannot be ended. The name then stays reserved.
+    pub async fn release_for(
+        &self,
+        principal: &Principal,
+        name: &str,
+        request: Retirement,
+    ) -> Result<EndedAccess, Failure> {
+        let revoked = self.release(name, request).await?;
+        if !self.is_administrator(principal) {
+            return Ok(EndedAccess::default());
+        }
+        let mut places = self.review.policies_naming(name)?;
+        let examples = self.handles.trainer.example_files();
+        let examples = examples.iter().filter(|examples| examples.agent == name);
+        places.extend(examples.map(|examples| examples.file.clone()));
+        let note = |place| format!("`{place}` still names `{name}`, and applies to its successor");
+        let notes = places.into_iter().map(note).collect();
+        Ok(EndedAccess { revoked, notes })
+    }
+
+    /// Ends the access of a name without an agent, and releases it. Returns the revoked ids.
+    async fn release(&self, name: &str, request: Retirement) -> Result<Vec<String>, Failure> {
+        let _one_at_a_time = self.releasing.lock().await;
+        let mut revoked = Vec::new();
+        if self.handles.registry.reservation(name).is_none() {
+            return Ok(revoked);
+        }
+        if !request.keep_access {
+            let ended = self.end_access(name, &mut revoked).await;
+            ended.map_err(|cause| still_reserved(name, &cause))?;
+        }
+        let (handles, name) = (Arc::clone(&self.handles), name.to_owned());
+        blocking(move || {
+            handles.registry.release_name(&name, request.to_namespace)?;
+            handles.folder.iter().for_each(|it| it.reload_cards());
+            Ok(revoked)
+        })
+        .await
+    }
+
+    async fn end_access(&self, name: &str, revoked: &mut Vec<String>) -> Result<(), Failure> {
+        let now_ms = self.handles.context.now_ms();
+        self.revoke_credentials(name, now_ms, revoked).await?;
+        let (handles, approvals) = (Arc::clone(&self.handles), Arc::clone(&self.approvals));
+        let agent = name.to_owned();
+        blocking(move || {
+            cancel_approvals(&approvals, &agent, now_ms)?;
+            delete_feedback(&handles, &agent)
+        })
+        .await?;
+        let journal = &self.handles.journal;
+        journal.forget_agent(name).await.map_err(unavailable)?;
+        self.review.revoke_for_agent(name, revoked).await?;
+        // A token states only the second of its issue, so the next agent's must have a later one.
+        let next_second_ms = now_ms - now_ms % 1000 + 1000;
+        let left_ms = next_second_ms.saturating_sub(self.handles.context.now_ms());
+        tokio::time::sleep(Duration::from_millis(left_ms.min(1000))).await;
+        Ok(())
+    }
+
+    async fn revoke_credentials(
+        &self,
+        name: &str,
+        now_ms: u64,
+        revoked: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let (context, keys) = (&self.handles.context, &self.handles.api_keys);
+        let subject = format!("spiffe://{}/agents/{name}", context.trust_domain());
+        let mut active = keys.list(now_ms);
+        let is_live = |status| matches!(status, KeyStatus::Active | KeyStatus::Suspended);
+        active.retain(|key| key.subject == subject && is_live(key.status));
+        let (store, lifetime_ms) = (Arc::clone(keys), TTL_MAX.as_secs() * 1000);
+        blocking(move || (store.removed_users).revoke_agent(&subject, now_ms, lifetime_ms)).await?;
+        for key in active {
+            let (store, id) = (Arc::clone(keys), key.id.clone());
+            blocking(move || store.revoke(&id, now_ms)).await?;
+            let event = AdminEvent {
+                method: "RevokeKey",
+                kind: "REVOKE_KEY",
+                actor: None,
+                target: &key.id,
+                operation: &format!("the agent {name} was removed"),
+            };
+            context.record(event).await?;
+            revoked.push(key.id);
+        }
+        Ok(())
+    }
+}
+
+/// Cancels the waiting and the unused approvals of calls to or from an agent.
+fn cancel_approvals(approvals: &Approvals, agent: &str, now_ms: u64) -> Result<(), Failure> {
+    let as_caller = format!("agent/{agent}");
+    for one in approvals.list(now_ms) {
+        if one.kind == Kind::Call && (one.agent == agent || one.caller == as_caller) {
+            let comment = format!("the agent {agent} was removed");
+            approvals.decide(&one.id, Status::Cancelled, None, Some(comment), now_ms)?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the feedback that routes questions to an agent, also entries that later ones supersede.
+fn delete_feedback(handles: &Handles, agent: &str) -> Result<(), Failure> {
+    loop {
+        let mut feedback = handles.trainer.feedback();
+        feedback.retain(|entry| entry.correct_agent() == Some(agent));
+        if feedback.is_empty() {
+            return Ok(());
+        }
+        for entry in feedback {
+            handles.trainer.undo(&entry.id)?;
+        }
+    }
+}
+
+fn still_reserved(name: &str, cause: &Failure) -> Failure {
+    let message = format!(
+        "the name `{name}` stays reserved, because the removed agent's access cannot be ended: {}",
+        cause.message
+    );
+    Failure::new(FailureKind::Refused, message).hint(format!(
+        "fix that and run `kgents agents remove {name}`; with --keep-access, the next agent of \
+         this name gets what is left"
+    ))
+}
