@@ -6,6 +6,7 @@ mod ceiling;
 mod charges;
 mod coding_session;
 pub mod differential;
+mod echoed_keys;
 mod estimates;
 mod failover;
 mod names;

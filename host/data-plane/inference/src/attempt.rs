@@ -25,6 +25,7 @@ use crate::headers;
 use crate::meter::{Event, Meter};
 use crate::owners::Owners;
 use crate::request::Request;
+use crate::secrets::{Secrets, SplitMask};
 use crate::stored::{self, Issued};
 
 /// How often a request is sent again because the provider refused what the mesh added.
@@ -59,8 +60,9 @@ pub(crate) struct Progress {
     pub last_activity: Option<Instant>,
     /// The events that wait for the first token.
     pub held: Vec<Payload>,
-    /// The provider's key and header values, which its errors may quote.
-    secrets: Vec<String>,
+    /// The provider's key and header values, which it may quote.
+    pub secrets: Secrets,
+    pub split_mask: SplitMask,
 }
 
 impl Attempt<'_> {
@@ -173,7 +175,7 @@ impl Attempt<'_> {
             let response = self.send_once(client, interaction).await?;
             interaction.context().end_step("provider.request", start);
             let secrets = &self.progress.secrets;
-            let mut headers = fault::passed_headers(response.headers(), secrets);
+            let mut headers = fault::passed_headers(response.headers(), &secrets.all);
             self.additions
                 .add_notes(&self.candidate.target, &mut headers);
             interaction.set_reply_headers(headers);
@@ -181,8 +183,8 @@ impl Attempt<'_> {
             if status.is_success() {
                 return Ok(response);
             }
-            let body = client::read(response).await.unwrap_or_default();
-            let body = fault::mask(&String::from_utf8_lossy(&body), secrets);
+            let body = secrets.mask(client::read(response).await.unwrap_or_default());
+            let body = fault::mask(&String::from_utf8_lossy(&body), &secrets.all);
             let may_retry = matches!(status.as_u16(), 400 | 422) && retries < ADDITION_RETRIES_MAX;
             match self
                 .additions
@@ -267,7 +269,8 @@ impl Attempt<'_> {
         }
         let url = bare_url(&provider.url);
         let detail = (fault.failure.detail.take()).map_or(url.clone(), |it| format!("{url}: {it}"));
-        fault.failure = (fault.failure).with_detail(&fault::mask(&detail, &self.progress.secrets));
+        fault.failure =
+            (fault.failure).with_detail(&fault::mask(&detail, &self.progress.secrets.all));
         kgents_upstream::log_failure(&provider.name, &fault.failure);
         fault
     }
@@ -289,6 +292,7 @@ impl Attempt<'_> {
                 }
             }
         })?;
+        let body = self.progress.secrets.mask(body);
         if !self.request.is_charged() {
             if body.is_empty() {
                 return Ok(Payload::EMPTY);
@@ -337,7 +341,7 @@ impl Attempt<'_> {
         if kind == Event::Error || event.is_error {
             let body = fault::mask(
                 &String::from_utf8_lossy(&event.data),
-                &self.progress.secrets,
+                &self.progress.secrets.all,
             );
             let error = ProviderError { status: 200, body };
             return Err(Fault::of(&self.candidate.target.provider.name, error, None));
@@ -347,7 +351,7 @@ impl Attempt<'_> {
 
     fn not_json(&self, body: &[u8]) -> Fault {
         let mut fault = self.invalid("sent a response that is not JSON");
-        let said = fault::mask(&excerpt(body), &self.progress.secrets);
+        let said = fault::mask(&excerpt(body), &self.progress.secrets.all);
         fault.failure = (fault
             .failure
             .caused_by(Cause::WrongProtocol)

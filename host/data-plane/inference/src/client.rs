@@ -12,6 +12,7 @@ use reqwest::{Method, RequestBuilder, Response};
 use crate::catalog::Catalog;
 use crate::headers;
 use crate::provider::Provider;
+use crate::secrets::Secrets;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a response, or of one streamed event.
@@ -49,7 +50,7 @@ impl Client {
         call: &InferenceCall,
         name: &str,
         mut headers: HeaderMap,
-    ) -> Result<(RequestBuilder, Vec<String>), Failure> {
+    ) -> Result<(RequestBuilder, Secrets), Failure> {
         let unusable = |what: &str| {
             let message = format!("cannot use the {what} of the provider `{}`", provider.name);
             Failure::new(FailureKind::Unavailable, message)
@@ -90,8 +91,8 @@ impl Client {
             })?;
             value.set_sensitive(true);
             headers.insert(header, value);
+            secrets.add(key, true);
         }
-        secrets.extend(key);
         Ok((self.0.request(method, url).headers(headers), secrets))
     }
 

@@ -6,12 +6,14 @@ use kgents_codecs::card::may_be_credential;
 use kgents_exchange::Interaction;
 use kgents_ports::ownership;
 use kgents_types::InferenceCall;
+use kgents_types::cause::mask_credentials;
 use kgents_types::json::clip;
 use kgents_types::resources::Credentials;
 use kgents_upstream::dial::{USER_AGENT, stored_header};
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 use crate::provider::Provider;
+use crate::secrets::Secrets;
 
 /// Anthropic requires a version. This one is sent if the caller names none.
 pub(crate) const ANTHROPIC_VERSION: (&str, &str) = ("anthropic-version", "2023-06-01");
@@ -79,7 +81,7 @@ pub(crate) fn add(
     provider: &Provider,
     call: &InferenceCall,
     headers: &mut HeaderMap,
-) -> Result<Vec<String>, String> {
+) -> Result<Secrets, String> {
     // A sidecar could send any header, so they are filtered again.
     for name in InferenceCall::HEADERS {
         for (_, value) in call.headers.iter().filter(|(given, _)| given == name) {
@@ -93,7 +95,7 @@ pub(crate) fn add(
         let version = HeaderValue::from_static(ANTHROPIC_VERSION.1);
         headers.entry(ANTHROPIC_VERSION.0).or_insert(version);
     }
-    let mut secrets = Vec::new();
+    let mut secrets = Secrets::default();
     for header in &provider.headers {
         let (name, mut value) = stored_header(&Credentials::Header(header.clone()))
             .map_err(|why| format!("`{}`: {why}", header.name))?;
@@ -104,7 +106,9 @@ pub(crate) fn add(
             let all: Vec<_> = all.map(HeaderValue::as_bytes).collect();
             value = HeaderValue::from_bytes(&all.join(&b',')).unwrap_or(value);
         } else {
-            secrets.push(text.trim_start_matches("Bearer ").to_owned());
+            let is_literal = header.value.as_ref() == Some(&text);
+            let line = format!("{name}: {text}");
+            secrets.add(&text, !is_literal || mask_credentials(&line) != line);
         }
         headers.insert(name, value);
     }

@@ -11,11 +11,11 @@
 //!   or an alias requires a change.
 //! - An id of provider-side state is forwarded only for the caller to whom the provider issued it.
 //! - Another provider is tried only while the caller has received no event.
-//! - Keys and prompts reach no log, span or audit event.
+//! - Keys and prompts reach no log, span or audit event. A key that a provider repeats is masked.
 //!
 //! Reading order: the settings in `provider`, `price` and `catalog`; the pure `features`, `stored`,
-//! `files`, `named`, `input`, `prompt`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`, `meter`
-//! and `fault`; then `prefixes`, `owners`, `headers`, `client`, `gateway`, `admission`,
+//! `files`, `named`, `input`, `prompt`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`, `meter`,
+//! `secrets` and `fault`; then `prefixes`, `owners`, `headers`, `client`, `gateway`, `admission`,
 //! `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
@@ -46,6 +46,7 @@ mod provider;
 mod relay;
 mod request;
 mod reservation;
+mod secrets;
 mod settlement;
 mod stored;
 mod usage;

@@ -14,6 +14,7 @@ use crate::catalog::Catalog;
 use crate::client::{self, Client};
 use crate::headers::ANTHROPIC_VERSION;
 use crate::provider::Provider;
+use crate::secrets::Secrets;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -122,10 +123,10 @@ impl Listing<'_> {
         if !provider.models.iter().any(|name| name.contains('*')) {
             return Some(Vec::new());
         }
-        let mut response = self.send(provider).await?;
+        let (mut response, secrets) = self.send(provider).await?;
         // Anthropic serves chat completions in OpenAI's API, but its list only in its own.
         if matches!(response.status().as_u16(), 400 | 401) && !provider.is_anthropic {
-            response = self
+            (response, _) = self
                 .send(&Provider {
                     is_anthropic: true,
                     ..provider.clone()
@@ -133,7 +134,7 @@ impl Listing<'_> {
                 .await?;
         }
         let body = client::read(response.error_for_status().ok()?).await.ok()?;
-        let list: Value = serde_json::from_slice(&body).ok()?;
+        let list: Value = serde_json::from_slice(&secrets.mask(body)).ok()?;
         let models = list.get("data").unwrap_or(&list).as_array()?;
         Some(
             models
@@ -144,7 +145,7 @@ impl Listing<'_> {
         )
     }
 
-    async fn send(&self, provider: &Provider) -> Option<reqwest::Response> {
+    async fn send(&self, provider: &Provider) -> Option<(reqwest::Response, Secrets)> {
         let mut call = InferenceCall::new(InferenceApi::Models, Payload::EMPTY);
         // Anthropic's largest page.
         call.query.extend(
@@ -152,11 +153,11 @@ impl Listing<'_> {
                 .is_anthropic
                 .then(|| ("limit".to_owned(), "1000".to_owned())),
         );
-        let (request, _) = self
+        let (request, secrets) = self
             .client
             .request(provider, &call, "", Default::default())
             .ok()?;
-        request.timeout(LIST_TIMEOUT).send().await.ok()
+        Some((request.timeout(LIST_TIMEOUT).send().await.ok()?, secrets))
     }
 }
 

@@ -89,10 +89,10 @@ impl Attempt<'_> {
         arrived.retain(|event| {
             !is_end || event.data == "[DONE]" || Payload::parse(event.data.clone()).is_ok()
         });
-        for event in arrived {
+        for mut event in arrived {
+            event.data = self.progress.secrets.mask(event.data);
             if let Some(last) = self.forward(&event, interaction, caller).await? {
-                self.commit(interaction, caller).await?;
-                return Ok(Some(last));
+                return self.flush(interaction, caller).await.map(|()| Some(last));
             }
         }
         caller.expect_usage(self.progress.meter.expects_usage);
@@ -101,8 +101,21 @@ impl Attempt<'_> {
         }
         if is_end && !self.progress.meter.is_finished {
             return Err(self.invalid("broke off its response"));
+        } else if is_end {
+            self.flush(interaction, caller).await?;
         }
         Ok(is_end.then(InferenceCall::end))
+    }
+
+    /// Sends all events that are held, at the end of a complete stream.
+    async fn flush(
+        &mut self,
+        interaction: &mut Interaction,
+        caller: &mut Caller,
+    ) -> Result<(), Fault> {
+        let rest = self.progress.split_mask.finish();
+        self.progress.held.extend(rest);
+        self.commit(interaction, caller).await
     }
 
     /// Forwards or holds one event, or returns it if it is the last.
@@ -115,7 +128,7 @@ impl Attempt<'_> {
         if event.data.trim_ascii() == b"[DONE]" {
             return Ok(Some(InferenceCall::end()));
         }
-        let (kind, value) = self.observe(event, interaction)?;
+        let (kind, mut value) = self.observe(event, interaction)?;
         // The caller does not get the usage that only the mesh asked for.
         let chunk = match kind {
             Event::Last => return Ok(Some(InferenceCall::chunk(&event.data))),
@@ -126,7 +139,11 @@ impl Attempt<'_> {
             }
             _ => InferenceCall::chunk(&event.data),
         };
-        self.progress.held.push(chunk);
+        let progress = &mut self.progress;
+        let released = progress
+            .split_mask
+            .push(&progress.secrets, chunk, &mut value);
+        progress.held.extend(released);
         if self.progress.meter.has_output
             || !self.has_successor
             || self.progress.held.len() > HELD_EVENTS_MAX
