@@ -142,3 +142,23 @@ fn stop_under_load(leader: &mut Mesh, standby: &Mesh) -> Vec<String> {
     let results = results.into_inner().unwrap();
     results.into_iter().map(Result::unwrap).collect()
 }
+
+#[test]
+#[ignore = "slow"]
+fn an_audit_key_that_is_rotated_at_a_standby_signs_after_a_failover() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let agent = Agent::start();
+    let [mut first, second] = start(&agent, || replica(&server, &server.url(), TOKENS));
+    let key = second.json(&["audit", "rotate-key"])["key"].clone();
+    first.stop();
+    until("the new leader", || leads(&second).then_some(()));
+    let event = until("a call", || call(&second.client(), "hello").ok());
+    let prove = ["audit", "prove", &event, "-o", "json"];
+    let proof = until("a checkpoint", || {
+        Some(second.cli(&prove)).filter(|ran| ran.code == 0)
+    });
+    assert_eq!(proof.json()["key"], key);
+    crate::governance::key_rotation::trusting(&second, &key, &["audit", "verify"]).ended(0);
+}

@@ -214,6 +214,8 @@ fn witnesses_reveal_a_trail_that_was_rolled_back() {
             .success()
     );
     us.up();
+    // Witnesses follow a rotation of the key.
+    us.json(&["audit", "rotate-key"]);
     witnessed_beyond(&us, first + 10);
     assert_eq!(
         verify(&us).ended(0).json()["witnesses"][0]["state"],

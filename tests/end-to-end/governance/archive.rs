@@ -78,6 +78,20 @@ fn the_archive_works_with_object_lock_and_never_replaces_an_object() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_archive_gets_the_note_of_a_key_rotation() {
+    let bucket = bucket(None);
+    let mesh = Mesh::with(archive_setup(&bucket, &KEYS));
+    mesh.json(&["audit", "rotate-key"]);
+    mesh.client()
+        .say("/agents/b-gent", "how many tokens are left?");
+    until("the note's upload", || {
+        let mut requests = bucket.received().into_iter();
+        requests.find(|it| it.method == "PUT" && it.path.ends_with("/audit/rotation.1"))
+    });
+}
+
+#[test]
 fn the_archive_uses_neither_plaintext_nor_instance_metadata_unasked() {
     let server = Scripted::start(|_, reply| reply.head(404, &[]));
     for (variables, expected) in [

@@ -6,6 +6,7 @@ mod breakdown;
 mod erasure;
 mod expiry;
 pub mod inference;
+pub mod key_rotation;
 mod ledger;
 mod policies;
 mod policy_changes;

@@ -251,6 +251,22 @@ pub(crate) fn read_all(file: &dyn DiskFile, mut offset: u64) -> io::Result<Vec<u
     }
 }
 
+/// Creates or replaces a file atomically and durably.
+pub(crate) fn write_atomically(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+    let temporary = format!("{name}.new");
+    // Remove any leftover file, since `create` fails if one exists.
+    if disk.open(&temporary).is_ok() {
+        let _ = disk.remove(&temporary);
+    }
+    let written = disk.create(&temporary).and_then(|mut file| {
+        file.append(bytes)?;
+        file.sync()?;
+        disk.rename(&temporary, name)?;
+        disk.sync_dir()
+    });
+    written.map_err(|error| Failure::new("write", name, error))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

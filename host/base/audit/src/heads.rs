@@ -2,7 +2,8 @@
 
 use crate::disk::{Disk, read_all};
 use crate::error::{Damage, Error, Failure};
-use crate::note::{Head, VerifierKey, split_first};
+use crate::keyring::Keyring;
+use crate::note::{Head, split_first};
 use crate::segment::{Part, file_name};
 
 /// Upper bound on the size of a head, and so of a torn tail: each head is durable before the next
@@ -28,7 +29,7 @@ pub(crate) struct History {
 }
 
 /// Reads and verifies the heads of segment `number`. A missing file yields no heads.
-pub(crate) fn read(disk: &dyn Disk, number: u64, key: &VerifierKey) -> Result<History, Error> {
+pub(crate) fn read(disk: &dyn Disk, number: u64, keys: &Keyring) -> Result<History, Error> {
     let name = file_name(number, Part::Heads);
     let bytes = match disk.open(&name) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -40,16 +41,16 @@ pub(crate) fn read(disk: &dyn Disk, number: u64, key: &VerifierKey) -> Result<Hi
         Err(error) => Err(Failure::new("open", &name, error)),
         Ok(file) => read_all(&*file, 0).map_err(|error| Failure::new("read", &name, error)),
     };
-    Ok(parse(&bytes?, &name, key)?)
+    Ok(parse(&bytes?, &name, keys)?)
 }
 
-/// The last head that `key` signed. The records are not checked against it.
+/// The last head that one of `keys` signed. The records are not checked against it.
 ///
 /// # Errors
 /// If the log cannot be read, or a signature is invalid.
-pub fn last_head(disk: &dyn Disk, key: &VerifierKey) -> Result<Option<Head>, Error> {
+pub fn last_head(disk: &dyn Disk, keys: &Keyring) -> Result<Option<Head>, Error> {
     for link in crate::chain::load(disk)?.links.iter().rev() {
-        if let Some(last) = read(disk, link.number, key)?.heads.pop() {
+        if let Some(last) = read(disk, link.number, keys)?.heads.pop() {
             return Ok(Some(last.head));
         }
     }
@@ -81,7 +82,7 @@ pub fn note_at(disk: &dyn Disk, size: u64) -> Result<Option<String>, Error> {
 }
 
 /// Parses concatenated heads. The last may be torn by a crash; any other invalid head is damage.
-fn parse(bytes: &[u8], file: &str, key: &VerifierKey) -> Result<History, Damage> {
+fn parse(bytes: &[u8], file: &str, keys: &Keyring) -> Result<History, Damage> {
     let mut history = History::default();
     let mut rest = bytes;
     while !rest.is_empty() {
@@ -99,13 +100,13 @@ fn parse(bytes: &[u8], file: &str, key: &VerifierKey) -> Result<History, Damage>
                 false => Err(fail("the data is not a signed head")),
             };
         };
-        let head = key.open(note).and_then(Head::parse);
+        let head = keys.open_head(note);
         let head = match head {
             Err(_) if after.is_empty() && note.contains(&0) => return Ok(history),
             Err(why) => return Err(fail(&format!("invalid head: {why}"))),
             Ok(head) => head,
         };
-        if head.origin != key.name() {
+        if head.origin != keys.current.name() {
             return Err(fail("the head belongs to another log"));
         }
         if let Some(last) = history.heads.last().map(|last| &last.head)
@@ -136,6 +137,10 @@ mod tests {
         NoteSigner::new(ORIGIN, &[7; 32]).unwrap()
     }
 
+    fn keys() -> Keyring {
+        signer().verifier().clone().into()
+    }
+
     fn note(size: u64, root: u8, origin: &str) -> Vec<u8> {
         let head = Head {
             size,
@@ -147,7 +152,7 @@ mod tests {
     }
 
     fn check(bytes: &[u8], expected: Result<usize, &str>) {
-        match (parse(bytes, "h", signer().verifier()), expected) {
+        match (parse(bytes, "h", &keys()), expected) {
             (Ok(history), Ok(count)) => assert_eq!(history.heads.len(), count),
             (Err(damage), Err(why)) => assert!(damage.why.contains(why), "{damage:?}"),
             (found, _) => panic!("{found:?}, expected {expected:?}"),
@@ -212,7 +217,7 @@ mod tests {
             let mut file: Vec<u8> = (0..good).flat_map(|size| note(size as u64, 1, ORIGIN)).collect();
             let signed = file.len() as u64;
             file.extend_from_slice(&bytes);
-            if let Ok(history) = parse(&file, "h", signer().verifier()) {
+            if let Ok(history) = parse(&file, "h", &keys()) {
                 // The appended bytes are unsigned, so they add no head. If they start like a
                 // signature line, they may invalidate the last good head.
                 prop_assert!(history.heads.len() <= good);
@@ -224,11 +229,11 @@ mod tests {
         #[test]
         fn a_flipped_bit_is_never_read_as_a_head(at in any::<prop::sample::Index>(), bit in 0_u8..8) {
             let mut file = [note(1, 1, ORIGIN), note(2, 2, ORIGIN)].concat();
-            let intact_heads = parse(&file, "h", signer().verifier()).unwrap().heads.len();
+            let intact_heads = parse(&file, "h", &keys()).unwrap().heads.len();
             prop_assert_eq!(intact_heads, 2);
             let at = at.index(file.len());
             file[at] ^= 1 << bit;
-            if let Ok(history) = parse(&file, "h", signer().verifier()) {
+            if let Ok(history) = parse(&file, "h", &keys()) {
                 prop_assert!(history.heads.len() < 2, "byte {} bit {}", at, bit);
             }
         }

@@ -14,9 +14,13 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use smol_str::SmolStr;
 
 use crate::error::Error;
+use crate::note::{NoteSigner, VerifierKey};
 
 /// File of the seed that signs heads, in the key folder.
 pub const SIGNER_FILE: &str = "audit-signer.key";
+/// File of the seed that replaces it, while a rotation is under way. The name sorts first, so a backup
+/// that misses this file reads the new seed from the other.
+pub const NEXT_SIGNER_FILE: &str = "audit-next-signer.key";
 /// File of the key that hashes inputs, in the key folder.
 pub const INPUT_FILE: &str = "audit-input.key";
 const INPUT_HASH_PREFIX: &[u8] = b"hmac-sha256:";
@@ -25,6 +29,8 @@ const INPUT_HASH_PREFIX: &[u8] = b"hmac-sha256:";
 /// rewrite history. `Debug` hides them.
 pub struct Keys {
     signer: [u8; 32],
+    /// The seed of a rotation that is not finished.
+    pub(crate) next: Option<[u8; 32]>,
     input: hmac::Key,
 }
 
@@ -34,6 +40,7 @@ impl Keys {
     pub fn from_secrets(signer: [u8; 32], input: &[u8; 32]) -> Self {
         Self {
             signer,
+            next: None,
             input: hmac::Key::new(hmac::HMAC_SHA256, input),
         }
     }
@@ -46,10 +53,20 @@ impl Keys {
     /// users.
     pub fn load_or_create(dir: impl Into<Documents>) -> Result<Self, Error> {
         let dir: Documents = dir.into();
-        Ok(Self::from_secrets(
-            secret(&dir, SIGNER_FILE)?,
-            &secret(&dir, INPUT_FILE)?,
-        ))
+        Ok(Self {
+            next: stored_secret(&dir, NEXT_SIGNER_FILE)?,
+            ..Self::from_secrets(secret(&dir, SIGNER_FILE)?, &secret(&dir, INPUT_FILE)?)
+        })
+    }
+
+    /// Stores the next signing key of the log `origin`, unless there is one, and returns its public
+    /// key. See [`Log::begin_rotation`](crate::Log::begin_rotation).
+    ///
+    /// # Errors
+    /// As [`Self::load_or_create`].
+    pub fn request_rotation(dir: &Documents, origin: &str) -> Result<VerifierKey, Error> {
+        let next = signer_of(origin, &secret(dir, NEXT_SIGNER_FILE)?)?;
+        Ok(next.verifier().clone())
     }
 
     /// Returns `hmac-sha256:` and the HMAC of `bytes` in hex. An unkeyed hash of a short text
@@ -71,9 +88,9 @@ impl Keys {
     pub fn note_signer(
         dir: impl Into<Documents>,
         origin: &str,
-    ) -> Result<Option<crate::note::NoteSigner>, Error> {
+    ) -> Result<Option<NoteSigner>, Error> {
         let seed = stored_secret(&dir.into(), SIGNER_FILE)?;
-        Ok(seed.and_then(|seed| crate::note::NoteSigner::new(origin, &seed)))
+        Ok(seed.and_then(|seed| NoteSigner::new(origin, &seed)))
     }
 
     pub(crate) fn signer(&self) -> &[u8; 32] {
@@ -85,6 +102,24 @@ impl std::fmt::Debug for Keys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Keys(..)")
     }
+}
+
+pub(crate) fn signer_of(origin: &str, seed: &[u8; 32]) -> Result<NoteSigner, Error> {
+    NoteSigner::new(origin, seed).ok_or(Error::Key {
+        file: SIGNER_FILE.to_owned(),
+        why: "is not a usable signing key; delete it to generate a new one".to_owned(),
+    })
+}
+
+/// Overwrites the retired seed with `next`, and ends the rotation.
+pub(crate) fn promote(dir: &Documents, next: &[u8; 32]) -> Result<(), Error> {
+    let text = format!("{}\n", BASE64.encode(next));
+    let written = dir.write(SIGNER_FILE, text.as_bytes());
+    let removed = written.and_then(|()| dir.remove(NEXT_SIGNER_FILE));
+    removed.map(drop).map_err(|error| Error::Key {
+        file: dir.place(SIGNER_FILE),
+        why: format!("cannot be replaced: {error}"),
+    })
 }
 
 /// Reads a key, and creates it if there is none.

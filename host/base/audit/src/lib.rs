@@ -9,7 +9,7 @@
 //! In reading order:
 //! - [`event`], [`groups`] and [`record`]: the entries;
 //! - [`frame`] and [`segment`]: the file format;
-//! - [`merkle`], [`note`] and [`keys`]: hashing and signing;
+//! - [`merkle`], [`note`], [`keys`] and [`keyring`]: hashing, signing and key rotation;
 //! - [`disk`], `store`, `queue` and [`log`]: the write path;
 //! - `recovery`, [`replay`](mod@replay), [`Trail`], [`verify`](mod@verify) and `unsigned`: reading
 //!   and verification;
@@ -52,6 +52,7 @@ mod group;
 pub mod groups;
 mod heads;
 mod integrity;
+pub mod keyring;
 pub mod keys;
 pub mod log;
 pub mod merkle;
@@ -91,6 +92,7 @@ pub use event::{
 };
 pub use following::Following;
 pub use heads::{last_head, note_at};
+pub use keyring::Keyring;
 pub use keys::Keys;
 pub use log::Log;
 pub use merkle::to_hex;

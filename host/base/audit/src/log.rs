@@ -6,12 +6,15 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
+use kgents_storage_api::Documents;
+
 use crate::config::Config;
 use crate::disk::Disk;
 use crate::error::Error;
 use crate::frame;
-use crate::keys::Keys;
-use crate::note::{Head, NoteSigner, VerifierKey};
+use crate::keyring::{Keyring, SharedSigning};
+use crate::keys::{self, Keys, NEXT_SIGNER_FILE};
+use crate::note::{Head, VerifierKey};
 use crate::position::Position;
 use crate::queue::Shared;
 use crate::recent::Recent;
@@ -43,7 +46,7 @@ struct Inner {
     keys: Keys,
     disk: Arc<dyn Disk>,
     spans: Spans,
-    signer: NoteSigner,
+    signing: SharedSigning,
     seal: Arc<AtomicBool>,
     recent: Arc<Recent>,
     first_kept: AtomicU64,
@@ -63,10 +66,10 @@ impl Log {
     ) -> Result<(Self, Recovery), Error> {
         let head_ms = config.head_ms;
         let buffer_bytes = config.buffer_bytes;
-        let origin = config.origin();
         let (mut store, recovery) = recover(&disk, config, &keys)?;
-        let signer = NoteSigner::new(&origin, keys.signer()).ok_or(Error::Closed)?;
-        let first_kept = retention::first_kept(&*disk, Some(signer.verifier()))?.into();
+        let signing = store.signing.clone();
+        let first_kept = retention::first_kept(&*disk, Some(&signing.lock().keyring))?;
+        signing.lock().expired = first_kept;
         let (seal, recent) = (Arc::clone(&store.seal), Arc::clone(&store.recent));
         // Sign the records that a crash left unsigned before adding any. Unsigned records from
         // two runs would look as if heads had been removed.
@@ -84,10 +87,10 @@ impl Log {
             keys,
             disk,
             spans,
-            signer,
+            signing,
             seal,
             recent,
-            first_kept,
+            first_kept: first_kept.into(),
             writer,
         };
         let log = Self {
@@ -104,13 +107,19 @@ impl Log {
     /// buffer is full: waiting could block an async thread, so the caller must shed the request
     /// or retry.
     pub fn append(&self, record: Record) -> Result<Position, Error> {
+        Ok(self.append_measured(record)?.0)
+    }
+
+    /// Like [`Self::append`], and also returns the record's size in bytes.
+    pub fn append_measured(&self, record: Record) -> Result<(Position, usize), Error> {
         let mut framed = FRAME.take();
         frame::encode_in_place(&record, &mut framed)?;
         let (index, group) = self.inner.shared.append(&framed, record)?;
+        let bytes = framed.len();
         if framed.capacity() <= FRAME_BYTES_KEPT {
             FRAME.set(framed);
         }
-        Ok(Position { index, group })
+        Ok((Position { index, group }, bytes))
     }
 
     /// Waits until the record at `position` is durable.
@@ -209,7 +218,7 @@ impl Log {
 
     /// Returns when a segment's last head was signed, in milliseconds since the epoch. Blocks.
     pub fn signed_ms(&self, segment: u64) -> Result<Option<u64>, Error> {
-        retention::signed_ms(self.disk(), segment, self.inner.signer.verifier())
+        retention::signed_ms(self.disk(), segment, &self.keyring())
     }
 
     /// Makes the next write start a new segment.
@@ -229,7 +238,16 @@ impl Log {
         if !spans.iter().any(|span| span.first == index) {
             return Err(retention::invalid("records expire only in whole segments"));
         }
-        retention::write_note(self.disk(), index, &self.inner.signer)?;
+        let mut signing = self.inner.signing.lock();
+        if signing.next.is_some() {
+            return Err(Error::Key {
+                file: NEXT_SIGNER_FILE.to_owned(),
+                why: "is not in use yet, so records cannot expire; try again".to_owned(),
+            });
+        }
+        signing.expired = signing.expired.max(index);
+        retention::write_note(self.disk(), index, &signing.signer)?;
+        drop(signing);
         crate::discard::before(self.disk(), &spans, index)?;
         self.inner.first_kept.store(index, Ordering::Relaxed);
         Ok(())
@@ -263,10 +281,42 @@ impl Log {
     #[must_use]
     pub fn checkpoint(&self) -> Option<(Head, String, VerifierKey)> {
         let head = self.head()?;
-        // Ed25519 is deterministic, so this is the note on the disk.
-        let signer = &self.inner.signer;
+        // Ed25519 is deterministic, so this is the note on the disk, unless the key was just rotated.
+        let signer = &self.inner.signing.lock().signer;
         let note = String::from_utf8(signer.sign(&head.text())).ok()?;
         Some((head, note, signer.verifier().clone()))
+    }
+
+    /// The log's public keys.
+    #[must_use]
+    pub fn keyring(&self) -> Keyring {
+        self.inner.signing.lock().keyring.clone()
+    }
+
+    /// Returns the key that [`Keys::request_rotation`] has stored in `dir`, if any. The log adopts it
+    /// before it writes the next record. Call [`Self::finish_rotation`] once that is durable. Blocks.
+    pub fn begin_rotation(&self, dir: &Documents) -> Result<Option<VerifierKey>, Error> {
+        let Some(seed) = keys::stored_secret(dir, NEXT_SIGNER_FILE)? else {
+            return Ok(None);
+        };
+        let mut signing = self.inner.signing.lock();
+        let next = keys::signer_of(signing.keyring.current.name(), &seed)?;
+        let key = next.verifier().clone();
+        if key != signing.keyring.current {
+            signing.next.get_or_insert(next);
+        }
+        Ok(Some(key))
+    }
+
+    /// Destroys the retired secret in `dir`, if the log has adopted the next one. Blocks.
+    pub fn finish_rotation(&self, dir: &Documents) -> Result<(), Error> {
+        let current = self.keyring().current;
+        match keys::stored_secret(dir, NEXT_SIGNER_FILE)? {
+            Some(seed) if *keys::signer_of(current.name(), &seed)?.verifier() == current => {
+                keys::promote(dir, &seed)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the log's storage, for [`consistency`](crate::consistency).

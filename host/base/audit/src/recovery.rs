@@ -6,12 +6,13 @@ use std::sync::Arc;
 use crate::chain::{self, Chain, Link};
 use crate::config::Config;
 use crate::derived_file::DerivedFile;
-use crate::disk::{Disk, read_all};
+use crate::disk::{Disk, read_all, write_atomically};
 use crate::error::{Damage, Error, Failure};
 use crate::heads::{self, History, Signed};
 use crate::integrity::{IntegrityCheck, Leaves, RecordView};
-use crate::keys::Keys;
-use crate::note::{Head, NoteSigner, VerifierKey};
+use crate::keyring::{Keyring, SharedSigning, VERIFIER_FILE};
+use crate::keys::{Keys, signer_of};
+use crate::note::{Head, NoteSigner};
 use crate::open_intents::OpenIntents;
 use crate::record::{Intent, RecordSummary, name_in};
 use crate::replay::Span;
@@ -19,9 +20,6 @@ use crate::scan::{Scan, ScanItem};
 use crate::segment::{Part, file_name};
 use crate::store::{CarriedState, Current, Store, begin};
 use crate::tail::is_torn;
-
-/// File of the key that verifies the heads, in the log's folder.
-pub const VERIFIER_FILE: &str = "vkey";
 
 /// The result of crash recovery.
 #[derive(Clone, Debug, Default)]
@@ -43,13 +41,11 @@ pub(crate) fn recover(
     keys: &Keys,
 ) -> Result<(Store, Recovery), Error> {
     config.check()?;
-    let signer = NoteSigner::new(&config.origin(), keys.signer()).ok_or(Error::Key {
-        file: crate::keys::SIGNER_FILE.to_owned(),
-        why: "is not a usable signing key; delete it to generate a new one".to_owned(),
-    })?;
     let mut chain = chain::load(&**disk)?;
-    check_or_store_key(&**disk, signer.verifier(), !chain.links.is_empty())?;
+    let (signer, keyring) = find_signer(&**disk, &config, keys, !chain.links.is_empty())?;
+    let signing = SharedSigning::new(signer, keyring.clone());
     let Some(last) = chain.links.pop() else {
+        keyring.check_reached(None)?;
         remove_orphans(&**disk, &chain);
         let mut carried = CarriedState {
             next_number: chain.next_number,
@@ -59,14 +55,15 @@ pub(crate) fn recover(
         let store = Store::new(
             Arc::clone(disk),
             config,
-            signer,
+            signing,
             current,
             carried,
             vec![span],
         );
         return Ok((store, Recovery::default()));
     };
-    let scanned = scan_last_segment(&**disk, &last, &chain, signer.verifier())?;
+    let scanned = scan_last_segment(&**disk, &last, &chain, &keyring)?;
+    keyring.check_reached(scanned.head.as_ref())?;
     let current = repair(&**disk, &last, &scanned)?;
     remove_orphans(&**disk, &chain);
     let recovery = Recovery {
@@ -86,51 +83,37 @@ pub(crate) fn recover(
         head: scanned.head,
         next_number: chain.next_number,
     };
-    let store = Store::new(Arc::clone(disk), config, signer, current, carried, spans);
+    let store = Store::new(Arc::clone(disk), config, signing, current, carried, spans);
     Ok((store, recovery))
 }
 
-/// Checks that the stored verifier key is the signer's. Stores it if the log has neither a key nor
-/// segments yet.
-fn check_or_store_key(disk: &dyn Disk, key: &VerifierKey, has_segments: bool) -> Result<(), Error> {
-    if let Some(found) = stored_key(disk)? {
-        if found.trim_end() == key.to_string() {
-            return Ok(());
+/// Finds the signer of the log's current key, and stores the key of a new log. After a crash during a
+/// rotation, the signer may be the next one.
+fn find_signer(
+    disk: &dyn Disk,
+    config: &Config,
+    keys: &Keys,
+    has_segments: bool,
+) -> Result<(NoteSigner, Keyring), Error> {
+    let signer = signer_of(&config.origin(), keys.signer())?;
+    let key = signer.verifier().clone();
+    let keyring = match Keyring::read(disk) {
+        Err(Error::Absent { .. }) if !has_segments => {
+            write_atomically(disk, VERIFIER_FILE, format!("{key}\n").as_bytes())?;
+            Keyring::read(disk)?
         }
-        return Err(Error::KeyChanged {
-            found: found.trim_end().to_owned(),
+        read => read?,
+    };
+    let next = keys
+        .next
+        .and_then(|seed| NoteSigner::new(key.name(), &seed));
+    let mut signers = next.into_iter().chain([signer]);
+    match signers.find(|signer| *signer.verifier() == keyring.current) {
+        Some(signer) => Ok((signer, keyring)),
+        None => Err(Error::KeyChanged {
+            found: keyring.current.to_string(),
             expected: key.to_string(),
-        });
-    }
-    if has_segments {
-        return Err(Error::Absent {
-            dir: disk.place(),
-            file: VERIFIER_FILE,
-        });
-    }
-    let temporary = format!("{VERIFIER_FILE}.new");
-    let fail = |operation| move |error| Failure::new(operation, VERIFIER_FILE, error);
-    if disk.open(&temporary).is_ok() {
-        disk.remove(&temporary).map_err(fail("remove"))?;
-    }
-    let mut file = disk.create(&temporary).map_err(fail("create"))?;
-    file.append(format!("{key}\n").as_bytes())
-        .map_err(fail("write"))?;
-    file.sync().map_err(fail("sync"))?;
-    disk.rename(&temporary, VERIFIER_FILE)
-        .map_err(fail("rename"))?;
-    disk.sync_dir().map_err(fail("sync the directory of"))?;
-    Ok(())
-}
-
-/// Reads the verifier key stored with the log, if any.
-pub(crate) fn stored_key(disk: &dyn Disk) -> Result<Option<String>, Failure> {
-    match disk.open(VERIFIER_FILE) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Failure::new("open", VERIFIER_FILE, error)),
-        Ok(file) => read_all(&*file, 0)
-            .map(|bytes| Some(String::from_utf8_lossy(&bytes).into_owned()))
-            .map_err(|error| Failure::new("read", VERIFIER_FILE, error)),
+        }),
     }
 }
 
@@ -155,7 +138,7 @@ fn scan_last_segment(
     disk: &dyn Disk,
     last: &Link,
     chain: &Chain,
-    key: &VerifierKey,
+    keys: &Keyring,
 ) -> Result<LastSegment, Error> {
     let name = file_name(last.number, Part::Log);
     let fail = |error| Error::from(Failure::new("read", &name, error));
@@ -172,8 +155,8 @@ fn scan_last_segment(
     let tree = tree.ok_or_else(|| damaged("invalid Merkle tree in the segment header"))?;
     let open = OpenIntents::from_header(&last.header.open);
     let open = open.ok_or_else(|| damaged("invalid open intent in the segment header"))?;
-    let history = heads::read(disk, last.number, key)?;
-    let mut known: Vec<Signed> = last_head_before(disk, chain, key)?.into_iter().collect();
+    let history = heads::read(disk, last.number, keys)?;
+    let mut known: Vec<Signed> = last_head_before(disk, chain, keys)?.into_iter().collect();
     known.extend(history.heads.iter().cloned());
     let head = known.last().map(|last| last.head.clone());
     let mut integrity = IntegrityCheck::new(tree);
@@ -278,10 +261,10 @@ impl LastSegment {
 fn last_head_before(
     disk: &dyn Disk,
     chain: &Chain,
-    key: &VerifierKey,
+    keys: &Keyring,
 ) -> Result<Option<Signed>, Error> {
     for link in chain.links.iter().rev() {
-        if let Some(head) = heads::read(disk, link.number, key)?.heads.pop() {
+        if let Some(head) = heads::read(disk, link.number, keys)?.heads.pop() {
             return Ok(Some(head));
         }
     }

@@ -4,10 +4,11 @@
 
 use std::io::ErrorKind;
 
-use crate::disk::{Disk, read_all};
-use crate::error::{Damage, Error, Failure};
+use crate::disk::{Disk, read_all, write_atomically};
+use crate::error::{Error, Failure};
 use crate::event::read_timestamp;
-use crate::note::{Head, NoteSigner, VerifierKey, split_first};
+use crate::keyring::{self, Keyring};
+use crate::note::{NoteSigner, split_first};
 use crate::segment::{Part, file_name};
 
 /// The note's file, in the trail's folder.
@@ -26,39 +27,35 @@ pub struct Segment {
     pub end: Option<u64>,
 }
 
-/// The index of the first record that has not expired. With a `key`, the note is verified.
+/// The index of the first record that has not expired. With `keys`, the note is verified.
 ///
 /// # Errors
 /// When the note is unreadable or invalid.
-pub fn first_kept(disk: &dyn Disk, key: Option<&VerifierKey>) -> Result<u64, Error> {
+pub fn first_kept(disk: &dyn Disk, keys: Option<&Keyring>) -> Result<u64, Error> {
     let note = match disk.open(FILE).and_then(|file| read_all(&*file, 0)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
         read => read.map_err(|error| Failure::new("read", FILE, error))?,
     };
-    let text = key.map_or_else(
-        || std::str::from_utf8(&note).ok(),
-        |key| key.open(&note).ok(),
-    );
+    let text = std::str::from_utf8(&note).ok();
     let index = text.and_then(|text| text.strip_prefix(PURPOSE)?.lines().next()?.parse().ok());
+    // The last rotation vouches for the note of a retired key.
+    let is_signed = |keys: &Keyring, index: u64| {
+        let is_earlier = keys.rotations.last().is_some_and(|it| index <= it.expired);
+        is_earlier || keys.current.open(&note).is_ok()
+    };
+    let index = index.filter(|index| keys.is_none_or(|keys| is_signed(keys, *index)));
     index.ok_or_else(|| invalid("the retention note is not signed by the trail's key"))
 }
 
 pub(crate) fn invalid(why: &str) -> Error {
-    Damage {
-        index: 0,
-        event: None,
-        file: FILE.to_owned(),
-        offset: 0,
-        why: why.to_owned(),
-    }
-    .into()
+    keyring::damage(FILE, why.to_owned())
 }
 
 /// When a segment's last head was signed, in milliseconds since the epoch.
 pub(crate) fn signed_ms(
     disk: &dyn Disk,
     number: u64,
-    key: &VerifierKey,
+    keys: &Keyring,
 ) -> Result<Option<u64>, Error> {
     let name = file_name(number, Part::Heads);
     let bytes = disk
@@ -66,21 +63,11 @@ pub(crate) fn signed_ms(
         .and_then(|file| read_all(&*file, 0))
         .map_err(|error| Failure::new("read", &name, error))?;
     let last = std::iter::successors(split_first(&bytes), |(_, rest)| split_first(rest)).last();
-    Ok(last.and_then(|(note, _)| {
-        read_timestamp(&key.open(note).and_then(Head::parse).ok()?.signed_at?)
-    }))
+    Ok(last.and_then(|(note, _)| read_timestamp(&keys.open_head(note).ok()?.signed_at?)))
 }
 
 /// Writes the note that the trail begins at `index`.
 pub(crate) fn write_note(disk: &dyn Disk, index: u64, signer: &NoteSigner) -> Result<(), Error> {
-    let temporary = format!("{FILE}.new");
-    // Remove any leftover file, since `create` fails if one exists.
-    let _ = disk.remove(&temporary);
-    let written = disk.create(&temporary).and_then(|mut file| {
-        file.append(&signer.sign(&format!("{PURPOSE}{index}\n")))?;
-        file.sync()?;
-        disk.rename(&temporary, FILE)?;
-        disk.sync_dir()
-    });
-    Ok(written.map_err(|error| Failure::new("write", FILE, error))?)
+    let note = signer.sign(&format!("{PURPOSE}{index}\n"));
+    Ok(write_atomically(disk, FILE, &note)?)
 }

@@ -12,8 +12,9 @@ use crate::error::Failure;
 use crate::event::timestamp;
 use crate::frame::Marker;
 use crate::group::Group;
+use crate::keyring::SharedSigning;
 use crate::merkle::{Tree, leaf};
-use crate::note::{Head, NoteSigner};
+use crate::note::Head;
 use crate::open_intents::OpenIntents;
 use crate::recent::Recent;
 use crate::replay::Span;
@@ -60,7 +61,7 @@ pub(crate) type Spans = Arc<Mutex<Vec<Span>>>;
 pub(crate) struct Store {
     disk: Arc<dyn Disk>,
     config: Config,
-    signer: NoteSigner,
+    pub(crate) signing: SharedSigning,
     current: Current,
     carried: CarriedState,
     spans: Spans,
@@ -74,7 +75,7 @@ impl Store {
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         config: Config,
-        signer: NoteSigner,
+        signing: SharedSigning,
         current: Current,
         carried: CarriedState,
         spans: Vec<Span>,
@@ -85,7 +86,7 @@ impl Store {
             recent: Arc::default(),
             disk,
             config,
-            signer,
+            signing,
             current,
             carried,
             spans: Arc::new(Mutex::new(spans)),
@@ -114,6 +115,12 @@ impl Store {
     pub(crate) fn prepare(&mut self) -> Result<(), Failure> {
         // A sync also succeeds on a deleted file, so check that the segment still has its name.
         self.check_in_place()?;
+        if self.signing.lock().next.is_some() {
+            self.sign()?;
+            if let Some(head) = &self.carried.head {
+                self.signing.lock().rotate(&*self.disk, head)?;
+            }
+        }
         let full = self.current.durable >= self.config.segment_bytes
             || self.seal.swap(false, Ordering::Relaxed);
         if !self.current.usable || (full && self.count() > self.current.first) {
@@ -216,7 +223,8 @@ impl Store {
         };
         // A head that failed to be written before is superseded.
         self.current.heads.forget_pending();
-        self.current.heads.push(&self.signer.sign(&head.text()));
+        let note = self.signing.lock().signer.sign(&head.text());
+        self.current.heads.push(&note);
         self.current.heads.flush()?;
         self.carried.head = Some(head);
         Ok(())

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use crate::chain;
 use crate::disk::{Disk, FsDisk};
 use crate::error::{Error, Failure};
+use crate::keyring::{Keyring, VERIFIER_FILE};
 use crate::note::VerifierKey;
 use crate::position::Position;
 use crate::record::Record;
-use crate::recovery::{VERIFIER_FILE, stored_key};
 use crate::replay::{Bookmark, Replay, Span, replay};
 use crate::retention::first_kept;
 use crate::segment::parse_name;
@@ -73,12 +73,15 @@ impl Trail {
         }
     }
 
-    /// The verifier key that is stored with it; `None` if that is missing or invalid.
+    /// Its current verifier key; `None` if that is missing or invalid.
     ///
     /// # Errors
     /// If the key cannot be read.
     pub fn key(&self) -> Result<Option<VerifierKey>, Error> {
-        Ok(stored_key(self.disk())?.and_then(|text| VerifierKey::parse(&text).ok()))
+        match Keyring::read(self.disk()) {
+            Err(Error::Absent { .. } | Error::Corrupt(_)) => Ok(None),
+            read => read.map(|keys| Some(keys.current)),
+        }
     }
 
     /// Reads its records from `from` on.

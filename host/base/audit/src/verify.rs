@@ -21,11 +21,12 @@ use crate::disk::{Disk, FsDisk};
 use crate::error::{Damage, Error, Failure};
 use crate::heads;
 use crate::integrity::{IntegrityCheck, Leaves, RecordView};
+use crate::keyring::{self, Keyring, VERIFIER_FILE};
 use crate::merkle::Tree;
 use crate::note::{Head, VerifierKey};
 use crate::open_intents::OpenIntents;
 use crate::record::{RecordSummary, name_in};
-use crate::recovery::{VERIFIER_FILE, read_leaves, stored_key};
+use crate::recovery::read_leaves;
 use crate::retention;
 use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
@@ -91,15 +92,20 @@ pub fn verify(dir: &Path) -> Result<Report, Error> {
     verify_disk(&FsDisk::read_only(dir), None)
 }
 
-/// Verifies the log on `disk`, which may be written concurrently. If `trusted` is given, the log's
-/// key must match it.
+/// Verifies the log on `disk`, which may be written concurrently. If `trusted` is given, it must be
+/// one of the log's keys.
 ///
 /// # Errors
 /// As [`verify`].
 pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Report, Error> {
-    let mut verifier = Verifier::new(disk);
-    let first_bad = match verifier_key(disk, trusted).and_then(|key| verifier.check_log(&key)) {
+    let (mut verifier, read) = (Verifier::new(disk), trusted_keys(disk, trusted));
+    let keys = read.as_ref().ok().cloned();
+    let first_bad = match read.and_then(|keys| verifier.check_log(&keys)) {
         Ok(()) => None,
+        // The key was rotated meanwhile.
+        Err(_) if keys.is_some() && Keyring::read(disk).ok() != keys => {
+            return verify_disk(disk, trusted);
+        }
         Err(Error::Corrupt(damage)) => Some(FirstBad::from(*damage)),
         Err(Error::DiskFailed(failure)) if failure.is_altered() => Some(FirstBad {
             index: verifier.integrity.tree().size(),
@@ -113,28 +119,16 @@ pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Rep
     Ok(verifier.report(first_bad))
 }
 
-/// Reads the stored key, and checks it against the trusted one.
-fn verifier_key(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Error> {
-    let stored = stored_key(disk)?.ok_or_else(|| Error::Absent {
-        dir: disk.place(),
-        file: VERIFIER_FILE,
-    })?;
-    let damage = |why: String| {
-        Error::from(Damage {
-            index: 0,
-            event: None,
-            file: VERIFIER_FILE.to_owned(),
-            offset: 0,
-            why,
-        })
-    };
-    let key = VerifierKey::parse(&stored)
-        .map_err(|why| damage(format!("invalid verifier key: {why}")))?;
-    match trusted {
-        Some(trusted) if *trusted != key => Err(damage(format!(
-            "the log's key is `{key}`, but the trusted key is `{trusted}`"
-        ))),
-        _ => Ok(key),
+/// Reads the stored keys, and checks that the trusted one is among them.
+fn trusted_keys(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Keyring, Error> {
+    let keys = Keyring::read(disk)?;
+    match trusted.filter(|trusted| !keys.allows(&trusted.to_string(), 0)) {
+        Some(trusted) => {
+            let key = keys.current;
+            let why = format!("the log's key is `{key}`, but the trusted key is `{trusted}`");
+            Err(keyring::damage(VERIFIER_FILE, why))
+        }
+        None => Ok(keys),
     }
 }
 
@@ -182,10 +176,10 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    fn check_log(&mut self, key: &VerifierKey) -> Result<(), Error> {
+    fn check_log(&mut self, keys: &Keyring) -> Result<(), Error> {
         let links = chain::load(self.disk)?.links;
-        let start = segment_at(&links, retention::first_kept(self.disk, Some(key))?)?;
-        self.check_segments(&links, start..links.len(), key)
+        let start = segment_at(&links, retention::first_kept(self.disk, Some(keys))?)?;
+        self.check_segments(&links, start..links.len(), keys)
     }
 
     /// Checks consecutive segments, and the header of the one after them.
@@ -193,16 +187,16 @@ impl<'a> Verifier<'a> {
         &mut self,
         links: &[Link],
         range: Range<usize>,
-        key: &VerifierKey,
+        keys: &Keyring,
     ) -> Result<(), Error> {
         if let Some([.., previous, link]) = links.get(..=range.start) {
-            self.resume(previous, &link.header, key)?;
+            self.resume(previous, &link.header, keys)?;
         }
         for link in links.iter().take(range.end).skip(range.start) {
             self.check_header(link)?;
             // Read heads before records. Otherwise a concurrent writer could sign records that
             // this scan has not seen, and they would look missing.
-            let history = heads::read(self.disk, link.number, key)?;
+            let history = heads::read(self.disk, link.number, keys)?;
             if let Some(last) = history.heads.last() {
                 self.head = Some(last.head.clone());
             }
@@ -215,16 +209,16 @@ impl<'a> Verifier<'a> {
                 self.integrity.end_sealed(link.number)?;
             }
         }
-        if let Some(next) = links.get(range.end) {
-            self.check_header(next)?;
+        match links.get(range.end) {
+            Some(next) => Ok(self.check_header(next)?),
+            None => keys.check_reached(self.head.as_ref()),
         }
-        Ok(())
     }
 
     /// Starts after the segment `previous`. The next header summarizes the segments so far, and is
     /// checked against their last head.
-    fn resume(&mut self, previous: &Link, header: &Header, key: &VerifierKey) -> Result<(), Error> {
-        let last = heads::read(self.disk, previous.number, key)?.heads.pop();
+    fn resume(&mut self, previous: &Link, header: &Header, keys: &Keyring) -> Result<(), Error> {
+        let last = heads::read(self.disk, previous.number, keys)?.heads.pop();
         let last = last.ok_or_else(wrong_start)?;
         self.integrity = IntegrityCheck::new(header.tree().ok_or_else(wrong_start)?);
         self.open = OpenIntents::from_header(&header.open).ok_or_else(wrong_start)?;

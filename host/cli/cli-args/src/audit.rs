@@ -52,6 +52,11 @@ pub enum AuditCommand {
         /// The event's name
         event: String,
     },
+    /// Replace the key that signs the trail; needs the data folder
+    ///
+    /// Earlier records still verify. A stopped mesh adopts the new key at its next start.
+    #[command(after_help = "Examples:\n  kgents audit rotate-key > mesh.vkey")]
+    RotateKey,
 }
 
 /// `kgents requests …`
@@ -79,8 +84,8 @@ pub struct TailArgs {
 /// `kgents audit verify`
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Public key (C2SP verifier key) to verify the signed tree heads with [default: the key
-    /// stored with the trail]
+    /// Public key (C2SP verifier key) to verify the signed tree heads with, current or retired
+    /// [default: the key stored with the trail]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
     /// Also compare with the checkpoints that other clusters have cosigned; needs a running mesh

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use kgents_audit::keyring::{Keyring, Rotation};
 use kgents_audit::merkle::{Hash, leaf};
 use kgents_audit::{Head, Keys, Position, Record, VerifierKey, consistency, note_at};
 use kgents_storage_api::Documents;
@@ -140,6 +141,9 @@ pub struct Inclusion {
     pub checkpoint: String,
     /// Its verifier key.
     pub key: String,
+    /// The signed notes that lead from the trail's first key to that one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rotations: Vec<String>,
 }
 
 impl Inclusion {
@@ -168,26 +172,38 @@ impl Inclusion {
         record.encode(&mut bytes)?;
         let path = consistency::prove_inclusion(disk, position.index(), checkpoint.size)?
             .ok_or_else(absent)?;
+        let keys = Keyring::read(disk)?;
+        let is_earlier = |rotation: &&Rotation| rotation.head.size < checkpoint.size;
+        let (earlier, later): (Vec<_>, Vec<_>) = keys.rotations.iter().partition(is_earlier);
         let proof = Self {
             event: event.to_owned(),
             index: position.index(),
             record: String::from_utf8_lossy(&bytes).into_owned(),
             path: path.iter().map(|hash| BASE64.encode(hash)).collect(),
             checkpoint: note_at(disk, checkpoint.size)?.ok_or_else(absent)?,
-            key: checkpoint.key.clone(),
+            key: later
+                .first()
+                .map_or(&keys.current, |it| &it.old)
+                .to_string(),
+            rotations: earlier.iter().map(|it| it.note.clone()).collect(),
         };
-        proof.verify(None).map(|()| proof)
+        proof.verify(None).map(|_| proof)
     }
 
-    /// Verifies the proof without the trail, using the `trusted` key if one is given.
+    /// Verifies the proof without the trail, using the `trusted` key or its successor if one is given.
+    /// Returns the key that signed it.
     ///
     /// # Errors
     /// [`Error::Unproven`].
-    pub fn verify(&self, trusted: Option<&VerifierKey>) -> Result<(), Error> {
+    pub fn verify(&self, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Error> {
         let unproven = |why: &str| Error::Unproven(format!("the proof does not hold: {why}"));
         let key = VerifierKey::parse(&self.key).map_err(unproven)?;
-        let head = trusted
-            .unwrap_or(&key)
+        let follow =
+            |key: VerifierKey, note: &String| Rotation::open(&key, note).map_or(key, |it| it.new);
+        let key = trusted.map_or(key, |trusted| {
+            self.rotations.iter().fold(trusted.clone(), follow)
+        });
+        let head = key
             .open(self.checkpoint.as_bytes())
             .and_then(Head::parse)
             .map_err(unproven)?;
@@ -206,7 +222,7 @@ impl Inclusion {
         let is_event =
             Record::decode(self.record.as_bytes()).is_ok_and(|record| record.event() == self.event);
         (is_event && path.is_some_and(is_included))
-            .then_some(())
+            .then_some(key)
             .ok_or_else(|| unproven("the checkpoint does not include this record"))
     }
 }

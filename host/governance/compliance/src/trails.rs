@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::event::parse_timestamp;
 use kgents_audit::{
-    AgentAuditEvent, Chain, DecisionOutcome, Head, Position, Trail, VerifierKey, consistency,
-    last_head, note_at, verify_from,
+    AgentAuditEvent, Chain, DecisionOutcome, Head, Keyring, Position, Trail, VerifierKey,
+    consistency, last_head, note_at, verify_from,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -263,10 +263,10 @@ impl Trails {
     pub(crate) fn until(&self, checkpoints: &[Checkpoint], is_signed: bool) -> Result<Self, Error> {
         let find = |checkpoint: &Checkpoint| {
             let Checkpoint { origin, size, .. } = checkpoint;
-            let found = self
-                .0
-                .iter()
-                .find(|(_, now)| (&now.origin, &now.key) == (origin, &checkpoint.key));
+            let found = self.0.iter().find(|(source, now)| {
+                let keys = Keyring::read(source.disk());
+                now.origin == *origin && keys.is_ok_and(|keys| keys.allows(&checkpoint.key, *size))
+            });
             let (source, now) = found.ok_or_else(|| Error::Unproven(format!("the report covers `{origin}`, but that trail is absent or has another key; add it with --trail DIR or --all-clusters")))?;
             if now.expired > checkpoint.expired {
                 return Err(Error::Unproven(format!(
@@ -305,9 +305,8 @@ fn check_signed_at(source: &Trail, claimed: &Checkpoint, is_signed: bool) -> Res
         signed_at,
         ..
     } = claimed;
-    let head = note_at(source.disk(), *size)?
-        .zip(source.key()?)
-        .and_then(|(note, key)| key.open(note.as_bytes()).and_then(Head::parse).ok());
+    let keys = Keyring::read(source.disk())?;
+    let head = note_at(source.disk(), *size)?.and_then(|note| keys.open_head(note.as_bytes()).ok());
     let was_never_signed = *size == 0 && signed_at.is_none();
     match was_never_signed || head.map_or(is_signed, |head| head.signed_at == *signed_at) {
         true => Ok(()),
@@ -327,36 +326,34 @@ fn verify(source: &Trail, trusted: Option<&VerifierKey>, from: u64) -> Result<Ch
     if let Some(bad) = report.first_bad {
         return Err(damaged(bad.index, bad.why));
     }
-    let key = source
-        .key()?
-        .ok_or_else(|| damaged(0, "its key is unreadable".to_owned()))?;
-    checkpoint(source, &key, report.head, report.unsigned)
+    let keys = Keyring::read(source.disk())?;
+    checkpoint(source, &keys, report.head, report.unsigned)
 }
 
 /// The trail's last checkpoint, without verifying its records. The verification reports any error.
 fn claim(source: &Trail) -> Option<Checkpoint> {
-    let key = source.key().ok()??;
-    let head = last_head(source.disk(), &key).ok()??;
+    let keys = Keyring::read(source.disk()).ok()?;
+    let head = last_head(source.disk(), &keys).ok()??;
     let mut later = source.replay(Position::at(head.size)).ok()?;
     let unsigned = later.try_fold(0, |count, item| item.ok().map(|_| count + 1))?;
-    checkpoint(source, &key, Some(head), unsigned).ok()
+    checkpoint(source, &keys, Some(head), unsigned).ok()
 }
 
 fn checkpoint(
     source: &Trail,
-    key: &VerifierKey,
+    keys: &Keyring,
     head: Option<Head>,
     unsigned: u64,
 ) -> Result<Checkpoint, Error> {
     let empty = (0, kgents_audit::merkle::Tree::default().root(), None);
     let (size, root, signed_at) = head.map_or(empty, |head| (head.size, head.root, head.signed_at));
     Ok(Checkpoint {
-        origin: key.name().to_owned(),
+        origin: keys.current.name().to_owned(),
         size,
         root: BASE64.encode(root),
         signed_at,
-        key: key.to_string(),
+        key: keys.current.to_string(),
         unsigned,
-        expired: kgents_audit::retention::first_kept(source.disk(), Some(key))?,
+        expired: kgents_audit::retention::first_kept(source.disk(), Some(keys))?,
     })
 }

@@ -108,7 +108,11 @@ impl World {
     /// The last checkpoint, with its signature verified.
     pub fn last_head(&self) -> Option<Head> {
         let key = String::from_utf8(content(&*self.trail, "vkey").unwrap()).unwrap();
-        last_head(&*self.trail, &VerifierKey::parse(key.trim()).unwrap()).unwrap()
+        last_head(
+            &*self.trail,
+            &VerifierKey::parse(key.trim()).unwrap().into(),
+        )
+        .unwrap()
     }
 
     /// Injects a round's faults, ends them, and waits until every replica serves.

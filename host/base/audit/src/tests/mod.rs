@@ -7,6 +7,7 @@ mod following;
 mod kill;
 mod parallel;
 mod readers;
+mod rotation;
 mod shipping;
 mod tamper;
 

@@ -1,7 +1,7 @@
 //! Verifies runs of segments on all cores. Each run starts from its first header, and the run before
 //! it checks that header.
 
-use super::{Report, Verifier, segment_at, verifier_key, verify_disk};
+use super::{Report, Verifier, segment_at, trusted_keys, verify_disk};
 use crate::disk::Disk;
 use crate::error::Error;
 use crate::note::VerifierKey;
@@ -29,14 +29,14 @@ pub(crate) fn verify_intact(
     from: u64,
     runs: usize,
 ) -> Option<Report> {
-    let key = &verifier_key(disk, trusted).ok()?;
+    let keys = &trusted_keys(disk, trusted).ok()?;
     let links = &chain::load(disk).ok()?.links;
-    let first = from.max(retention::first_kept(disk, Some(key)).ok()?);
+    let first = from.max(retention::first_kept(disk, Some(keys)).ok()?);
     let start = segment_at(links, first).ok()?;
     let length = links.len().saturating_sub(start).div_ceil(runs).max(1);
     let verify = |start: usize| {
         let (mut verifier, run) = (Verifier::new(disk), start..start.saturating_add(length));
-        verifier.check_segments(links, run, key).ok()?;
+        verifier.check_segments(links, run, keys).ok()?;
         Some(verifier.report(None))
     };
     let reports: Option<Vec<Report>> = std::thread::scope(|scope| {

@@ -99,9 +99,9 @@ async fn verify(
     })?;
     let (signer, summary) = match Inclusion::deserialize(&given) {
         Ok(proof) => {
-            proof.verify(key.as_ref()).map_err(failure)?;
+            let signer = proof.verify(key.as_ref()).map_err(failure)?;
             (
-                Some(key.map_or(proof.key, |key| key.to_string())),
+                Some(signer.to_string()),
                 "the checkpoint includes the event",
             )
         }

@@ -56,10 +56,11 @@ pub enum MeshAccess {
 
 /// Returns how `command` uses a mesh.
 pub const fn mesh_access(command: &Command) -> MeshAccess {
+    use crate::cli::AuditCommand as Audit;
     use crate::cli::{PolicyCommand as Policy, ReflexCommand as Reflex, RouterCommand as Router};
     match command {
         Command::Federation(crate::cli::FederationCommand::Status) => MeshAccess::Remote,
-        Command::Audit(crate::cli::AuditCommand::Tail(_) | crate::cli::AuditCommand::Verify(_))
+        Command::Audit(Audit::Tail(_) | Audit::Verify(_) | Audit::RotateKey)
         | Command::Federation(_)
         | Command::Identity(_)
         | Command::Backup(_)

@@ -12,6 +12,7 @@ use kgents_audit::{AgentAuditEvent, Position, Record, Trail};
 use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_compliance::{Cache, Error, Filter, Period, Report, Row, Settings};
 use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
 use kgents_types::admin::queries::{EventQuery, ReportQuery};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
@@ -64,6 +65,7 @@ pub struct TrailChunk {
 pub(crate) async fn search(
     handles: &Arc<Handles>,
     follower: &Arc<Follower>,
+    asker: &Principal,
     query: EventQuery,
 ) -> Result<Found, Failure> {
     let time_zone = query.tz.as_deref().unwrap_or("UTC");
@@ -104,36 +106,23 @@ pub(crate) async fn search(
     };
     let limit = query.limit.unwrap_or(100).clamp(1, LIMIT_MAX) as usize;
     let after = query.after.unwrap_or(0);
-    find(handles, follower, filter, None, after, limit).await
+    find(handles, follower, asker, filter, |_| true, after, limit).await
 }
 
-/// Searches the records from `after` on, newest first. With an `owner`, only that caller's.
+/// Searches the records from `after` on, newest first, for events that match `filter` and `is_wanted`.
 pub(crate) async fn find(
     handles: &Arc<Handles>,
     follower: &Arc<Follower>,
-    filter: Filter,
-    owner: Option<String>,
-    after: u64,
-    limit: usize,
-) -> Result<Found, Failure> {
-    let is_owned = move |event: &AgentAuditEvent| {
-        (owner.as_ref()).is_none_or(|owner| owner == event.attributed_caller().1)
-    };
-    find_where(handles, follower, filter, is_owned, after, limit).await
-}
-
-/// Like [`find`], for the events that match both `filter` and `is_wanted`.
-pub(crate) async fn find_where(
-    handles: &Arc<Handles>,
-    follower: &Arc<Follower>,
+    asker: &Principal,
     filter: Filter,
     is_wanted: impl Fn(&AgentAuditEvent) -> bool + Send + 'static,
     after: u64,
     limit: usize,
 ) -> Result<Found, Failure> {
+    let turn = handles.searches.enter(asker).await?;
     let (handles, follower) = (Arc::clone(handles), Arc::clone(follower));
     blocking(move || {
-        let (log, began) = (&handles.log, Instant::now());
+        let (_turn, log, began) = (turn, &handles.log, Instant::now());
         let after = after.max(log.segments().first().map_or(0, |segment| segment.first));
         let is_match = |event: &AgentAuditEvent| {
             is_wanted(event) && row(event).is_some_and(|row| filter.matches(&row))
@@ -215,7 +204,10 @@ fn row(event: &AgentAuditEvent) -> Option<Row<'_>> {
 }
 
 fn is_trail_file(name: &str) -> bool {
-    parse_name(name).is_some() || ["vkey", kgents_audit::retention::FILE].contains(&name)
+    let rotation = name.strip_prefix(kgents_audit::keyring::ROTATION_PREFIX);
+    rotation.is_some_and(|number| number.parse::<u32>().is_ok())
+        || parse_name(name).is_some()
+        || ["vkey", kgents_audit::retention::FILE].contains(&name)
 }
 
 /// Lists the trail's files with their lengths. Head files are measured first, so a copy truncated

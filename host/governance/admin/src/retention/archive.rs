@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::context::unavailable;
 use kgents_audit::Trail;
+use kgents_audit::keyring::ROTATION_PREFIX;
 use kgents_audit::segment::{Part, file_name};
 use kgents_compliance::{Trails, export};
 use kgents_ports::blocking;
@@ -69,10 +70,14 @@ impl Archive {
             })
             .await?;
             trails = Some(verified);
+            // A later rotation would name records that the archive lacks.
+            let rotations = log.keyring().rotations.into_iter();
+            let rotations = rotations.filter(|it| it.head.size <= end).count();
             for name in [Part::Log, Part::Leaves, Part::Heads]
                 .map(|part| file_name(segment.number, part))
                 .into_iter()
                 .chain(["vkey".to_owned()])
+                .chain((1..=rotations).map(|number| format!("{ROTATION_PREFIX}{number}")))
             {
                 let (source, key) = (trail.clone(), format!("audit/{name}"));
                 let read = move || source.read_file(&name, 0..u64::MAX).map_err(unavailable);

@@ -1,6 +1,7 @@
 //! Seals, archives and expires segments, and keeps the legal holds that suspend expiry.
 
 pub(super) mod erasure;
+mod key_rotation;
 
 use crate::retention::expiry_clock::ExpiryClock;
 use std::collections::{BTreeMap, HashSet};

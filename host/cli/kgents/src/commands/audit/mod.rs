@@ -3,6 +3,7 @@
 
 mod copy;
 pub mod query;
+mod rotate_key;
 mod witnesses;
 
 use std::path::Path;
@@ -49,6 +50,7 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
             Ok(Exit::Done)
         }
         AuditCommand::Prove { event } => query::prove(&event, context).await,
+        AuditCommand::RotateKey => rotate_key::run(context).await,
     }
 }
 
