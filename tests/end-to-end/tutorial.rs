@@ -104,6 +104,8 @@ fn pages() -> Vec<PathBuf> {
     // The third-party tests run these. Any other folder fails the test when it is read as a page.
     guides.retain(|guide| !guide.ends_with("frameworks") && !guide.ends_with("coding-agent.md"));
     guides.retain(|guide| !guide.ends_with(SPIN_GUIDE) && !guide.ends_with(LOGIN_GUIDE));
+    // Its commands need accounts at the vendors. `login::hosted_servers` runs them against mocks.
+    guides.retain(|guide| !guide.ends_with("hosted-servers.md"));
     guides.sort();
     let first = ["README.md", "docs/tutorial.md"].map(|page| root().join(page));
     first.into_iter().chain(guides).collect()

@@ -131,7 +131,7 @@ impl State {
         jsonwebtoken::encode(&Header::new(Algorithm::ES256), claims, &self.key).unwrap()
     }
 
-    fn answer(&mut self, request: &Received, reply: &mut Reply) {
+    pub fn answer(&mut self, request: &Received, reply: &mut Reply) {
         let base = format!("http://{}", request.header("host"));
         let at = |path: &str| format!("{base}/{path}");
         let body = match request.path.as_str() {

@@ -25,6 +25,13 @@ pub struct AuthorizationServer {
     pub client_id_metadata_document_supported: Option<bool>,
     pub(crate) revocation_endpoint: Option<Url>,
     pub(crate) jwks_uri: Option<String>,
+    #[serde(skip_serializing)]
+    pub(crate) userinfo_endpoint: Option<String>,
+    #[serde(skip_serializing)]
+    pub(crate) prompt_values_supported: Option<Vec<String>>,
+    /// Only Microsoft Entra has this field.
+    #[serde(skip_serializing)]
+    pub(crate) cloud_instance_name: Option<String>,
     pub(crate) token_endpoint_auth_methods_supported: Option<Vec<String>>,
     pub(crate) authorization_response_iss_parameter_supported: Option<bool>,
     /// Not stored with a connection, since the list can be long.
@@ -135,7 +142,33 @@ impl AuthorizationServer {
         ];
         urls.dedup();
         let found: Option<Self> = first_document(http, &urls).await?;
-        found.map(|server| server.issued_by(issuer)).transpose()
+        let checked = |server: Self| match server.is_issuer(issuer) || server.is_own_origin() {
+            true => Ok(server),
+            false => server.issued_by(issuer),
+        };
+        found.map(checked).transpose()
+    }
+
+    /// Whether `issuer` is its identifier. Entra's metadata for all tenants has a placeholder in it.
+    pub(crate) fn is_issuer(&self, issuer: &str) -> bool {
+        let Some((before, after)) = self.issuer.split_once("/{tenantid}/") else {
+            return self.issuer == issuer;
+        };
+        let path = issuer
+            .strip_prefix(before)
+            .and_then(|it| it.strip_prefix('/'));
+        path.and_then(|it| it.split_once('/'))
+            .is_some_and(|(_, rest)| rest == after)
+    }
+
+    /// Whether the issuer is the origin that gets all codes and tokens. Atlassian publishes such
+    /// metadata under another name. A mix-up attack (RFC 9700 §4.4) needs an endpoint elsewhere.
+    fn is_own_origin(&self) -> bool {
+        let issuer = self.issuer.trim_end_matches('/');
+        let mut receivers = [&self.token_endpoint]
+            .into_iter()
+            .chain(&self.revocation_endpoint);
+        receivers.all(|url| origin_and_path(url).0 == issuer)
     }
 
     /// Google and the Python SDK differ from their own metadata by a final slash.
@@ -286,7 +319,14 @@ mod tests {
             (RESOURCE, "resource", "https://b.example/v1/mcp", "not for"),
             (RESOURCE, "resource", "https://a.example/v", "not for"),
             (RESOURCE, "resource", "https://a.example:8443", "not for"),
-            (ISSUER, "issuer", "https://id.example", "another issuer"),
+            (ISSUER, "issuer", "https://id.example/u", "another issuer"),
+            (ISSUER, "issuer", "https://b.example", "another issuer"),
+            (
+                ISSUER,
+                "issuer",
+                "https://b.example/{tenantid}/",
+                "another issuer",
+            ),
             (ISSUER, "token_endpoint", "http://id.example/b", "https URL"),
             (
                 ISSUER,

@@ -53,12 +53,24 @@ impl Error {
             "bad_refresh_token",
             "invalid_refresh_token",
             "token_revoked",
-        ])
+        ]) || self.blames_refresh_token()
     }
 
     /// Whether the authorization server does not accept the client.
     pub fn is_invalid_client(&self) -> bool {
-        self.is_one_of(&["invalid_client", "unauthorized_client"])
+        self.is_one_of(&["invalid_client", "unauthorized_client"]) && !self.blames_refresh_token()
+    }
+
+    /// Atlassian answers a bad refresh token with the code of a bad client.
+    fn blames_refresh_token(&self) -> bool {
+        matches!(self, Self::Refused { code, reason: Some(reason) }
+            if code == "unauthorized_client" && reason.starts_with("refresh_token is invalid"))
+    }
+
+    /// Whether a refresh may succeed with a `scope`. Entra needs one if an app is both client and API.
+    pub(crate) fn may_lack_scope(&self) -> bool {
+        self.is_one_of(&["invalid_request", "invalid_scope"])
+            || matches!(self, Self::Refused { reason: Some(it), .. } if it.contains("AADSTS90009"))
     }
 
     fn is_one_of(&self, codes: &[&str]) -> bool {

@@ -107,8 +107,8 @@ impl Connections {
                 (Err(error), _) => return Err(failure(&server.name, &error)),
             }
         };
-        let resource = settings.resource.clone().unwrap_or(found.resource);
-        oauth.resource = Some(resource).filter(|resource| !resource.is_empty());
+        let default = needs_resource(server, &found).then_some(found.resource);
+        oauth.resource = (settings.resource.clone().or(default)).filter(|it| !it.is_empty());
         Ok(BoundClient {
             target: Target::of(server),
             oauth,
@@ -211,6 +211,16 @@ impl Connections {
             self.base_url()?
         ))
     }
+}
+
+/// Entra takes a token's audience from the scopes, and refuses a `resource` that differs. That refusal
+/// keeps a server from naming another API's scopes, so it stays unless they are the server's own or
+/// the operator's choice.
+fn needs_resource(server: &LoginServer, found: &ProtectedResource) -> bool {
+    let mut apis = found.scopes.iter().filter(|it| it.contains('/')).peekable();
+    let is_own = apis.peek().is_some() && apis.all(|scope| is_same_origin(scope, &server.url));
+    let is_chosen = server.settings.scope.is_some() && server.settings.client_id.is_some();
+    !(found.server.issuer.ends_with("/v2.0") && (is_own || is_chosen))
 }
 
 /// Adds the secret that the card names. The client's target must be this server.
