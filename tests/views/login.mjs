@@ -1,13 +1,16 @@
 // A user with a new browser: node login.mjs USER URL [LABEL]
-// Follows Keycloak's and the console's pages to their end, and prints the last. On her own page, she
-// activates the control with this label.
+// Follows the pages of Keycloak, oidc-provider and the console to their end, and prints the last. On her
+// own page, she activates the control with this label.
 import assert from "node:assert/strict";
 import puppeteer from "puppeteer-core";
 
 const [user, url, label] = process.argv.slice(2);
-const NEXT = "#kc-login, .login div.row button, .narrow a.primary";
+const NEXT = "#kc-login, .login-submit, .login div.row button, .narrow a.primary";
+const NAME = "#username, [name=login]";
 const OWN_PAGE = "[aria-label='Your connections'] table";
-const browser = await puppeteer.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: ["--no-sandbox"], pipe: true });
+// oidc-provider's pages import a web font.
+const LOCAL_ONLY = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE *.localhost";
+const browser = await puppeteer.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: ["--no-sandbox", LOCAL_ONLY], pipe: true });
 const page = await browser.newPage();
 const problems = [];
 page.on("pageerror", (error) => page.url().includes("/ui/") && problems.push(error.message));
@@ -19,9 +22,9 @@ async function follow() {
     await page.waitForSelector(`${NEXT}, ${OWN_PAGE}, .notice, #kc-error-message`);
     if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${user}-${Date.now()}.png` });
     if (await page.$(".notice") || !await page.$(NEXT)) return;
-    if (await page.$("#username")) {
-      await page.type("#username", user);
-      await page.type("#password", user);
+    if (await page.$(NAME)) {
+      await page.type(NAME, user);
+      await page.type("[name=password]", user);
     }
     await Promise.all([page.waitForNavigation(), page.click(NEXT)]);
   }

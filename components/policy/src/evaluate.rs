@@ -1,5 +1,6 @@
 //! Evaluates a query and combines the results of its policies into one verdict.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 
 use cedar_policy::{
@@ -13,6 +14,7 @@ use crate::index::{Class, Indexes, Keys};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
 use crate::schema::{Action, Vocabulary};
 use crate::tool_rule::{Known, ToolRule};
+use crate::unknown_groups::{Bounds, UnknownGroups};
 use crate::{call_context, chain};
 
 /// Evaluates the queries of one subject, caching the data that they share.
@@ -25,13 +27,20 @@ pub(crate) struct Evaluator<'a> {
     /// For each action number, a Cedar entity store with the action and the subject, or the
     /// subject's schema mismatch.
     stores: HashMap<usize, Result<Entities, SchemaMismatch>>,
+    /// The classes that were rewritten for a user with unknown groups.
+    bounds: HashMap<(*const Class, UnknownGroups), Bounds>,
 }
 
 impl<'a> Evaluator<'a> {
     /// Creates an evaluator for `subject`.
     pub fn new(vocabulary: &'a Vocabulary, indexes: &'a Indexes, subject: &Subject) -> Self {
         let subject = Party::subject(vocabulary, subject);
-        let keys = indexes.exact.keys(&subject.uid, &subject.groups);
+        let mut groups = subject.groups.clone();
+        if let Some(unknown) = UnknownGroups::of(&subject) {
+            let restricted = indexes.restricted_groups.iter();
+            groups.extend(restricted.filter(|it| unknown.includes(it)).cloned());
+        }
+        let keys = indexes.exact.keys(&subject.uid, &groups);
         Self {
             vocabulary,
             indexes,
@@ -39,6 +48,7 @@ impl<'a> Evaluator<'a> {
             subject,
             keys,
             stores: HashMap::new(),
+            bounds: HashMap::new(),
         }
     }
 
@@ -99,6 +109,8 @@ impl<'a> Evaluator<'a> {
         let mut context = expressions(&"the context", &query.context)?;
         call_context::declare(query, &mut context)?;
         let user = chain::declare(vocabulary, query, &mut context);
+        let unknown =
+            UnknownGroups::of(&self.subject).or_else(|| UnknownGroups::of(user.as_ref()?));
         let declared = (!self.indexes.rules.is_empty()).then(|| context.clone());
         let mut request = self.request(action, &resource, context, Some(&vocabulary.schema))?;
         let store = if resource.uid == self.subject.uid {
@@ -125,11 +137,26 @@ impl<'a> Evaluator<'a> {
             call_context::add_arguments(query, &rules, &mut context)?;
             request = self.request(action, &resource, context, None)?;
         }
+        let call = call_context::call(query);
         for class in classes {
-            let response = self
-                .authorizer
-                .is_authorized(&request, &class.set, &entities);
-            partial.add(class, &response, &rules, call_context::call(query));
+            partial.checked.extend(&class.members);
+            let respond = |set| self.authorizer.is_authorized(&request, set, &entities);
+            let Some(unknown) = &unknown else {
+                partial.add(&respond(&class.set), &rules, call);
+                continue;
+            };
+            let bounds = match self
+                .bounds
+                .entry((std::ptr::from_ref(class), unknown.clone()))
+            {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(unknown.bounds(&class.set)?),
+            };
+            partial.add(&respond(&bounds.certain), &rules, call);
+            // A `permit` with `@approval` that may match holds the call, but does not allow it.
+            let permit = partial.permit.clone();
+            partial.add(&respond(&bounds.possible), &rules, call);
+            partial.permit = permit;
         }
         Ok(partial.verdict())
     }
@@ -176,14 +203,7 @@ struct PartialVerdict {
 }
 
 impl PartialVerdict {
-    fn add(
-        &mut self,
-        class: &Class,
-        response: &Response,
-        rules: &[&ToolRule],
-        call: Option<Call<'_>>,
-    ) {
-        self.checked.extend(&class.members);
+    fn add(&mut self, response: &Response, rules: &[&ToolRule], call: Option<Call<'_>>) {
         let diagnostics = response.diagnostics();
         let rule = |id: &str| rules.iter().find(|rule| rule.summary.id == id);
         for error in diagnostics.errors() {

@@ -19,6 +19,7 @@ use cedar_policy::{
 use crate::problem::Problem;
 use crate::schema::Vocabulary;
 use crate::tool_rule::{Known, ToolRule};
+use crate::unknown_groups::restricts;
 
 /// One index for each form of the policies.
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub(crate) struct Indexes {
     partial: Option<[Index; 2]>,
     /// By position among the sorted ids.
     pub rules: HashMap<u32, ToolRule>,
+    /// The groups in the principal scope of a `forbid` or an `@approval`.
+    pub restricted_groups: Vec<EntityUid>,
 }
 
 impl Indexes {
@@ -56,7 +59,13 @@ impl Indexes {
             true => None,
             false => Some([index(Known::Name)?, index(Known::Agent)?]),
         };
+        let restricting = written.iter().filter(|(_, policy)| restricts(policy));
+        let groups = restricting.filter_map(|(_, policy)| match policy.principal_constraint() {
+            PrincipalConstraint::In(group) | PrincipalConstraint::IsIn(_, group) => Some(group),
+            _ => None,
+        });
         Ok(Self {
+            restricted_groups: groups.collect(),
             exact: index(Known::All)?,
             partial,
             rules,

@@ -9,7 +9,7 @@
 //! - The cost of a query grows with the policies whose scope it matches, not with all of them.
 //!
 //! Reading order: `query` (inputs and outputs), `schema`, `problem`, `limits` and `load`
-//! (parsing and validation), `index`, `entity` and `evaluate`, `policy_set`, `component`.
+//! (parsing and validation), `index`, `entity`, `unknown_groups` and `evaluate`, `policy_set`, `component`.
 //! For policies about tools: `logic`, `expression`, `condition`, `spelling`, `comparison`,
 //! `views`, `tool_rule`, `call_context`, and the warnings in [`lint`].
 
@@ -35,6 +35,7 @@ mod schema;
 mod spelling;
 mod tool_rule;
 pub mod tooling;
+mod unknown_groups;
 mod views;
 
 pub use limits::{DEPTH_MAX, FILE_BYTES_MAX, LINKS_MAX, POLICIES_MAX};

@@ -4,8 +4,12 @@ mod clients;
 mod connections;
 mod deployments;
 pub mod hosted;
+mod hosted_servers;
+mod removal;
+mod providers;
 mod sign_on;
 mod third_party;
+mod vendors;
 
 use std::thread;
 

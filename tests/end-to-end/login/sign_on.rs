@@ -140,8 +140,11 @@ fn a_login_needs_an_id_token_for_this_attempt_and_a_token_for_this_mesh() {
         issuer.state().claims = claims;
         assert_has(log_in(&mesh, &issuer), expected);
     }
+    // The access token is now for `mesh`, so only the ID token is for this mesh, and none for the next.
     issuer.state().signs = true;
-    assert_has(log_in(&mesh, &issuer), "`oauth.audience`");
+    assert_has(log_in(&mesh, &issuer), "as oauth.ada");
+    let other = Mesh::with(trusting(&issuer, "other"));
+    assert_has(log_in(&other, &issuer), "`oauth.audience`");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Logins in Chromium, with Keycloak and a FastMCP server: `cargo xtask test third-party`.
+//! Logins in Chromium, with Keycloak, oidc-provider and a FastMCP server: `cargo xtask test third-party`.
 
 use std::fs;
 use std::net::TcpStream;
@@ -77,9 +77,36 @@ fn revoke_adas_grant(keycloak: &Keycloak) {
     assert_eq!(revoked.send().status, 204);
 }
 
+/// Starts oidc-provider for the mesh at `url`. Returns it with the mesh's `oauth`.
+fn start_oidc_provider(home: &Path, url: &str) -> (Killed, Value) {
+    let (script, packages) = install_script("oidc-provider.mjs").unwrap();
+    let (port, mut node) = (free_port(), Command::new(node::program(&packages)));
+    node.arg(script).args([&port.to_string(), url]);
+    let provider = Killed::start(&mut node, &home.join("oidc-provider.log"));
+    until("oidc-provider", || {
+        TcpStream::connect(("127.0.0.1", port)).ok()
+    });
+    let issuer = format!("http://127.0.0.1:{port}");
+    let oauth = json!({
+        "issuer": issuer, "keys": format!("{issuer}/jwks"), "audience": "kgents", "login": {"client_id": "kgents"},
+    });
+    (provider, oauth)
+}
+
 #[test]
 #[ignore = "third-party"]
 fn two_users_stay_themselves_through_expiry_a_failover_and_a_restart() {
+    two_users_stay_themselves(false);
+}
+
+#[test]
+#[ignore = "third-party"]
+fn two_users_of_oidc_provider_at_its_defaults_stay_themselves() {
+    two_users_stay_themselves(true);
+}
+
+/// Keycloak is the tickets service's issuer, and unless `is_oidc_provider` also the company's.
+fn two_users_stay_themselves(is_oidc_provider: bool) {
     let home = tempfile::tempdir().unwrap();
     let Some((browser, database)) = install_browser(home.path()).zip(Postgres::start()) else {
         return;
@@ -109,6 +136,8 @@ fn two_users_stay_themselves_through_expiry_a_failover_and_a_restart() {
         "subject": "preferred_username", "login": {"client_id": "kgents"},
     });
     let url = format!("http://{}", addresses[1]);
+    let provider = is_oidc_provider.then(|| start_oidc_provider(home.path(), &url));
+    let oauth = provider.as_ref().map_or(&oauth, |(_, oauth)| oauth);
     let yaml = format!("public_url: {url}\nnotifications: {{allow: [loopback]}}\noauth: {oauth}");
     let [mut leader, mut mesh] = addresses.map(|address| {
         Mesh::with(Setup {
@@ -152,24 +181,28 @@ fn two_users_stay_themselves_through_expiry_a_failover_and_a_restart() {
         "You are connected",
     );
     let page = browse("bob", &[&console]);
-    for part in [
-        "oauth.bob",
-        "oauth.support",
-        "whoami",
-        "Disconnect",
-        "callbackPort",
-    ] {
+    for part in ["oauth.bob", "whoami", "Disconnect"] {
         assert_has(&page, part);
     }
-    let mut desktop = Command::new(python());
-    desktop
-        .arg(fixture("desktop.py"))
-        .arg(format!("{url}/mcp"))
-        .arg(&browser);
-    assert_has(
-        run(desktop.env("KGENTS_DATA", "ada")).unwrap(),
-        "ada@tickets.example",
-    );
+    if is_oidc_provider {
+        // Its access tokens are opaque, so a client cannot log in itself.
+        assert!(
+            page.contains("--stdio") && !page.contains("callbackPort"),
+            "{page}"
+        );
+    } else {
+        assert_has(&page, "oauth.support");
+        assert_has(&page, "callbackPort");
+        let mut desktop = Command::new(python());
+        desktop
+            .arg(fixture("desktop.py"))
+            .arg(format!("{url}/mcp"))
+            .arg(&browser);
+        assert_has(
+            run(desktop.env("KGENTS_DATA", "ada")).unwrap(),
+            "ada@tickets.example",
+        );
+    }
 
     let after_expiry = |mesh: &Mesh| {
         // Keycloak's tokens expire in real time, and it accepts each refresh token once.

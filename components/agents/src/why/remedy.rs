@@ -224,6 +224,14 @@ fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
         "ask an operator to "
     };
     let (name, action) = (principal_name(call), call.denied_action.as_str());
+    let mut groups = call.groups.iter().flatten();
+    if groups.any(|group| group.ends_with("(unknown)")) {
+        let text = format!(
+            "{you}have the issuer put the groups of `{name}` into the token; while they are unknown, \
+             every `forbid` of a group applies"
+        );
+        return Some(advice(text, None));
+    }
     match call.policy.as_str() {
         "default-deny" => {}
         "policy-error" => {

@@ -12,6 +12,7 @@ mod lint;
 mod problems;
 mod soundness;
 mod tools;
+mod unknown_groups;
 mod verdicts;
 
 use kgents_policy::{Attribute, Kind, PolicySet, Problem, Query, Source, Subject, Value};

@@ -17,6 +17,7 @@ use kgents_cli_base::remote::Target;
 use kgents_cli_base::saved_login::{self, SavedLogin};
 use kgents_cli_base::{Context, browser, clock};
 use kgents_client::Client;
+use kgents_ports::principal::{UNKNOWN_GROUPS, UNKNOWN_GROUPS_HINT};
 use kgents_types::login::{Begin, Begun, Complete, Refresh};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -45,18 +46,18 @@ pub async fn login(
                     .hint("kgents login https://mesh.example")
             })?,
     };
+    let client = Client::new(&server)?;
+    let port = loopback_port(args, &client).await?;
     let cannot_listen = |error| {
-        failed(format!("cannot listen on port {}: {error}", args.port))
-            .hint("choose another with --port")
+        failed(format!("cannot listen on port {port}: {error}")).hint("choose another with --port")
     };
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port))
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
         .await
         .map_err(cannot_listen)?;
     let begin = Begin {
         port: Some(listener.local_addr().map_err(cannot_listen)?.port()),
         reauthenticate: args.switch_user,
     };
-    let client = Client::new(&server)?;
     let begun: Begun = client.post("/login/begin", body(&begin)).await?;
     context
         .output
@@ -66,16 +67,7 @@ pub async fn login(
     }
     let redirect = tokio::time::timeout(BROWSER_TIMEOUT, redirect(listener, &begun.state)).await;
     let mut redirect = redirect.map_err(|_| timed_out())?.map_err(cannot_listen)?;
-    let code = redirect.remove("code").ok_or_else(|| {
-        let why = redirect
-            .remove("error_description")
-            .or(redirect.remove("error"));
-        let message = format!(
-            "the issuer refused the login: {:.200}",
-            safe(&why.unwrap_or_default())
-        );
-        Failure::new(Exit::Denied, "LOGIN", message)
-    })?;
+    let code = redirect.remove("code").ok_or_else(|| refused(&redirect))?;
     let complete = Complete {
         attempt: begun.attempt,
         code,
@@ -98,12 +90,33 @@ pub async fn login(
         let groups = if groups.is_empty() { "none" } else { &groups };
         format!("logged in to {server} as {name}\ngroups: {groups}")
     });
+    if member.groups.iter().any(|it| it.ends_with(UNKNOWN_GROUPS)) {
+        (context.output).note(&format!("warning: {UNKNOWN_GROUPS_HINT}"));
+    }
     if !saved_login::is_default(&context.data_dir) {
         context.output.note(&format!(
             "this data folder has a mesh of its own, so use the login with `kgents --server {server}`"
         ));
     }
     Ok(Exit::Done)
+}
+
+/// The port of `--port`, else of the mesh's `oauth.login`, else 0 for a free one.
+async fn loopback_port(args: &LoginArgs, client: &Client) -> Result<u16, Failure> {
+    if args.port != 0 {
+        return Ok(args.port);
+    }
+    let settings: Value = client.get("/login/settings").await?;
+    let port = settings.get("port").and_then(Value::as_u64);
+    Ok(port.and_then(|port| port.try_into().ok()).unwrap_or(0))
+}
+
+/// The failure for a redirect without a code.
+fn refused(redirect: &HashMap<String, String>) -> Failure {
+    let why = redirect.get("error_description").or(redirect.get("error"));
+    let why = safe(why.map_or("", String::as_str));
+    let message = format!("the issuer refused the login: {why:.200}");
+    Failure::new(Exit::Denied, "LOGIN", message)
 }
 
 /// Waits for the redirect that has this `state`, and returns its parameters. Browsers also open

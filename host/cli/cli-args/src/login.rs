@@ -11,7 +11,7 @@ pub struct LoginArgs {
     /// Print the link without starting a browser
     #[arg(long)]
     pub no_open: bool,
-    /// The port on 127.0.0.1 that the browser returns to; 0 chooses a free one
+    /// The port on 127.0.0.1 that the browser returns to; 0 chooses the mesh's `login.port`, or a free one
     #[arg(long, default_value_t = 0)]
     pub port: u16,
     /// Have the issuer ask who logs in, even if the browser is logged in there

@@ -31,9 +31,13 @@ pub struct OAuth {
     #[serde(default)]
     pub keys_token_file: Option<String>,
     /// The claims whose values become Cedar groups, each after `prefix`. By default `groups`,
-    /// `roles` and `realm_access.roles`.
+    /// `roles`, `realm_access.roles` and `cognito:groups`.
     #[serde(default)]
     pub groups: Option<Vec<String>>,
+    /// The claims that every token must have, by name or dotted path, such as
+    /// `{hd: acme.example}`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub required_claims: BTreeMap<String, RequiredClaim>,
     /// The expected `aud` claim, if it differs from the URL that callers use.
     #[serde(default)]
     #[schemars(length(min = 1))]
@@ -55,6 +59,36 @@ pub struct OAuth {
     pub login: Option<Login>,
 }
 
+/// The accepted values of a claim. A claim that is a list must contain one of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum RequiredClaim {
+    /// `true` or `false`.
+    Flag(bool),
+    /// This text; `*` accepts any value.
+    One(String),
+    /// One of these texts.
+    AnyOf(Vec<String>),
+}
+
+impl OAuth {
+    /// The accepted values of each required claim. Google treats the parameter `hd` only as a hint,
+    /// so it requires that claim too.
+    pub fn required_values(&self) -> BTreeMap<String, Vec<String>> {
+        let domain = (self.login.as_ref()).and_then(|login| login.parameters.get("hd"));
+        let domain = domain.map(|domain| ("hd".to_owned(), vec![domain.to_lowercase()]));
+        let required = self.required_claims.iter().map(|(name, required)| {
+            let values = match required {
+                RequiredClaim::Flag(flag) => vec![flag.to_string()],
+                RequiredClaim::One(value) => vec![value.clone()],
+                RequiredClaim::AnyOf(values) => values.clone(),
+            };
+            (name.clone(), values)
+        });
+        domain.into_iter().chain(required).collect()
+    }
+}
+
 /// The mesh's OpenID Connect client at the issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -66,12 +100,17 @@ pub struct Login {
     #[serde(default)]
     pub secret_file: Option<String>,
     /// The scopes to request besides `openid`. By default `oauth.scopes`, and those of `profile`,
-    /// `email`, `groups` and, for `kgents login`, `offline_access` that the issuer lists.
+    /// `email`, `groups` and `offline_access` that the issuer lists.
     #[serde(default)]
     pub scopes: Option<Vec<String>>,
-    /// Further parameters of the authorization request, such as Auth0's `audience`.
+    /// Further parameters of the authorization request, such as Auth0's `audience` or Cognito's
+    /// `resource`. An empty value leaves out one that the mesh would add, such as `prompt`.
     #[serde(default)]
     pub parameters: BTreeMap<String, String>,
+    /// The port on 127.0.0.1 that `kgents login` listens on, for an issuer that needs the exact
+    /// redirect URI; by default a free one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
 }
 
 fn subject() -> String {

@@ -35,6 +35,13 @@ impl LoginRoutes {
         }
     }
 
+    /// Keeps the issuer's metadata current, forever. Returns at once without single sign-on.
+    pub async fn refresh_metadata_loop(&self) {
+        if let Some(sign_on) = &self.sign_on {
+            sign_on.refresh_metadata_loop().await;
+        }
+    }
+
     async fn serve(
         &self,
         request: Request<&[u8]>,
@@ -61,9 +68,8 @@ impl LoginRoutes {
                 Ok(json(&json!({
                     "url": base_url,
                     "issuer": settings.map(|settings| &settings.issuer),
-                    "public_client_id": settings
-                        .filter(|settings| settings.secret_file.is_none())
-                        .map(|settings| &settings.client_id),
+                    "public_client_id": self.sign_on.as_ref().and_then(SingleSignOn::public_client_id),
+                    "port": settings.and_then(|settings| settings.port),
                 })))
             }
             ("POST", [step]) => Ok(json(&self.sign_on(step, request.body(), base_url).await?)),
@@ -104,6 +110,12 @@ impl login::Routes for LoginRoutes {
                 .insert(header::CACHE_CONTROL, no_store);
             response
         })
+    }
+
+    fn add_scopes(&self, scopes: &mut Vec<String>) {
+        if let Some(sign_on) = &self.sign_on {
+            sign_on.add_scopes(scopes);
+        }
     }
 }
 

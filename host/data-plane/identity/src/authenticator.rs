@@ -8,6 +8,9 @@ use kgents_ports::principal::Principal;
 use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 
+const OPAQUE_HINT: &str = "send an API key or `kgents token`; if the issuer's access tokens are \
+    opaque, run `kgents login`, and let the client start `kgents mcp serve --stdio`";
+
 /// The identity port: picks the verifier for a token by its issuer.
 pub struct Authenticator {
     /// Verifies the tokens that the mesh issued.
@@ -31,7 +34,11 @@ impl Identity for Authenticator {
                 let foreign = issuer
                     .as_ref()
                     .and_then(|issuer| issuer.foreign_issuer_failure(token));
-                foreign.unwrap_or(failure)
+                let is_opaque = issuer.is_some() && token.split('.').count() != 3;
+                foreign.unwrap_or_else(|| match is_opaque {
+                    true => failure.hint(OPAQUE_HINT),
+                    false => failure,
+                })
             }),
             (None, _) if self.anonymous => Ok(Principal::anonymous(self.authority.trust_domain())),
             (None, _) => Err(kgents_codecs::ingress::no_identity()),
@@ -56,6 +63,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let settings = IssuerSettings {
             groups: None,
+            required_claims: Default::default(),
+            expects_groups: false,
             issuer: "https://login.example".to_owned(),
             keys: IssuerKeys::Known(JwkSet::default()),
             audience: None,

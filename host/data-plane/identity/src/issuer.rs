@@ -2,7 +2,7 @@
 //! users. Its keys are fetched through the upstream client, subject to the egress allowlist.
 //! Source: RFC 9068; MCP 2026-07-28, "Authorization".
 
-use super::groups::{self, texts};
+use super::groups::texts;
 use crate::authority::{CRITICAL, TOKEN_BYTES_MAX, VERIFIED_CAPACITY, Verified};
 use crate::es512;
 use crate::key_endpoint::KeyEndpoint;
@@ -14,12 +14,14 @@ use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
 use kgents_codecs::passthrough;
 use kgents_ports::Upstream;
 use kgents_ports::clock::Clock;
-use kgents_ports::principal::{Principal, escape_name};
+use kgents_ports::principal::Principal;
 use kgents_types::{Cause, Failure, FailureKind};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -58,6 +60,10 @@ pub struct IssuerSettings {
     pub subject: String,
     /// The claims that list a user's groups; `None` for the defaults.
     pub groups: Option<Vec<String>>,
+    /// Whether a token without those claims has unknown groups; see [`Issuer::expect_groups`].
+    pub expects_groups: bool,
+    /// The claims that a token must have, each with its accepted values. `*` accepts any.
+    pub required_claims: BTreeMap<String, Vec<String>>,
     /// The prefix added to the names of its users and groups.
     pub prefix: String,
 }
@@ -85,15 +91,16 @@ pub fn key_set(bytes: &[u8]) -> Result<JwkSet, String> {
 
 /// Verifies the tokens of one issuer.
 pub struct Issuer {
-    settings: IssuerSettings,
-    trust_domain: String,
+    pub(crate) settings: IssuerSettings,
+    pub(crate) trust_domain: String,
+    pub(crate) expects_groups: AtomicBool,
     keys: ArcSwap<JwkSet>,
     /// Why the last attempt to fetch them failed.
     fetch_error: ArcSwapOption<String>,
     /// Notified when a token names an unknown key.
     pub(crate) missed: Notify,
     /// The cache of verified tokens, keyed by digest because a token may have 32 KiB.
-    verified: quick_cache::sync::Cache<[u8; 32], Verified>,
+    pub(crate) verified: quick_cache::sync::Cache<[u8; 32], Verified>,
     /// Maps verified claims to a caller, in place of the OAuth rules.
     pub(crate) mapping: Option<Mapping>,
 }
@@ -109,6 +116,7 @@ impl Issuer {
             IssuerKeys::At(_) | IssuerKeys::Protected(_) => JwkSet::default(),
         };
         Self {
+            expects_groups: AtomicBool::new(settings.expects_groups),
             settings,
             trust_domain: trust_domain.to_owned(),
             keys: ArcSwap::from_pointee(keys),
@@ -299,43 +307,14 @@ impl Issuer {
         Ok(matching)
     }
 
-    fn is_our_audience(&self, audience: &str) -> bool {
+    /// Whether tokens with this `aud` are accepted.
+    pub fn is_our_audience(&self, audience: &str) -> bool {
         let is_below = |address: &String| {
             let path = audience.strip_prefix(address.as_str());
             path.is_some_and(|path| matches!(path, "" | "/") || passthrough::server(path).is_some())
         };
         self.settings.audience.as_deref() == Some(audience)
             || self.settings.addresses.iter().any(is_below)
-    }
-
-    fn user_in_groups(&self, claims: &Map<String, Value>) -> Result<Principal, Failure> {
-        let groups =
-            groups::of(claims, self.settings.groups.as_deref()).map_err(|why| refuse(&why))?;
-        let prefixed = |group: &String| format!("{}{group}", self.settings.prefix);
-        let principal = self.user(claims.get(&self.settings.subject))?;
-        Ok(principal.in_groups(groups.iter().map(prefixed).collect()))
-    }
-
-    /// Maps the subject claim to a user of this mesh.
-    fn user(&self, subject: Option<&Value>) -> Result<Principal, Failure> {
-        let IssuerSettings {
-            subject: claim,
-            prefix,
-            ..
-        } = &self.settings;
-        let subject = subject.and_then(Value::as_str).unwrap_or_default();
-        if subject.is_empty() {
-            return Err(refuse(&format!(
-                "the token's `{claim}` claim is missing or not a string"
-            )));
-        }
-        let name = format!("{prefix}{}", escape_name(subject));
-        let svid = format!("spiffe://{}/users/{name}", self.trust_domain);
-        Principal::parse(&svid, &self.trust_domain).map_err(|_| {
-            refuse(&format!(
-                "the token's `{claim}` claim is not a valid user name"
-            ))
-        })
     }
 
     /// Refreshes the issuer's keys from their URL, forever. Returns at once if they are static.
@@ -423,7 +402,7 @@ fn reason(kind: &ErrorKind) -> &'static str {
     }
 }
 
-fn refuse(message: &str) -> Failure {
+pub(crate) fn refuse(message: &str) -> Failure {
     Failure::new(FailureKind::Unauthenticated, message)
         .hint("request a token for this mesh from the authorization server")
 }
@@ -432,6 +411,7 @@ fn refuse(message: &str) -> Failure {
 mod tests {
     use super::*;
     use jsonwebtoken::{Algorithm, EncodingKey, encode};
+    use kgents_ports::principal::escape_name;
     use proptest::prelude::*;
     use ring::rand::SystemRandom;
     use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
@@ -454,6 +434,8 @@ mod tests {
         jwk.common.key_id = Some("k1".to_owned());
         let settings = IssuerSettings {
             groups: None,
+            required_claims: Default::default(),
+            expects_groups: false,
             issuer: ISSUER.to_owned(),
             keys: IssuerKeys::Known(JwkSet { keys: vec![jwk] }),
             audience: Some("api://mesh".to_owned()),

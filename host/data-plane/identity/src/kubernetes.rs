@@ -39,6 +39,8 @@ impl ServiceAccounts {
             addresses: Vec::new(),
             subject: String::new(),
             groups: None,
+            required_claims: Default::default(),
+            expects_groups: false,
             prefix: String::new(),
         };
         let mut issuer = Issuer::new(settings, trust_domain);
@@ -88,8 +90,8 @@ impl ServiceAccounts {
 /// When a verified token was issued, in milliseconds since the epoch; 0 if it does not say.
 pub fn issued_ms(token: &str) -> u64 {
     let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token).ok();
-    let seconds = claims.and_then(|claims| claims.get("iat")?.as_u64());
-    seconds.unwrap_or(0).saturating_mul(1000)
+    let seconds = claims.and_then(|claims| claims.get("iat")?.as_f64());
+    (seconds.unwrap_or(0.0) * 1000.0) as u64
 }
 
 /// The SPIFFE path of a Kubernetes user.

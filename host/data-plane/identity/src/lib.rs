@@ -16,8 +16,10 @@ mod issuer;
 mod key_endpoint;
 pub mod keyring;
 pub mod kubernetes;
+mod user;
 
 pub use authenticator::Authenticator;
 pub use authority::{Authority, Error, Grant, TTL_MAX};
 pub use issuer::{Issuer, IssuerKeys, IssuerSettings, key_set};
 pub use key_endpoint::KeyEndpoint;
+pub use user::unverified_claims;

@@ -127,7 +127,8 @@ impl Client {
         Lenient { http, secret }
     }
 
-    /// Begins a flow. `parameters` are added to the authorization request.
+    /// Begins a flow. `parameters` are added to the authorization request, and so are those that the
+    /// server needs for a refresh token. An empty value leaves one of those out.
     pub fn authorize(
         &self,
         scopes: &[String],
@@ -142,7 +143,7 @@ impl Client {
         if let Some(resource) = &self.resource {
             request = request.add_extra_param("resource", resource);
         }
-        for (name, value) in parameters {
+        for (name, value) in self.server.parameters(scopes, parameters) {
             request = request.add_extra_param(name, value);
         }
         let (url, state) = request.url();
@@ -156,7 +157,7 @@ impl Client {
     /// Redeems a code. The caller must have checked the redirect's `state`.
     pub async fn redeem(&self, http: &dyn Fetch, callback: Callback<'_>) -> Result<Tokens, Error> {
         let is_promised = self.server.authorization_response_iss_parameter_supported == Some(true);
-        if (callback.issuer).map_or(is_promised, |issuer| issuer != self.server.issuer) {
+        if (callback.issuer).map_or(is_promised, |issuer| !self.server.is_issuer(issuer)) {
             let message = format!("the login did not come from `{:.256}`", self.server.issuer);
             return Err(Error::Invalid(message));
         }
@@ -171,9 +172,33 @@ impl Client {
     }
 
     /// Gets new tokens. The server may accept each refresh token only once.
-    pub async fn refresh(&self, http: &dyn Fetch, refresh_token: &str) -> Result<Tokens, Error> {
+    ///
+    /// The login's `scopes` are repeated only if the server asks for them, since others refuse a scope
+    /// that they have not granted.
+    pub async fn refresh(
+        &self,
+        http: &dyn Fetch,
+        refresh_token: &str,
+        scopes: &[String],
+    ) -> Result<Tokens, Error> {
+        match self.refresh_for(http, refresh_token, &[]).await {
+            Err(error) if error.may_lack_scope() && !scopes.is_empty() => {
+                self.refresh_for(http, refresh_token, scopes).await
+            }
+            result => result,
+        }
+    }
+
+    /// Gets new tokens with one request, which has these `scopes`.
+    pub async fn refresh_for(
+        &self,
+        http: &dyn Fetch,
+        refresh_token: &str,
+        scopes: &[String],
+    ) -> Result<Tokens, Error> {
         let (client, token) = (self.configured()?, RefreshToken::new(refresh_token.into()));
-        let mut request = client.exchange_refresh_token(&token);
+        let scopes = scopes.iter().cloned().map(Scope::new);
+        let mut request = client.exchange_refresh_token(&token).add_scopes(scopes);
         if let Some(resource) = &self.resource {
             request = request.add_extra_param("resource", resource);
         }

@@ -1,15 +1,44 @@
-//! Verifies ID tokens. Source: OpenID Connect Core §3.1.3.7.
+//! Verifies ID tokens, and reads UserInfo. Source: OpenID Connect Core §3.1.3.7, §5.3.
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use http::header;
 use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet};
 use openidconnect::{ClientId, IssuerUrl, Nonce};
+use serde_json::{Map, Value};
 
 use crate::client::{Client, Tokens};
 use crate::error::Error;
-use crate::fetch::{Fetch, first_document};
+use crate::fetch::{Fetch, JSON, build, first_document, send};
 
 impl Client {
+    /// Returns the claims at the provider's UserInfo endpoint; `None` if it has none. The caller must
+    /// check their `sub`.
+    pub async fn user_info(
+        &self,
+        http: &dyn Fetch,
+        access_token: &str,
+    ) -> Result<Option<Map<String, Value>>, Error> {
+        let Some(url) = &self.server.userinfo_endpoint else {
+            return Ok(None);
+        };
+        let invalid = |why: &str| Error::Invalid(format!("the UserInfo endpoint {why}"));
+        if !url.starts_with("https://") && self.server.token_endpoint.scheme() == "https" {
+            return Err(invalid("is not an https URL"));
+        }
+        let request = http::Request::get(url)
+            .header(header::ACCEPT, JSON)
+            .header(header::AUTHORIZATION, format!("Bearer {access_token}"));
+        let response = send(http, build(request, String::new())?).await?;
+        match serde_json::from_slice(response.body()) {
+            Ok(claims) if response.status().is_success() => Ok(Some(claims)),
+            _ => Err(invalid(&format!(
+                "returned {} without claims",
+                response.status()
+            ))),
+        }
+    }
+
     /// Checks that the provider has issued `tokens` to this client, for the login with this nonce.
     pub async fn verify_id_token(
         &self,

@@ -4,7 +4,7 @@
 //! - This crate opens no connection. Every request goes through the caller's [`Fetch`].
 //! - No error and no `Debug` output has a token, a code or a secret.
 //!
-//! Reading order: `fetch`, `challenge`, `discovery`, `registration`, `client`, `token_response`,
+//! Reading order: `fetch`, `challenge`, `discovery`, `registration`, `client`, `prompt`, `token_response`,
 //! `id_token`.
 
 mod challenge;
@@ -13,6 +13,7 @@ mod discovery;
 mod error;
 mod fetch;
 mod id_token;
+mod prompt;
 mod registration;
 mod token_response;
 

@@ -36,7 +36,7 @@ impl Client {
     /// A login would report that only to the user's browser.
     pub async fn is_forgotten(&self, http: &dyn Fetch) -> bool {
         // A server checks the client before the token.
-        let refreshed = self.refresh(http, "unknown").await;
+        let refreshed = self.refresh(http, "unknown", &[]).await;
         refreshed.is_err_and(|error| error.is_invalid_client())
     }
 

@@ -73,7 +73,7 @@ pub fn for_calls(
             .as_ref()
             .map(|oauth| kgents_listener::http_handler::OAuth {
                 issuer: oauth.issuer.get().to_owned(),
-                scopes: advertised_scopes(oauth),
+                scopes: oauth.scopes.clone(),
             }),
         mcp: kgents_mcp::Endpoint {
             guard: mcp_guard(&config.mesh),
@@ -89,21 +89,6 @@ pub fn for_calls(
         reflex_status: None,
         database_problem: None,
     }
-}
-
-/// Without any, some clients request every scope that the issuer lists, which a preset client lacks.
-fn advertised_scopes(oauth: &kgents_config::oauth::OAuth) -> Vec<String> {
-    let Some(login) = oauth.login.as_ref().filter(|_| oauth.scopes.is_empty()) else {
-        return oauth.scopes.clone();
-    };
-    let others = login
-        .scopes
-        .iter()
-        .flatten()
-        .filter(|scope| *scope != "openid");
-    std::iter::once("openid".to_owned())
-        .chain(others.cloned())
-        .collect()
 }
 
 /// Builds the allowlist of `Host` and `Origin` headers for the MCP endpoint.

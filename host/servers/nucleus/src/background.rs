@@ -41,6 +41,7 @@ impl Nucleus {
             self.watch_tools(),
             self.refresh_cards(),
             self.refresh_issuer_keys(),
+            self.login.refresh_metadata_loop(),
             self.maintain_api_keys_periodically(),
             self.expire_owners(),
             self.save_sessions(),

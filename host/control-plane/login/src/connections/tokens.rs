@@ -178,7 +178,7 @@ impl Connections {
             let (http, now_ms) = (self.http(&server.url), self.clock.now_ms());
             let request = async {
                 with_secret(&grant.client, server)?
-                    .refresh(&http, token)
+                    .refresh(&http, token, &grant.client.scopes)
                     .await
             };
             match request.await {

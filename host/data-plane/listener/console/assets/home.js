@@ -8,10 +8,13 @@ import { card, facts, headline, link, loaded, notice, number, table, utc } from 
 
 /** @import { Json } from "./api.js" */
 
+const UNKNOWN_GROUPS = "Your token does not list your groups, so you are refused wherever a group is forbidden. Ask an operator to have the issuer send them.";
+
 export function Home() {
   return loaded(useApi("me", 10_000), ({ name, groups, agents, spending, waiting }) => html`
     <div class="grid two">
-      ${card("You", facts([["Name in policies", name], ["Groups", escapeInvisible(groups.join(", ")) || "none"]]))}
+      ${card("You", facts([["Name in policies", name], ["Groups", escapeInvisible(groups.join(", ")) || "none"]]),
+        notice(groups.some((/** @type {string} */ group) => group.endsWith("(unknown)")) && UNKNOWN_GROUPS, "warn"))}
       ${card("Your spending", spending ? spendingView(spending) : html`<p class="dim">No budget counts your calls yet.</p>`)}
     </div>
     <${Connections} />

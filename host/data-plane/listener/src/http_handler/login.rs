@@ -15,6 +15,9 @@ pub trait Routes: Send + Sync {
         request: Request<&'a [u8]>,
         base_url: &'a str,
     ) -> BoxFuture<'a, Response<Body>>;
+
+    /// Adds the scopes of single sign-on to those that MCP clients are told to request.
+    fn add_scopes(&self, scopes: &mut Vec<String>);
 }
 
 pub(super) async fn answer(

@@ -28,6 +28,7 @@ use kgents_mcp::{Endpoint, Fault, Reply, exchange_adapter, fault};
 use kgents_ports::blocking;
 use kgents_ports::ownership::session;
 use kgents_search::words::clean_query;
+use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,8 +41,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 struct Caller {
     exchange: Exchange,
     token: Option<String>,
-    /// The id of the API key, if the token is one.
-    api_key: Option<String>,
+    /// Set once the token is verified.
+    principal: Option<Principal>,
     peer: Option<Peer>,
     /// The prefix that the exchange adds to this caller's session ids.
     session_prefix: String,
@@ -77,7 +78,7 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
     let path = parts.uri.path();
     if let Some(server) = passthrough::described(path) {
         let resource = format!("{base_url}{server}");
-        return metadata(&parts.method, &resource, handler.oauth.as_ref());
+        return metadata(&parts.method, &resource, advertised(handler).as_ref());
     }
     let head = kgents_mcp::Request {
         method: &parts.method,
@@ -97,7 +98,7 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
     let mut caller = Caller {
         exchange: handler.exchange.clone(),
         token: token.clone(),
-        api_key: None,
+        principal: None,
         peer: super::peers::peer(&parts.extensions),
         session_prefix: String::new(),
         base_url: base_url.clone(),
@@ -120,8 +121,8 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
                 return refuse(handler, body, Reply::fault(None, fault)).await;
             }
             let metadata = format!("{base_url}{}{path}", passthrough::METADATA_PATH);
-            let oauth = handler.oauth.as_ref();
-            let reply = unauthorized(&failure, &metadata, token.is_some(), oauth);
+            let oauth = advertised(handler);
+            let reply = unauthorized(&failure, &metadata, token.is_some(), oauth.as_ref());
             return refuse(handler, body, reply).await;
         }
     };
@@ -137,7 +138,7 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
         _ => Bytes::new(),
     };
     caller.session_prefix = session(&principal, "");
-    caller.api_key = principal.api_key().map(str::to_owned);
+    caller.principal = Some(principal.clone());
     let (context, mesh) = (
         Arc::clone(&caller.context),
         (&handler.mcp, &handler.exchange),
@@ -179,6 +180,15 @@ fn serving(
         agent,
         service,
     })
+}
+
+/// The issuer, with the scopes that give a client the same user as single sign-on does.
+fn advertised(handler: &HttpHandler) -> Option<OAuth> {
+    let mut oauth = handler.oauth.clone()?;
+    if let Some(login) = &handler.login {
+        login.add_scopes(&mut oauth.scopes);
+    }
+    Some(oauth)
 }
 
 /// Serves the protected resource metadata. It is public: clients read it to get a token.
@@ -376,10 +386,14 @@ impl kgents_mcp::mesh::Exchange for Caller {
         }
     }
 
-    fn check_api_key(&self) -> Result<(), Failure> {
-        let (identity, now_ms) = (&self.exchange.identity, self.exchange.clock.now_ms());
-        let id = self.api_key.as_deref();
-        id.map_or(Ok(()), |id| identity.check_api_key(id, now_ms))
+    fn unknown_tool_hint(&self) -> Option<&'static str> {
+        let is_unknown = self.principal.as_ref()?.has_unknown_groups();
+        is_unknown.then_some(kgents_ports::principal::UNKNOWN_GROUPS_HINT)
+    }
+
+    fn check_caller(&self) -> Result<(), Failure> {
+        let principal = self.principal.as_ref();
+        principal.map_or(Ok(()), |principal| self.exchange.check_caller(principal))
     }
 
     fn revision(&self) -> Revision {

@@ -1,11 +1,15 @@
 //! An authenticated caller: its SPIFFE ID, and the attributes that policies see.
 
 mod chain;
+mod quota;
 
 pub use chain::{Chain, Declarations, OriginCheck};
+pub use quota::{namespace_of, quota_key};
 
+use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// What kind of thing a SPIFFE path names.
@@ -38,6 +42,15 @@ const ANONYMOUS: &str = "anonymous";
 
 /// The metadata key under which a failure names a revoked or expired API key.
 pub const API_KEY_FACT: &str = "apiKey";
+
+/// After a prefix, the group of a user whose token does not say which groups of that prefix she is in.
+/// As a group, it is carried wherever her other groups are. The policy decider interprets it.
+pub const UNKNOWN_GROUPS: &str = "(unknown)";
+
+/// Explains a refusal to such a user.
+pub const UNKNOWN_GROUPS_HINT: &str = "the user's token does not list her groups, so each group's \
+    `forbid` applies and no group's `permit` does; have the issuer put them into the token: request \
+    the scope `groups`, or above Entra's 200 send only the groups assigned to the application";
 
 /// A verified caller. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -305,6 +318,12 @@ impl Principal {
         &self.0.groups
     }
 
+    /// Whether the original caller's token leaves her groups open; see [`UNKNOWN_GROUPS`].
+    pub fn has_unknown_groups(&self) -> bool {
+        let mut groups = self.origin().groups().iter();
+        groups.any(|group| group.ends_with(UNKNOWN_GROUPS))
+    }
+
     /// The key for caches of policy results. It covers the groups, which may differ between one
     /// user's tokens.
     pub fn policy_key(&self) -> &str {
@@ -363,6 +382,24 @@ pub fn local_user(name: &str) -> String {
         true => escape_name(name),
         false => name.to_owned(),
     }
+}
+
+/// The form of a user's name or SPIFFE ID under which she is removed. People and issuers write an
+/// email address in any case, so an escaped one is compared in lower case.
+pub fn removal_id(name: &str) -> Cow<'_, str> {
+    match name.bytes().any(|byte| byte.is_ascii_uppercase()) && name.contains("_40") {
+        true => name.to_ascii_lowercase().into(),
+        false => name.into(),
+    }
+}
+
+/// The failure for every credential of a user whom an administrator has removed.
+pub fn removed(user: &str) -> Failure {
+    let name = user.rsplit('/').next().unwrap_or(user);
+    let message = format!("the user `{name}` was removed from this mesh");
+    Failure::new(FailureKind::Unauthenticated, message).hint(format!(
+        "an administrator can undo that with `kgents access readmit-user {name}`"
+    ))
 }
 
 /// Whether `name` may stand as one segment of a SPIFFE path: 1 to 128 of

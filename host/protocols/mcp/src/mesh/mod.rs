@@ -64,11 +64,16 @@ pub trait Exchange: Send + Sync {
     /// Frees the upstream state of a client whose session has ended; see [`Service::release`].
     fn release(&self, _session: &str, _servers: &[String]) {}
 
-    /// Checks the caller's API key, if it sent one. Subscribers poll it.
+    /// Returns a reason why tools may be hidden from the caller. It must not depend on the tool.
+    fn unknown_tool_hint(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Checks that the caller still has access. Subscribers poll it.
     ///
     /// # Errors
-    /// If the key has been revoked or has expired.
-    fn check_api_key(&self) -> Result<(), Failure> {
+    /// If the caller was removed, or its API key has been revoked or has expired.
+    fn check_caller(&self) -> Result<(), Failure> {
         Ok(())
     }
 }
@@ -216,8 +221,12 @@ impl Exchange for Traced {
         self.exchange.release(session, servers);
     }
 
-    fn check_api_key(&self) -> Result<(), Failure> {
-        self.exchange.check_api_key()
+    fn check_caller(&self) -> Result<(), Failure> {
+        self.exchange.check_caller()
+    }
+
+    fn unknown_tool_hint(&self) -> Option<&'static str> {
+        self.exchange.unknown_tool_hint()
     }
 }
 

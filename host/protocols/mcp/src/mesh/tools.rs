@@ -252,7 +252,10 @@ impl Mesh {
         let name = ask
             .name()
             .ok_or_else(|| Fault::params("`name` is missing"))?;
-        let unknown_tool = || Fault::params(format!("unknown tool `{name}`"));
+        let unknown_tool = || match self.exchange.unknown_tool_hint() {
+            Some(hint) => Fault::params(format!("unknown tool `{name}` ({hint})")),
+            None => Fault::params(format!("unknown tool `{name}`")),
+        };
         let is_builtin = TOOLS.iter().any(|tool| tool.name == name);
         let parsed = if is_builtin {
             builtin_call(&name, ask)

@@ -37,6 +37,8 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
         issuer: issuer.get().to_owned(),
         keys: read(oauth, config.mesh_dir.as_deref().unwrap_or(Path::new(".")))?,
         groups,
+        required_claims: oauth.required_values(),
+        expects_groups: oauth.scopes.iter().any(|scope| scope == "groups"),
         audience,
         addresses: base_urls(config, listen),
         subject,
@@ -54,7 +56,9 @@ pub(crate) fn sign_on(config: &Config) -> Result<Option<single_sign_on::Settings
     else {
         return Ok(None);
     };
-    if let Some(name) = AuthorizationCode::reserved(&login.parameters) {
+    let mut parameters = login.parameters.clone();
+    let resource = parameters.remove("resource").filter(|it| !it.is_empty());
+    if let Some(name) = AuthorizationCode::reserved(&parameters) {
         return Err(refused("login.parameters", format!("cannot have `{name}`")));
     }
     let mesh_dir = config.mesh_dir.as_deref().unwrap_or(Path::new("."));
@@ -75,7 +79,9 @@ pub(crate) fn sign_on(config: &Config) -> Result<Option<single_sign_on::Settings
         secret_file,
         scopes: login.scopes.as_ref().unwrap_or(&oauth.scopes).clone(),
         adds_standard_scopes: login.scopes.is_none(),
-        parameters: login.parameters.clone(),
+        parameters,
+        resource,
+        port: login.port,
     }))
 }
 

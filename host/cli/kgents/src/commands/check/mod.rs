@@ -178,7 +178,7 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     findings.extend(mesh.as_ref().map(history).unwrap_or_default());
     let secrets = |folder: &files::Folder| secrets::unusable(&folder.config.cards);
     findings.extend(mesh.as_ref().map(secrets).unwrap_or_default());
-    let trust = |folder: &files::Folder| trust::refused(&folder.config);
+    let trust = |folder: &files::Folder| trust::findings(&folder.config);
     findings.extend(mesh.as_ref().map(trust).unwrap_or_default());
     findings.extend(mesh.as_ref().and_then(deciders::remote));
     findings.extend(mesh.as_ref().and_then(route_cache::shared));

@@ -4,12 +4,62 @@ use super::{Finding, Level};
 use crate::config::Config;
 use crate::exit::Failure;
 use crate::up;
+use kgents_config::oauth::OAuth;
 
-/// Reports the errors with which `kgents up` would refuse to start.
-pub fn refused(config: &Config) -> Vec<Finding> {
+/// Issuers at which anyone can get an account or a token, each with the claim that names an organization.
+const PUBLIC_ISSUERS: [(&str, &str); 8] = [
+    ("accounts.google.com", "hd"),
+    ("appleid.apple.com", "sub"),
+    ("gitlab.com", "groups_direct"),
+    ("huggingface.co", "sub"),
+    ("login.salesforce.com", "sub"),
+    ("slack.com", "https://slack.com/team_id"),
+    ("token.actions.githubusercontent.com", "repository_owner"),
+    ("www.linkedin.com", "sub"),
+];
+/// The Entra tenants that are not one organization's. The last two hold private accounts.
+const SHARED_TENANTS: [&str; 5] = [
+    "common",
+    "organizations",
+    "{tenantid}",
+    "consumers",
+    "9188040d-6c67-4c5b-b112-36a304b66dad",
+];
+/// A stranger's token has these claims too.
+const COMMON_CLAIMS: [&str; 5] = ["email_verified", "iss", "aud", "azp", "ver"];
+
+/// Reports the errors with which `kgents up` would refuse to start, and an issuer that lets the
+/// public in.
+pub fn findings(config: &Config) -> Vec<Finding> {
     let signers = up::trusted(&config.mesh.cards, config.mesh_dir.as_deref()).err();
     let issuer = up::issuer(config, config.mesh.listen.get()).err();
-    signers.into_iter().chain(issuer).map(finding).collect()
+    let errors = signers.into_iter().chain(issuer).map(finding);
+    let public = config.mesh.oauth.as_ref().and_then(public_issuer);
+    errors.chain(public).collect()
+}
+
+fn public_issuer(oauth: &OAuth) -> Option<Finding> {
+    let issuer = oauth.issuer.get();
+    let lowercase = issuer.to_lowercase();
+    let mut segments = lowercase.split('/').skip(2);
+    let (host, tenant) = (segments.next()?, segments.next().unwrap_or_default());
+    let is_entra = host.starts_with("login.microsoftonline.") || host == "sts.windows.net";
+    let fix = if is_entra && SHARED_TENANTS.contains(&tenant) {
+        format!("use your own tenant's issuer, https://{host}/TENANT_ID/v2.0")
+    } else {
+        let (_, claim) = PUBLIC_ISSUERS.iter().find(|(public, _)| *public == host)?;
+        let restricts = |(name, values): (String, Vec<String>)| {
+            !COMMON_CLAIMS.contains(&name.as_str()) && values.iter().all(|value| value != "*")
+        };
+        if oauth.required_values().into_iter().any(restricts) {
+            return None;
+        }
+        format!("set `oauth.required_claims` in mesh.yaml, such as {{{claim}: YOURS}}")
+    };
+    let message = format!(
+        "`{issuer}` lets the public in: anyone with an account there would be in the group `everyone`"
+    );
+    Some(Finding::warn("trust", message, fix))
 }
 
 fn finding(failure: Failure) -> Finding {

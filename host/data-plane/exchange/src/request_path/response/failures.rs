@@ -2,13 +2,14 @@
 
 use crate::request_path::interaction::audit_context::NO_NAME;
 use crate::request_path::{ActionType, Interaction};
+use kgents_ports::principal::{Principal, UNKNOWN_GROUPS_HINT};
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind};
 
 impl Interaction {
     /// Names this call's event and agent in `failure`.
-    pub(crate) fn identify(&self, failure: Failure) -> Failure {
+    pub(crate) fn identify(&self, mut failure: Failure) -> Failure {
         let context = &self.context;
         let is_target_known = match context.kind {
             // The target of a model call is set only if the model exists, which a denial must not reveal.
@@ -24,6 +25,16 @@ impl Interaction {
                 && context.who.is_some()
                 && !["mesh", NO_NAME].contains(target)
         });
+        // Also for an agent that is missing, which must look the same as a hidden one.
+        let is_refusal = is_unknown || context.judgement.as_ref().is_some_and(|it| !it.allowed);
+        if is_refusal
+            && context
+                .who
+                .as_ref()
+                .is_some_and(Principal::has_unknown_groups)
+        {
+            failure = failure.hint(UNKNOWN_GROUPS_HINT);
+        }
         failure.in_call(&context.event, context.agent.as_deref().or(target))
     }
 
