@@ -20,6 +20,11 @@ pub struct Audit {
     pub archive: Option<String>,
     /// With `retention` or `archive`, a segment is sealed at this age even if it is not full.
     pub seal_after: Span,
+    /// The room that the trail has in bytes, at least 1 MiB, if its disk does not say so, as with a
+    /// database. Near it, tenants are limited to a share of the rest. Other callers are not.
+    #[schemars(range(min = 1_048_576))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<u64>,
     /// If true, each anomaly emits a WARNING pheromone.
     pub warn_of_anomalies: bool,
 }
@@ -31,6 +36,7 @@ impl Default for Audit {
             retention: None,
             archive: None,
             seal_after: Span::of(std::time::Duration::from_secs(24 * 3600)),
+            capacity: None,
             warn_of_anomalies: true,
         }
     }

@@ -2,24 +2,37 @@
 //! stored and relayed with it.
 
 use kgents_ports::delegation::{OpenCalls, is_cancellation};
-use kgents_ports::principal::is_segment;
+use kgents_ports::principal::{is_segment, quota_key};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most stops in one head; about 9 KB. Members cancel a request's tasks within seconds.
-const STOPS_MAX: usize = 256;
+/// The most entries in one head; about 36 KB. Members cancel a request's tasks within seconds.
+const STOPS_MAX: usize = 1024;
+/// The most stops of the operator, a caller or a namespace in one head, and the most cancellations.
+const OWNER_STOPS_MAX: usize = 256;
 
 /// The stops that came from other clusters, each with the time at which it was applied here.
 #[derive(Default)]
 pub(crate) struct Stops(BTreeMap<String, u64>);
 
 impl Stops {
-    /// The latest requests that were stopped in this cluster, and then its latest cancellations.
+    /// The latest stops and cancellations of this cluster. The operator's stops come first. Then
+    /// callers and namespaces take turns, so a full list drops entries of those that have the most.
     pub fn own(&self, calls: &OpenCalls) -> Vec<String> {
         let mut own: Vec<_> = calls.stopped().into_iter().collect();
         own.retain(|(request, at_ms)| self.0.get(request) != Some(at_ms));
-        own.sort_by_key(|(name, at_ms)| (is_cancellation(name), std::cmp::Reverse(*at_ms)));
-        own.truncate(STOPS_MAX);
-        own.into_iter().map(|(request, _)| request).collect()
+        own.sort_by_key(|(_, at_ms)| std::cmp::Reverse(*at_ms));
+        let mut counts = BTreeMap::<_, usize>::new();
+        let ranked = own.into_iter().filter_map(|(name, _)| {
+            let owner = calls.stop_owner(&name).map(|svid| quota_key(&svid));
+            let is_operators = owner.is_none() && !is_cancellation(&name);
+            let turn = counts.entry((owner, is_cancellation(&name))).or_default();
+            *turn += 1;
+            (*turn <= OWNER_STOPS_MAX).then_some(((!is_operators, *turn), name))
+        });
+        let mut ranked: Vec<_> = ranked.collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let listed = ranked.into_iter().take(STOPS_MAX);
+        listed.map(|(_, name)| name).collect()
     }
 
     /// Stops the requests in the members' lists, for as long as they are listed.
@@ -60,5 +73,22 @@ mod tests {
         stops.adopt(std::iter::empty(), &calls, 3);
         assert!(!calls.is_stopped("theirs"));
         assert_eq!(stops.own(&calls), ["both"]);
+    }
+
+    #[test]
+    fn many_newer_stops_displace_no_entry_of_the_operator_or_of_another_caller() {
+        let (calls, ada) = (OpenCalls::new().unwrap(), Some("spiffe://a/users/ada"));
+        assert!(calls.stop("operator", None, 0) && calls.stop("ada", ada, 0));
+        calls.cancel_below("planner", &["event".to_owned()], ada, 0);
+        let earlier = calls.stopped();
+        for number in 0..2 * STOPS_MAX {
+            let pod = format!("spiffe://a/agents/{number}.team-{}", number % 5);
+            assert!(calls.stop(&number.to_string(), Some(&pod), 1));
+        }
+        let mut listed = Stops::default().own(&calls);
+        assert_eq!(listed.len(), STOPS_MAX);
+        // Earlier releases read only so many.
+        listed.truncate(256);
+        assert!(earlier.keys().all(|name| listed.contains(name)));
     }
 }

@@ -19,6 +19,8 @@ use crate::store::{Error, Store};
 
 const TASK: &str = "task/";
 const STOPPED: &str = "stopped/";
+/// The caller that a stop counts against. Earlier releases need the stop's own row to be a number.
+const STOPPED_BY: &str = "stopped-by/";
 
 /// The row of a call.
 #[derive(Serialize, Deserialize)]
@@ -60,7 +62,9 @@ impl Chains {
     /// Loads the stored rows. Returns the restorer for the records after them. Blocks.
     pub(crate) fn load(&self) -> Result<Restorer<'_>, Error> {
         let mut restorer = Restorer::new(&self.calls);
-        for (key, row) in self.store.chains()? {
+        let rows = self.store.chains()?.into_iter();
+        let (owners, rows): (Vec<_>, _) = rows.partition(|(key, _)| key.starts_with(STOPPED_BY));
+        for (key, row) in rows {
             let loaded = match key.strip_prefix(STOPPED) {
                 Some(name) => self.load_stop(name, &row),
                 None => self.decode(&row).map(|effects| restorer.apply(effects, 0)),
@@ -68,6 +72,10 @@ impl Chains {
             if let Err(error) = loaded {
                 tracing::warn!(%error, "cannot load a stored chain; its agent's calls lose their caller");
             }
+        }
+        for (key, svid) in owners {
+            let name = key.trim_start_matches(STOPPED_BY);
+            (self.calls).restore_stop_owner(name, &String::from_utf8_lossy(&svid));
         }
         drop(self.calls.take_changes());
         Ok(restorer)
@@ -152,14 +160,18 @@ impl Chains {
         let added = current
             .iter()
             .filter(|(name, _)| !cancellations.contains(*name));
-        let added = added.map(|(name, at_ms)| stop_row(name, Some(*at_ms)));
+        let added = added.flat_map(|(name, at_ms)| stop_rows(&self.calls, name, Some(*at_ms)));
         // Another cluster's cancellation ends when that cluster no longer lists it.
         let removed = cancellations
             .iter()
             .filter(|name| !current.contains_key(*name));
         let removed: BTreeSet<_> = removed.chain(&expired).collect();
         let mut rows: Vec<_> = added
-            .chain(removed.iter().map(|it| stop_row(it, None)))
+            .chain(
+                removed
+                    .iter()
+                    .flat_map(|it| stop_rows(&self.calls, it, None)),
+            )
             .collect();
         for (token, record) in changes {
             let row = record.map(|record| self.encode(record)).transpose();
@@ -178,13 +190,35 @@ impl Chains {
     }
 }
 
-/// Stops a request, durably. It is stopped in this process even if the write fails. Blocks.
+/// Stops a request for the operator, durably. It is stopped in this process even if the write
+/// fails. Blocks.
 pub fn stop(store: &Store, calls: &OpenCalls, request: &str, now_ms: u64) -> Result<(), Error> {
-    calls.change_stopped(|stopped| stopped.extend([(request.to_owned(), now_ms)]));
-    store.change_chains(&[stop_row(request, Some(now_ms))])
+    // A stop without an owner has no limit.
+    let _ = calls.stop(request, None, now_ms);
+    store_stop(store, calls, request, now_ms)
 }
 
-fn stop_row(name: &str, at_ms: Option<u64>) -> (String, Option<Vec<u8>>) {
-    let row = at_ms.map(|at_ms| at_ms.to_string().into_bytes());
-    (format!("{STOPPED}{name}"), row)
+/// Stores a stop that [`OpenCalls::stop`] has made at `at_ms`. Blocks.
+pub fn store_stop(
+    store: &Store,
+    calls: &OpenCalls,
+    request: &str,
+    at_ms: u64,
+) -> Result<(), Error> {
+    store.change_chains(&stop_rows(calls, request, Some(at_ms)))
+}
+
+/// The rows of a stop or a cancellation. Without a time, they delete it.
+fn stop_rows(calls: &OpenCalls, name: &str, at_ms: Option<u64>) -> [(String, Option<Vec<u8>>); 2] {
+    let owner = at_ms.and_then(|_| calls.stop_owner(name));
+    [
+        (
+            format!("{STOPPED}{name}"),
+            at_ms.map(|it| it.to_string().into_bytes()),
+        ),
+        (
+            format!("{STOPPED_BY}{name}"),
+            owner.map(|it| it.as_bytes().to_vec()),
+        ),
+    ]
 }

@@ -96,6 +96,9 @@ impl Sidecars {
                 ));
             }
         };
+        if let messages::CARD | messages::STOP | messages::AUDIT | messages::LEASE = path.as_str() {
+            self.services.journal.disk_shares.check(principal.svid())?;
+        }
         let permit = self.quotas.of(&principal).enter().await?;
         match path.as_str() {
             messages::CARD => {
@@ -218,6 +221,7 @@ impl Sidecars {
         let (quota, now_ms) = (self.quotas.of(principal), self.services.clock.now_ms());
         let is_start = self.members.lock().is_start(status);
         if is_start {
+            self.services.journal.disk_shares.check(principal.svid())?;
             quota.start_sidecar(quota.now())?;
         }
         let before = self

@@ -91,6 +91,7 @@ impl Sender<'_> {
                 }
             }
             admitted.push(Shipped {
+                sender: self.who.shared_svid(),
                 next: index.saturating_add(1),
                 fingerprint,
                 record,
@@ -115,6 +116,7 @@ impl Sender<'_> {
         (self.agent == SidecarRelation::Own && task.len() <= ID_BYTES_MAX).then(|| ChainEffects {
             ended_task: Some((self.who.agent_name().to_owned(), task)),
             cancelled,
+            cancelled_by: Some(self.who.svid().to_owned()),
             ..ChainEffects::default()
         })
     }

@@ -138,7 +138,7 @@ impl View {
             let endpoints = current
                 .endpoints
                 .iter()
-                .filter(|item| self.has_agent(item.0));
+                .filter(|item| self.calls_directly(item.0));
             let endpoints = endpoints.map(|(name, item)| (name.as_str(), json(item)));
             self.replace(items::ENDPOINT, endpoints.collect());
         }
@@ -369,6 +369,15 @@ impl View {
 
     fn has_agent(&self, name: &str) -> bool {
         self.visible.contains(name)
+    }
+
+    /// Without an agent's endpoint, a sidecar of any release relays its calls through the nucleus.
+    fn calls_directly(&self, name: &str) -> bool {
+        let settings = self.snapshot.settings.as_ref();
+        let mesh_namespace = settings.and_then(|it| it.mesh_namespace.as_deref());
+        let entry = self.snapshot.agents.get(name);
+        let namespace = entry.and_then(|entry| entry.agent.origin.namespace());
+        self.has_agent(name) && !self.principal.leaves_its_tenant(namespace, mesh_namespace)
     }
 
     fn served(&self) -> Option<&str> {

@@ -82,6 +82,9 @@ pub struct Settings {
     /// `sidecars.accept_pod_ids`.
     #[serde(default)]
     pub accepts_pod_ids: bool,
+    /// `kubernetes.namespace`. A nucleus that sends it relays the calls that leave a tenant.
+    #[serde(default)]
+    pub mesh_namespace: Option<String>,
     /// The name of the nucleus's encoder, if it has one.
     pub encoder: Option<String>,
     /// `delegation`.

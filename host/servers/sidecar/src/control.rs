@@ -19,6 +19,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 pub struct Control {
+    /// The sidecar's identity.
+    pub who: Principal,
     pub replica: Arc<Replica>,
     /// `None` on the inbound side.
     pub outbound: Option<Arc<Outbound>>,
@@ -27,6 +29,40 @@ pub struct Control {
 }
 
 impl Control {
+    fn leaves_its_tenant(&self, caller: &Principal, callee_namespace: Option<&str>) -> bool {
+        let settings = self.replica.settings.load();
+        let mesh_namespace = settings
+            .as_ref()
+            .and_then(|it| it.mesh_namespace.as_deref());
+        caller.leaves_its_tenant(callee_namespace, mesh_namespace)
+    }
+
+    /// Whether a rule may change a message here that is then routed out of the tenant. The nucleus
+    /// would apply that rule again.
+    fn may_edit_twice(&self, call: &Call) -> bool {
+        let is_message = matches!(
+            call.operation,
+            Operation::SendMessage(_) | Operation::StreamMessage(_)
+        );
+        if call.target != Target::Mesh || !is_message || !self.leaves_its_tenant(&self.who, None) {
+            return false;
+        }
+        let rules = self.replica.rules.outbound.request_rules();
+        let is_outside = |agent: &Arc<Agent>| {
+            !agent.is_builtin() && agent.origin.namespace() != self.who.namespace()
+        };
+        rules
+            .iter()
+            .any(|(rule, _)| rule.manifest().calls.is_some())
+            && self
+                .replica
+                .agents
+                .directory
+                .load()
+                .agents()
+                .any(is_outside)
+    }
+
     async fn relay_call(
         &self,
         exchange: &Exchange,
@@ -99,12 +135,23 @@ impl ControlPlane for Control {
         None
     }
 
+    /// Another tenant controls its own sidecar, so only the nucleus can charge and check its calls.
+    fn check_caller(&self, caller: &Principal) -> Result<(), Failure> {
+        if self.outbound.is_some() || !self.leaves_its_tenant(caller, self.who.namespace()) {
+            return Ok(());
+        }
+        let message = "this port takes no calls from the pods of another tenant";
+        Err(Failure::new(FailureKind::Denied, message)
+            .hint("send the call to your own sidecar, or to the nucleus"))
+    }
+
     /// Only the nucleus has the keys of data subjects.
     fn performs_all(&self, exchange: &Exchange, context: &AuditContext, call: &Call) -> bool {
         let outbound = self.outbound.as_ref();
         outbound.is_some_and(|outbound| {
             (context.who.as_ref()).is_some_and(|who| who.subject().is_some())
                 || needs_nucleus(exchange, context, call, outbound.link.is_up())
+                || (self.may_edit_twice(call) && outbound.link.is_up())
                 || self
                     .replica
                     .rules

@@ -151,6 +151,7 @@ impl Wiring {
             router,
             interceptor: side.clone(),
             control: Arc::new(Control {
+                who: self.outbound.link.who.clone(),
                 replica: Arc::clone(replica),
                 outbound: (!is_inbound).then(|| Arc::clone(&self.outbound)),
                 client: Arc::clone(&self.inbound.client),

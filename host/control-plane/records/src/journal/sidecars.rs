@@ -15,6 +15,8 @@ use kgents_types::{Failure, FailureKind};
 
 /// One record from a sidecar's log.
 pub struct Shipped {
+    /// The sidecar's SPIFFE ID. The record counts against its share of the disk, whoever it names.
+    pub sender: smol_str::SmolStr,
     /// The number of the sidecar's records up to and including this one.
     pub next: u64,
     /// The fingerprint of the record as the sidecar wrote it.
@@ -104,7 +106,7 @@ impl Journal {
 
     /// Durably appends a sidecar's records, which start at index `from` of its log, and skips
     /// duplicates. Returns how many of its records the trail has; less than `from` means that
-    /// there is a gap. Not cancel safe.
+    /// there is a gap. It stops early at the end of the sender's share of the disk. Not cancel safe.
     ///
     /// # Errors
     /// `Unavailable` when the log fails. The sidecar then ships all of them again.
@@ -118,7 +120,8 @@ impl Journal {
         }
         let mut appended = Ok(Vec::new());
         let earlier = self.state.lock().last;
-        for shipped in records {
+        let has_room = |shipped: &Shipped| self.disk_shares.check(&shipped.sender).is_ok();
+        for shipped in records.into_iter().take_while(has_room) {
             // One record at a time, so that the nucleus's own calls do not wait for a batch.
             let state = &mut *self.state.lock();
             let account = state.sidecars.entry(id.to_owned()).or_default();
@@ -193,6 +196,7 @@ impl Journal {
         shipped: Shipped,
     ) -> Result<LogPosition, Failure> {
         let Shipped {
+            sender,
             next,
             fingerprint,
             mut record,
@@ -226,7 +230,7 @@ impl Journal {
             Record::Intent(intent) => intent.carried = effects.raw(),
             Record::Outcome(outcome) => outcome.carried = effects.raw(),
         }
-        state.append(&self.log, record)
+        state.append_for(self.disk_shares.tenant(&sender), &self.log, record)
     }
 
     fn append_lease(

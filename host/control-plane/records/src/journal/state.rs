@@ -3,7 +3,7 @@
 
 use super::effects::RecordEffects;
 use super::standbys::{Noted, Standbys};
-use super::{Error, unavailable};
+use super::{DiskShares, Error, unavailable};
 use crate::store::{LedgerCheckpoint, SidecarAccount};
 use crate::tasks::Tasks;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Log, Record};
@@ -14,6 +14,7 @@ use kgents_ports::delegation::{AccountRecord, InheritedCaps, Restorer};
 use kgents_types::Failure;
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The applied state, which may be ahead of the last checkpoint.
 #[derive(Default)]
@@ -23,6 +24,7 @@ pub(super) struct JournalState {
     pub open: foldhash::HashMap<SmolStr, Reservation>,
     pub sidecars: BTreeMap<String, SidecarAccount>,
     pub standbys: Standbys,
+    pub disk_shares: Arc<DiskShares>,
     /// The newest record; none while nothing was appended.
     pub last: Option<LogPosition>,
     /// The caps under which a former leader's calls may still run.
@@ -32,11 +34,28 @@ pub(super) struct JournalState {
 }
 
 impl JournalState {
+    /// Appends a record, which counts against its caller's share of the disk.
     pub fn append(&mut self, log: &Log, record: Record) -> Result<LogPosition, Failure> {
+        let tenant = self.disk_shares.tenant(match &record {
+            Record::Intent(intent) => &intent.svid,
+            Record::Outcome(outcome) => &outcome.event.spec.agent.svid,
+        });
+        self.append_for(tenant, log, record)
+    }
+
+    pub fn append_for(
+        &mut self,
+        tenant: Option<SmolStr>,
+        log: &Log,
+        record: Record,
+    ) -> Result<LogPosition, Failure> {
         if self.handover.is_some() {
             return Err(kgents_ports::stopping());
         }
-        let place = log.append(record).map_err(|error| unavailable(&error))?;
+        let (place, bytes) = (log.append_measured(record)).map_err(|error| unavailable(&error))?;
+        if let Some(tenant) = tenant {
+            self.disk_shares.count(tenant, bytes as u64);
+        }
         self.last = Some(place);
         Ok(place)
     }

@@ -56,6 +56,15 @@ pub trait ControlPlane: Send + Sync {
     /// The owner of the task whose webhook has this secret, if there is one.
     fn webhook_owner(&self, secret: &str) -> Option<Principal>;
 
+    /// Checks that this process takes requests from a caller at all. A refusal is audited only up to
+    /// a rate, so that the caller cannot fill the audit log.
+    ///
+    /// # Errors
+    /// The caller's response.
+    fn check_caller(&self, _caller: &Principal) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Whether this call goes to [`Self::perform`], whatever its operation is. A sidecar does this if
     /// only the nucleus can decide it.
     fn performs_all(&self, _exchange: &Exchange, _context: &AuditContext, _call: &Call) -> bool {

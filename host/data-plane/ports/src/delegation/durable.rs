@@ -26,6 +26,9 @@ pub struct ChainEffects {
     /// The events of that task's calls, if it was cancelled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cancelled: Vec<String>,
+    /// The SPIFFE ID of the sidecar that reported them. They count against it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cancelled_by: Option<String>,
 }
 
 impl ChainEffects {
@@ -64,8 +67,11 @@ impl<'a> Restorer<'a> {
             if effects.cancelled.is_empty() {
                 self.calls.end_task(agent, task);
             } else {
-                self.calls.cancel_below(agent, &effects.cancelled, at_ms);
+                // First, so that the calls that are known here count against their caller.
                 self.calls.cancel_task(agent, task, at_ms);
+                let owner = effects.cancelled_by.as_deref();
+                self.calls
+                    .cancel_below(agent, &effects.cancelled, owner, at_ms);
             }
         }
     }

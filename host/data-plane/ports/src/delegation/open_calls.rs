@@ -12,9 +12,7 @@ use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use tokio::sync::watch;
 
 use super::stops::Stops;
-use super::{
-    CallGuard, CallRecord, Callee, End, Ended, Flags, Hop, OpenCall, Token, cancellation_key,
-};
+use super::{CallGuard, CallRecord, Callee, End, Ended, Flags, Hop, OpenCall, Token};
 
 /// The most calls that only their tasks keep open; about 1 KB each.
 const TASKS_MAX: usize = 32_768;
@@ -28,7 +26,7 @@ pub struct OpenCalls {
     table: Mutex<Table>,
     pub(super) ended: Cache<Token, Ended>,
     repeats: Cache<u64, Arc<AtomicU32>>,
-    stopped: RwLock<Stops>,
+    pub(super) stopped: RwLock<Stops>,
     /// False while a new leader waits for the open calls of its standbys.
     is_complete: watch::Sender<bool>,
 }
@@ -136,7 +134,7 @@ impl OpenCalls {
         let known = self.ended.get(&token);
         let stopped = self.stopped.read();
         let request = match &known {
-            Some(known) => Some(&known.request).filter(|it| stopped.0.contains_key(*it)),
+            Some(known) => Some(&known.request).filter(|it| stopped.times_ms.contains_key(*it)),
             None => stopped.request_of(token),
         };
         match request.cloned() {
@@ -230,17 +228,10 @@ impl OpenCalls {
             .iter()
             .map(|call| call.hop.event.to_string())
             .collect();
-        self.cancel_below(agent, &events, now_ms);
+        let caller = calls.first().and_then(|call| call.hop.callers.last());
+        self.cancel_below(agent, &events, caller.map(|it| it.svid()), now_ms);
         (calls.iter()).for_each(|call| self.close_as(call.token, End::Revoked));
         events
-    }
-
-    /// Ends all that `agent` has begun while it served the calls of these events.
-    pub fn cancel_below(&self, agent: &str, events: &[String], now_ms: u64) {
-        let keys = events
-            .iter()
-            .map(|it| (cancellation_key(agent, it), now_ms));
-        self.stopped.write().0.extend(keys);
     }
 
     fn task_key(&self, agent: &str, task: &str) -> u64 {
@@ -260,7 +251,7 @@ impl OpenCalls {
 
     /// Whether the request that began with this event was stopped.
     pub fn is_stopped(&self, request: &str) -> bool {
-        self.stopped.read().0.contains_key(request)
+        self.stopped.read().times_ms.contains_key(request)
     }
 
     /// Why this call must end: its request was stopped, or a task that led to it was cancelled.
@@ -268,9 +259,9 @@ impl OpenCalls {
         self.stopped.read().end_of(hop)
     }
 
-    /// The stopped requests and the [cancelled calls](cancellation_key), each with its time.
+    /// The stopped requests and the [cancelled calls](super::cancellation_key), each with its time.
     pub fn stopped(&self) -> BTreeMap<String, u64> {
-        self.stopped.read().0.clone()
+        self.stopped.read().times_ms.clone()
     }
 
     /// The names in [`Self::stopped`] that are no longer needed.
@@ -280,17 +271,12 @@ impl OpenCalls {
 
     /// The open calls that must end; see [`Self::end_of`].
     pub fn to_end(&self) -> Vec<Arc<OpenCall>> {
-        if self.stopped.read().0.is_empty() {
+        if self.stopped.read().times_ms.is_empty() {
             return Vec::new();
         }
         let mut calls = self.all();
         calls.retain(|call| self.end_of(&call.hop).is_some());
         calls
-    }
-
-    /// Changes the table of [`Self::stopped`].
-    pub fn change_stopped(&self, change: impl FnOnce(&mut BTreeMap<String, u64>)) {
-        change(&mut self.stopped.write().0);
     }
 
     /// Ends the calls that are older than `age_ms_max`. If too many tasks are open, also ends the
@@ -437,7 +423,7 @@ mod tests {
         let guard = open(&calls, "ada", 0);
         guard.call.set_continued_task("a");
         let below = guard.call.next_hop();
-        calls.cancel_below("other", &["event".to_owned()], 0);
+        calls.cancel_below("other", &["event".to_owned()], None, 0);
         assert!(calls.cancel_task("planner", "b", 0).is_empty());
         assert_eq!(calls.end_of(&below), None);
         assert_eq!(calls.cancel_task("planner", "a", 0), ["event"]);

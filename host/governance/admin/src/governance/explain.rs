@@ -111,7 +111,7 @@ impl Governance {
             return Ok(found);
         }
         if found.is_empty() {
-            found.extend(self.latest_membership(&caller, notes).await?);
+            found.extend(self.latest_membership(viewer, &caller, notes).await?);
         }
         if found.iter().all(|it| it.groups.is_empty()) {
             found.clear();
@@ -121,6 +121,7 @@ impl Governance {
 
     async fn latest_membership(
         &self,
+        viewer: &Principal,
         caller: &Principal,
         notes: &mut Vec<String>,
     ) -> Result<Option<Membership>, Failure> {
@@ -130,7 +131,7 @@ impl Governance {
             let (filter, owner) = (Filter::of(Period::from_day_of(since)), caller.svid());
             let found = (self
                 .monitor
-                .find_events(filter, Some(owner.to_owned()), limit))
+                .find_events(viewer, filter, Some(owner.to_owned()), limit))
             .await?;
             let mut lists = LongLists::default();
             let read = found.events.iter().map(|event| (event, lists.read(event)));

@@ -74,7 +74,10 @@ impl Governance {
         interaction.set_operation("audit".to_owned());
         let owner = self.events_owner(principal)?;
         let (is_task, is_auditor) = (filter.task.is_some(), owner.is_none());
-        let mut found = self.monitor.find_events(filter, owner, EVENTS_MAX).await?;
+        let mut found = self
+            .monitor
+            .find_events(principal, filter, owner, EVENTS_MAX)
+            .await?;
         let is_all = found.complete && found.events.len() < EVENTS_MAX;
         let (mut calls, mut counts) = (Calls::default(), BTreeMap::<String, u64>::new());
         found
@@ -130,7 +133,10 @@ impl Governance {
             ..Filter::of(Period::from_day_of(yesterday))
         };
         let owner = self.events_owner(principal)?;
-        let mut found = self.monitor.find_events(filter, owner, EVENTS_MAX).await?;
+        let mut found = self
+            .monitor
+            .find_events(principal, filter, owner, EVENTS_MAX)
+            .await?;
         let mut calls = Calls::default();
         found
             .events

@@ -2,7 +2,8 @@
 //!
 //! Reading order: `follower` (tails the audit trail), `outcomes` (of agents' calls), `agents`,
 //! `budgets` (burn rates), `breakdown` (model
-//! calls), `database`, `upkeep` (disk and expiry), `status`, `events` (search, files and reports), `requests` (trees and
+//! calls), `database`, `upkeep` (disk and expiry), `status`, `events` (search, files and reports),
+//! `searches` (their limit), `requests` (trees and
 //! stops) and `why` (explanations). The caller authorizes each operation but a stop and an explanation; results are filtered here.
 
 mod agents;
@@ -14,6 +15,7 @@ mod follower;
 mod member;
 mod outcomes;
 mod requests;
+mod searches;
 mod status;
 mod tool_changes;
 pub mod upkeep;
@@ -46,6 +48,7 @@ pub use events::{Found, TrailChunk, TrailFile, TrailFileList};
 pub use follower::time;
 pub use member::Member;
 pub use requests::{Found as CallRecords, StoppedRequest};
+pub use searches::Searches;
 pub use why::Why;
 
 use budgets::Budgets;
@@ -89,6 +92,12 @@ pub struct Handles {
     pub certificates: upkeep::Certificates,
     /// Whether an anomaly emits a `WARNING` pheromone.
     pub warn_of_anomalies: bool,
+    /// `audit.capacity`.
+    pub capacity_bytes: Option<u64>,
+    /// Caches the length of each sealed segment, by number.
+    pub sealed_bytes: parking_lot::Mutex<std::collections::HashMap<u64, u64>>,
+    /// Limits each caller's searches of the trail.
+    pub searches: Arc<Searches>,
 }
 
 impl Handles {
@@ -200,18 +209,35 @@ impl Monitor {
     }
 
     /// Searches the audit trail by the request's query parameters.
-    pub async fn search_events(&self, query: EventQuery) -> Result<Found, Failure> {
-        events::search(&self.handles, &self.follower, query).await
+    pub async fn search_events(
+        &self,
+        asker: &Principal,
+        query: EventQuery,
+    ) -> Result<Found, Failure> {
+        events::search(&self.handles, &self.follower, asker, query).await
     }
 
     /// Finds the latest `limit` matching events. With an `owner`, finds only that caller's.
     pub async fn find_events(
         &self,
+        asker: &Principal,
         filter: Filter,
         owner: Option<String>,
         limit: usize,
     ) -> Result<Found, Failure> {
-        events::find(&self.handles, &self.follower, filter, owner, 0, limit).await
+        let is_owned = move |event: &kgents_audit::AgentAuditEvent| {
+            (owner.as_ref()).is_none_or(|owner| owner == event.attributed_caller().1)
+        };
+        events::find(
+            &self.handles,
+            &self.follower,
+            asker,
+            filter,
+            is_owned,
+            0,
+            limit,
+        )
+        .await
     }
 
     /// Returns the calls of the request that `event` is part of, from all clusters.
@@ -243,8 +269,12 @@ impl Monitor {
     }
 
     /// Lists this cluster's records of the calls with these comma-separated events, for another cluster's tree.
-    pub async fn list_call_records(&self, events: &str) -> Result<CallRecords, Failure> {
-        requests::records(&self.handles, events).await
+    pub async fn list_call_records(
+        &self,
+        asker: &Principal,
+        events: &str,
+    ) -> Result<CallRecords, Failure> {
+        requests::records(&self.handles, asker, events).await
     }
 
     /// Authorizes and stops the request that `event` is part of.

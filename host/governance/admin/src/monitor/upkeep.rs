@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_api_keys::{ApiKey, Status};
+use kgents_audit::segment::{Part, file_name};
 use kgents_audit::timestamp;
 use kgents_ports::blocking;
+use kgents_records::journal::Room;
 use kgents_storage_backend::space::{self, Space};
 use parking_lot::Mutex;
 
@@ -44,7 +46,7 @@ pub struct Certificates {
 /// The cause of a [`Warning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The data folder's disk is nearly full.
+    /// The data folder's disk, or `audit.capacity`, is nearly full.
     Disk,
     /// An API key that is in use expires soon.
     Key,
@@ -92,19 +94,85 @@ pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
         of_certificate(path, all.into_iter().max_by_key(|one| one.end)?, now_ms)
     });
     disk.into_iter()
+        .chain(capacity_space(handles).and_then(of_capacity))
+        .chain(
+            handles
+                .journal
+                .disk_shares
+                .refused()
+                .iter()
+                .map(|tenant| of_tenant(tenant)),
+        )
         .chain(keys)
         .chain(chains)
         .chain(bundles)
         .collect()
 }
 
-fn of_disk(data_dir: &Path, space: Space) -> Option<Warning> {
+/// The free bytes below which a disk is nearly full.
+fn low_bytes(space: Space) -> u64 {
+    (space.total_bytes.saturating_mul(FREE_PERCENT_MIN) / 100).min(FREE_BYTES_ENOUGH)
+}
+
+/// What the trail's records leave of `audit.capacity`, if that is set and they can be measured. Blocks.
+fn capacity_space(handles: &Handles) -> Option<Space> {
+    let (total_bytes, mut sealed) = (handles.capacity_bytes?, handles.sealed_bytes.lock());
+    let mut free_bytes = total_bytes;
+    for segment in handles.log.segments() {
+        let measure = || {
+            handles
+                .log
+                .disk()
+                .find(&file_name(segment.number, Part::Log))
+                .ok()
+        };
+        let bytes = sealed
+            .get(&segment.number)
+            .copied()
+            .or_else(|| Some(measure()?.length))?;
+        sealed.extend(segment.end.map(|_| (segment.number, bytes)));
+        free_bytes = free_bytes.saturating_sub(bytes);
+    }
+    Some(Space {
+        free_bytes,
+        total_bytes,
+    })
+}
+
+/// The room for the trail, on its disk or within `audit.capacity`, whichever is less. Blocks.
+fn room(handles: &Handles) -> Option<Room> {
+    let state = &handles.context.state;
+    let disk = Space::of(state.data_dir()).ok();
     // Some network file systems report no size.
-    let percent = space
-        .free_bytes
-        .saturating_mul(100)
-        .checked_div(space.total_bytes)?;
-    (percent < FREE_PERCENT_MIN && space.free_bytes < FREE_BYTES_ENOUGH).then(|| Warning {
+    let disk = disk.filter(|space| space.total_bytes > 0 && state.database().is_none());
+    let spaces = disk.into_iter().chain(capacity_space(handles));
+    let space = spaces.min_by_key(|space| space.free_bytes)?;
+    Some(Room {
+        free_bytes: space.free_bytes,
+        low_bytes: low_bytes(space),
+    })
+}
+
+fn of_capacity(space: Space) -> Option<Warning> {
+    (space.free_bytes < low_bytes(space)).then(|| Warning {
+        cause: Cause::Disk,
+        message: format!("less than {FREE_PERCENT_MIN} % of `audit.capacity` is free"),
+        fix: "add space and raise it, or shorten `audit.retention`",
+    })
+}
+
+fn of_tenant(tenant: &str) -> Warning {
+    Warning {
+        cause: Cause::Disk,
+        message: format!(
+            "the namespace `{tenant}` has used its share of the audit trail's last space"
+        ),
+        fix: "its requests are refused until you add space, or shorten `audit.retention`",
+    }
+}
+
+fn of_disk(data_dir: &Path, space: Space) -> Option<Warning> {
+    (space.free_bytes < low_bytes(space)).then(|| Warning {
         cause: Cause::Disk,
         message: format!(
             "the disk of `{}` has less than {FREE_PERCENT_MIN} % free",
@@ -154,6 +222,9 @@ pub(crate) async fn sample(handles: &Arc<Handles>, latest: &Mutex<Vec<Warning>>)
         let sampling = blocking(move || {
             // The next sample tries again.
             let _ = space::top_up(shared.context.state.data_dir());
+            if let Some(room) = room(&shared) {
+                shared.journal.disk_shares.update(room);
+            }
             Ok(warnings(&shared))
         });
         if let Ok(found) = sampling.await {
@@ -184,7 +255,9 @@ pub(crate) fn alerts(warnings: &[Warning]) -> [(&'static str, bool, String); 2] 
         (
             "DiskFilling",
             count(Cause::Disk) > 0,
-            format!("the data folder's disk has less than {FREE_PERCENT_MIN} % free"),
+            format!(
+                "the data folder's disk, or `audit.capacity`, has less than {FREE_PERCENT_MIN} % free"
+            ),
         ),
     ]
 }

@@ -138,6 +138,10 @@ impl ControlPlane for Services {
             .map(|(principal, _)| principal)
     }
 
+    fn check_caller(&self, caller: &Principal) -> Result<(), Failure> {
+        self.builtin_agents.journal.disk_shares.check(caller.svid())
+    }
+
     fn subjects(&self) -> Option<&Subjects> {
         Some(&self.subjects)
     }

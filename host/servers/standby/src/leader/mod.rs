@@ -329,7 +329,9 @@ impl Leader {
             let identified = exchange.identify(None, basis.token.as_deref());
             identified.is_ok_and(|principal| principal == basis.principal)
         };
-        if !is_current || !is_caller() {
+        // The standby passes such a call on in the end, and the leader refuses it without a record.
+        let has_room = exchange.control.check_caller(&basis.principal).is_ok();
+        if !is_current || !has_room || !is_caller() {
             return Err(Verdict::Stale);
         }
         // Another caller may have claimed the conversation through another replica.

@@ -1,4 +1,4 @@
-//! Refuses requests that cannot be decoded or authenticated.
+//! Refuses requests that cannot be decoded or authenticated, or whose caller is not served at all.
 
 use crate::request_path::{AuditContext, Exchange, Interaction, Reply};
 use kgents_types::{Call, Failure};
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::request_path::operation_facts::input;
 use kgents_ports::metrics::Refused;
-use kgents_ports::principal::API_KEY_FACT;
+use kgents_ports::principal::{API_KEY_FACT, Principal};
 
 impl Exchange {
     /// Counts a request without auditing it.
@@ -16,19 +16,25 @@ impl Exchange {
         Reply::plain(Err(failure))
     }
 
-    /// Refuses an unauthenticated caller, with an audit event up to a rate.
-    pub(crate) async fn refuse_unauthenticated(
+    /// Refuses a caller, with an audit event up to a rate. `who` is `None` if it is unauthenticated.
+    pub(crate) async fn refuse_at_rate(
         &self,
+        who: Option<Principal>,
         call: &Call,
         failure: Failure,
-        now_ms: u64,
     ) -> Reply {
         let Some(left_out) = self.0.unauthenticated_limit.record(Instant::now()) else {
             return self.refuse(failure);
         };
         let input_hash = self.audit.input_hash(input(&call.operation));
-        let mut audit_context =
-            AuditContext::open(call, None, None, input_hash, now_ms, self.random.as_ref());
+        let mut audit_context = AuditContext::open(
+            call,
+            None,
+            who,
+            input_hash,
+            self.clock.now_ms(),
+            self.random.as_ref(),
+        );
         let api_key = failure
             .metadata
             .iter()

@@ -133,7 +133,7 @@ async fn read(
 ) -> Result<Found, Failure> {
     let context = &handles.context;
     if cluster == context.cluster() {
-        return scan::find(handles, names.clone()).await;
+        return scan::find(handles, principal, names.clone()).await;
     }
     let mut call = AdminCall::new(AdminOperation::ListCallRecords, None);
     let events = Vec::from_iter(names.iter().cloned()).join(",");
@@ -143,9 +143,13 @@ async fn read(
 }
 
 /// Lists this cluster's records for another cluster's tree.
-pub(crate) async fn records(handles: &Arc<Handles>, events: &str) -> Result<Found, Failure> {
+pub(crate) async fn records(
+    handles: &Arc<Handles>,
+    principal: &Principal,
+    events: &str,
+) -> Result<Found, Failure> {
     let names: Result<BTreeSet<_>, _> = events.split(',').map(checked).collect();
-    scan::find(handles, names?).await
+    scan::find(handles, principal, names?).await
 }
 
 fn checked(event: &str) -> Result<String, Failure> {

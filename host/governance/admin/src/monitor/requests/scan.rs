@@ -13,7 +13,7 @@ use kgents_audit::{AgentAuditEvent, Log, Position, Record};
 use kgents_compliance::tree::{CallKind, CallOutcome, Part, Source};
 use kgents_ports::blocking;
 use kgents_ports::delegation::OpenCall;
-use kgents_ports::principal::is_segment;
+use kgents_ports::principal::{Principal, is_segment};
 use kgents_types::Failure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -54,9 +54,14 @@ pub(crate) fn start_ms(name: &str) -> Option<u64> {
 }
 
 /// Finds the records that have one of these names, or name one as their sender, parent or request.
-pub(super) async fn find(handles: &Arc<Handles>, names: Names) -> Result<Found, Failure> {
-    let handles = Arc::clone(handles);
+pub(super) async fn find(
+    handles: &Arc<Handles>,
+    asker: &Principal,
+    names: Names,
+) -> Result<Found, Failure> {
+    let (turn, handles) = (handles.searches.enter(asker).await?, Arc::clone(handles));
     blocking(move || {
+        let _turn = turn;
         // Open calls come first, so that a call that ends meanwhile is not missed.
         let mut found = Found::default();
         for call in handles.context.exchange.delegation.calls.all() {

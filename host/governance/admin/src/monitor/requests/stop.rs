@@ -6,7 +6,7 @@ use crate::context::{AdminContext, unavailable};
 use kgents_compliance::tree::{Part, Source};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
-use kgents_ports::delegation::{Hop, is_cancellation};
+use kgents_ports::delegation::Hop;
 use kgents_ports::principal::{Principal, PrincipalKind};
 use kgents_ports::{Action, PolicyDecision};
 use kgents_types::{Failure, FailureKind};
@@ -16,9 +16,6 @@ use serde::{Deserialize, Serialize};
 use super::scan::{self, Names, start_ms};
 use super::{checked, not_found};
 use crate::monitor::Handles;
-
-/// With this many stops in force, every further one needs `stop-request`. Each sidecar holds all.
-const OWN_STOPS_MAX: usize = 1000;
 
 /// A request that was stopped.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -39,6 +36,7 @@ pub(crate) async fn stop(
     let (context, event) = (&handles.context, checked(event)?);
     let (mut names, mut is_assumed) = (Vec::new(), false);
     let authorized = context.authorize(interaction, principal, Action::StopRequest);
+    let owner = authorized.is_err().then(|| principal.shared_svid());
     let own = match authorized {
         Ok(_) if !is_open_and_own(context, principal, &event) => None,
         _ => own_request(handles, principal, &event).await,
@@ -66,12 +64,12 @@ pub(crate) async fn stop(
             }
             _ => failure,
         })?;
-        let part = lead(handles, &event).await?;
+        let part = lead(handles, principal, &event).await?;
         is_assumed = part.source == Source::Intent;
         names.push(part.request.clone());
         // A first call from another cluster names only the event of that cluster's nucleus.
         if part.source == Source::OtherCluster && part.parent.is_none() {
-            names.push(lead(handles, &part.request).await?.request);
+            names.push(lead(handles, principal, &part.request).await?.request);
         }
     }
     let request = names.last().cloned().unwrap_or_default();
@@ -80,21 +78,30 @@ pub(crate) async fn stop(
     let intent = audit.intend(interaction.context().intent(), None)?;
     audit.durable(intent).await?;
     let handles = Arc::clone(handles);
-    blocking(move || {
-        let calls = &handles.context.exchange.delegation.calls;
-        let now_ms = handles.context.now_ms();
-        for name in &names {
-            kgents_records::chains::stop(&handles.store, calls, name, now_ms).map_err(|error| {
-                unavailable(format!("cannot store the stop: {error}"))
-                    .hint("it holds until the next restart; repeat the command")
-            })?;
-        }
-        Ok(())
-    })
-    .await?;
+    blocking(move || (names.iter()).try_for_each(|name| apply(&handles, name, owner.as_deref())))
+        .await?;
     Ok(StoppedRequest {
         request,
         assumed: is_assumed,
+    })
+}
+
+/// Stops a request, durably. The stop counts against `owner`, unless a policy permits it. Blocks.
+fn apply(handles: &Handles, request: &str, owner: Option<&str>) -> Result<(), Failure> {
+    let (calls, now_ms) = (
+        &handles.context.exchange.delegation.calls,
+        handles.context.now_ms(),
+    );
+    if !calls.stop(request, owner, now_ms) {
+        let message = "this caller or its namespace has too many stops in force";
+        return Err(Failure::new(FailureKind::RateLimited, message).hint(
+            "each stop counts for 25 hours; cancel the task instead, or have a policy permit you \
+             `stop-request`",
+        ));
+    }
+    kgents_records::chains::store_stop(&handles.store, calls, request, now_ms).map_err(|error| {
+        unavailable(format!("cannot store the stop: {error}"))
+            .hint("it holds until the next restart; repeat the command")
     })
 }
 
@@ -102,11 +109,7 @@ pub(crate) async fn stop(
 /// other clusters name their own events, so only this nucleus's record of the first call counts.
 async fn own_request(handles: &Arc<Handles>, principal: &Principal, event: &str) -> Option<String> {
     let (context, delegation) = (&handles.context, &handles.context.exchange.delegation);
-    let stops = delegation.calls.stopped().into_keys();
-    let may_stop = principal.is_identified()
-        && principal.home_cluster().is_none()
-        && stops.filter(|name| !is_cancellation(name)).count() < OWN_STOPS_MAX;
-    if !may_stop {
+    if !principal.is_identified() || principal.home_cluster().is_some() {
         return None;
     }
     if is_open_and_own(context, principal, event) {
@@ -116,12 +119,12 @@ async fn own_request(handles: &Arc<Handles>, principal: &Principal, event: &str)
     if age_ms > delegation.settings.age_ms_max {
         return None;
     }
-    let mut first = lead(handles, event).await.ok()?;
+    let mut first = lead(handles, principal, event).await.ok()?;
     if first.event != first.request {
         if is_open_and_own(context, principal, &first.request) {
             return Some(first.request);
         }
-        first = lead(handles, &first.request).await.ok()?;
+        first = lead(handles, principal, &first.request).await.ok()?;
     }
     let is_own = first.source == Source::Nucleus
         && first.event == first.request
@@ -129,19 +132,25 @@ async fn own_request(handles: &Arc<Handles>, principal: &Principal, event: &str)
     is_own.then_some(first.request)
 }
 
-/// Whether `principal` is the user who began this request, and its first call or task is open.
+/// Whether `principal` began this request, and its first call or task is open. A sidecar can name
+/// any request, so an agent's call must be the one that this nucleus named the request after.
 fn is_open_and_own(context: &AdminContext, principal: &Principal, request: &str) -> bool {
+    let is_user = principal.kind() == PrincipalKind::User;
     let is_own_call = |hop: &Hop| match hop.callers.as_slice() {
-        [caller] => hop.request == request && caller.svid() == principal.svid(),
+        [caller] => {
+            hop.request == request
+                && (is_user || hop.event == request)
+                && caller.svid() == principal.svid()
+        }
         _ => false,
     };
     let calls = context.exchange.delegation.calls.all();
-    principal.kind() == PrincipalKind::User && calls.iter().any(|call| is_own_call(&call.hop))
+    calls.iter().any(|call| is_own_call(&call.hop))
 }
 
 /// The record in this cluster that says which request `event` is part of.
-async fn lead(handles: &Arc<Handles>, event: &str) -> Result<Part, Failure> {
-    let found = scan::find(handles, Names::from([event.to_owned()])).await?;
+async fn lead(handles: &Arc<Handles>, principal: &Principal, event: &str) -> Result<Part, Failure> {
+    let found = scan::find(handles, principal, Names::from([event.to_owned()])).await?;
     let part = Part::naming(&found.parts, event).filter(|it| start_ms(&it.request).is_some());
     part.cloned()
         .ok_or_else(|| not_found(event, found.truncated, &[]))

@@ -110,7 +110,15 @@ impl Asker<'_> {
             is_wanted(event) && (is_operator || is_own())
         };
         let filter = Filter::of(Period::from_day_of(time(from_ms)));
-        let found = events::find_where(self.handles, self.follower, filter, is_match, 0, 1);
+        let found = events::find(
+            self.handles,
+            self.follower,
+            self.principal,
+            filter,
+            is_match,
+            0,
+            1,
+        );
         let mut found = found.await?;
         if found.events.is_empty() && !found.complete {
             let message = "the search of the audit trail reached its time limit";
