@@ -71,8 +71,9 @@ fn a_restore_says_what_it_undoes_and_changes_nothing_until_confirmed() {
     mesh.json(&["identity", "rotate"]);
     mesh.json(&["compliance", "hold", "case", "--reason", "a dispute"]);
 
-    let undone = mesh.json(&["restore", "mesh.tar", "--dry-run"])["undone"].take();
-    assert_eq!(undone["revocations"], json!(["thief"]), "{undone}");
+    let plan = mesh.json(&["restore", "mesh.tar", "--dry-run"]);
+    assert_eq!(plan["kept"]["revocations"], json!(["thief"]), "{plan}");
+    let undone = &plan["undone"];
     assert_eq!(undone["ca_rotations"], 1, "{undone}");
     assert_eq!(undone["holds_placed"], json!(["case"]), "{undone}");
     assert_eq!(undone["agents_registered"], json!(["parrot"]), "{undone}");

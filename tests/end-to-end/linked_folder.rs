@@ -21,22 +21,23 @@ fn error(mesh: &Mesh, args: &[&str], exit: i32) -> Value {
 }
 
 #[test]
-fn a_folder_that_uses_a_database_is_neither_backed_up_nor_taken_for_an_empty_one() {
+fn a_folder_that_uses_a_database_is_never_taken_for_an_empty_one() {
     let _folder = keep_state_in_folder();
     let mesh = Mesh::folders(Setup::default());
     let [url, key] = absent_database(&mesh);
     let link = json!({ "url": url, "key_file": key, "folder_id": "a" });
     fs::create_dir_all(mesh.data()).unwrap();
     fs::write(mesh.data().join("state.json"), link.to_string()).unwrap();
-    let cases: [&[&str]; 3] = [
-        &["backup", "mesh.tar"],
+    let backup = error(&mesh, &["backup", "mesh.tar"], 5);
+    assert_eq!(backup["code"], "STATE_UNAVAILABLE");
+    let cases: [&[&str]; 2] = [
         &["restore", "state.key", "--yes"],
         &["restore", "state.key", "--dry-run"],
     ];
     for args in cases {
         let error = error(&mesh, args, 1);
         assert_eq!(error["code"], "STATE_IN_DATABASE", "{args:?}");
-        assert!(error["hint"].as_str().unwrap().contains("export --keep"));
+        assert!(error["hint"].as_str().unwrap().contains("state export"));
     }
     let report = mesh.cli(&["check", "--output", "json"]).ended(1).json();
     let fails = |it: &Value| it["subject"] == "database" && it["level"] == "fail";

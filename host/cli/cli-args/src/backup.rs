@@ -9,6 +9,9 @@ use clap::Args;
 pub struct BackupArgs {
     /// The archive to write, or - for standard output
     pub file: PathBuf,
+    /// The mesh folder [default: that of the last start]
+    #[arg(long, value_name = "DIR")]
+    pub mesh_dir: Option<PathBuf>,
 }
 
 /// `kgents restore`
@@ -19,6 +22,13 @@ pub struct RestoreArgs {
     /// Check the archive and show what would be undone; the mesh may be running
     #[arg(long)]
     pub dry_run: bool,
+    /// The mesh folder, which is written only if there is none [default: that of the last start,
+    /// else that of the backup]
+    #[arg(long, value_name = "DIR")]
+    pub mesh_dir: Option<PathBuf>,
+    /// Suspend all API keys and grants until `kgents access resume`
+    #[arg(long)]
+    pub suspend_access: bool,
     /// Restore without asking
     #[arg(long, conflicts_with = "dry_run")]
     pub yes: bool,

@@ -187,9 +187,9 @@ pub enum Command {
     /// Manage the certificate authority and the identities of sidecars
     #[command(subcommand, after_help = "Examples:\n  kgents identity join planner")]
     Identity(IdentityCommand),
-    /// Write the data folder of a running or stopped mesh to an archive
+    /// Write the state and the mesh folder of a running or stopped mesh to an archive
     ///
-    /// The archive holds the mesh's keys. It does not hold the mesh folder.
+    /// The archive holds the mesh's keys, and the secrets in its mesh folder.
     #[command(
         after_help = "Examples:\n  kgents backup mesh.tar\n  kubectl -n kgents exec svc/kgents -- kgents backup - > mesh.tar"
     )]
@@ -197,7 +197,8 @@ pub enum Command {
     /// Replace the state of a stopped mesh with a backup
     ///
     /// Checks the archive, shows what will be undone, and asks. The replaced state is kept in
-    /// replaced/ in the data folder.
+    /// replaced/ in the data folder. Later revocations and removals stay, and so does an existing
+    /// mesh folder.
     #[command(
         after_help = "Examples:\n  kgents restore mesh.tar --dry-run\n  kgents restore mesh.tar"
     )]

@@ -50,6 +50,8 @@ pub enum Status {
     Expired,
     /// It was revoked.
     Revoked,
+    /// A restore suspended it, until an administrator resumes it.
+    Suspended,
 }
 
 impl Status {
@@ -59,6 +61,7 @@ impl Status {
             Self::Active => "active",
             Self::Expired => "expired",
             Self::Revoked => "revoked",
+            Self::Suspended => "suspended",
         }
     }
 }
@@ -93,6 +96,7 @@ impl ApiKey {
         match self.revoked_ms {
             Some(_) => Status::Revoked,
             None if now_ms >= self.expires_ms => Status::Expired,
+            None if matches!(self.status, Status::Suspended) => Status::Suspended,
             None => Status::Active,
         }
     }

@@ -1,27 +1,34 @@
-//! The archive format: a tar file with a header, the files under `data/`, and their checksums.
+//! The archive format: a tar file with a header, the files under `mesh/` and `data/`, and their
+//! checksums.
 //!
 //! The checksums come last, so that an archive can be streamed and a truncated one lacks them.
 
+use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::error::{Error, cannot};
 
-const FORMAT: u32 = 1;
+/// Format 1 has no `mesh/`.
+const FORMAT: u32 = 2;
 const HEADER: &str = "kgents-backup.json";
 const HEADER_BYTES_MAX: u64 = 64 * 1024;
 const DATA: &str = "data";
+const MESH: &str = "mesh";
 /// In the format of `sha256sum`.
 const CHECKSUMS: &str = "SHA256SUMS";
 /// The folder in which a restore keeps the previous state.
 pub(crate) const REPLACED: &str = "replaced";
 /// Entries of the data folder that belong to the machine. They are neither archived nor replaced.
 pub(crate) const LOCAL: [&str; 4] = ["lock", "sidecars", "lost+found", REPLACED];
+
+/// The files of a mesh folder, by their path in it.
+pub(crate) type MeshFiles = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The first entry of an archive. Fields may be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +39,24 @@ pub struct Header {
     pub version: String,
     /// When the backup began, in milliseconds since the epoch.
     pub created_ms: u64,
+    /// Where the mesh folder was.
+    #[serde(default)]
+    pub mesh_dir: Option<String>,
+    /// The mesh folder's other entries, and the files elsewhere that it names.
+    #[serde(default)]
+    pub left_out: Vec<String>,
+}
+
+impl Header {
+    pub(crate) fn new(now_ms: u64) -> Self {
+        Self {
+            format: FORMAT,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            created_ms: now_ms,
+            mesh_dir: None,
+            left_out: Vec::new(),
+        }
+    }
 }
 
 /// A summary of an archive.
@@ -44,6 +69,8 @@ pub struct Contents {
     pub files: u64,
     /// Their total size.
     pub bytes: u64,
+    /// The number of files from the mesh folder.
+    pub mesh_files: u64,
 }
 
 /// Hashes and counts the bytes that are read through it.
@@ -84,12 +111,7 @@ pub(crate) struct Writer<W: Write> {
 }
 
 impl<W: Write> Writer<W> {
-    pub fn new(output: W, now_ms: u64) -> io::Result<Self> {
-        let header = Header {
-            format: FORMAT,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            created_ms: now_ms,
-        };
+    pub fn new(output: W, header: Header, mesh: &MeshFiles) -> io::Result<Self> {
         let json = serde_json::to_vec(&header)?;
         let mut writer = Self {
             tar: tar::Builder::new(output),
@@ -98,9 +120,13 @@ impl<W: Write> Writer<W> {
                 header,
                 files: 0,
                 bytes: 0,
+                mesh_files: mesh.len() as u64,
             },
         };
         writer.append(Path::new(HEADER), &*json, json.len() as u64)?;
+        for (name, bytes) in mesh {
+            writer.append(&Path::new(MESH).join(name), &**bytes, bytes.len() as u64)?;
+        }
         Ok(writer)
     }
 
@@ -134,8 +160,8 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Checks an archive and writes its files, synced, into the empty folder `target`.
-pub(crate) fn extract(input: impl Read, target: &Path) -> Result<Contents, Error> {
+/// Checks an archive and writes its data, synced, into the empty folder `target`.
+pub(crate) fn extract(input: impl Read, target: &Path) -> Result<(Contents, MeshFiles), Error> {
     let mut tar = tar::Archive::new(input);
     let mut entries = tar.entries().map_err(damaged)?;
     let first = entries.next().and_then(Result::ok);
@@ -151,7 +177,9 @@ pub(crate) fn extract(input: impl Read, target: &Path) -> Result<Contents, Error
         header,
         files: 0,
         bytes: 0,
+        mesh_files: 0,
     };
+    let mut mesh = MeshFiles::new();
     for entry in entries {
         let entry = entry.map_err(damaged)?;
         let name = entry.path().map_err(damaged)?.into_owned();
@@ -160,11 +188,19 @@ pub(crate) fn extract(input: impl Read, target: &Path) -> Result<Contents, Error
             let mut entry = entry.take(checksums.len() as u64 + 1);
             entry.read_to_end(&mut stated).map_err(damaged)?;
             return match stated == checksums.as_bytes() {
-                true => Ok(contents),
+                true => Ok((contents, mesh)),
                 false => Err(damaged("its checksums do not match")),
             };
         }
-        let relative = data_path(&name).filter(|_| entry.header().entry_type().is_file());
+        let is_file = entry.header().entry_type().is_file();
+        if let Some(file) = (name.strip_prefix(MESH).ok()).filter(|it| is_file && is_plain(it)) {
+            let (mut entry, bytes) = (Hashing::new(entry), mesh.entry(file.into()).or_default());
+            entry.read_to_end(bytes).map_err(damaged)?;
+            contents.mesh_files += 1;
+            checksums.push_str(&entry.checksum_line(&name));
+            continue;
+        }
+        let relative = data_path(&name).filter(|_| is_file);
         let relative = relative.ok_or_else(|| damaged(format!("unexpected entry {name:?}")))?;
         let (path, mut entry) = (target.join(relative), Hashing::new(entry));
         write_private(&path, &mut entry).map_err(cannot("extract", &path))?;
@@ -183,9 +219,14 @@ pub(crate) fn is_state(name: &str) -> bool {
 /// Returns an entry's path within the data folder, or `None` if it is not valid in a backup.
 fn data_path(name: &Path) -> Option<&Path> {
     let relative = name.strip_prefix(DATA).ok()?;
-    let is_plain = |part| matches!(part, Component::Normal(_));
     let top = relative.iter().next()?.to_str()?;
-    (relative.components().all(is_plain) && is_state(top)).then_some(relative)
+    (is_plain(relative) && is_state(top)).then_some(relative)
+}
+
+/// Whether a path names something inside the folder that it is joined to.
+pub(crate) fn is_plain(path: &Path) -> bool {
+    let is_name = |part| matches!(part, Component::Normal(_));
+    path.file_name().is_some() && path.components().all(is_name)
 }
 
 /// Creates a folder and its parents, for their owner only.
@@ -213,7 +254,7 @@ mod tests {
 
     fn archive() -> Vec<u8> {
         let mut bytes = Vec::new();
-        let mut writer = Writer::new(&mut bytes, 7).unwrap();
+        let mut writer = Writer::new(&mut bytes, Header::new(7), &MeshFiles::new()).unwrap();
         let name = Path::new("identity/key");
         writer.add(name, &b"secret and more"[..], 6).unwrap();
         writer.finish().unwrap();
@@ -240,7 +281,7 @@ mod tests {
     #[test]
     fn an_archive_extracts_to_what_was_added() {
         let dir = tempfile::tempdir().unwrap();
-        let contents = extract(&*archive(), dir.path()).unwrap();
+        let (contents, _) = extract(&*archive(), dir.path()).unwrap();
         assert_eq!((contents.files, contents.header.created_ms), (1, 7));
         let key = std::fs::read(dir.path().join("identity/key")).unwrap();
         assert_eq!(key, b"secret");
@@ -255,7 +296,7 @@ mod tests {
         }
         assert_eq!(code(&replaced("secret", "Secret")), Some("BACKUP_DAMAGED"));
         assert_eq!(code(&replaced("ms\":7", "ms\":8")), Some("BACKUP_DAMAGED"));
-        assert_eq!(code(&replaced("at\":1", "at\":2")), Some("BACKUP_NEWER"));
+        assert_eq!(code(&replaced("at\":2", "at\":3")), Some("BACKUP_NEWER"));
     }
 
     #[test]
@@ -264,12 +305,14 @@ mod tests {
         for (name, kind) in [
             ("data/../out", Regular),
             ("out", Regular),
+            ("mesh/../out", Regular),
+            ("mesh/policies", Symlink),
             ("data/lock", Regular),
             ("data/.restore/ready", Regular),
             ("data/audit", Symlink),
         ] {
             let mut bytes = Vec::new();
-            let mut writer = Writer::new(&mut bytes, 7).unwrap();
+            let mut writer = Writer::new(&mut bytes, Header::new(7), &MeshFiles::new()).unwrap();
             let mut header = tar::Header::new_gnu();
             header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
             header.set_entry_type(kind);
@@ -284,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_file_that_shrinks_fails_the_backup() {
-        let mut writer = Writer::new(Vec::new(), 7).unwrap();
+        let mut writer = Writer::new(Vec::new(), Header::new(7), &MeshFiles::new()).unwrap();
         assert!(writer.add(Path::new("a"), &b"ab"[..], 3).is_err());
     }
 }

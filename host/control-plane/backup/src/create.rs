@@ -7,11 +7,16 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use kgents_audit::segment::{Part, parse_name};
+use kgents_audit::{Disk, Keyring, disk::DiskFile};
+use kgents_config::paths::STATE_FILE;
 use kgents_config::run::{LOCK_FILE, RUN_FILE};
+use kgents_storage_backend::State;
+use kgents_storage_backend::postgres::Database;
 
-use crate::archive::{Contents, Writer, is_state};
-use crate::error::{Error, cannot};
-use crate::{snapshots, swap};
+use crate::archive::{Contents, Header, Writer, is_state};
+use crate::error::{Error, cannot, if_present};
+use crate::mesh_folder::{self, Collected};
+use crate::{snapshots, swap, transfer};
 
 const AUDIT: &str = "audit";
 /// Folders with keys. They are read after the audit trail, so that every event's key is included.
@@ -26,12 +31,26 @@ const LEFT_OUT: [&str; 5] = [
     "connections",
 ];
 
+/// Keeps the header within its size limit.
+const LEFT_OUT_BYTES_MAX: usize = 8 * 1024;
+
+/// The mesh to back up.
+#[derive(Clone, Copy)]
+pub struct Backup<'a> {
+    /// Its data folder, which may use a database.
+    pub data_dir: &'a Path,
+    /// Its mesh folder, absolute; `None` for that of its last start.
+    pub mesh_dir: Option<&'a Path>,
+    /// The time, in milliseconds since the epoch.
+    pub now_ms: u64,
+}
+
 /// Writes an archive to `file`, atomically and readable only by its owner.
 ///
 /// # Errors
 /// As [`back_up`], and if `file` is in the data folder. An existing file is then unchanged.
-pub fn back_up_to_file(data_dir: &Path, file: &Path, now_ms: u64) -> Result<Contents, Error> {
-    let failed = cannot("write", file);
+pub fn back_up_to_file(backup: Backup<'_>, file: &Path) -> Result<Contents, Error> {
+    let (data_dir, failed) = (backup.data_dir, cannot("write", file));
     let file = std::path::absolute(file).map_err(&failed)?;
     let parent = file.parent().unwrap_or(&file);
     let parent = parent.canonicalize().map_err(&failed)?;
@@ -47,7 +66,7 @@ pub fn back_up_to_file(data_dir: &Path, file: &Path, now_ms: u64) -> Result<Cont
         return Err(failed(io::Error::other(why)));
     }
     let temporary = tempfile::NamedTempFile::new_in(parent).map_err(&failed)?;
-    let contents = back_up(data_dir, temporary.as_file(), now_ms)?;
+    let contents = back_up(backup, temporary.as_file())?;
     temporary.as_file().sync_all().map_err(&failed)?;
     temporary
         .persist(&file)
@@ -56,51 +75,108 @@ pub fn back_up_to_file(data_dir: &Path, file: &Path, now_ms: u64) -> Result<Cont
     Ok(contents)
 }
 
-/// Streams an archive of the data folder. A stopped mesh cannot start until this returns.
+/// Streams an archive of a mesh. A stopped mesh without a database cannot start until this returns.
 ///
 /// # Errors
-/// If no mesh has run on the folder, a file cannot be read, or `output` fails.
-pub fn back_up(data_dir: &Path, output: impl Write, now_ms: u64) -> Result<Contents, Error> {
+/// If no mesh has run on the folder, its state cannot be read, or `output` fails.
+pub fn back_up(backup: Backup<'_>, output: impl Write) -> Result<Contents, Error> {
+    let (data_dir, state) = (backup.data_dir, State::of(backup.data_dir)?);
     let lock = File::open(data_dir.join(LOCK_FILE)).ok();
+    let lock = lock.filter(|_| state.database().is_none());
     let is_running = match lock.as_ref().map(File::try_lock_shared) {
         Some(Err(TryLockError::Error(cause))) => return Err(cannot("lock", data_dir)(cause)),
         locked => matches!(locked, Some(Err(TryLockError::WouldBlock))),
     };
-    require_own_state(data_dir)?;
     if swap::is_interrupted(data_dir) {
         return Err(Error::Interrupted(data_dir.to_owned()));
     }
-    if !data_dir.join("state.redb").exists() {
+    if state.database().is_none() && !data_dir.join(STATE_FILE).exists() {
         return Err(Error::NotADataFolder(data_dir.to_owned()));
     }
     let snapshot = is_running.then(|| snapshots::request(data_dir));
     let snapshot = snapshot.transpose()?;
-    let failed = cannot("archive", data_dir);
-    let mut writer = Writer::new(BufWriter::new(output), now_ms).map_err(&failed)?;
-    for name in list(data_dir)? {
-        let text = name.to_string_lossy();
-        let is_archived_last = text == AUDIT || KEYS.contains(&&*text);
-        if !is_state(&text) || LEFT_OUT.contains(&&*text) || is_archived_last {
-            continue;
+    let audit_keys = || Keyring::read(&*state.trail()).ok();
+    let keys_before = audit_keys();
+    let mut writer = begin(backup, &state, BufWriter::new(output))?;
+    if let Some(database) = state.database() {
+        add_database(&mut writer, data_dir, database)?;
+    } else {
+        for name in list(data_dir)? {
+            if is_archived_first(&name.to_string_lossy()) {
+                let copy = snapshot.as_ref().map(|snapshot| snapshot.folder.path());
+                let root = copy.filter(|copy| copy.join(&name).exists());
+                add_tree(&mut writer, root.unwrap_or(data_dir), &name)?;
+            }
         }
-        let copy = snapshot.as_ref().map(|snapshot| snapshot.folder.path());
-        let root = copy.filter(|copy| copy.join(&name).exists());
-        add_tree(&mut writer, root.unwrap_or(data_dir), &name)?;
+        drop(snapshot);
+        add_trail(&mut writer, &*state.trail())?;
+        for name in KEYS {
+            add_tree(&mut writer, data_dir, Path::new(name))?;
+        }
     }
-    drop(snapshot);
-    add_trail(&mut writer, data_dir)?;
-    for name in KEYS {
-        add_tree(&mut writer, data_dir, Path::new(name))?;
+    // The archived trail and its keys could then be from different sides of the rotation.
+    if audit_keys() != keys_before {
+        let why = "the audit key was rotated meanwhile; repeat the backup";
+        return Err(cannot("archive", data_dir)(io::Error::other(why)));
     }
-    writer.finish().map_err(failed)
+    writer.finish().map_err(cannot("archive", data_dir))
 }
 
-/// Refuses a folder that is linked to a database, since it holds only caches.
-pub(crate) fn require_own_state(data_dir: &Path) -> Result<(), Error> {
-    match data_dir.join(kgents_storage_backend::LINK_FILE).exists() {
-        true => Err(Error::InDatabase(data_dir.to_owned())),
-        false => Ok(()),
+/// Writes the header and the mesh folder.
+fn begin<W: Write>(backup: Backup<'_>, state: &State, output: W) -> Result<Writer<W>, Error> {
+    let given = backup.mesh_dir.map(Path::to_owned);
+    let dir = given.or_else(|| mesh_folder::last_used(backup.data_dir));
+    let stored = state.database().map(transfer::stored_configuration);
+    let collected = Collected::read(dir.as_deref(), stored.transpose()?.flatten().as_ref());
+    let (mut header, mut bytes) = (Header::new(backup.now_ms), 0);
+    header.mesh_dir = dir.map(|dir| dir.display().to_string());
+    for name in collected.left_out {
+        bytes += name.len();
+        if bytes > LEFT_OUT_BYTES_MAX {
+            header.left_out.push("and more".to_owned());
+            break;
+        }
+        header.left_out.push(name);
     }
+    Writer::new(output, header, &collected.files).map_err(cannot("archive", backup.data_dir))
+}
+
+/// Whether an entry at the top of the data folder is archived, and before the audit trail.
+fn is_archived_first(name: &str) -> bool {
+    is_state(name) && !LEFT_OUT.contains(&name) && name != AUDIT && !KEYS.contains(&name)
+}
+
+/// Adds the state in a database, with the layout of a data folder. The leader may go on writing.
+fn add_database(
+    writer: &mut Writer<impl Write>,
+    data_dir: &Path,
+    database: &Database,
+) -> Result<(), Error> {
+    let copy = tempfile::tempdir_in(data_dir).map_err(cannot("write to", data_dir))?;
+    transfer::copy_live_tables(database, copy.path())?;
+    for name in list(copy.path())? {
+        add_tree(writer, copy.path(), &name)?;
+    }
+    drop(copy);
+    let failed = cannot("archive", Path::new(database.place()));
+    add_documents(writer, database, is_archived_first).map_err(&failed)?;
+    add_trail(writer, &*database.trail())?;
+    add_documents(writer, database, |top| KEYS.contains(&top)).map_err(failed)
+}
+
+fn add_documents(
+    writer: &mut Writer<impl Write>,
+    database: &Database,
+    is_wanted: fn(&str) -> bool,
+) -> io::Result<()> {
+    for path in database.document_paths()? {
+        if path.split('/').next().is_some_and(is_wanted)
+            && let Some(bytes) = database.documents().read(&path)?
+        {
+            writer.add(Path::new(&path), &*bytes, bytes.len() as u64)?;
+        }
+    }
+    Ok(())
 }
 
 /// Lists a folder without locks and temporary files.
@@ -109,14 +185,15 @@ fn list(dir: &Path) -> Result<BTreeSet<PathBuf>, Error> {
     let entries = if_present(fs::read_dir(dir)).map_err(cannot("list", dir))?;
     for entry in entries.into_iter().flatten() {
         let name = entry.map_err(cannot("list", dir))?.file_name();
-        let text = name.to_string_lossy();
-        let is_temporary =
-            text.starts_with(".tmp") || text.ends_with(".new") || text == "state.copy";
-        if !is_temporary && text != LOCK_FILE {
+        if !is_temporary(&name.to_string_lossy()) {
             names.insert(name.into());
         }
     }
     Ok(names)
+}
+
+fn is_temporary(name: &str) -> bool {
+    name.starts_with(".tmp") || name.ends_with(".new") || [LOCK_FILE, "state.copy"].contains(&name)
 }
 
 /// Adds a file or folder. The mesh replaces these files by renaming, or appends to them.
@@ -141,49 +218,58 @@ fn add_tree(writer: &mut Writer<impl Write>, root: &Path, name: &Path) -> Result
 
 /// Adds the audit trail at its current length. The retention note is read last, because retention
 /// writes it before emptying a segment.
-fn add_trail(writer: &mut Writer<impl Write>, data_dir: &Path) -> Result<(), Error> {
-    let dir = data_dir.join(AUDIT);
-    for (name, measured) in measure_segments(&dir)? {
-        let path = dir.join(&name);
-        let add = |file: File| {
-            let bytes = measured.min(file.metadata()?.len());
-            writer.add(&Path::new(AUDIT).join(name), file, bytes)
+fn add_trail(writer: &mut Writer<impl Write>, disk: &dyn Disk) -> Result<(), Error> {
+    let mut add_all = || -> io::Result<()> {
+        let segments = measure_segments(disk)?;
+        let mut add = |name: &str, measured: u64| {
+            let file = disk.open(name)?;
+            let bytes = measured.min(file.length()?);
+            writer.add(&Path::new(AUDIT).join(name), TrailFile(file, 0), bytes)
         };
-        let added = File::open(&path).and_then(add);
-        added.map_err(cannot("archive", &path))?;
+        for (name, measured) in segments {
+            add(&name, measured)?;
+        }
+        for name in trail_names(disk)?.iter().filter(|it| part(it).is_none()) {
+            add(name, u64::MAX)?;
+        }
+        Ok(())
+    };
+    add_all().map_err(cannot("archive", Path::new(&disk.place())))
+}
+
+/// A file of the trail, and the offset of the next read.
+struct TrailFile(Box<dyn DiskFile>, u64);
+
+impl io::Read for TrailFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(self.1, buffer)?;
+        self.1 += count as u64;
+        Ok(count)
     }
-    for name in list(&dir)?.iter().filter(|name| part(name).is_none()) {
-        add_tree(writer, data_dir, &Path::new(AUDIT).join(name))?;
-    }
-    Ok(())
+}
+
+fn trail_names(disk: &dyn Disk) -> io::Result<BTreeSet<String>> {
+    let names = if_present(disk.list())?.into_iter().flatten();
+    Ok(names.filter(|name| !is_temporary(name)).collect())
 }
 
 /// Returns the segment files with their lengths. Heads and leaf hashes are measured before the
 /// records, so that they never refer to a record that is missing from the backup.
-fn measure_segments(dir: &Path) -> Result<Vec<(PathBuf, u64)>, Error> {
+fn measure_segments(disk: &dyn Disk) -> io::Result<Vec<(String, u64)>> {
     loop {
-        let (names, mut lengths) = (list(dir)?, Vec::new());
+        let (names, mut lengths) = (trail_names(disk)?, Vec::new());
         for wanted in [Part::Heads, Part::Leaves, Part::Log] {
             for name in names.iter().filter(|name| part(name) == Some(wanted)) {
-                let found = dir.join(name).metadata().map_err(cannot("read", dir))?;
-                lengths.push((name.clone(), found.len()));
+                lengths.push((name.clone(), disk.find(name)?.length));
             }
         }
         // Otherwise a new segment was created in the meantime.
-        if list(dir)? == names {
+        if trail_names(disk)? == names {
             return Ok(lengths);
         }
     }
 }
 
-fn part(name: &Path) -> Option<Part> {
-    parse_name(name.to_str()?).map(|(_, part)| part)
-}
-
-/// Treats a missing file as `None`: a running mesh may remove one at any time.
-pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
+fn part(name: &str) -> Option<Part> {
+    parse_name(name).map(|(_, part)| part)
 }

@@ -43,7 +43,7 @@ pub enum Error {
         "a restore of `{}` was interrupted; start the mesh, which completes it", .0.display()
     )]
     Interrupted(PathBuf),
-    /// The folder is linked to a database, so it has no state to back up or replace.
+    /// The folder is linked to a database, so it has no state to replace.
     #[error("the state of `{}` is in a database", .0.display())]
     InDatabase(PathBuf),
     /// The database cannot be used.
@@ -131,8 +131,8 @@ impl Error {
     pub const fn hint(&self) -> Option<&'static str> {
         Some(match self {
             Self::InDatabase(_) => {
-                "back up and restore the database with its own tools, and keep the state key; \
-                 `kgents state export --keep` copies a stopped mesh to a data folder"
+                "stop all replicas, run `kgents state export`, restore, and `kgents state import` \
+                 into a new database; if the database is lost, restore to a new folder with --data"
             }
             Self::State(error) => error.hint(),
             Self::Trail(_) => "correct the cause, and repeat the command",
@@ -171,5 +171,13 @@ pub(crate) fn cannot(action: &'static str, path: &Path) -> impl Fn(io::Error) ->
         action,
         path: path.clone(),
         cause,
+    }
+}
+
+/// Treats a missing file as `None`: a running mesh may remove one at any time.
+pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
     }
 }

@@ -1,8 +1,9 @@
-//! Backs up the data folder of a running or stopped mesh, and restores it. All functions block.
+//! Backs up a running or stopped mesh, and restores it. All functions block.
 //!
 //! In reading order: `archive` (the file format), [`snapshots`] (copies of the open databases),
-//! `create` (a backup), `undone` (the changes that a restore reverts), `restore` and `swap` (putting an
-//! archive in place). [`transfer`] moves a mesh between its data folder and a database.
+//! `mesh_folder`, `create` (a backup), `undone` and `kept` (the changes that a restore reverts and
+//! keeps), `restore` and `swap` (putting an archive in place). [`transfer`] moves a mesh between its
+//! data folder and a database.
 //!
 //! INVARIANT: an archive is crash-consistent. The databases are copied before the audit trail, so
 //! the ledger's checkpoint is never ahead of the trail.
@@ -16,6 +17,8 @@
 mod archive;
 mod create;
 mod error;
+mod kept;
+mod mesh_folder;
 mod restore;
 pub mod snapshots;
 mod swap;
@@ -23,8 +26,10 @@ pub mod transfer;
 mod undone;
 
 pub use archive::{Contents, Header};
-pub use create::{back_up, back_up_to_file};
+pub use create::{Backup, back_up, back_up_to_file};
 pub use error::Error;
-pub use restore::{Marker, Restore};
+pub use kept::KeptChanges;
+pub use mesh_folder::{MeshFolder, note_mesh_folder};
+pub use restore::{Marker, Plan, Restore, Target};
 pub use swap::finish_restore;
 pub use undone::RevertedChanges;

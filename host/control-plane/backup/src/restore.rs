@@ -4,16 +4,17 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use kgents_api_keys::Revocations;
 use kgents_ports::ownership::TaskOwner;
 use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::archive::{self, Contents, create_private_dir, is_state};
-use crate::create::{if_present, require_own_state};
-use crate::error::{Error, cannot};
+use crate::error::{Error, cannot, if_present};
+use crate::kept::{self, KeptChanges, Times};
+use crate::mesh_folder::{self, MeshFolder};
 use crate::swap;
-use crate::undone::RevertedChanges;
+use crate::undone::{Folders, RevertedChanges};
 
 const MARKER: &str = "restored.json";
 
@@ -27,6 +28,9 @@ pub struct Marker {
     /// The owners of the tasks and conversations that began since the backup, as far as they are known.
     #[serde(default)]
     pub owners: Vec<TaskOwner>,
+    /// The amounts that each restore undid and kept, in lines of `NAME: VALUE`.
+    #[serde(default)]
+    pub summary: String,
 }
 
 impl Marker {
@@ -55,13 +59,58 @@ impl Marker {
     }
 }
 
+/// Where to restore a backup.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    /// The data folder.
+    pub data_dir: &'a Path,
+    /// The mesh folder, absolute; `None` for that of the last start, or else that of the backup.
+    pub mesh_dir: Option<&'a Path>,
+    /// The time, in milliseconds since the epoch.
+    pub now_ms: u64,
+}
+
+/// The effects of a restore.
+#[derive(Clone, Debug, Serialize)]
+pub struct Plan {
+    /// A summary of the archive.
+    pub backup: Contents,
+    /// The later changes that it reverts.
+    pub undone: RevertedChanges,
+    /// The later changes that stay.
+    pub kept: KeptChanges,
+    /// `None` if the backup has no mesh folder, or its place is unknown or read-only.
+    pub mesh_folder: Option<MeshFolder>,
+    /// Whether it suspends the API keys and grants.
+    pub suspended: bool,
+}
+
+impl Plan {
+    /// The lines of [`Marker::summary`]. They hold no names, since an event cannot be erased.
+    fn summary(&self) -> String {
+        let is_written = self.mesh_folder.as_ref().is_some_and(|it| it.is_written);
+        let restore = json!({ "suspended": self.suspended, "mesh_folder_written": is_written });
+        let (undone, kept) = (json!(self.undone), json!(self.kept));
+        let mut lines = Vec::new();
+        for (prefix, fields) in [("", restore), ("undone.", undone), ("kept.", kept)] {
+            for (name, value) in fields.as_object().into_iter().flatten() {
+                let value = value
+                    .as_array()
+                    .map_or(value.clone(), |all| json!(all.len()));
+                if value != 0 && value != Value::Bool(false) {
+                    lines.push(format!("{prefix}{name}: {value}\n"));
+                }
+            }
+        }
+        lines.concat()
+    }
+}
+
 /// An archive that has passed its checks. Dropping it leaves the mesh's state as it was.
 pub struct Restore {
     data_dir: PathBuf,
-    /// A summary of the archive.
-    pub contents: Contents,
-    /// The changes that restoring it reverts.
-    pub undone: RevertedChanges,
+    /// Its effects. The caller may set [`Plan::suspended`].
+    pub plan: Plan,
     _staging: Staging,
     _lock: File,
 }
@@ -83,30 +132,31 @@ impl Restore {
     ///
     /// # Errors
     /// If the archive is damaged or newer, or the folder is not a mesh's.
-    pub fn preview(
-        data_dir: &Path,
-        input: impl Read,
-    ) -> Result<(Contents, RevertedChanges), Error> {
-        check_target(data_dir)?;
+    pub fn preview(target: Target<'_>, input: impl Read) -> Result<Plan, Error> {
+        check_target(target.data_dir)?;
         let temporary = tempfile::tempdir().map_err(cannot("write to", &std::env::temp_dir()))?;
-        inspect(data_dir, input, &temporary.path().join("data"))
+        let folders = Folders {
+            present: target.data_dir,
+            backup: &temporary.path().join("data"),
+            is_running: kgents_config::run::is_locked(target.data_dir),
+        };
+        inspect(target, input, &folders)
     }
 
     /// Locks the data folder, creating it if needed, and extracts and checks an archive.
     ///
     /// # Errors
     /// As [`Self::preview`], and if a mesh is running.
-    pub fn prepare(data_dir: &Path, input: impl Read) -> Result<Self, Error> {
+    pub fn prepare(target: Target<'_>, input: impl Read) -> Result<Self, Error> {
+        let data_dir = target.data_dir;
         check_target(data_dir)?;
         kgents_config::paths::make_data_dir(data_dir).map_err(cannot("create", data_dir))?;
         let lock = swap::lock(data_dir)?;
         swap::finish_restore(data_dir)?;
         let staging = Staging(swap::staging(data_dir));
-        let (contents, undone) = inspect(data_dir, input, &staging.0)?;
         Ok(Self {
             data_dir: data_dir.to_owned(),
-            contents,
-            undone,
+            plan: inspect(target, input, &stopped(data_dir, &staging.0))?,
             _staging: staging,
             _lock: lock,
         })
@@ -116,56 +166,99 @@ impl Restore {
     ///
     /// # Errors
     /// If a file cannot be written or moved.
-    pub fn apply(self, now_ms: u64) -> Result<Option<PathBuf>, Error> {
+    pub fn apply(&mut self, now_ms: u64) -> Result<Option<PathBuf>, Error> {
         let staging = swap::staging(&self.data_dir);
-        // The backup may itself contain a marker, if it was taken after a restore and before a start.
-        let earlier = Marker::read(&staging)?;
-        // So may the present folder, if a restore is repeated.
-        let pending = Marker::read(&self.data_dir).unwrap_or_default();
-        let kept = earlier
-            .iter()
-            .chain(&pending)
-            .flat_map(|marker| &marker.owners);
-        let marker = Marker {
-            backup_ms: earlier
-                .as_ref()
-                .map_or(self.contents.header.created_ms, |marker| marker.backup_ms),
-            owners: kept.chain(&self.undone.owners).cloned().collect(),
-            restored_ms: now_ms,
-        };
-        // If they are unreadable, `undone` has a warning.
-        let revoked_keys = Revocations::read(&self.data_dir).unwrap_or_default();
+        let failed = cannot("write to", &staging);
+        // `kgents identity revoke` takes no lock. The plan already has a warning for any error.
+        let _ = stopped(&self.data_dir, &staging).keep_identities(&mut self.plan.kept);
+        if self.plan.suspended {
+            let backup_ms = self.plan.backup.header.created_ms;
+            kept::suspend(&staging, Times { backup_ms, now_ms })
+                .map_err(|why| failed(io::Error::other(why.to_string())))?;
+        }
+        let folder = self.plan.mesh_folder.as_ref().filter(|it| it.is_written);
+        if let Some(folder) = folder {
+            (folder.begin()).map_err(cannot("write to", &folder.path))?;
+        }
+        let marker = self.marker(now_ms)?;
         let confirm = || -> io::Result<()> {
-            revoked_keys.add_to(&staging)?;
-            let json = serde_json::to_vec(&marker)?;
-            kgents_atomic_file::write(&staging.join(MARKER), &json, kgents_atomic_file::PRIVATE)?;
+            Documents::from(&staging).write(MARKER, &serde_json::to_vec(&marker)?)?;
             swap::confirm(&self.data_dir)
         };
-        confirm().map_err(cannot("write to", &staging))?;
+        confirm().map_err(failed)?;
+        if let Some(folder) = folder {
+            folder
+                .finish()
+                .and_then(|()| mesh_folder::note_mesh_folder(&self.data_dir, Some(&folder.path)))
+                .map_err(cannot("write to", &folder.path))?;
+        }
         swap::finish_restore(&self.data_dir)
+    }
+
+    fn marker(&self, now_ms: u64) -> Result<Marker, Error> {
+        // The backup may itself contain a marker, if it was taken after a restore and before a start.
+        let earlier = Marker::read(&swap::staging(&self.data_dir))?;
+        // So may the present folder, if a restore is repeated.
+        let pending = Marker::read(&self.data_dir).unwrap_or_default();
+        let kept = (earlier.iter().chain(&pending)).flat_map(|marker| &marker.owners);
+        let unrecorded = pending.as_ref().or(earlier.as_ref());
+        let before = unrecorded.map(|marker| format!("{}restored again\n", marker.summary));
+        Ok(Marker {
+            backup_ms: (earlier.as_ref())
+                .map_or(self.plan.backup.header.created_ms, |it| it.backup_ms),
+            owners: kept.chain(&self.plan.undone.owners).cloned().collect(),
+            restored_ms: now_ms,
+            summary: before.unwrap_or_default() + &self.plan.summary(),
+        })
     }
 }
 
-fn inspect(
-    data_dir: &Path,
-    input: impl Read,
-    target: &Path,
-) -> Result<(Contents, RevertedChanges), Error> {
-    create_private_dir(target).map_err(cannot("create", target))?;
-    let contents = archive::extract(BufReader::new(input), target)?;
-    if !target.join("state.redb").is_file() {
+const fn stopped<'a>(present: &'a Path, backup: &'a Path) -> Folders<'a> {
+    Folders {
+        present,
+        backup,
+        is_running: false,
+    }
+}
+
+/// Extracts an archive, and adds the later changes that must stay.
+fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Result<Plan, Error> {
+    create_private_dir(folders.backup).map_err(cannot("create", folders.backup))?;
+    let (backup, files) = archive::extract(BufReader::new(input), folders.backup)?;
+    if !folders.backup.join("state.redb").is_file() {
         return Err(Error::Damaged("it has no `state.redb`".to_owned()));
     }
-    let folders = crate::undone::Folders {
-        present: data_dir,
-        backup: target,
-    };
-    Ok((contents, folders.compare()))
+    let (backup_ms, now_ms) = (backup.header.created_ms, target.now_ms);
+    let mut undone = folders.compare(backup_ms);
+    let kept = folders.carry_over(&mut undone, Times { backup_ms, now_ms });
+    let path = (target.mesh_dir.map(Path::to_owned))
+        .or_else(|| mesh_folder::last_used(target.data_dir))
+        .or_else(|| backup.header.mesh_dir.clone().map(PathBuf::from))
+        .filter(|_| !files.is_empty());
+    let mesh_folder = path.map(|path| MeshFolder::plan(path, files, &kept.policies_deleted));
+    // A place that nobody chose may be read-only, as in a pod. That must not fail the restore.
+    let mesh_folder = mesh_folder.filter(|it| target.mesh_dir.is_some() || it.is_feasible());
+    if let Some(folder) = &mesh_folder {
+        let lost = "the mesh folder's later edits, such as a new `forbid`, are not in the backup";
+        undone.note_unknown(folder.is_written.then(|| lost.to_owned()));
+        let stale = (kept.policies_deleted.iter()).filter(|file| folder.path.join(file).exists());
+        let warning = |file| format!("`{file}` was out of force, but the mesh folder has it");
+        undone.warnings.extend(stale.map(warning));
+    }
+    Ok(Plan {
+        backup,
+        undone,
+        kept,
+        mesh_folder,
+        suspended: false,
+    })
 }
 
 /// Refuses a non-empty folder that is not a mesh's, since a restore would move all its files.
 fn check_target(data_dir: &Path) -> Result<(), Error> {
-    require_own_state(data_dir)?;
+    if data_dir.join(kgents_storage_backend::LINK_FILE).exists() {
+        return Err(Error::InDatabase(data_dir.to_owned()));
+    }
     let entries = if_present(fs::read_dir(data_dir)).map_err(cannot("list", data_dir))?;
     let mut entries = entries.into_iter().flatten().flatten();
     let is_empty = !entries.any(|entry| is_state(&entry.file_name().to_string_lossy()));

@@ -7,23 +7,26 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use kgents_api_keys::Revocations;
+use kgents_audit::event::read_timestamp;
 use kgents_audit::{DecisionOutcome, FsDisk, Position, Record};
+use kgents_config::walk::has_extension;
 use kgents_ports::ownership::TaskOwner;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::create::if_present;
+use crate::error::if_present;
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// The changes since a backup, which restoring it reverts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct RevertedChanges {
     /// Whether the mesh key differs from the backup's.
     pub is_other_mesh: bool,
-    /// The identities that would no longer be revoked.
+    /// Whether the data folder cannot tell of all later revocations. `warnings` has the reasons.
+    pub are_revocations_unknown: bool,
+    /// Always empty, since a restore keeps the revocations of sidecars.
     pub revocations: BTreeSet<String>,
     /// The agents with a sidecar that must join again.
     pub sidecar_joins: BTreeSet<String>,
@@ -31,6 +34,8 @@ pub struct RevertedChanges {
     pub clusters: BTreeSet<String>,
     /// The number of CAs that are dropped.
     pub ca_rotations: usize,
+    /// The files in `identity/` whose newer key is dropped.
+    pub key_rotations: BTreeSet<String>,
     /// The number of erased data subjects whose key would be restored.
     pub erasures: usize,
     /// The legal holds that would be lifted.
@@ -39,7 +44,7 @@ pub struct RevertedChanges {
     pub holds_released: BTreeSet<String>,
     /// The agents whose registration or update is lost.
     pub agents_registered: BTreeSet<String>,
-    /// The removed agents that would be restored.
+    /// Always empty, since removed agents stay removed.
     pub agents_removed: BTreeSet<String>,
     /// The ids of the API keys that would be lost.
     pub keys_created: BTreeSet<String>,
@@ -54,24 +59,38 @@ pub struct RevertedChanges {
     /// The owners in those records. Agents still have their tasks and conversations, so these are kept.
     #[serde(skip)]
     pub owners: Vec<TaskOwner>,
+    #[serde(skip)]
+    pub(crate) trail: LaterTrail,
+}
+
+/// The findings in the data folder's trail that a restore keeps.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LaterTrail {
+    /// Whether it has the backup's last record, and so all that happened since.
+    pub continues_backup: bool,
+    /// The times of the removals, by agent.
+    pub agents_removed: BTreeMap<String, u64>,
+    /// The times of the stops, by request.
+    pub requests_stopped: BTreeMap<String, u64>,
 }
 
 pub(crate) struct Folders<'a> {
     pub present: &'a Path,
     pub backup: &'a Path,
+    /// Whether a mesh runs on `present`, as it may in a dry run.
+    pub is_running: bool,
 }
 
 impl Folders<'_> {
     /// A damaged data folder must not prevent its restore, so failures become warnings.
-    pub fn compare(&self) -> RevertedChanges {
+    pub fn compare(&self, backup_ms: u64) -> RevertedChanges {
         let mut undone = RevertedChanges::default();
         let results = [
             ("compare the identities", self.identities(&mut undone)),
-            ("keep the revocations of API keys", self.key_revocations()),
+            ("compare the keys", self.keys(&mut undone)),
             ("compare the legal holds", self.holds(&mut undone)),
             ("compare the paused agents", self.pauses(&mut undone)),
             ("compare the erasures", self.erasures(&mut undone)),
-            ("compare the trails", self.trails(&mut undone)),
             ("find the running calls", self.reservations(&mut undone)),
             ("verify the backup's trail", self.verify()),
         ];
@@ -79,11 +98,13 @@ impl Folders<'_> {
             let warning = result.err().map(|error| format!("cannot {what}: {error}"));
             undone.warnings.extend(warning);
         }
+        let trails = self.trails(&mut undone, backup_ms).err();
+        undone.note_unknown(trails.map(|error| format!("cannot compare the trails: {error}")));
         undone
     }
 
     /// Reads a JSON file of the data folder and of the backup. A missing one is empty.
-    fn read<T: DeserializeOwned + Default>(&self, name: &str) -> Outcome<[T; 2]> {
+    pub fn read<T: DeserializeOwned + Default>(&self, name: &str) -> Outcome<[T; 2]> {
         let read = |dir: &Path| -> Outcome<T> {
             let Some(bytes) = if_present(fs::read(dir.join(name)))? else {
                 return Ok(T::default());
@@ -95,11 +116,6 @@ impl Folders<'_> {
     }
 
     fn identities(&self, undone: &mut RevertedChanges) -> Outcome {
-        let [present, backup] = self.read::<BTreeMap<String, u64>>("identity/revoked.json")?;
-        undone.revocations = changed(&present, &backup)
-            .map(|entry| entry.0.clone())
-            .collect();
-
         let [present, backup] = self.read::<BTreeMap<String, Value>>("identity/joined.json")?;
         let agents = changed(&present, &backup).filter_map(|entry| entry.1.get("agent")?.as_str());
         undone.sidecar_joins = agents.map(str::to_owned).collect();
@@ -112,9 +128,18 @@ impl Folders<'_> {
         Ok(())
     }
 
-    /// A restore keeps them, if it can read them.
-    fn key_revocations(&self) -> Outcome {
-        Revocations::read(self.present)?;
+    /// Finds the keys in `identity/` that were replaced or added, as by a rotation.
+    fn keys(&self, undone: &mut RevertedChanges) -> Outcome {
+        let [present, backup] = [self.present, self.backup].map(|dir| dir.join("identity"));
+        let entries = if_present(fs::read_dir(present))?.filter(|_| !undone.is_other_mesh);
+        for entry in entries.into_iter().flatten() {
+            let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
+            if has_extension(&path, &["p8", "key"])
+                && if_present(fs::read(backup.join(&name)))? != Some(fs::read(path)?)
+            {
+                undone.key_rotations.insert(name.display().to_string());
+            }
+        }
         Ok(())
     }
 
@@ -132,11 +157,9 @@ impl Folders<'_> {
 
     fn pauses(&self, undone: &mut RevertedChanges) -> Outcome {
         let [present, backup] = self.read::<BTreeMap<String, Value>>("paused.json")?;
-        let resumed =
-            changed(&present, &backup).map(|(name, _)| format!("the pause of `{name}` ends"));
         let paused =
             changed(&backup, &present).map(|(name, _)| format!("`{name}` is paused again"));
-        undone.warnings.extend(resumed.chain(paused));
+        undone.warnings.extend(paused);
         Ok(())
     }
 
@@ -155,7 +178,7 @@ impl Folders<'_> {
         Ok(())
     }
 
-    fn trails(&self, undone: &mut RevertedChanges) -> Outcome {
+    fn trails(&self, undone: &mut RevertedChanges, backup_ms: u64) -> Outcome {
         if !self.present.join("audit").exists() {
             return Err("the data folder has none, so later changes are unknown".into());
         }
@@ -167,17 +190,25 @@ impl Folders<'_> {
         let first = Position::at(kgents_audit::retention::first_kept(&disk, None)?);
         let mut backup = replay(self.backup, first)?;
         let mut kept = backup.next().transpose()?;
+        // Whether the last record that was read from the backup is in the present trail too.
+        let mut is_shared = kept.is_none();
         for item in replay(self.present, first)? {
             let (position, record) = item?;
             while kept.as_ref().is_some_and(|(at, _)| *at < position) {
                 kept = backup.next().transpose()?;
             }
             let is_same = |(_, other): &(Position, Record)| other.event() == record.event();
-            if !kept.as_ref().is_some_and(is_same) {
-                undone.add(&record);
+            let is_kept = kept.as_ref().is_some_and(is_same);
+            if kept.is_some() {
+                (is_shared, kept) = (is_kept, backup.next().transpose()?);
             }
+            undone.add(&record, is_kept, backup_ms);
         }
-        Ok(())
+        undone.trail.continues_backup = is_shared && kept.is_none() && !undone.is_other_mesh;
+        match undone.trail.continues_backup {
+            true => Ok(()),
+            false => Err("the data folder's does not continue the backup's".into()),
+        }
     }
 
     fn reservations(&self, undone: &mut RevertedChanges) -> Outcome {
@@ -206,11 +237,20 @@ impl Folders<'_> {
 }
 
 impl RevertedChanges {
-    fn add(&mut self, record: &Record) {
-        self.audit_records += 1;
-        self.owners.extend(kgents_records::journal::owners(record));
-        let tokens = kgents_records::journal::charged_tokens(record);
-        self.tokens_spent = self.tokens_spent.saturating_add(tokens);
+    /// Adds a reason why later revocations are unknown.
+    pub(crate) fn note_unknown(&mut self, why: Option<String>) {
+        self.are_revocations_unknown |= why.is_some();
+        self.warnings.extend(why);
+    }
+
+    /// Adds a record of the present trail. The backup began at `backup_ms`, and may have it too.
+    fn add(&mut self, record: &Record, is_in_backup: bool, backup_ms: u64) {
+        if !is_in_backup {
+            self.audit_records += 1;
+            self.owners.extend(kgents_records::journal::owners(record));
+            let tokens = kgents_records::journal::charged_tokens(record);
+            self.tokens_spent = self.tokens_spent.saturating_add(tokens);
+        }
         let Record::Outcome(outcome) = record else {
             return;
         };
@@ -220,10 +260,20 @@ impl RevertedChanges {
             return;
         }
         let target = action.target.clone();
+        // The backup copies the tables first, so they may lack a change that its trail has.
+        let at = read_timestamp(&event.spec.timestamp).unwrap_or_default();
+        let is_later = (!is_in_backup || at >= backup_ms) && !self.is_other_mesh;
+        let at = at.max(backup_ms);
         match action.kind.as_str() {
+            "REMOVE" if is_later && !target.contains(':') => {
+                (self.trail.agents_removed.insert(target.into(), at)).is_none()
+            }
+            "STOP_REQUEST" if is_later => {
+                (self.trail.requests_stopped.insert(target.into(), at)).is_none()
+            }
+            _ if is_in_backup => false,
             "REGISTER" => self.agents_registered.insert(target.into()),
             "CREATE_KEY" => self.keys_created.insert(target.into()),
-            "REMOVE" => self.agents_removed.insert(target.into()),
             "FEDERATION" => {
                 let cluster = target.trim_start_matches("cluster:");
                 let change = action.operation.as_deref().unwrap_or_default();
@@ -235,7 +285,7 @@ impl RevertedChanges {
 }
 
 /// The entries of `present` that `backup` lacks, or has with another value.
-fn changed<'a, T: PartialEq>(
+pub(crate) fn changed<'a, T: PartialEq>(
     present: &'a BTreeMap<String, T>,
     backup: &'a BTreeMap<String, T>,
 ) -> impl Iterator<Item = (&'a String, &'a T)> {
@@ -258,7 +308,7 @@ mod tests {
     fn erased_keys_and_released_holds_are_found_although_another_file_is_damaged() {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
-            ("present/identity/revoked.json", "{"),
+            ("present/identity/joined.json", "{"),
             ("present/subjects/kept.key", "a"),
             ("present/subjects/returned.key", "new"),
             ("backup/subjects/kept.key", "a"),
@@ -271,10 +321,11 @@ mod tests {
         let folders = Folders {
             present: &dir.path().join("present"),
             backup: &dir.path().join("backup"),
+            is_running: false,
         };
-        let undone = folders.compare();
+        let undone = folders.compare(0);
         assert_eq!(undone.erasures, 2);
         assert_eq!(undone.holds_released, ["case".to_owned()].into());
-        assert!(undone.warnings[0].contains("revoked.json"), "{undone:?}");
+        assert!(undone.warnings[0].contains("joined.json"), "{undone:?}");
     }
 }

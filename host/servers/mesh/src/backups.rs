@@ -40,6 +40,7 @@ pub(crate) async fn record_restore(
         reason: Some("NUCLEUS_RESTORED"),
     });
     event.spec.action.method = "Recovery".into();
+    event.spec.action.diff = Some(marker.summary).filter(|summary| !summary.is_empty());
     let position = exchange.audit.conclude(event, Effects::default())?;
     exchange.audit.durable(position).await?;
     // Otherwise any caller could take over those conversations.

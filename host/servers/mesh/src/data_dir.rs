@@ -27,6 +27,14 @@ pub(crate) fn open(data_dir: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
+/// Tells later backups where the mesh folder is. Blocks.
+pub(crate) fn note_mesh_folder(config: &kgents_config::Config) {
+    let mesh_dir = config.mesh_dir.as_deref();
+    if let Err(error) = kgents_backup::note_mesh_folder(&config.data_dir, mesh_dir) {
+        tracing::warn!(%error, "cannot note the mesh folder; pass --mesh-dir to `kgents backup`");
+    }
+}
+
 fn lock(data_dir: &Path) -> anyhow::Result<File> {
     let path = data_dir.join(LOCK_FILE);
     let file = File::options()

@@ -160,6 +160,18 @@ pub fn sources(files: &[PolicyFile]) -> Vec<Source> {
     files.iter().map(source).collect()
 }
 
+/// Like [`sources`], with the suspended grants out of force. Blocks.
+pub(crate) fn sources_in_force(
+    files: &[PolicyFile],
+    documents: &kgents_storage_api::Documents,
+) -> std::io::Result<Vec<Source>> {
+    let mut sources = sources(files);
+    if let Some(suspension) = kgents_api_keys::Suspension::read(documents)? {
+        kgents_admin::review::access::suspend_grants(&mut sources, &suspension);
+    }
+    Ok(sources)
+}
+
 /// Loads one instance of a router component. Fails if the component has any imports.
 pub fn router_of(wasm: &[u8]) -> Result<Router, Error> {
     let artifact = Artifact {

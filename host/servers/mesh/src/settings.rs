@@ -83,7 +83,7 @@ pub(crate) fn nucleus(
         approval_wait: config.mesh.approvals.wait.get(),
         probe_every: config.mesh.health.every.get(),
         cards: cards::settings(config, addresses.public)?,
-        policies: deciders::sources(&config.policies),
+        policies: deciders::sources_in_force(&config.policies, &state.documents())?,
         budgets: budgets(&config.budgets),
         shares: config
             .mesh

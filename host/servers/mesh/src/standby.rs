@@ -73,6 +73,7 @@ impl Standby {
                 block_in_place(|| State::for_mesh(&config.data_dir, options.database.as_ref()))
                     .map_err(Failure::from)?;
             let loan = block_in_place(|| Loan::for_start(&config.data_dir));
+            block_in_place(|| data_dir::note_mesh_folder(config));
             let drain_timeout = config.mesh.drain_timeout.get();
             let (mut candidacy, mut front, mut key) = (None, None, None);
             let (mut config, mut shared) = (config.clone(), None);

@@ -1,40 +1,54 @@
 //! `kgents backup` and `kgents restore`.
 
-use std::collections::BTreeSet;
+mod listing;
+
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use kgents_audit::timestamp;
-use kgents_backup::{Contents, Restore, RevertedChanges};
-use serde_json::json;
+use kgents_backup::{Backup, Plan, Restore, Target};
+use serde_json::{Value, json};
 
 use super::Context;
 use super::state::failure as failed;
 use crate::cli::{BackupArgs, RestoreArgs};
 use crate::clock;
 use crate::exit::{Exit, Failure};
-use crate::output::{one_line, print_stderr};
+use crate::output::print_stderr;
+use listing::{RESUME, describe, left_out};
 
 pub fn back_up(args: &BackupArgs, context: &Context) -> Result<Exit, Failure> {
-    let (data_dir, now_ms) = (&context.data_dir, clock::now_ms());
+    let given = args.mesh_dir.clone().map(|dir| {
+        crate::config::mesh_dir(&context.environment.current_dir, Some(dir))
+            .map_err(|problems| Failure::new(Exit::Usage, "USAGE", problems.to_string()))
+    });
+    let mesh_dir = given.transpose()?.flatten();
+    let backup = Backup {
+        data_dir: &context.data_dir,
+        mesh_dir: mesh_dir.as_deref(),
+        now_ms: clock::now_ms(),
+    };
     if is_standard_stream(&args.file) {
         if io::stdout().is_terminal() {
             let message = "refusing to write an archive to a terminal";
             return Err(Failure::new(Exit::Usage, "USAGE", message)
                 .hint("redirect it to a file, and run `kubectl exec` without -t"));
         }
-        kgents_backup::back_up(data_dir, io::stdout().lock(), now_ms).map_err(failed)?;
+        let contents = kgents_backup::back_up(backup, io::stdout().lock()).map_err(failed)?;
+        print_stderr(&left_out(&contents));
         return Ok(Exit::Done);
     }
-    let contents = kgents_backup::back_up_to_file(data_dir, &args.file, now_ms).map_err(failed)?;
+    let contents = kgents_backup::back_up_to_file(backup, &args.file).map_err(failed)?;
     let shown = json!({ "file": args.file.to_string_lossy(), "backup": contents });
     context.output.show(&shown, |_| {
         format!(
-            "wrote {} files ({} bytes) to `{}`; it holds the mesh's keys, so keep it secret",
+            "wrote {} files ({} bytes) and {} of the mesh folder to `{}`; it holds the mesh's keys \
+             and secrets, so keep it secret\n{}",
             contents.files,
             contents.bytes,
-            args.file.display()
+            contents.mesh_files,
+            args.file.display(),
+            left_out(&contents)
         )
     });
     Ok(Exit::Done)
@@ -48,33 +62,50 @@ pub fn restore(args: &RestoreArgs, context: &Context) -> Result<Exit, Failure> {
             Failure::new(Exit::Usage, "USAGE", message)
         })?),
     };
+    let absolute = |dir: &PathBuf| context.environment.current_dir.join(dir);
+    let mesh_dir = args.mesh_dir.as_ref().map(absolute);
+    let target = Target {
+        data_dir: &context.data_dir,
+        mesh_dir: mesh_dir.as_deref(),
+        now_ms: clock::now_ms(),
+    };
     if args.dry_run {
-        let (contents, undone) = Restore::preview(&context.data_dir, input).map_err(failed)?;
-        let shown = json!({ "restored": false, "backup": contents, "undone": undone });
-        context
-            .output
-            .show(&shown, |_| describe(&contents, &undone));
+        let mut plan = Restore::preview(target, input).map_err(failed)?;
+        plan.suspended = args.suspend_access;
+        let shown = with_fields(&plan, [("restored", json!(false))]);
+        context.output.show(&shown, |_| describe(&plan));
         return Ok(Exit::Done);
     }
-    let restore = Restore::prepare(&context.data_dir, input).map_err(failed)?;
-    let (contents, undone) = (restore.contents.clone(), restore.undone.clone());
-    let mut lines = vec![describe(&contents, &undone)];
+    let mut restore = Restore::prepare(target, input).map_err(failed)?;
+    restore.plan.suspended = args.suspend_access;
     if !args.yes {
-        print_stderr(&std::mem::take(&mut lines).concat());
-        confirm(args)?;
+        print_stderr(&describe(&restore.plan));
+        confirm(args, &mut restore.plan)?;
     }
-    let kept = restore.apply(clock::now_ms()).map_err(failed)?;
-    let kept = kept.map(|kept| kept.display().to_string());
+    let replaced = restore.apply(clock::now_ms()).map_err(failed)?;
+    let (plan, replaced) = (&restore.plan, replaced.map(|dir| dir.display().to_string()));
+    let mut lines = Vec::from_iter(args.yes.then(|| describe(plan)));
     lines.push("Restored. Start the mesh with `kgents up`.".to_owned());
-    lines.extend(kept.iter().map(|kept| {
-        format!("The replaced state is in `{kept}`. Delete it when you no longer need it.")
+    lines.extend(plan.suspended.then(|| RESUME.to_owned()));
+    lines.extend(replaced.iter().map(|dir| {
+        format!("The replaced state is in `{dir}`. Delete it when you no longer need it.")
     }));
-    let shown = json!({ "restored": true, "backup": contents, "undone": undone, "replaced": kept });
+    let fields = [("restored", json!(true)), ("replaced", json!(replaced))];
+    let shown = with_fields(plan, fields);
     context.output.show(&shown, |_| lines.join("\n"));
     Ok(Exit::Done)
 }
 
-fn confirm(args: &RestoreArgs) -> Result<(), Failure> {
+fn with_fields<const COUNT: usize>(plan: &Plan, fields: [(&str, Value); COUNT]) -> Value {
+    let mut shown = serde_json::to_value(plan).unwrap_or_default();
+    if let Some(object) = shown.as_object_mut() {
+        object.extend(fields.map(|(name, value)| (name.to_owned(), value)));
+    }
+    shown
+}
+
+/// Asks one question, whose answer can also suspend the keys and grants.
+fn confirm(args: &RestoreArgs, plan: &mut Plan) -> Result<(), Failure> {
     let refused = |exit| {
         Failure::new(exit, "NOT_CONFIRMED", "nothing was restored")
             .hint("pass --yes to restore without being asked")
@@ -82,62 +113,17 @@ fn confirm(args: &RestoreArgs) -> Result<(), Failure> {
     if is_standard_stream(&args.file) || !io::stdin().is_terminal() {
         return Err(refused(Exit::Usage));
     }
+    if plan.undone.are_revocations_unknown && !plan.suspended {
+        print_stderr("Answer `s` to restore, and suspend the API keys and grants.");
+    }
     print_stderr("Restore this backup? [y/N]");
     let answer = io::stdin().lines().next().and_then(Result::ok);
     match answer.unwrap_or_default().trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(refused(Exit::Failed)),
+        "y" | "yes" => {}
+        "s" | "suspend" => plan.suspended = true,
+        _ => return Err(refused(Exit::Failed)),
     }
-}
-
-/// Lists what a restore undoes, each with its remedy.
-fn describe(contents: &Contents, undone: &RevertedChanges) -> String {
-    let names = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(", ");
-    let count = |count: u64| match count {
-        0 => String::new(),
-        count => count.to_string(),
-    };
-    #[rustfmt::skip]
-    let rows = [
-        ("revocations", names(&undone.revocations), "repeat `kgents identity revoke NAME` before you start the mesh"),
-        ("joins of sidecars", names(&undone.sidecar_joins), "they need a token from `kgents identity join AGENT`"),
-        ("changes of clusters", names(&undone.clusters), "see `kgents federation status`"),
-        ("CA rotations", count(undone.ca_rotations as u64), "repeat `kgents identity rotate`"),
-        ("erasures", count(undone.erasures as u64), "repeat `kgents compliance erase`"),
-        ("legal holds", names(&undone.holds_placed), "repeat `kgents compliance hold`"),
-        ("releases of holds", names(&undone.holds_released), "they are in force again"),
-        ("registered agents", names(&undone.agents_registered), "repeat `kgents agents add`"),
-        ("removals of agents", names(&undone.agents_removed), "repeat `kgents agents remove`"),
-        ("new API keys", names(&undone.keys_created), "replace them with `kgents keys create`"),
-        ("audit records", count(undone.audit_records), "sidecars ship theirs again, and a GAP covers the rest"),
-        ("tokens spent", count(undone.tokens_spent), "they can be spent again"),
-    ];
-    let rows = rows.iter().filter(|(_, value, _)| !value.is_empty());
-    let rows: Vec<_> = rows
-        .map(|(label, value, remedy)| format!("  {label}: {}; {remedy}", one_line(value)))
-        .collect();
-    let mut lines = vec![format!(
-        "The backup is from {}, by kgents {}. {}",
-        timestamp(contents.header.created_ms),
-        one_line(&contents.header.version),
-        match rows.is_empty() {
-            true => "No later change was found.",
-            false => "Restoring it undoes:",
-        }
-    )];
-    lines.extend(rows);
-    if undone.tokens_reserved > 0 {
-        lines.push(format!(
-            "Calls that were running at the backup are charged their reservations: {} tokens.",
-            undone.tokens_reserved
-        ));
-    }
-    if undone.is_other_mesh {
-        lines.push("warning: the data folder holds another mesh, whose keys are replaced".into());
-    }
-    let warnings = undone.warnings.iter();
-    lines.extend(warnings.map(|warning| format!("warning: {}", one_line(warning))));
-    lines.join("\n")
+    Ok(())
 }
 
 fn is_standard_stream(file: &Path) -> bool {

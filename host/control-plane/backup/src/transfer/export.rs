@@ -11,8 +11,7 @@ use super::layout::{self, ENTERING_COPY, ENTERING_MESH, Folders, IMPORTED, STAGI
 use super::leadership::{Direction, Leadership, require_same_database};
 use super::storage::{Folder, unavailable};
 use super::{TrailSummary, Transfer};
-use crate::create::if_present;
-use crate::error::{Error, cannot};
+use crate::error::{Error, cannot, if_present};
 use crate::swap;
 
 /// The database to export.

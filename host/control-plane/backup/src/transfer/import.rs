@@ -13,8 +13,7 @@ use super::leadership::{Direction, Leadership, require_same_database};
 use super::storage::{Folder, tables, unavailable};
 use super::{TrailSummary, Transfer};
 use crate::archive::create_private_dir;
-use crate::create::if_present;
-use crate::error::{Error, cannot};
+use crate::error::{Error, cannot, if_present};
 use crate::swap;
 
 /// Moves the mesh of a stopped data folder to a database, and links the folder to it. Completes or

@@ -9,12 +9,11 @@ use kgents_config::run::{LISTEN_ERROR_FILE, RUN_FILE};
 use kgents_storage_backend::LINK_FILE;
 
 use crate::archive::{create_private_dir, is_state};
-use crate::create::if_present;
-use crate::error::{Error, cannot};
+use crate::error::{Error, cannot, if_present};
 use crate::swap;
 
 pub(super) const AUDIT: &str = "audit";
-pub(super) const RESOURCES_FILE: &str = "resources.redb";
+pub(crate) const RESOURCES_FILE: &str = "resources.redb";
 /// Holds the old state until the database is active.
 pub(super) const IMPORTED: &str = ".import";
 /// Holds an export until the database has given up the mesh.

@@ -1,7 +1,7 @@
 //! Moves a mesh between its data folder and PostgreSQL.
 //!
 //! In reading order: `layout` (the entries of a data folder), `storage` (one interface to both
-//! places), `copy` (copies and compares), `leadership`, and then the two directions.
+//! places), `copy` (copies and compares), `leadership`, the two directions, and `live` (for backups).
 //!
 //! INVARIANT: while a folder's entries are moved, it is linked to the database, so it cannot run a
 //! mesh of its own. The change of the database's phase is the one step that moves the mesh.
@@ -14,6 +14,7 @@ mod export;
 mod import;
 mod layout;
 mod leadership;
+mod live;
 mod storage;
 
 use std::path::PathBuf;
@@ -22,7 +23,10 @@ use kgents_audit::Head;
 
 pub use export::{Source, export};
 pub use import::import;
+pub(crate) use layout::RESOURCES_FILE;
 pub use layout::unfinished;
+pub(crate) use live::{copy_live_tables, stored_configuration};
+pub(crate) use storage::RESOURCES;
 
 /// The result of a transfer.
 #[derive(Clone, Debug)]

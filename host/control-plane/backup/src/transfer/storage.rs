@@ -14,11 +14,10 @@ use super::layout::{self, AUDIT, RESOURCES_FILE};
 use crate::archive::create_private_dir;
 use crate::error::{Error, cannot};
 
+/// The table of the Kubernetes resources, by `KIND NAMESPACE/NAME`.
+pub(crate) const RESOURCES: Table = Table("resources/1");
 /// The files with tables, and the tables of each.
-const TABLE_FILES: [(&str, &[Table]); 2] = [
-    (STATE_FILE, &TABLES),
-    (RESOURCES_FILE, &[Table("resources/1")]),
-];
+const TABLE_FILES: [(&str, &[Table]); 2] = [(STATE_FILE, &TABLES), (RESOURCES_FILE, &[RESOURCES])];
 /// The cache of embeddings, which stays in the state file if it cannot be migrated.
 const OLD_VECTORS: &str = "vectors/1";
 /// A row has up to 256 KiB, and most have under 200 bytes.

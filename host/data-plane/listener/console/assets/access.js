@@ -54,7 +54,7 @@ function Report({ agent, kind, name }) {
   });
   const grantRow = (/** @type {Json} */ grant) => [
     html`<code>${grant.id}</code>`, label(grant.caller), grant.agent ?? "",
-    escapeInvisible((grant.tools ?? grant.models ?? grant.permits?.map((/** @type {Json} */ it) => it.action) ?? ["everything"]).join(", ")) + (grant.approval ? ", with approval" : ""),
+    escapeInvisible((grant.tools ?? grant.models ?? grant.permits?.map((/** @type {Json} */ it) => it.action) ?? ["everything"]).join(", ")) + (grant.approval ? ", with approval" : "") + (grant.suspended ? " (suspended)" : ""),
     html`<button class="bad" aria-label="Revoke ${grant.id}" disabled=${action.isBusy} onClick=${() => change(() => revoke(grant))}>Revoke</button>`,
   ];
   const callerRow = (/** @type {Json} */ entry) => {

@@ -5,6 +5,8 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kgents_admin::api::ExplainAccess;
+use kgents_admin::review::access::AccessQuestion;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -163,10 +165,29 @@ async fn active_policies(mesh: &Mesh, ids: &[String]) -> Finding {
         };
         polls += 1;
         if active.ids == expected || polls >= POLLS_MAX {
-            return compare(&expected, &active);
+            let suspended = suspension(mesh, &expected, &active).await;
+            return suspended.unwrap_or_else(|| compare(&expected, &active));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// A warning, if suspended grants are the only difference.
+async fn suspension(
+    mesh: &Mesh,
+    expected: &BTreeSet<String>,
+    active: &ActivePolicies,
+) -> Option<Finding> {
+    let mut differences = expected.symmetric_difference(&active.ids).peekable();
+    differences.peek()?;
+    let question = AccessQuestion::default();
+    let mut grants = mesh.call::<ExplainAccess>("", &question).await.ok()?.grants;
+    grants.retain(|grant| grant.suspended);
+    let message = format!("a restore has suspended {} of the grants", grants.len());
+    let fix = "review `kgents access show` and `kgents keys list`, and run `kgents access resume`";
+    differences
+        .all(|id| grants.iter().any(|grant| id.starts_with(&grant.id)))
+        .then(|| Finding::warn("policies", message, fix))
 }
 
 fn unknown(reason: &str) -> Finding {

@@ -58,6 +58,7 @@ impl NewGrant {
             models: names(&self.models),
             permits: BTreeSet::new(),
             approval: self.approval,
+            suspended: false,
             namespace,
         };
         Ok(grant.with_id())

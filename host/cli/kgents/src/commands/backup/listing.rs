@@ -1,0 +1,139 @@
+//! Lists what a backup leaves out, and what a restore undoes and keeps.
+
+use std::collections::BTreeSet;
+
+use kgents_audit::timestamp;
+use kgents_backup::{Contents, KeptChanges, Plan, RevertedChanges};
+
+use crate::output::one_line;
+
+pub const RESUME: &str = "The API keys and grants are suspended. Review `kgents keys list` and \
+    `kgents access show`, revoke what must not return, and run `kgents access resume ID` or `--all`.";
+const UNKNOWN: &str = "Later revocations are unknown. Keys, grants, users, agents and erased data \
+    that were removed after the backup come back, and later pauses and stops end; repeat those changes.";
+const OFFER: &str = "To suspend the API keys and grants until you have reviewed them, restore with \
+    --suspend-access.";
+const ROLLED_BACK: &str = "Routing feedback, pheromones, push configs, reflex memory, pinned tools, \
+    reserved names and MCP sessions return to their state in the backup.";
+
+/// Lists what an archive lacks.
+pub fn left_out(contents: &Contents) -> String {
+    let mut lines = vec![
+        "The backup leaves out:".to_owned(),
+        "  held calls and approvals, users' connections, caches, and environment variables".into(),
+    ];
+    if contents.mesh_files == 0 {
+        lines.push(
+            "  the mesh folder, with its policies and grants; see `backup --mesh-dir`".into(),
+        );
+    }
+    let files = contents.header.left_out.iter();
+    lines.extend(files.map(|file| format!("  {}", one_line(file))));
+    lines.join("\n")
+}
+
+/// Lists all effects of a restore.
+pub fn describe(plan: &Plan) -> String {
+    let (header, undone) = (&plan.backup.header, &plan.undone);
+    let (at, version) = (timestamp(header.created_ms), one_line(&header.version));
+    let mut lines = vec![format!("The backup is from {at}, by kgents {version}.")];
+    for (title, rows) in [
+        ("Restoring it undoes:", undone_rows(undone)),
+        ("These later changes stay:", kept_rows(&plan.kept)),
+    ] {
+        lines.extend((!rows.is_empty()).then(|| title.to_owned()));
+        lines.extend(rows);
+    }
+    lines.push(ROLLED_BACK.to_owned());
+    if undone.tokens_reserved > 0 {
+        lines.push(format!(
+            "Calls that were running at the backup are charged their reservations: {} tokens.",
+            undone.tokens_reserved
+        ));
+    }
+    lines.push(left_out(&plan.backup));
+    lines.extend(mesh_folder(plan));
+    if undone.is_other_mesh {
+        lines.push("warning: the data folder holds another mesh, whose keys are replaced".into());
+    }
+    let warnings = undone.warnings.iter();
+    lines.extend(warnings.map(|warning| format!("warning: {}", one_line(warning))));
+    if undone.are_revocations_unknown {
+        lines.push(UNKNOWN.to_owned());
+        lines.extend((!plan.suspended).then(|| OFFER.to_owned()));
+    }
+    lines.join("\n")
+}
+
+fn mesh_folder(plan: &Plan) -> Vec<String> {
+    let Some(folder) = &plan.mesh_folder else {
+        let line = "The backup's mesh folder is not written; choose its place with --mesh-dir.";
+        return Vec::from_iter((plan.backup.mesh_files > 0).then(|| line.to_owned()));
+    };
+    let path = one_line(&folder.path.to_string_lossy());
+    let mut lines = vec![match folder.is_written {
+        true => format!("The mesh folder `{path}` is written from the backup."),
+        false => format!("The mesh folder `{path}` stays as it is, with its policies and grants."),
+    }];
+    if !folder.left_out.is_empty() {
+        lines.push(
+            "These files of the backup are left out of it; `tar` finds them in `mesh/`:".into(),
+        );
+    }
+    let files = folder.left_out.iter();
+    lines.extend(files.map(|file| format!("  {}", one_line(&file.to_string_lossy()))));
+    lines
+}
+
+fn names(names: &BTreeSet<String>) -> String {
+    one_line(&Vec::from_iter(names.iter().cloned()).join(", "))
+}
+
+/// Each row has its remedy.
+fn undone_rows(undone: &RevertedChanges) -> Vec<String> {
+    let count = |count: u64| match count {
+        0 => String::new(),
+        count => count.to_string(),
+    };
+    #[rustfmt::skip]
+    let rows = [
+        ("joins of sidecars", names(&undone.sidecar_joins), "they need a token from `kgents identity join AGENT`"),
+        ("changes of clusters", names(&undone.clusters), "see `kgents federation status`, and repeat evictions"),
+        ("CA rotations", count(undone.ca_rotations as u64), "repeat `kgents identity rotate`"),
+        ("rotations of keys", names(&undone.key_rotations), "if the earlier key has leaked, replace it again"),
+        ("erasures", count(undone.erasures as u64), "repeat `kgents compliance erase`"),
+        ("legal holds", names(&undone.holds_placed), "repeat `kgents compliance hold`"),
+        ("releases of holds", names(&undone.holds_released), "they are in force again"),
+        ("registered agents", names(&undone.agents_registered), "repeat `kgents agents add`"),
+        ("new API keys", names(&undone.keys_created), "replace them with `kgents keys create`"),
+        ("audit records", count(undone.audit_records), "sidecars ship theirs again, and a GAP covers the rest"),
+        ("tokens spent", count(undone.tokens_spent), "they can be spent again"),
+    ];
+    let rows = rows.iter().filter(|(_, value, _)| !value.is_empty());
+    rows.map(|(label, value, remedy)| format!("  {label}: {value}; {remedy}"))
+        .collect()
+}
+
+fn kept_rows(kept: &KeptChanges) -> Vec<String> {
+    let named = [
+        ("revoked API keys", &kept.keys_revoked),
+        ("removed users", &kept.users_removed),
+        ("revoked sidecars", &kept.revocations),
+        ("removed agents", &kept.agents_removed),
+        ("paused agents", &kept.agents_paused),
+        ("stopped requests", &kept.requests_stopped),
+        (
+            "deleted policies and revoked grants",
+            &kept.policies_deleted,
+        ),
+    ];
+    let named = named.into_iter().filter(|(_, all)| !all.is_empty());
+    let whole = [
+        ("the suspension of API keys and grants", kept.suspension),
+        ("the Kubernetes resources", kept.kubernetes_resources),
+    ];
+    let whole = whole.into_iter().filter(|(_, is_kept)| *is_kept);
+    (named.map(|(label, all)| format!("  {label}: {}", names(all))))
+        .chain(whole.map(|(label, _)| format!("  {label}")))
+        .collect()
+}

@@ -1,0 +1,254 @@
+//! Reads the mesh folder for a backup, and rebuilds a lost one. An existing one is never changed.
+//!
+//! A mesh folder may be a project's root, so only the files that the mesh reads or names are taken.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use kgents_config::folder::{self, KINDS, is_mesh_file, mesh_file};
+use kgents_config::run::{Found, find};
+use kgents_config::snapshot::Snapshot;
+use kgents_config::walk::{files_below, is_rust_reflex};
+use kgents_config::{Card, MeshFile};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::archive::{MeshFiles, is_plain};
+
+/// The file in the data folder with the path of the last mesh folder; empty for the built-in defaults.
+const NOTE: &str = ".mesh-folder";
+/// Marks a mesh folder that a restore has begun to write.
+const UNFINISHED: &str = ".restoring";
+/// The folder in which `kgents agents add` stores credentials.
+const SECRETS: &str = "secrets";
+/// Well over the size of a compiled reflex.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// Records the mesh folder of a data folder, so that a backup finds it after the mesh has stopped.
+///
+/// # Errors
+/// If the data folder cannot be written.
+pub fn note_mesh_folder(data_dir: &Path, mesh_dir: Option<&Path>) -> io::Result<()> {
+    let text = mesh_dir.map(Path::to_string_lossy).unwrap_or_default();
+    let path = data_dir.join(NOTE);
+    match fs::read_to_string(&path).is_ok_and(|noted| noted == text) {
+        true => Ok(()),
+        false => kgents_atomic_file::write(&path, text.as_bytes(), kgents_atomic_file::PRIVATE),
+    }
+}
+
+/// The mesh folder of the last start, if it is known.
+pub(crate) fn last_used(data_dir: &Path) -> Option<PathBuf> {
+    if let Found::Running(run) | Found::Stale(run) = find(data_dir) {
+        return run.mesh_dir;
+    }
+    let noted = fs::read_to_string(data_dir.join(NOTE)).ok();
+    noted.filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// Whether the last start had no mesh folder, so that its policies say nothing about the folder's.
+pub(crate) fn ran_on_defaults(data_dir: &Path) -> bool {
+    fs::read(data_dir.join(NOTE)).is_ok_and(|noted| noted.is_empty())
+}
+
+/// The part of a mesh folder that a backup has.
+#[derive(Default)]
+pub(crate) struct Collected {
+    pub files: MeshFiles,
+    /// The folder's other entries, and the files elsewhere that it names.
+    pub left_out: BTreeSet<String>,
+}
+
+impl Collected {
+    /// Reads a mesh folder. On a database, the files of the `stored` configuration replace its own.
+    pub fn read(dir: Option<&Path>, stored: Option<&Snapshot>) -> Self {
+        let mut collected = Self::default();
+        let own = dir.and_then(|dir| Snapshot::read(dir, &MeshFile::default()).ok());
+        // Without `own`, stale files cannot be told from the stored ones.
+        if let Some(dir) = dir.filter(|_| own.is_some() || stored.is_none()) {
+            collected.add_folder(dir);
+        }
+        if let Some(stored) = stored {
+            for path in own.unwrap_or_default().differences(stored) {
+                let bytes = stored.0.get(&path).and_then(|file| file.bytes.clone());
+                if collected.files.remove(Path::new(&path)).is_some() {
+                    (collected.left_out).insert(format!("this replica's version of {path}"));
+                }
+                let file = Some(PathBuf::from(path)).filter(|path| is_plain(path));
+                collected.files.extend(file.zip(bytes));
+            }
+        }
+        collected
+    }
+
+    fn add_folder(&mut self, dir: &Path) {
+        let Some(settings) = mesh_file(dir) else {
+            return;
+        };
+        self.add(dir, &settings);
+        self.add(dir, Path::new(".gitignore"));
+        for subfolder in KINDS.map(|kind| kind.1).into_iter().chain([SECRETS]) {
+            let root = dir.join(subfolder);
+            let is_build = |path: &Path| {
+                path.ends_with("target") && root.join(path).parent().is_some_and(is_rust_reflex)
+            };
+            for file in files_below(&root, |path| !is_build(path)).unwrap_or_default() {
+                self.add(dir, &Path::new(subfolder).join(file));
+            }
+        }
+        let real_dir = dir.canonicalize().unwrap_or_default();
+        for path in named_files(dir) {
+            let is_inside = (path.canonicalize()).is_ok_and(|real| real.starts_with(&real_dir));
+            // The archive keeps no modes, so a program would not run.
+            let is_program = (path.metadata()).is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
+            match path.strip_prefix(dir) {
+                Ok(name) if self.files.contains_key(name) => {}
+                Ok(name) if is_inside && is_plain(name) && !is_program => self.add(dir, name),
+                _ => drop(self.left_out.insert(path.display().to_string())),
+            }
+        }
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_empty = fs::read_dir(entry.path()).is_ok_and(|mut all| all.next().is_none());
+            let is_taken = self.files.keys().any(|file| file.starts_with(&name));
+            if !name.starts_with('.') && !is_empty && !is_taken {
+                self.left_out.insert(entry.path().display().to_string());
+            }
+        }
+    }
+
+    fn add(&mut self, dir: &Path, name: &Path) {
+        let path = dir.join(name);
+        let is_fit = (path.metadata()).is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX);
+        if let Some(bytes) = is_fit.then(|| fs::read(&path).ok()).flatten() {
+            self.files.insert(name.to_owned(), bytes);
+        } else if path.symlink_metadata().is_ok() {
+            self.left_out.insert(path.display().to_string());
+        }
+    }
+}
+
+/// The existing files that any value of mesh.yaml or of a card names, such as keys and certificates.
+fn named_files(dir: &Path) -> BTreeSet<PathBuf> {
+    let mesh = folder::read_mesh(dir).unwrap_or_default();
+    let cards = folder::read_cards(dir, &mesh).unwrap_or_default();
+    let cards = cards.iter().filter_map(|card| match card {
+        Card::File { json, .. } => serde_json::from_str::<Value>(json)
+            .ok()?
+            .get("spec")
+            .cloned(),
+        Card::Url(_) => None,
+    });
+    let mut pending: Vec<Value> = cards.chain([serde_json::json!(mesh)]).collect();
+    let mut files = BTreeSet::new();
+    while let Some(value) = pending.pop() {
+        match value {
+            Value::String(text) if dir.join(&text).is_file() => {
+                files.insert(dir.join(text).components().collect());
+            }
+            Value::Array(items) => pending.extend(items),
+            Value::Object(fields) => pending.extend(fields.into_values()),
+            _ => {}
+        }
+    }
+    files
+}
+
+/// A restore's effect on the mesh folder.
+#[derive(Clone, Debug, Serialize)]
+pub struct MeshFolder {
+    /// The folder.
+    pub path: PathBuf,
+    /// Whether it is written from the backup. Otherwise it exists, and stays as it is.
+    pub is_written: bool,
+    /// The backup's files that it lacks afterwards, or has in another version.
+    pub left_out: BTreeSet<PathBuf>,
+    #[serde(skip)]
+    files: MeshFiles,
+}
+
+impl MeshFolder {
+    /// Compares the backup's `files` with a folder. The `deleted` ones are never written.
+    pub(crate) fn plan(path: PathBuf, mut files: MeshFiles, deleted: &BTreeSet<String>) -> Self {
+        let has_rules = KINDS.iter().any(|kind| path.join(kind.1).exists());
+        let is_written =
+            mesh_file(&path).is_none() && (!has_rules || path.join(UNFINISHED).exists());
+        let is_left_out = |(name, bytes): &(&PathBuf, &Vec<u8>)| match fs::read(path.join(name)) {
+            Ok(found) => found != **bytes,
+            Err(_) => !is_written || deleted.contains(&*name.to_string_lossy()),
+        };
+        let left_out = files.iter().filter(is_left_out).map(|file| file.0.clone());
+        let left_out: BTreeSet<_> = left_out.collect();
+        files.retain(|name, _| is_written && !left_out.contains(name));
+        Self {
+            path,
+            is_written,
+            left_out,
+            files,
+        }
+    }
+
+    /// Whether this process may write the folder, or need not.
+    pub(crate) fn is_feasible(&self) -> bool {
+        let existing = self.path.ancestors().find(|dir| dir.exists());
+        !self.is_written || existing.is_some_and(|dir| tempfile::tempfile_in(dir).is_ok())
+    }
+
+    /// Writes all files but mesh.yaml, without which no mesh starts on the folder.
+    pub(crate) fn begin(&self) -> io::Result<()> {
+        kgents_atomic_file::update(&self.path.join(UNFINISHED), b"")?;
+        self.write(false)
+    }
+
+    /// Makes it a mesh folder.
+    pub(crate) fn finish(&self) -> io::Result<()> {
+        self.write(true)?;
+        fs::remove_file(self.path.join(UNFINISHED))
+    }
+
+    /// Any file may hold a secret, so all are private.
+    fn write(&self, settings: bool) -> io::Result<()> {
+        let is_due = |(name, _): &(&PathBuf, _)| is_mesh_file(&name.to_string_lossy()) == settings;
+        self.files
+            .iter()
+            .filter(is_due)
+            .try_for_each(|(name, bytes)| {
+                kgents_atomic_file::write(&self.path.join(name), bytes, kgents_atomic_file::PRIVATE)
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(names: &[&str]) -> MeshFiles {
+        let file = |name: &&str| (PathBuf::from(name), b"{}".to_vec());
+        names.iter().map(file).collect()
+    }
+
+    #[test]
+    fn a_folder_whose_restore_was_killed_is_no_mesh_folder_and_is_written_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, all) = (dir.path().join("m"), files(&["mesh.yaml", "policies/a"]));
+        let plan = || MeshFolder::plan(path.clone(), all.clone(), &BTreeSet::new());
+        plan().begin().unwrap();
+        assert_eq!(mesh_file(&path), None);
+        let again = plan();
+        again.begin().and_then(|()| again.finish()).unwrap();
+        assert_eq!(Collected::read(Some(&path), None).files, all);
+        assert!(!plan().is_written);
+    }
+
+    #[test]
+    fn a_folder_that_has_lost_only_its_settings_gets_no_policy_back() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("policies")).unwrap();
+        let all = files(&["mesh.yaml", "policies/a"]);
+        let plan = MeshFolder::plan(dir.path().into(), all, &BTreeSet::new());
+        assert!(!plan.is_written && plan.left_out.len() == 2);
+    }
+}
