@@ -42,10 +42,11 @@ pub async fn remove(args: &RemoveArgs, mesh: &Mesh, context: &Context) -> Result
         keep_access: args.keep_access,
         to_namespace: args.to_namespace.as_ref().map(|it| it.get().to_owned()),
     };
-    let access: EndedAccess = match request.keep_access || request.to_namespace.is_some() {
-        true => client.call::<RetireAgent>(name, &request).await?,
+    let access = match request.keep_access || request.to_namespace.is_some() {
+        true => Some(client.call::<RetireAgent>(name, &request).await?),
         false => client.call_route(RemoveAgent.route(), name, &()).await?,
     };
+    let access: EndedAccess = access.unwrap_or_default();
     let removal = Removal {
         name,
         removed: true,

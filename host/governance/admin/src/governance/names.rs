@@ -44,7 +44,7 @@ impl NameService {
         let registry = &self.handles.registry;
         loop {
             for name in registry.wanted_names().await {
-                let result = self.release(&name, Retirement::default()).await;
+                let result = self.release(&name, None, Retirement::default()).await;
                 // Last, because a failed attempt reloads the folder, which claims the name again.
                 registry.dismiss_claim(&name);
                 match result {
@@ -118,7 +118,7 @@ impl NameService {
         name: &str,
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
-        let revoked = self.release(name, request).await?;
+        let revoked = self.release(name, Some(principal.svid()), request).await?;
         if !self.is_administrator(principal) {
             return Ok(EndedAccess::default());
         }
@@ -132,14 +132,20 @@ impl NameService {
     }
 
     /// Ends the access of a name without an agent, and releases it. Returns the revoked ids.
-    async fn release(&self, name: &str, request: Retirement) -> Result<Vec<String>, Failure> {
+    /// `actor` is the SPIFFE ID of the caller, if there is one.
+    async fn release(
+        &self,
+        name: &str,
+        actor: Option<&str>,
+        request: Retirement,
+    ) -> Result<Vec<String>, Failure> {
         let _one_at_a_time = self.releasing.lock().await;
         let mut revoked = Vec::new();
         if self.handles.registry.reservation(name).is_none() {
             return Ok(revoked);
         }
         if !request.keep_access {
-            let ended = self.end_access(name, &mut revoked).await;
+            let ended = self.end_access(name, actor, &mut revoked).await;
             ended.map_err(|cause| still_reserved(name, &cause))?;
         }
         let (handles, name) = (Arc::clone(&self.handles), name.to_owned());
@@ -151,9 +157,15 @@ impl NameService {
         .await
     }
 
-    async fn end_access(&self, name: &str, revoked: &mut Vec<String>) -> Result<(), Failure> {
+    async fn end_access(
+        &self,
+        name: &str,
+        actor: Option<&str>,
+        revoked: &mut Vec<String>,
+    ) -> Result<(), Failure> {
         let now_ms = self.handles.context.now_ms();
-        self.revoke_credentials(name, now_ms, revoked).await?;
+        self.revoke_credentials(name, actor, now_ms, revoked)
+            .await?;
         let (handles, approvals) = (Arc::clone(&self.handles), Arc::clone(&self.approvals));
         let agent = name.to_owned();
         blocking(move || {
@@ -163,7 +175,7 @@ impl NameService {
         .await?;
         let journal = &self.handles.journal;
         journal.forget_agent(name).await.map_err(unavailable)?;
-        self.review.revoke_for_agent(name, revoked).await?;
+        self.review.revoke_for_agent(name, actor, revoked).await?;
         // A token states only the second of its issue, so the next agent's must have a later one.
         let next_second_ms = now_ms - now_ms % 1000 + 1000;
         let left_ms = next_second_ms.saturating_sub(self.handles.context.now_ms());
@@ -174,6 +186,7 @@ impl NameService {
     async fn revoke_credentials(
         &self,
         name: &str,
+        actor: Option<&str>,
         now_ms: u64,
         revoked: &mut Vec<String>,
     ) -> Result<(), Failure> {
@@ -190,7 +203,7 @@ impl NameService {
             let event = AdminEvent {
                 method: "RevokeKey",
                 kind: "REVOKE_KEY",
-                actor: None,
+                actor,
                 target: &key.id,
                 operation: &format!("the agent {name} was removed"),
             };

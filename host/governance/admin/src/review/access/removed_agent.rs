@@ -49,6 +49,7 @@ impl ReviewService {
     pub(crate) async fn revoke_for_agent(
         &self,
         agent: &str,
+        actor: Option<&str>,
         revoked: &mut Vec<String>,
     ) -> Result<(), Failure> {
         // A grant that is not in force now would be once the folder is repaired.
@@ -68,7 +69,7 @@ impl ReviewService {
                 let event = AdminEvent {
                     method: "RevokeGrant",
                     kind: "REVOKE_GRANT",
-                    actor: None,
+                    actor,
                     target: &target.to_string(),
                     operation: &format!("the agent {agent} was removed"),
                 };
