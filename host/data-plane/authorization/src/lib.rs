@@ -84,6 +84,9 @@ struct CacheKey<Name = Box<str>> {
     generation: u64,
     /// The caller's [`Principal::policy_key`].
     principal: Name,
+    /// Whether the caller and the original caller have a namespace, which limits what a tenant's
+    /// policies decide. A replay of audit events asks without one, under the same key.
+    has_namespace: [bool; 2],
     action: kgents_ports::Action,
     /// An agent's name; empty for the mesh.
     resource: Name,
@@ -99,6 +102,7 @@ impl CacheKey<&str> {
         CacheKey {
             generation: self.generation,
             principal: self.principal.into(),
+            has_namespace: self.has_namespace,
             action: self.action,
             resource: self.resource.into(),
             revision: self.revision,
@@ -112,6 +116,7 @@ impl quick_cache::Equivalent<CacheKey> for CacheKey<&str> {
     fn equivalent(&self, key: &CacheKey) -> bool {
         self.generation == key.generation
             && self.principal == &*key.principal
+            && self.has_namespace == key.has_namespace
             && self.action == key.action
             && self.resource == &*key.resource
             && self.revision == key.revision
@@ -404,6 +409,7 @@ fn key<'a>(
         annotations,
         generation: generation.number,
         principal: principal.policy_key(),
+        has_namespace: [principal, principal.origin()].map(|it| it.namespace().is_some()),
         action: *action,
         resource,
         revision,

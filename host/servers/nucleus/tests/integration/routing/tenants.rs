@@ -23,8 +23,8 @@ const ON_AGENTS: [&str; 16] = [
     "scale",
 ];
 
-/// The actions on `boats`, an agent of the tenant `acme`, that are allowed to each kind of principal.
-fn allowed(operator: &str, tenant: &str) -> [Vec<&'static str>; 5] {
+/// A mesh with these policies, in which `boats` is an agent of the tenant `acme`.
+fn tenant_world(operator: &str, tenant: &str) -> World {
     let world = world(None);
     let boats = Entry {
         source: Origin::source_in("acme"),
@@ -38,6 +38,12 @@ fn allowed(operator: &str, tenant: &str) -> [Vec<&'static str>; 5] {
     world
         .policies
         .install(Scope::Tenant("acme".into()), Some(set.unwrap()));
+    world
+}
+
+/// The actions on `boats` that are allowed to each kind of principal.
+fn allowed(operator: &str, tenant: &str) -> [Vec<&'static str>; 5] {
+    let world = tenant_world(operator, tenant);
     let directory = world.registry.directory();
     let boats = directory.agent("boats").unwrap();
     let principal = |path: &str| {
@@ -89,4 +95,16 @@ fn a_tenants_policy_decides_only_the_use_of_its_agents_and_its_own_reflexes() {
             governing
         ]
     );
+}
+
+#[test]
+fn a_decision_for_a_caller_without_its_namespace_is_not_reused_for_the_pod() {
+    let world = tenant_world("", "permit (principal, action, resource);");
+    let directory = world.registry.directory();
+    let boats = Resource::Agent(directory.agent("boats").unwrap());
+    let asks = [PolicyRequest::new(Action::Route, boats)];
+    let replayed = Principal::parse("spiffe://mesh.local/agents/a.rival", "mesh.local").unwrap();
+    let callers = [replayed.clone(), replayed.in_namespace("rival")];
+    let may_route = callers.map(|it| world.policies.judge(&it, &asks).unwrap()[0].allowed);
+    assert_eq!(may_route, [true, false]);
 }
