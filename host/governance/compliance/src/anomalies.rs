@@ -24,7 +24,7 @@ const ADMINISTRATION_MIN: u64 = 100;
 /// The one target of all administration. Its events name ids, which are new each time.
 const ADMINISTRATION: &str = "mesh:administration";
 /// The action types of administration.
-const ADMINISTRATION_KINDS: [&str; 20] = [
+const ADMINISTRATION_KINDS: [&str; 21] = [
     "APPROVE",
     "CONNECT_ACCOUNT",
     "CREATE_KEY",
@@ -40,6 +40,7 @@ const ADMINISTRATION_KINDS: [&str; 20] = [
     "REMOVE",
     "REMOVE_USER",
     "RESTART_AGENT",
+    "RESUME_ACCESS",
     "RESUME_AGENT",
     "REVOKE_GRANT",
     "REVOKE_KEY",

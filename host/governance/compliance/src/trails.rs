@@ -19,7 +19,8 @@ use crate::error::Error;
 pub(crate) use scan::Scanner;
 
 /// The methods of events that the mesh records about itself.
-const NOTICES: [&str; 9] = [
+const NOTICES: [&str; 10] = [
+    "AgentRemoval",
     "GatewayKey",
     "Sidecar",
     "Federation",

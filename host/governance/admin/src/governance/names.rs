@@ -201,7 +201,7 @@ impl NameService {
             let (store, id) = (Arc::clone(keys), key.id.clone());
             blocking(move || store.revoke(&id, now_ms)).await?;
             let event = AdminEvent {
-                method: "RevokeKey",
+                method: "AgentRemoval",
                 kind: "REVOKE_KEY",
                 actor,
                 target: &key.id,

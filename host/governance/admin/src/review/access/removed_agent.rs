@@ -67,7 +67,7 @@ impl ReviewService {
             let written = self.write_grant(target.clone(), source.text, None).await;
             if written.is_ok() {
                 let event = AdminEvent {
-                    method: "RevokeGrant",
+                    method: "AgentRemoval",
                     kind: "REVOKE_GRANT",
                     actor,
                     target: &target.to_string(),
