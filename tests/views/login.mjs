@@ -53,6 +53,6 @@ try {
   }
   assert.deepEqual(problems, []);
 } finally {
-  console.log(await page.evaluate(() => document.body.innerText));
+  console.log(await page.evaluate(() => document.body?.innerText));
   await browser.close();
 }

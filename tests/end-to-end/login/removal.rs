@@ -326,3 +326,15 @@ fn a_restore_does_not_readmit_a_user() {
     mesh.up();
     assert_status(&urls, &old, 401);
 }
+
+#[test]
+fn an_address_locks_out_a_user_whom_the_issuer_names_by_a_number() {
+    let issuer = Hosted::start();
+    let mut setup = trusting(&issuer, Vec::new());
+    setup.yaml = setup.yaml.replace(r#""email""#, r#""sub""#);
+    let mesh = Mesh::with(setup);
+    let (old, urls) = (credentials(&mesh, &issuer), [mesh.url().to_owned()]);
+    assert_status(&urls, &old, 200);
+    assert_has(mesh.json(&REMOVE)["notes"].to_string(), "claim `sub`");
+    assert_status(&urls, &old, 401);
+}

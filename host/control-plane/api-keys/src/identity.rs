@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kgents_ports::Identity;
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Principal, escape_name};
 use kgents_types::{Failure, Payload};
 
 use crate::key::KEY_PREFIX;
@@ -17,6 +17,24 @@ pub struct KeyIdentity<T> {
     pub tokens: T,
     /// Returns when a verified token was issued, in milliseconds since the epoch.
     pub issued_ms: fn(&str) -> u64,
+    /// Returns the email addresses in a verified token.
+    pub addresses: fn(&str) -> Vec<String>,
+}
+
+impl<T> KeyIdentity<T> {
+    /// An administrator knows a person by her address, and her issuer may name her by a number.
+    fn check_removals(&self, principal: &Principal, token: &str) -> Result<(), Failure> {
+        let (removed, issued_ms) = (&self.keys.removed_users, || (self.issued_ms)(token));
+        removed.check(principal.svid(), issued_ms)?;
+        if !principal.has_oauth_token() || removed.is_empty() {
+            return Ok(());
+        }
+        let (domain, prefix) = (principal.trust_domain(), self.keys.prefix_of(principal));
+        (self.addresses)(token).iter().try_for_each(|address| {
+            let svid = format!("spiffe://{domain}/users/{prefix}{}", escape_name(address));
+            removed.check(&svid, issued_ms)
+        })
+    }
 }
 
 impl<T: Identity> Identity for KeyIdentity<T> {
@@ -25,8 +43,7 @@ impl<T: Identity> Identity for KeyIdentity<T> {
             Some(key) if key.starts_with(KEY_PREFIX) => self.keys.verify(key, now_ms),
             _ => {
                 let principal = self.tokens.identify(token, now_ms)?;
-                let issued_ms = || token.map_or(0, self.issued_ms);
-                self.keys.removed_users.check(principal.svid(), issued_ms)?;
+                self.check_removals(&principal, token.unwrap_or_default())?;
                 Ok(principal)
             }
         }

@@ -167,6 +167,13 @@ impl ApiKeys {
         entry.check(now_ms)
     }
 
+    /// The prefix that an identity provider has given to a user's name.
+    pub(crate) fn prefix_of(&self, user: &Principal) -> &str {
+        let mut prefixes = self.settings.reserved_prefixes.iter();
+        let prefix = prefixes.find(|prefix| user.name().starts_with(*prefix));
+        prefix.map_or("", String::as_str)
+    }
+
     /// Returns the key with this id.
     pub fn get(&self, id: &str, now_ms: u64) -> Option<ApiKey> {
         let entries = self.entries.read();

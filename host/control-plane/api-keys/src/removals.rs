@@ -87,6 +87,11 @@ impl RemovedUsers {
         })
     }
 
+    /// Whether no user has ever been removed.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.current.read().0.is_empty()
+    }
+
     fn get(&self, svid: &str) -> Option<Removal> {
         let current = self.current.read();
         if current.0.is_empty() {

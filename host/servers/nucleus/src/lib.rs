@@ -255,6 +255,8 @@ impl Nucleus {
         let services = Services {
             identity: Arc::new(KeyIdentity {
                 keys: Arc::clone(&api_keys),
+                issued_ms: kgents_identity::kubernetes::issued_ms,
+                addresses: kgents_identity::addresses,
                 tokens: Authenticator {
                     authority: Arc::clone(&state.authority),
                     issuer: issuer.clone(),

@@ -319,6 +319,10 @@ impl Routes for Inbound {
 }
 
 impl Identity for Inbound {
+    fn check_user(&self, user: &str) -> Result<(), Failure> {
+        self.link.check_user(user)
+    }
+
     fn identify(&self, _token: Option<&str>, _now_ms: u64) -> Result<Principal, Failure> {
         Err(Failure::new(
             FailureKind::Unauthenticated,

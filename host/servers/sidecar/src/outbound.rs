@@ -71,6 +71,10 @@ impl Outbound {
 }
 
 impl Identity for Outbound {
+    fn check_user(&self, user: &str) -> Result<(), Failure> {
+        self.link.check_user(user)
+    }
+
     /// The listener is on loopback and removes tokens, so every caller is the agent.
     fn identify(&self, _token: Option<&str>, _now_ms: u64) -> Result<Principal, Failure> {
         Ok(self.link.who.clone())

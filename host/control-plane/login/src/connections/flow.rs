@@ -126,6 +126,13 @@ impl Connections {
         })
     }
 
+    /// The SPIFFE ID and the server of each connection, finished or begun, of the matching users.
+    pub fn of_users(&self, matches: impl Fn(&str) -> bool) -> Vec<(String, String)> {
+        let records = self.store.records(|key| matches(&key.user));
+        let records = records.iter().filter(|record| !record.is_empty());
+        Vec::from_iter(records.map(|it| (it.key.user.clone(), it.key.server.clone())))
+    }
+
     /// Deletes all connections of the user with this SPIFFE ID, and returns their number.
     pub async fn erase(
         self: &Arc<Self>,

@@ -119,7 +119,7 @@ impl Listener {
     async fn next(&mut self) -> Vec<Event> {
         let now = loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if let Err(failure) = self.mesh.exchange.check_api_key() {
+            if let Err(failure) = self.mesh.exchange.check_caller() {
                 return vec![Event::End(Err(super::refusal(&failure)))];
             }
             let now = self.mesh.exchange.revision();

@@ -153,7 +153,8 @@ struct Revoked {
 
 impl Revoked {
     fn check(&self, principal: &Principal) -> Result<(), Failure> {
-        let is_revoked = |id: &str| self.identities.lock().revoked_ms(id) > self.before.revoked_ms(id);
+        let is_revoked =
+            |id: &str| self.identities.lock().revoked_ms(id) > self.before.revoked_ms(id);
         if is_revoked(principal.svid()) && principal.kind() != PrincipalKind::User {
             return Err(kgents_peer::identity::revoked(principal.svid()));
         }

@@ -63,9 +63,10 @@ impl ReviewService {
         let oauth = oauth.filter(|it| name.contains('@') && it.subject == "sub");
         doubts.extend(oauth.map(|oauth| {
             format!(
-                "single sign-on names users by the claim `sub`, which is seldom an email address; \
-                 look hers up at the issuer, and remove `{}SUB` too",
-                oauth.prefix
+                "tokens with this address are refused, but single sign-on names users by the claim \
+                 `{}`; to cover her other tokens, grants and connections, look it up at the issuer \
+                 and remove `{}VALUE` too",
+                oauth.subject, oauth.prefix
             )
         }));
         let is_her = |caller: &Caller| match caller {

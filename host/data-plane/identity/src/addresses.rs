@@ -1,0 +1,18 @@
+//! Reads the email addresses of a token's user.
+
+use serde::Deserialize;
+
+/// Entra has the address in `preferred_username` or `upn`, and other issuers in `email`.
+#[derive(Default, Deserialize)]
+struct Claims {
+    email: Option<String>,
+    preferred_username: Option<String>,
+    upn: Option<String>,
+}
+
+/// The email addresses in a token. It verifies nothing, so use the result only to refuse the token.
+pub fn addresses(token: &str) -> Vec<String> {
+    let claims: Claims = jsonwebtoken::dangerous::insecure_decode_claims(token).unwrap_or_default();
+    let names = [claims.email, claims.preferred_username, claims.upn];
+    Vec::from_iter(names.into_iter().flatten().filter(|it| it.contains('@')))
+}
