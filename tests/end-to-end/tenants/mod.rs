@@ -198,12 +198,6 @@ fn check(seed: u64, steps: usize) {
         let result = shared.play(*actor, operation, content);
         let place = format!("SEED={seed}, step {step}: {actor:?} {operation:?}");
         println!("{place} -> {result}");
-        if *actor == Actor::Tenant && result[1] == "copy" {
-            println!(
-                "DEBUG {}",
-                shared.cluster.operator.get("/v1/agents/copy").text()
-            );
-        }
         if *actor != Actor::Neighbour {
             assert_eq!(result, alone.play(*actor, operation, content), "{place}");
         }
