@@ -9,7 +9,7 @@ const NEXT = "#kc-login, .login-submit, .login div.row button, .narrow a.primary
 const NAME = "#username, [name=login]";
 const OWN_PAGE = "[aria-label='Your connections'] table";
 // oidc-provider's pages import a web font.
-const LOCAL_ONLY = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE *.localhost";
+const LOCAL_ONLY = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE localhost, EXCLUDE *.localhost";
 const browser = await puppeteer.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: ["--no-sandbox", LOCAL_ONLY], pipe: true });
 const page = await browser.newPage();
 const problems = [];
