@@ -110,3 +110,23 @@ fn both_sides_name_the_void_key_of_a_cluster_that_is_restored_to_before_a_rotati
     until_answered(&us, "/agents/parrot--eu");
     assert!(!is_named(&us) && !is_named(&eu));
 }
+
+#[test]
+fn a_restore_does_not_readmit_an_evicted_cluster() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let (mut us, eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
+    eu.add(&agent);
+    join(&eu, &us);
+    until_answered(&us, "/agents/parrot--eu");
+    us.json(&["backup", "mesh.tar"]);
+    // `eu` never learns of it, so it cannot remind `us`.
+    eu.signal("STOP");
+    us.cli(&["federation", "evict", "eu"]).ended(0);
+    us.kill();
+    eu.signal("CONT");
+    let restored = us.json(&["restore", "mesh.tar", "--yes"]);
+    assert_eq!(restored["kept"]["clusters_evicted"][0], "eu");
+    us.up();
+    until_peer(&us, "eu", "problems", "evicted by `us`");
+    assert_eq!(us.client().say("/agents/parrot--eu", "hello").status, 404);
+}

@@ -66,6 +66,16 @@ fn log_in(mesh: &Mesh, issuer: &Hosted) -> String {
 }
 
 #[test]
+fn a_removed_user_cannot_log_in() {
+    let issuer = Hosted::start();
+    issuer.state().signs = true;
+    let mesh = Mesh::with(trusting(&issuer, "mesh"));
+    mesh.json(&["access", "remove-user", "oauth.ada"]);
+    assert_has(log_in(&mesh, &issuer), "was removed from this mesh");
+    assert!(!mesh.scratch().join("ada/.login.json").exists());
+}
+
+#[test]
 fn commands_use_and_refresh_the_saved_login_until_it_ends() {
     let (issuer, hosted) = (Hosted::start(), Hosted::start());
     issuer.state().signs = true;

@@ -11,6 +11,7 @@ use kgents_config::paths::STATE_FILE;
 use kgents_ports::delegation::OpenCalls;
 use kgents_ports::principal::removal_id;
 use kgents_records::store::{FileTables, Store};
+use kgents_replication::gossip::Snapshot;
 use kgents_storage_api::{Documents, Tables as _};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,6 +21,7 @@ use crate::transfer::{RESOURCES, RESOURCES_FILE};
 use crate::undone::{Folders, Outcome, RevertedChanges, changed};
 
 const TOMBSTONES: &str = "tombstones.json";
+const CLUSTERS: &str = "federation/clusters.bin";
 
 /// The changes since a backup that stay in force.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -32,6 +34,8 @@ pub struct KeptChanges {
     pub revocations: BTreeSet<String>,
     /// The removed agents.
     pub agents_removed: BTreeSet<String>,
+    /// The evicted clusters.
+    pub clusters_evicted: BTreeSet<String>,
     /// The paused agents.
     pub agents_paused: BTreeSet<String>,
     /// The stopped requests.
@@ -71,6 +75,7 @@ impl Folders<'_> {
             ("revocations of API keys", self.keep_keys(&mut kept)),
             ("removed users", self.keep_users(&mut kept)),
             ("revocations of sidecars", self.keep_identities(&mut kept)),
+            ("evictions of clusters", self.keep_evictions(&mut kept)),
             ("paused agents", self.keep_pauses(&mut kept)),
             ("suspension", self.keep_suspension(&mut kept)),
             ("proposals", self.keep_proposals(undone)),
@@ -108,6 +113,20 @@ impl Folders<'_> {
         // A later revocation covers an earlier one.
         let names = self.merge::<u64>("identity/revoked.json", |new, old| new > old)?;
         kept.revocations.extend(names);
+        Ok(())
+    }
+
+    fn keep_evictions(&self, kept: &mut KeptChanges) -> Outcome {
+        let [present, backup] = [self.present, self.backup].map(Documents::from);
+        let (Some(later), Some(table)) = (present.read(CLUSTERS)?, backup.read(CLUSTERS)?) else {
+            return Ok(());
+        };
+        let mut table: Snapshot = postcard::from_bytes(&table)?;
+        let evicted = table.add_evictions(postcard::from_bytes(&later)?)?;
+        if !evicted.is_empty() {
+            backup.write(CLUSTERS, &postcard::to_allocvec(&table)?)?;
+        }
+        kept.clusters_evicted = evicted.into_iter().collect();
         Ok(())
     }
 

@@ -30,7 +30,7 @@ pub struct RevertedChanges {
     pub revocations: BTreeSet<String>,
     /// The agents with a sidecar that must join again.
     pub sidecar_joins: BTreeSet<String>,
-    /// The changes to the federation's members, as `CLUSTER: CHANGE`.
+    /// The changes to the federation's members, except evictions, as `CLUSTER: CHANGE`.
     pub clusters: BTreeSet<String>,
     /// The number of CAs that are dropped.
     pub ca_rotations: usize,
@@ -277,7 +277,7 @@ impl RevertedChanges {
             "FEDERATION" => {
                 let cluster = target.trim_start_matches("cluster:");
                 let change = action.operation.as_deref().unwrap_or_default();
-                self.clusters.insert(format!("{cluster}: {change}"))
+                !change.contains("evicted") && self.clusters.insert(format!("{cluster}: {change}"))
             }
             _ => false,
         };

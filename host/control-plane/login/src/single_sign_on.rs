@@ -12,6 +12,7 @@ use std::time::Duration;
 use kgents_codecs::passthrough::LOGIN_PREFIX;
 use kgents_identity::{Authority, Grant, Issuer, TTL_MAX, unverified_claims};
 use kgents_oauth::{AuthorizationServer, Callback, Client, Error, Tokens, random_token};
+use kgents_ports::Identity;
 use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
 use kgents_types::login::{Attempt, Begin, Begun, Complete, Refresh, Session};
@@ -59,6 +60,8 @@ pub struct SingleSignOn {
     pub(crate) settings: Settings,
     verifier: Arc<Issuer>,
     authority: Arc<Authority>,
+    /// Also knows the removed users.
+    identity: Arc<dyn Identity>,
     /// Whether the latest login got an access token that the mesh accepts, as MCP clients need.
     has_access_tokens: AtomicBool,
     clock: Arc<dyn Clock>,
@@ -73,6 +76,7 @@ impl SingleSignOn {
         settings: Settings,
         verifier: Arc<Issuer>,
         authority: Arc<Authority>,
+        identity: Arc<dyn Identity>,
         clock: Arc<dyn Clock>,
     ) -> std::io::Result<Self> {
         // Until the metadata is read, the issuer may have that scope.
@@ -81,6 +85,7 @@ impl SingleSignOn {
         Ok(Self {
             has_access_tokens: AtomicBool::new(!verifier.is_our_audience(&settings.client_id)),
             authority,
+            identity,
             http: match &settings.ca_file {
                 Some(file) => InternalHttpClient::trusting(file, TIMEOUT)?,
                 None => InternalHttpClient::new(TIMEOUT)?,
@@ -240,7 +245,9 @@ impl SingleSignOn {
         if let Some((issued, expires)) = seconds(&token, "iat").zip(seconds(&token, "exp")) {
             lifetime_ms = lifetime_ms.min(expires.saturating_sub(issued).saturating_mul(1000));
         }
-        match verifier.verify(&token, self.clock.now_ms()) {
+        let now_ms = self.clock.now_ms();
+        let verified = verifier.verify(&token, now_ms);
+        match verified.and_then(|_| self.identity.identify(Some(&token), now_ms)) {
             Err(failure) if failure.kind == FailureKind::Unauthenticated => return Err(failure),
             Ok(user) if user.has_unknown_groups() => {
                 token = (self.with_groups(client, &tokens, &user, &token).await).unwrap_or(token);

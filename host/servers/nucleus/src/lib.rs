@@ -183,7 +183,20 @@ impl Nucleus {
         };
         let issuer = settings.issuer.clone();
         let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
-        let (connections, login) = login::open(&settings, &state, issuer.as_ref(), &clock)?;
+        let service_accounts = Arc::new(ServiceAccounts::default());
+        let identity = Arc::new(KeyIdentity {
+            keys: Arc::clone(&api_keys),
+            issued_ms: kgents_identity::kubernetes::issued_ms,
+            addresses: kgents_identity::addresses,
+            tokens: Authenticator {
+                authority: Arc::clone(&state.authority),
+                issuer: issuer.clone(),
+                service_accounts: Arc::clone(&service_accounts),
+                anonymous: settings.anonymous,
+            },
+        });
+        let (connections, login) =
+            login::open(&settings, &state, issuer.as_ref(), identity.clone(), &clock)?;
         let upstream = Arc::new(
             UpstreamClient::new(
                 settings.allow,
@@ -251,19 +264,8 @@ impl Nucleus {
             },
             push_metrics,
         )?;
-        let service_accounts = Arc::new(ServiceAccounts::default());
         let services = Services {
-            identity: Arc::new(KeyIdentity {
-                keys: Arc::clone(&api_keys),
-                issued_ms: kgents_identity::kubernetes::issued_ms,
-                addresses: kgents_identity::addresses,
-                tokens: Authenticator {
-                    authority: Arc::clone(&state.authority),
-                    issuer: issuer.clone(),
-                    service_accounts: Arc::clone(&service_accounts),
-                    anonymous: settings.anonymous,
-                },
-            }),
+            identity,
             cards,
             routing: Arc::new(routing),
             registry: Arc::clone(&state.registry),

@@ -12,6 +12,7 @@ pub(super) fn open(
     settings: &Settings,
     state: &State,
     issuer: Option<&Arc<Issuer>>,
+    identity: Arc<dyn kgents_ports::Identity>,
     clock: &Arc<dyn Clock>,
 ) -> Result<(Arc<Connections>, Arc<LoginRoutes>), Error> {
     let own = connections::Settings {
@@ -30,7 +31,7 @@ pub(super) fn open(
     let connections = Arc::new(connections.map_err(Error::Connections)?);
     let sign_on = (settings.sign_on.clone().zip(issuer.cloned())).map(|(sign_on, issuer)| {
         let authority = Arc::clone(&state.authority);
-        SingleSignOn::new(sign_on, issuer, authority, Arc::clone(clock))
+        SingleSignOn::new(sign_on, issuer, authority, identity, Arc::clone(clock))
     });
     let sign_on = sign_on.transpose().map_err(Error::Tls)?;
     let routes = LoginRoutes::new(sign_on, Arc::clone(&connections));

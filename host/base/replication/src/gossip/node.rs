@@ -43,6 +43,33 @@ pub struct Snapshot {
     items: Vec<Bytes>,
 }
 
+impl Snapshot {
+    /// Adds the evictions that a later table has, and returns the names of those clusters.
+    ///
+    /// # Errors
+    /// When an entry of either table is invalid.
+    pub fn add_evictions(&mut self, later: Self) -> Result<Vec<String>, Fault> {
+        let mut known = BTreeMap::new();
+        for entry in self.entries.iter().cloned() {
+            let entry = entry.verify()?;
+            known.insert(entry.subject(), entry);
+        }
+        let mut names = Vec::new();
+        for entry in later.entries {
+            let entry = entry.verify()?;
+            let earlier = known.get(&entry.subject());
+            if matches!(entry.content, Content::Eviction(..))
+                && earlier.is_none_or(|earlier| earlier.version < entry.version)
+            {
+                names.push(entry.name().to_owned());
+                known.insert(entry.subject(), entry);
+            }
+        }
+        self.entries = known.values().map(|one| one.entry.clone()).collect();
+        Ok(names)
+    }
+}
+
 /// The state machine of one cluster.
 #[derive(Clone)]
 pub struct Node {

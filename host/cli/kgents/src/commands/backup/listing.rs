@@ -98,7 +98,7 @@ fn undone_rows(undone: &RevertedChanges) -> Vec<String> {
     #[rustfmt::skip]
     let rows = [
         ("joins of sidecars", names(&undone.sidecar_joins), "they need a token from `kgents identity join AGENT`"),
-        ("changes of clusters", names(&undone.clusters), "see `kgents federation status`, and repeat evictions"),
+        ("changes of clusters", names(&undone.clusters), "see `kgents federation status`"),
         ("CA rotations", count(undone.ca_rotations as u64), "repeat `kgents identity rotate`"),
         ("rotations of keys", names(&undone.key_rotations), "if the earlier key has leaked, replace it again"),
         ("erasures", count(undone.erasures as u64), "repeat `kgents compliance erase`"),
@@ -120,6 +120,7 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
         ("removed users", &kept.users_removed),
         ("revoked sidecars", &kept.revocations),
         ("removed agents", &kept.agents_removed),
+        ("evicted clusters", &kept.clusters_evicted),
         ("paused agents", &kept.agents_paused),
         ("stopped requests", &kept.requests_stopped),
         (

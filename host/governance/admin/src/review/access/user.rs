@@ -12,6 +12,9 @@ use super::{Caller, Grant};
 use crate::review::ReviewService;
 use crate::review::sources::Listed;
 
+/// The claims that have an email address.
+const ADDRESS_CLAIMS: [&str; 3] = ["email", "preferred_username", "upn"];
+
 /// A person's names, and the policies that have one of them.
 pub(crate) struct UserPolicies {
     /// Her SPIFFE IDs, each as a [`removal_id`].
@@ -60,7 +63,8 @@ impl ReviewService {
             format!("`{other}` is another user; if she logs in under that name, remove it too")
         }));
         let oauth = self.handles.oauth.iter();
-        let oauth = oauth.filter(|it| name.contains('@') && it.subject == "sub");
+        let oauth =
+            oauth.filter(|it| name.contains('@') && !ADDRESS_CLAIMS.contains(&&*it.subject));
         doubts.extend(oauth.map(|oauth| {
             format!(
                 "tokens with this address are refused, but single sign-on names users by the claim \
