@@ -376,3 +376,33 @@ fn a_restore_between_an_export_and_an_import_keeps_the_revocations_of_the_databa
     let served = [&ada, &bob, &eve].map(|user| is_served(&user.0.client(&mesh)));
     assert_eq!(served, [true, false, false]);
 }
+
+#[test]
+#[ignore = "slow"]
+fn an_export_from_a_replica_with_a_stale_folder_keeps_the_grants_that_were_in_force() {
+    let _folder = keep_state_in_folder();
+    let Some(database) = Postgres::start() else {
+        return;
+    };
+    let setup = || Setup {
+        args: database.arguments(&database.url()),
+        ..Setup::default()
+    };
+    let (mut leader, _agent, [ada, bob]) = start(setup(), ["ada", "bob"]);
+    let [kept, revoked] = [&ada, &bob].map(|user| format!("policies/{}.cedar", user.1));
+    let stale = fs::read_to_string(leader.dir().join(&revoked)).unwrap();
+    leader.json(&["access", "revoke", &bob.1]);
+    let mut standby = Mesh::folders(setup());
+    standby.write(&revoked, &stale);
+    standby.up();
+    standby.stop();
+    leader.stop();
+
+    let changed = standby.json(&["state", "export"])["mesh_files"].to_string();
+    for (file, is_there) in [(&kept, true), (&revoked, false)] {
+        assert_has(&changed, file);
+        assert_eq!(standby.dir().join(file).exists(), is_there, "{file}");
+    }
+    let aside = standby.data().join("replaced/mesh-files").join(&revoked);
+    assert_eq!(fs::read_to_string(aside).unwrap(), stale);
+}

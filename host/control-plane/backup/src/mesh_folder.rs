@@ -1,4 +1,4 @@
-//! Reads the mesh folder for a backup, and rebuilds a lost one. An existing one is never changed.
+//! Reads the mesh folder for a backup, rebuilds a lost one, and updates a stale one for an export.
 //!
 //! A mesh folder may be a project's root, so only the files that the mesh reads or names are taken.
 
@@ -52,6 +52,34 @@ pub(crate) fn last_used(data_dir: &Path) -> Option<PathBuf> {
 /// Whether the last start had no mesh folder, so that its policies say nothing about the folder's.
 pub(crate) fn ran_on_defaults(data_dir: &Path) -> bool {
     fs::read(data_dir.join(NOTE)).is_ok_and(|noted| noted.is_empty())
+}
+
+/// Makes the last mesh folder equal to the `stored` configuration, except for mesh.yaml. Otherwise a
+/// stale folder would bring revoked grants back after an export. Returns the changed files, whose
+/// earlier versions are copied to `aside`.
+pub(crate) fn update(data_dir: &Path, stored: &Snapshot, aside: &Path) -> io::Result<Vec<PathBuf>> {
+    let Some(dir) = last_used(data_dir).filter(|dir| mesh_file(dir).is_some()) else {
+        return Ok(Vec::new());
+    };
+    let own = Snapshot::read(&dir, &MeshFile::default()).map_err(io::Error::other)?;
+    let mut changed = Vec::new();
+    for name in own.differences(stored) {
+        if is_mesh_file(&name) || !is_plain(Path::new(&name)) {
+            continue;
+        }
+        let bytes = |snapshot: &Snapshot| snapshot.0.get(&name)?.bytes.clone();
+        if let Some(earlier) = bytes(&own) {
+            kgents_atomic_file::write(&aside.join(&name), &earlier, kgents_atomic_file::PRIVATE)?;
+        }
+        let path = dir.join(&name);
+        match bytes(stored) {
+            Some(bytes) => kgents_atomic_file::write(&path, &bytes, kgents_atomic_file::PRIVATE)?,
+            None if !stored.0.contains_key(&name) => fs::remove_file(&path)?,
+            None => continue,
+        }
+        changed.push(path);
+    }
+    Ok(changed)
 }
 
 /// The part of a mesh folder that a backup has.

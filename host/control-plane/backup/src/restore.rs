@@ -230,7 +230,7 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     }
     let (backup_ms, now_ms) = (backup.header.created_ms, target.now_ms);
     let mut undone = folders.compare(backup_ms);
-    let kept = folders.carry_over(&mut undone, Times { backup_ms, now_ms });
+    let mut kept = folders.carry_over(&mut undone, Times { backup_ms, now_ms });
     let path = (target.mesh_dir.map(Path::to_owned))
         .or_else(|| mesh_folder::last_used(target.data_dir))
         .or_else(|| backup.header.mesh_dir.clone().map(PathBuf::from))
@@ -241,9 +241,11 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     if let Some(folder) = &mesh_folder {
         let lost = "the mesh folder's later edits, such as a new `forbid`, are not in the backup";
         undone.note_unknown(folder.is_written.then(|| lost.to_owned()));
-        let stale = (kept.policies_deleted.iter()).filter(|file| folder.path.join(file).exists());
-        let warning = |file| format!("`{file}` was out of force, but the mesh folder has it");
-        undone.warnings.extend(stale.map(warning));
+        let is_back = |file: &String| folder.path.join(file).exists();
+        for file in kept.policies_deleted.extract_if(.., is_back) {
+            let back = format!("`{file}` was out of force, but the mesh folder has it; delete it");
+            undone.note_unknown(Some(back));
+        }
     }
     Ok(Plan {
         backup,

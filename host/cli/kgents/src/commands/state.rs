@@ -70,8 +70,18 @@ fn show(done: &Transfer, next: &str, context: &Context) {
         let dir = one_line(dir);
         format!("The old state is in `{dir}`. It holds the mesh's keys, so delete it.")
     }));
-    let shown =
-        json!({ "records": records, "root": root, "unsigned": unsigned, "replaced": replaced });
+    let files = Vec::from_iter(done.mesh_files.iter().map(|it| it.display().to_string()));
+    if !files.is_empty() {
+        let (names, aside) = (one_line(&files.join(", ")), transfer::REPLACED_MESH_FILES);
+        lines.push(format!(
+            "These files now match the stored configuration: {names}. Their earlier versions are in \
+             `{aside}` of the data folder."
+        ));
+    }
+    let shown = json!({
+        "records": records, "root": root, "unsigned": unsigned, "replaced": replaced,
+        "mesh_files": files,
+    });
     context.output.show(&shown, |_| lines.join("\n"));
 }
 

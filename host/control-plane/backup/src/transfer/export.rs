@@ -1,7 +1,7 @@
 //! Moves or copies a mesh from its database to a data folder.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kgents_storage_backend::postgres::{Database, Phase, Settings};
 use kgents_storage_backend::{Link, State};
@@ -12,7 +12,10 @@ use super::leadership::{Direction, Leadership, require_same_database};
 use super::storage::{Folder, unavailable};
 use super::{TrailSummary, Transfer};
 use crate::error::{Error, cannot, if_present};
-use crate::swap;
+use crate::{mesh_folder, swap};
+
+/// The folder in the data folder with the mesh folder's files that an export has replaced.
+pub const REPLACED_MESH_FILES: &str = "replaced/mesh-files";
 
 /// The database to export.
 #[derive(Clone, Copy)]
@@ -37,9 +40,9 @@ pub fn export(data_dir: &Path, source: Source<'_>) -> Result<Transfer, Error> {
     };
     layout::refuse_unfinished(data_dir, &[IMPORTED, other])?;
     let (staging, entering) = (data_dir.join(STAGING), data_dir.join(own));
-    let mut trail = None;
+    let (mut trail, mut mesh_files) = (None, Vec::new());
     if !entering.exists() {
-        trail = stage(data_dir, source)?;
+        trail = stage(data_dir, source, &mut mesh_files)?;
         swap::rename(&staging, &entering).map_err(cannot("move", &staging))?;
     }
     layout::move_state(Folders {
@@ -51,12 +54,17 @@ pub fn export(data_dir: &Path, source: Source<'_>) -> Result<Transfer, Error> {
     Ok(Transfer {
         trail: trail.map_or_else(|| verify_trail(&Folder::open(data_dir)?), Ok)?,
         replaced: None,
+        mesh_files,
     })
 }
 
 /// Writes a checked copy to [`STAGING`], links the folder, and has the database give up the mesh.
 /// Returns `None` if an interrupted export has done so.
-fn stage(data_dir: &Path, source: Source<'_>) -> Result<Option<TrailSummary>, Error> {
+fn stage(
+    data_dir: &Path,
+    source: Source<'_>,
+    mesh_files: &mut Vec<PathBuf>,
+) -> Result<Option<TrailSummary>, Error> {
     if let Some(file) = layout::state_files(data_dir)?.first() {
         return Err(Error::HasState(data_dir.join(file)));
     }
@@ -85,6 +93,10 @@ fn stage(data_dir: &Path, source: Source<'_>) -> Result<Option<TrailSummary>, Er
     }
     database.require_active()?;
     State::in_database(data_dir, database.clone()).clear_stale_caches()?;
+    if let Some(stored) = super::live::stored_configuration(&database)? {
+        *mesh_files = mesh_folder::update(data_dir, &stored, &data_dir.join(REPLACED_MESH_FILES))
+            .map_err(cannot("update the mesh folder of", data_dir))?;
+    }
 
     let remove_staging = || if_present(fs::remove_dir_all(&staging));
     remove_staging().map_err(cannot("remove", &staging))?;

@@ -135,6 +135,7 @@ fn finish(data_dir: &Path, trail: TrailSummary) -> Result<Transfer, Error> {
     let old = data_dir.join(IMPORTED);
     let replaced = swap::keep_replaced(data_dir, &old).map_err(cannot("move", &old))?;
     Ok(Transfer {
+        mesh_files: Vec::new(),
         trail,
         replaced: Some(replaced),
     })

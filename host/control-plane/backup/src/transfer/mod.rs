@@ -21,7 +21,7 @@ use std::path::PathBuf;
 
 use kgents_audit::Head;
 
-pub use export::{Source, export};
+pub use export::{REPLACED_MESH_FILES, Source, export};
 pub use import::import;
 pub(crate) use layout::RESOURCES_FILE;
 pub use layout::unfinished;
@@ -35,6 +35,8 @@ pub struct Transfer {
     pub trail: TrailSummary,
     /// The folder that keeps the old state, after an import.
     pub replaced: Option<PathBuf>,
+    /// The files of the mesh folder that an export has changed to the stored configuration.
+    pub mesh_files: Vec<PathBuf>,
 }
 
 /// A verified audit trail.
