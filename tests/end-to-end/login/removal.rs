@@ -334,7 +334,13 @@ fn an_address_locks_out_a_user_whom_the_issuer_names_by_a_number() {
     setup.yaml = setup.yaml.replace(r#""email""#, r#""sub""#);
     let mesh = Mesh::with(setup);
     let (old, urls) = (credentials(&mesh, &issuer), [mesh.url().to_owned()]);
-    assert_status(&urls, &old, 200);
     assert_has(mesh.json(&REMOVE)["notes"].to_string(), "claim `sub`");
     assert_status(&urls, &old, 401);
+    // The mesh has now seen her id beside her address.
+    mesh.json(&["access", "grant", "--user", "oauth.7", "--agent", "echo"]);
+    let removed = mesh.json(&REMOVE);
+    assert_has(removed["users"].to_string(), "oauth.7");
+    assert_eq!(removed["grants"].as_array().unwrap().len(), 1);
+    mesh.json(&READMIT);
+    assert_status(&urls, &credentials(&mesh, &issuer), 200);
 }

@@ -25,6 +25,9 @@ impl<T> KeyIdentity<T> {
     /// An administrator knows a person by her address, and her issuer may name her by a number.
     fn check_removals(&self, principal: &Principal, token: &str) -> Result<(), Failure> {
         let (removed, issued_ms) = (&self.keys.removed_users, || (self.issued_ms)(token));
+        if principal.has_oauth_token() {
+            (self.keys.addresses).note(principal.svid(), || (self.addresses)(token));
+        }
         removed.check(principal.svid(), issued_ms)?;
         if !principal.has_oauth_token() || removed.is_empty() {
             return Ok(());

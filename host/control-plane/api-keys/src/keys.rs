@@ -14,6 +14,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
+use crate::addresses::Addresses;
 use crate::key::{ApiKey, CreatedKey, ID_BYTES, ID_PREFIX, KEY_PREFIX, NewKey, Status};
 use crate::removals::RemovedUsers;
 use crate::revocations::{Revocation, Revocations};
@@ -39,6 +40,8 @@ pub struct Settings {
 pub struct ApiKeys {
     /// The users whose keys and tokens are all refused.
     pub removed_users: RemovedUsers,
+    /// The email addresses under which users have logged in.
+    pub addresses: Addresses,
     settings: Settings,
     store: Arc<Store>,
     /// Never locked during I/O.
@@ -127,6 +130,7 @@ impl ApiKeys {
             entries.insert(id, Entry::new(row, &settings.trust_domain));
         }
         Ok(Self {
+            addresses: Addresses::default(),
             removed_users: RemovedUsers::open(settings.documents.clone())?,
             settings,
             store,

@@ -9,6 +9,7 @@
 //! - Revocations are also kept in a file ([`Revocations`]), because a restore must carry them over
 //!   and cannot rely on the database that it replaces.
 
+mod addresses;
 mod identity;
 mod key;
 mod keys;
@@ -18,6 +19,7 @@ mod suspension;
 #[cfg(test)]
 mod tests;
 
+pub use addresses::Addresses;
 pub use identity::KeyIdentity;
 pub use key::{
     ApiKey, CreatedKey, KeyList, NewKey, Status, TTL_SECONDS_MAX, check_groups, is_key_id,

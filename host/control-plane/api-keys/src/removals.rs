@@ -118,7 +118,7 @@ impl RemovedUsers {
         match self.get(svid) {
             Some(removal) if removal.readmitted_ms.is_none() => Err(removed(svid)),
             Some(removal) if issued_ms() <= removal.removed_ms => {
-                let message = "this credential was issued before its user was removed";
+                let message = "this credential was issued before its holder was removed";
                 Err(Failure::new(FailureKind::Unauthenticated, message)
                     .hint("log in again, or get a new token or API key"))
             }

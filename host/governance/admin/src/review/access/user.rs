@@ -58,11 +58,15 @@ impl ReviewService {
             let user = viewer.principal_of(&Caller::User(name.clone()), &[])?;
             svids.push(removal_id(user.svid()).into_owned());
         }
+        let logins = self.handles.api_keys.addresses.users(name);
+        for svid in logins.iter().map(|svid| removal_id(svid).into_owned()) {
+            svids.extend((!svids.contains(&svid)).then_some(svid));
+        }
         let others = prefixed().filter(|other| !has_prefix && !names.contains(other));
         let mut doubts = Vec::from_iter(others.map(|other| {
             format!("`{other}` is another user; if she logs in under that name, remove it too")
         }));
-        let oauth = self.handles.oauth.iter();
+        let oauth = self.handles.oauth.iter().filter(|_| logins.is_empty());
         let oauth =
             oauth.filter(|it| name.contains('@') && !ADDRESS_CLAIMS.contains(&&*it.subject));
         doubts.extend(oauth.map(|oauth| {

@@ -1,0 +1,37 @@
+//! Remembers the email addresses of single sign-on users, so that a removal by address finds a user
+//! whom her issuer names by an id. It is only in memory, and fills again as people call.
+
+use std::collections::BTreeMap;
+
+use kgents_ports::principal::{escape_name, is_segment};
+use parking_lot::RwLock;
+
+/// Bounds the memory to about 20 MB. Later users are not remembered.
+const USERS_MAX: usize = 100_000;
+
+/// The addresses in users' tokens, by SPIFFE ID.
+#[derive(Default)]
+pub struct Addresses(RwLock<BTreeMap<String, Vec<String>>>);
+
+impl Addresses {
+    /// Remembers a user's addresses, unless it has some already.
+    pub(crate) fn note(&self, svid: &str, addresses: impl FnOnce() -> Vec<String>) {
+        let is_needless = |all: &BTreeMap<_, _>| all.len() >= USERS_MAX || all.contains_key(svid);
+        if is_needless(&self.0.read()) {
+            return;
+        }
+        let mut addresses = addresses();
+        addresses.retain(|address| is_segment(&escape_name(address)));
+        if !addresses.is_empty() {
+            self.0.write().insert(svid.to_owned(), addresses);
+        }
+    }
+
+    /// The SPIFFE IDs of the users who have had this address, in any case.
+    pub fn users(&self, address: &str) -> Vec<String> {
+        let all = self.0.read();
+        let has_it = |own: &Vec<String>| own.iter().any(|it| it.eq_ignore_ascii_case(address));
+        let users = all.iter().filter(|(_, own)| has_it(own));
+        users.map(|(svid, _)| svid.clone()).collect()
+    }
+}
