@@ -106,6 +106,8 @@ fn pages() -> Vec<PathBuf> {
     guides.retain(|guide| !guide.ends_with(SPIN_GUIDE) && !guide.ends_with(LOGIN_GUIDE));
     // Its commands need accounts at the vendors. `login::hosted_servers` runs them against mocks.
     guides.retain(|guide| !guide.ends_with("hosted-servers.md"));
+    // It has only settings, which `login::providers` runs against mocks.
+    guides.retain(|guide| !guide.ends_with("identity-providers.md"));
     guides.sort();
     let first = ["README.md", "docs/tutorial.md"].map(|page| root().join(page));
     first.into_iter().chain(guides).collect()

@@ -11,9 +11,10 @@ use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, 
 use crate::routing::{Agents, FLIGHTS, HOTELS, turn};
 
 /// What a data folder may hold when the state is in a database.
-const LOCAL_FILES: [&str; 14] = [
+const LOCAL_FILES: [&str; 15] = [
     ".configuration",
     ".configuration.json",
+    ".mesh-folder",
     "apps",
     "lock",
     "run.json",

@@ -111,7 +111,12 @@ fn assert_no_credential_works(meshes: &mut [Mesh], issuer: &Hosted, urls: &[Stri
     assert_status(urls, &old, 401);
     for mut stream in streams {
         let last = std::iter::from_fn(|| stream.event()).last().unwrap();
-        assert_has(last.to_string(), "was removed");
+        // A standby may learn of the request's stop before it checks the token again.
+        let last = last.to_string();
+        assert!(
+            last.contains("was removed") || last.contains("STOPPED"),
+            "{last}"
+        );
     }
     let only_bobs = [false, false, false, false, false, false, true, true];
     until("the sidecars' refusal", || {

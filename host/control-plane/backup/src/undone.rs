@@ -24,7 +24,7 @@ pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 pub struct RevertedChanges {
     /// Whether the mesh key differs from the backup's.
     pub is_other_mesh: bool,
-    /// Whether the data folder cannot tell of all later revocations. `warnings` has the reasons.
+    /// Whether some later revocations are unknown. `warnings` has the reasons.
     pub are_revocations_unknown: bool,
     /// Always empty, since a restore keeps the revocations of sidecars.
     pub revocations: BTreeSet<String>,

@@ -8,8 +8,8 @@ use kgents_ports::principal::Principal;
 use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 
-const OPAQUE_HINT: &str = "send an API key or `kgents token`; if the issuer's access tokens are \
-    opaque, run `kgents login`, and let the client start `kgents mcp serve --stdio`";
+const OPAQUE_HINT: &str = "send `Authorization: Bearer $(kgents token)`; if the issuer's access \
+    tokens are opaque, run `kgents login`, and let the client start `kgents mcp serve --stdio`";
 
 /// The identity port: picks the verifier for a token by its issuer.
 pub struct Authenticator {

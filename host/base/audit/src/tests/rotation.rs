@@ -93,7 +93,7 @@ fn a_retired_key_signs_no_other_history() {
 
 #[test]
 fn a_retired_key_expires_no_further_records() {
-    let disk = written(12);
+    let disk = written(61);
     let (log, _) = open_log(&disk);
     let first = log.segments()[1].first;
     log.expire_before(first).unwrap();

@@ -15,7 +15,7 @@ use kgents_types::{Failure, FailureKind};
 
 /// One record from a sidecar's log.
 pub struct Shipped {
-    /// The sidecar's SPIFFE ID. The record counts against its share of the disk, whoever it names.
+    /// The sidecar's SPIFFE ID. The record counts against its share of the disk, for any caller.
     pub sender: smol_str::SmolStr,
     /// The number of the sidecar's records up to and including this one.
     pub next: u64,

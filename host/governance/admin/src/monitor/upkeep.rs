@@ -114,7 +114,7 @@ fn low_bytes(space: Space) -> u64 {
     (space.total_bytes.saturating_mul(FREE_PERCENT_MIN) / 100).min(FREE_BYTES_ENOUGH)
 }
 
-/// What the trail's records leave of `audit.capacity`, if that is set and they can be measured. Blocks.
+/// The unused part of `audit.capacity`, if that is set and the trail can be measured. Blocks.
 fn capacity_space(handles: &Handles) -> Option<Space> {
     let (total_bytes, mut sealed) = (handles.capacity_bytes?, handles.sealed_bytes.lock());
     let mut free_bytes = total_bytes;
