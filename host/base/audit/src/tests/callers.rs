@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::{FsDisk, verify};
 
-fn runtime() -> tokio::runtime::Runtime {
+pub(super) fn runtime() -> tokio::runtime::Runtime {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(4).build().unwrap()
 }

@@ -98,8 +98,21 @@ fn a_retired_key_expires_no_further_records() {
     let first = log.segments()[1].first;
     log.expire_before(first).unwrap();
     drop(log);
-    assert!(rotate(&disk));
-    assert_eq!(damage(&disk, 3), "");
+    // Only the log tells a rotation how far the records have expired, also after a restart.
+    let ((log, _), dir) = (open_log(&disk), tempfile::tempdir().unwrap());
+    let key = Keys::request_rotation(&dir.path().into(), &config().origin()).unwrap();
+    log.begin_rotation(&dir.path().into()).unwrap();
+    callers::runtime().block_on(async {
+        log.durable(log.append(record(61)).unwrap()).await.unwrap();
+        log.close().await.unwrap();
+    });
+    let damage = || verify_disk(&disk, Some(&key)).unwrap().first_bad;
+    assert!(damage().is_none());
     crate::retention::write_note(&disk, first + 1, &signer(1)).unwrap();
-    assert!(damage(&disk, 3).contains("not signed by the trail's key"));
+    assert!(
+        damage()
+            .unwrap()
+            .why
+            .contains("not signed by the trail's key")
+    );
 }
