@@ -35,7 +35,10 @@ impl Reply {
 impl Error {
     /// Whether the server may have received the request.
     pub(super) const fn was_sent(&self) -> bool {
-        matches!(self, Self::Broken(_) | Self::ExpectsTls(_))
+        matches!(
+            self,
+            Self::Broken(_) | Self::ExpectsTls(_) | Self::NotHttp2(_)
+        )
     }
 
     pub(super) fn diagnosis(&self) -> Diagnosis {
@@ -49,6 +52,10 @@ impl Error {
             Self::Proxy(_) => return Diagnosis::proxy(),
             Self::CaFile(_) => (Cause::CaFile, "cannot use its `caFile`"),
             Self::ExpectsTls(_) => return Diagnosis::expects_tls(),
+            Self::NotHttp2(_) => (
+                Cause::WrongProtocol,
+                "its card says gRPC, but its port does not serve HTTP/2",
+            ),
             Self::Connect(error) if error.is::<HandshakeTimeout>() => (
                 Cause::NotTls,
                 "its URL says `https`, but its port does not answer a TLS handshake",

@@ -4,7 +4,6 @@ use super::backends::Backend;
 use super::credentials::Callee;
 use super::failures::{request_failed, timed_out, user_rejected};
 use super::http2_conn::Reply;
-use super::pool::Error;
 use super::{ANSWER_BYTES_MAX, UpstreamClient, record_extensions};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, header};
@@ -13,9 +12,8 @@ use kgents_codecs::grpc;
 use kgents_codecs::grpc::agent::{AgentRequest, AgentResponses, ask};
 use kgents_codecs::upstream::EVENT_BYTES_MAX;
 use kgents_directory::Agent;
-use kgents_http_client::Diagnosis;
 use kgents_ports::{Answer, CallContext};
-use kgents_types::{Cause, Failure, Operation, Payload};
+use kgents_types::{Failure, Operation, Payload};
 
 const PERMISSION_DENIED: &str = "7";
 const UNAUTHENTICATED: &str = "16";
@@ -62,7 +60,7 @@ impl UpstreamClient {
                 headers,
                 body,
             );
-            let mut reply = (request.await).map_err(|error| failed(&agent.name, &error))?;
+            let mut reply = (request.await).map_err(|error| request_failed(&agent.name, &error))?;
             record_extensions(call_context, reply.response.headers());
             let callee = Callee::agent(agent, call_context);
             let is_unauthenticated = has_status(reply.response.headers(), UNAUTHENTICATED);
@@ -93,20 +91,6 @@ impl UpstreamClient {
         tokio::time::timeout_at(call_context.deadline, call)
             .await
             .map_err(|_| timed_out(&agent.name))?
-    }
-}
-
-/// A server of HTTP/1.1 answers the HTTP/2 preface with bytes that are not a frame.
-fn failed(agent: &str, error: &Error) -> Failure {
-    let failure = request_failed(agent, error);
-    let is_not_http2 = |detail: &str| detail.contains("frame with invalid size");
-    if !matches!(error, Error::Broken(_)) || !failure.detail.as_deref().is_some_and(is_not_http2) {
-        return failure;
-    }
-    let why = "its card says gRPC, but its port does not serve HTTP/2";
-    Failure {
-        detail: failure.detail,
-        ..Diagnosis::new(Cause::WrongProtocol, why).failure(&format!("`{agent}`"))
     }
 }
 

@@ -8,12 +8,14 @@ use http::{HeaderMap, Method, Request, Response, Uri, Version};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -28,6 +30,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a cancelled call waits for the error of its connection.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest wait for the answer that shows whether a port serves HTTP/2.
+const PREFACE_TEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// A client's connection preface, with an empty SETTINGS frame. Source: RFC 9113 §3.4.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// The type of the frame that a server must send first. It follows three bytes of length.
+const SETTINGS: u8 = 4;
 
 /// Open connections by origin.
 type Open = Mutex<HashMap<Origin, Vec<Http2Connection>>>;
@@ -47,10 +55,17 @@ pub(super) struct Http2Pool {
     open: Arc<Open>,
 }
 
+/// The state that the calls on one connection share.
+#[derive(Default)]
+struct Calls {
+    /// Whether one of them got a response.
+    is_answered: AtomicBool,
+}
+
 struct Http2Connection {
     sender: SendRequest<Full<Bytes>>,
     /// Cloned by each call in flight, so the reference count counts calls.
-    calls: Arc<()>,
+    calls: Arc<Calls>,
     used: Instant,
 }
 
@@ -59,7 +74,7 @@ pub(super) struct Reply {
     /// Head and body.
     pub response: Response<Incoming>,
     /// Counts as a call on the connection.
-    _call: Arc<()>,
+    _call: Arc<Calls>,
 }
 
 impl Http2Pool {
@@ -106,6 +121,7 @@ impl Http2Pool {
             };
             let mut error = match sender.try_send_request(request).await {
                 Ok(response) => {
+                    call.is_answered.store(true, Ordering::Relaxed);
                     return Ok(Reply {
                         response,
                         _call: call,
@@ -116,23 +132,46 @@ impl Http2Pool {
             // A pooled connection was closed before anything was sent, so a retry is safe.
             match error.take_message().filter(|_| !is_new) {
                 Some(unsent) => request = unsent,
-                None if is_new => {
+                None if !call.is_answered.load(Ordering::Relaxed) => {
                     let mut error = error.into_error();
                     // The connection ended first, and only it knows why.
-                    if error.is_canceled()
+                    if is_new
+                        && error.is_canceled()
                         && let Ok(Ok(source)) = tokio::time::timeout(ENDING_TIMEOUT, ending).await
                     {
                         error = source;
                     }
-                    let diagnosis = self.connector.broken(&origin.uri, pod, error);
-                    return Err(Box::pin(diagnosis).await);
+                    return Err(Box::pin(self.diagnose(&origin, error)).await);
                 }
                 None => return Err(Error::Broken(error.into_error())),
             }
         }
     }
 
-    fn take(&self, origin: &Origin) -> Option<(SendRequest<Full<Bytes>>, Arc<()>)> {
+    /// The error of a connection that broke before its first response. A server of another protocol
+    /// answers and closes at once, so `error` is about that answer or about a failed write, whichever
+    /// came first. Only a connection that writes once and then reads always sees the answer.
+    async fn diagnose(&self, origin: &Origin, error: hyper::Error) -> Error {
+        let Origin { uri, pod, ca_file } = origin;
+        let error = match self.connector.broken(uri, *pod, error).await {
+            Error::Broken(error) => error,
+            explained => return explained,
+        };
+        let first_frame_type = async {
+            let connected = self.connector.connect(uri, *pod, ca_file.as_deref()).await;
+            let mut socket = TokioIo::new(connected.ok()?.socket);
+            socket.write_all(PREFACE).await.ok()?;
+            socket.flush().await.ok()?;
+            let [.., frame_type] = socket.read_u32().await.ok()?.to_be_bytes();
+            Some(frame_type)
+        };
+        match tokio::time::timeout(PREFACE_TEST_TIMEOUT, first_frame_type).await {
+            Ok(Some(frame_type)) if frame_type != SETTINGS => Error::NotHttp2(error),
+            _ => Error::Broken(error),
+        }
+    }
+
+    fn take(&self, origin: &Origin) -> Option<(SendRequest<Full<Bytes>>, Arc<Calls>)> {
         let mut open = self.open.lock();
         let channels = open.get_mut(origin)?;
         channels.retain(|channel| !channel.sender.is_closed());
@@ -147,21 +186,23 @@ impl Http2Pool {
         &self,
         origin: &Origin,
         report: oneshot::Sender<hyper::Error>,
-    ) -> Result<(SendRequest<Full<Bytes>>, Arc<()>), Error> {
+    ) -> Result<(SendRequest<Full<Bytes>>, Arc<Calls>), Error> {
         let ca_file = origin.ca_file.as_deref();
         let socket = self
             .connector
             .connect(&origin.uri, origin.pod, ca_file)
             .await?
             .socket;
-        let (sender, connection) = Builder::new(TokioExecutor::new())
+        let handshake = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(CHECK_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .handshake(socket)
-            .await
-            .map_err(Error::Broken)?;
-        let calls = Arc::new(());
+            .handshake(socket);
+        let (sender, connection) = match handshake.await {
+            Ok(opened) => opened,
+            Err(error) => return Err(Box::pin(self.diagnose(origin, error)).await),
+        };
+        let calls = Arc::new(Calls::default());
         let channel = Http2Connection {
             sender: sender.clone(),
             calls: Arc::clone(&calls),
@@ -208,6 +249,59 @@ fn evict(open: &Weak<Open>, origin: &Origin, is_over: impl Fn(&Http2Connection) 
         channels.retain(|channel| !is_over(channel));
         if channels.is_empty() {
             open.remove(origin);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Rule, connect};
+    use super::*;
+    use futures_util::future::join_all;
+    use tokio::net::TcpListener;
+
+    const HTTP1: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\r\n";
+    const EMPTY_SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
+
+    /// The errors of three simultaneous calls to a server that writes an answer and closes. Its first
+    /// connection gets `first`, and all others `later`.
+    async fn errors(first: &'static [u8], later: &'static [u8]) -> Vec<Error> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            for answer in std::iter::once(first).chain(std::iter::repeat(later)) {
+                let (mut socket, _) = listener.accept().await.unwrap();
+                // The client may have closed already.
+                let _ = socket.read_buf(&mut Vec::with_capacity(4096)).await;
+                let _ = socket.write_all(answer).await;
+            }
+        });
+        let allow = Arc::new(Allow::new(vec![Rule::Loopback]));
+        let (timeout, version) = (Duration::from_secs(30), connect::HttpVersion::Http2);
+        let connector = connect::connector(Arc::clone(&allow), timeout, version).unwrap();
+        let pool = Http2Pool::new(connector, allow);
+        let call = |()| pool.post(&url, (None, None), "/a", HeaderMap::new(), Bytes::new());
+        let results = join_all([(); 3].map(call)).await.into_iter();
+        results.map(|result| result.err().unwrap()).collect()
+    }
+
+    #[tokio::test]
+    async fn another_protocol_is_recognized_even_if_the_call_missed_the_answer() {
+        // Python's `http.server` sends its error page without a status line.
+        let page = b"<!DOCTYPE HTML>".as_slice();
+        for (first, later) in [(HTTP1, HTTP1), (b"", HTTP1), (page, page)] {
+            for error in errors(first, later).await {
+                assert!(matches!(error, Error::NotHttp2(_)), "{error:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_crashes_is_not_taken_for_another_protocol() {
+        for answer in [b"", EMPTY_SETTINGS] {
+            for error in errors(answer, answer).await {
+                assert!(matches!(error, Error::Broken(_)), "{error:?}");
+            }
         }
     }
 }

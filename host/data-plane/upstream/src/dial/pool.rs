@@ -79,6 +79,9 @@ pub(super) enum Error {
     /// The same for plain HTTP, on a port that answers a TLS handshake.
     #[error("the port serves TLS")]
     ExpectsTls(#[source] hyper::Error),
+    /// The same for HTTP/2, on a port that answers in another protocol.
+    #[error("the server does not answer the HTTP/2 preface with a SETTINGS frame")]
+    NotHttp2(#[source] hyper::Error),
 }
 
 /// A scheme and authority, with its idle connections.
