@@ -233,6 +233,24 @@ fn check_warns_of_an_issuer_that_lets_the_public_in() {
 }
 
 #[test]
+fn check_warns_of_a_required_claim_that_no_token_has() {
+    let mesh = Mesh::folders(Setup::default());
+    let keys = Provider::start(Dex).state().key_set().to_string();
+    mesh.write("keys.json", &keys);
+    let claims = "{email: '*@a.example', groups: [], sub: '*', hd: [a.example]}";
+    let issuer = "issuer: https://login.a.example, keys: keys.json";
+    let yaml = format!("oauth: {{{issuer}, required_claims: {claims}}}\n");
+    mesh.write("mesh.yaml", &yaml);
+    let report = mesh.cli(&["check", mesh.dir().to_str().unwrap()]).ended(0);
+    assert_has(
+        report.stdout.clone(),
+        "`email` must be exactly `*@a.example`",
+    );
+    assert_has(report.stdout.clone(), "`groups` accepts no value");
+    assert_eq!(report.stdout.matches("the required claim").count(), 2);
+}
+
+#[test]
 fn a_user_with_unknown_groups_is_refused_where_a_forbid_could_apply_and_is_told_why() {
     let provider = with_overage();
     let mesh = Mesh::with(configured(Entra, &provider, ""));

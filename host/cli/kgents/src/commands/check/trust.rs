@@ -28,14 +28,32 @@ const SHARED_TENANTS: [&str; 5] = [
 /// A stranger's token has these claims too.
 const COMMON_CLAIMS: [&str; 5] = ["email_verified", "iss", "aud", "azp", "ver"];
 
-/// Reports the errors with which `kgents up` would refuse to start, and an issuer that lets the
-/// public in.
+/// Reports the errors with which `kgents up` would refuse to start, an issuer that lets the public
+/// in, and required claims that keep everyone out.
 pub fn findings(config: &Config) -> Vec<Finding> {
     let signers = up::trusted(&config.mesh.cards, config.mesh_dir.as_deref()).err();
     let issuer = up::issuer(config, config.mesh.listen.get()).err();
     let errors = signers.into_iter().chain(issuer).map(finding);
     let public = config.mesh.oauth.as_ref().and_then(public_issuer);
-    errors.chain(public).collect()
+    let required = config.mesh.oauth.iter().flat_map(OAuth::required_values);
+    let unmet = required.filter_map(|(name, values)| unmeetable_claim(&name, &values));
+    errors.chain(public).chain(unmet).collect()
+}
+
+/// Warns of a required claim that accepts no value, or has a value that is written as a pattern.
+fn unmeetable_claim(name: &str, accepted: &[String]) -> Option<Finding> {
+    let is_pattern = |value: &&String| *value != "*" && value.contains('*');
+    let message = match accepted.iter().find(is_pattern) {
+        Some(value) => {
+            format!("the required claim `{name}` must be exactly `{value}`, which is not a pattern")
+        }
+        None if accepted.is_empty() => {
+            format!("the required claim `{name}` accepts no value, so nobody can log in")
+        }
+        None => return None,
+    };
+    let fix = "list whole values in `oauth.required_claims`, or write `'*'` alone for any value";
+    Some(Finding::warn("trust", message, fix))
 }
 
 fn public_issuer(oauth: &OAuth) -> Option<Finding> {
