@@ -181,6 +181,23 @@ fn retention_frees_a_full_disk_and_calls_go_on() {
 
 #[test]
 #[ignore = "slow"]
+fn retention_works_on_a_disk_that_filled_before_the_first_head() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let Some((mut mesh, disk)) = mesh_on_small_disk("audit: {retention: 3s, seal_after: 3s}")
+    else {
+        return;
+    };
+    assert_eq!(mesh.client().say("/agents/echo", "hello").status, 200);
+    disk.fill();
+    until("the expiry", || {
+        mesh.data().join("audit/retention").exists().then_some(())
+    });
+    mesh.stop();
+    mesh.verified();
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_mesh_starts_on_a_full_disk_and_expires_what_no_hold_keeps() {
     let _folder = kgents_tests::keep_state_in_folder();
     let Some((mut mesh, disk)) = mesh_on_small_disk("{}") else {

@@ -166,7 +166,7 @@ impl Retention {
             return sealed;
         };
         let handles = Arc::clone(&self.handles);
-        let due = blocking(move || due_segments(&handles, now_ms, age.0)).await?;
+        let due = blocking(move || due_segments(&handles, now_ms, age.0, first_call)).await?;
         let checkpointed = self.handles.journal.checkpointed();
         let ends = due.iter().map_while(|segment| segment.end);
         let until = ends.take_while(|end| *end <= archived.min(checkpointed));
@@ -334,12 +334,21 @@ fn is_older(now_ms: u64, at_ms: u64, age: Duration) -> bool {
 }
 
 /// Returns the oldest segments whose last head is older than `age`; none during a legal hold. Blocks.
-fn due_segments(handles: &Handles, now_ms: u64, age: Duration) -> Result<Vec<Segment>, Failure> {
+///
+/// A full disk can keep the current segment from getting any head. Its age then counts from
+/// `first_call_ms`, so that it is sealed with the reserve.
+fn due_segments(
+    handles: &Handles,
+    now_ms: u64,
+    age: Duration,
+    first_call_ms: Option<u64>,
+) -> Result<Vec<Segment>, Failure> {
     let mut due = Vec::new();
     if read_holds(handles)?.is_empty() {
         for segment in handles.log.segments() {
             let signed_ms = handles.log.signed_ms(segment.number).map_err(unavailable)?;
-            if !signed_ms.is_some_and(|at_ms| is_older(now_ms, at_ms, age)) {
+            let since_ms = signed_ms.or(first_call_ms.filter(|_| segment.end.is_none()));
+            if !since_ms.is_some_and(|at_ms| is_older(now_ms, at_ms, age)) {
                 break;
             }
             due.push(segment);
