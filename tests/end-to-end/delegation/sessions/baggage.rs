@@ -22,6 +22,11 @@ fn spellings(chain: &str) -> Vec<Vec<String>> {
     ]
 }
 
+/// A tool's error without the id of its audit event, which differs for each call.
+fn without_event(error: &str) -> &str {
+    error.split_once("evt-").map_or(error, |(text, _)| text)
+}
+
 fn model_error(client: &Client) -> Option<String> {
     let messages = [json!({"role": "user", "content": "hi"})];
     let body = json!({"model": "m", "messages": messages, "max_tokens": 10});
@@ -41,16 +46,18 @@ fn a_chain_counts_whatever_the_other_members_of_baggage_are() {
         let chain = request(&spent, name, agent);
         let session = Session::open(&agent.client(""), CART, "cart");
         let refusal = session.add(&agent.client(&chain));
-        assert_has(&refusal, "cap");
+        let refusal = without_event(&refusal);
+        assert_has(refusal, "cap");
         for headers in spellings(&chain) {
             let add = |client: Client, value: &String| client.with("baggage", value);
             let client = headers.iter().fold(agent.client(""), add);
             assert_eq!(say(&client, "planner", "hi"), "BUDGET_EXHAUSTED");
             assert_eq!(model_error(&client).as_deref(), Some("BUDGET_EXHAUSTED"));
             let beside = json!({"baggage": "session.id=7"});
-            assert_eq!(session.add_with(&client, &beside), refusal);
+            assert_eq!(without_event(&session.add_with(&client, &beside)), refusal);
             let meta = json!({"baggage": headers.join(",")});
-            assert_eq!(session.add_with(&agent.client("a=1"), &meta), refusal);
+            let in_meta = session.add_with(&agent.client("a=1"), &meta);
+            assert_eq!(without_event(&in_meta), refusal);
         }
         for unreadable in [json!({"kgents.chain": "1"}), json!("kgents.chain=è")] {
             let refusal = session.add_with(&agent.client(""), &json!({"baggage": unreadable}));
