@@ -77,9 +77,24 @@ fn a_name_stays_with_its_namespace_until_the_operator_releases_it() {
     assert!(waiting.agent.seen().is_empty() && late.agent.seen().is_empty());
 
     let to_late = ["agents", "remove", "calc", "--to-namespace", "late"];
-    assert_has(cluster.mesh.cli(&to_late).ended(1).stderr, "in Kubernetes");
+    let refusal = cluster.mesh.cli(&to_late).ended(1).stderr;
+    assert_has(&refusal, "in Kubernetes");
+    assert_has(&refusal, "kubectl -n team delete agentcard calc");
+    let policy = Key::new("Policy", "team", "named");
+    let cedar = r#"permit (principal, action in Action::"use", resource == Agent::"calc");"#;
+    cluster.apply(
+        &policy,
+        &cluster.prepare(&policy, &json!({ "cedar": cedar })),
+        1,
+    );
     cluster.delete(&team.key);
-    cluster.mesh.cli(&to_late).ended(0);
+    let notes = cluster.mesh.cli(&to_late).ended(0).stderr;
+    assert_has(&notes, "belonged to the namespace `team`");
+    assert_has(&notes, "now reserved for the namespace `late`");
+    assert_has(
+        &notes,
+        "`Policy/team/named` still names `calc`, but applies only to agents in `team`",
+    );
     assert_eq!(late.problem(&cluster), Value::Null);
     assert_eq!((call(&cluster), late.agent.seen().len()), (200, 1));
 

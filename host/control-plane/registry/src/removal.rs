@@ -14,7 +14,14 @@ impl Registry {
     pub fn remove(&self, name: &str) -> Result<u64, Failure> {
         let directory = self.directory();
         let agent = directory.agent(name);
-        self.check_api_managed(name)?;
+        let local = agent.filter(|agent| !agent.is_remote());
+        let namespace = local.and_then(|agent| agent.origin.namespace());
+        self.check_api_managed(name).map_err(|failure| match namespace {
+            Some(namespace) => failure.hint(format!(
+                "run `kubectl -n {namespace} delete agentcard {name}`; to release the name too, repeat this command afterwards"
+            )),
+            None => failure,
+        })?;
         if let Some(url) = agent.and_then(|agent| self.listed_url(agent)) {
             let message = format!("mesh.yaml lists `{url}`, so `{name}` would be registered again");
             return Err(Failure::new(FailureKind::Refused, message)

@@ -65,7 +65,8 @@ impl NameService {
     pub fn policies_naming(&self, principal: &Principal, name: &str) -> Vec<String> {
         let policies = self.is_administrator(principal);
         let policies = policies.then(|| self.review.policies_naming(name));
-        policies.and_then(Result::ok).unwrap_or_default()
+        let policies = policies.and_then(Result::ok).unwrap_or_default();
+        policies.into_iter().map(|(place, _)| place).collect()
     }
 
     /// Removes the agent if it is registered, and releases its name as an administrator asks.
@@ -118,6 +119,11 @@ impl NameService {
         name: &str,
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
+        let reservation = self.handles.registry.reservation(name);
+        let (previous, next) = (
+            reservation.and_then(|it| it.namespace),
+            request.to_namespace.clone(),
+        );
         let revoked = self.release(name, Some(principal.svid()), request).await?;
         if !self.is_administrator(principal) {
             return Ok(EndedAccess::default());
@@ -125,9 +131,23 @@ impl NameService {
         let mut places = self.review.policies_naming(name)?;
         let examples = self.handles.trainer.example_files();
         let examples = examples.iter().filter(|examples| examples.agent == name);
-        places.extend(examples.map(|examples| examples.file.clone()));
-        let note = |place| format!("`{place}` still names `{name}`, and applies to its successor");
-        let notes = places.into_iter().map(note).collect();
+        places.extend(examples.map(|examples| (examples.file.clone(), None)));
+        let note = |(place, tenant): (String, Option<String>)| match tenant {
+            Some(tenant) if Some(&tenant) != next.as_ref() => format!(
+                "`{place}` still names `{name}`, but applies only to agents in `{tenant}`; \
+                 elsewhere, grant that access again"
+            ),
+            _ => format!("`{place}` still names `{name}`, and applies to its successor"),
+        };
+        let previous = previous.map(|it| format!("`{name}` belonged to the namespace `{it}`"));
+        let reserved = next
+            .iter()
+            .map(|it| format!("`{name}` is now reserved for the namespace `{it}`"));
+        let notes = previous
+            .into_iter()
+            .chain(reserved)
+            .chain(places.into_iter().map(note))
+            .collect();
         Ok(EndedAccess { revoked, notes })
     }
 
@@ -146,7 +166,7 @@ impl NameService {
         }
         if !request.keep_access {
             let ended = self.end_access(name, actor, &mut revoked).await;
-            ended.map_err(|cause| still_reserved(name, &cause))?;
+            ended.map_err(|cause| still_reserved(name, &request, &cause))?;
         }
         let (handles, name) = (Arc::clone(&self.handles), name.to_owned());
         blocking(move || {
@@ -240,13 +260,36 @@ fn delete_feedback(handles: &Handles, agent: &str) -> Result<(), Failure> {
     }
 }
 
-fn still_reserved(name: &str, cause: &Failure) -> Failure {
+fn still_reserved(name: &str, request: &Retirement, cause: &Failure) -> Failure {
     let message = format!(
         "the name `{name}` stays reserved, because the removed agent's access cannot be ended: {}",
         cause.message
     );
+    // Without this option, another namespace could get the name.
+    let option = request.to_namespace.as_ref();
+    let option = option.map_or_else(String::new, |it| format!(" --to-namespace {it}"));
     Failure::new(FailureKind::Refused, message).hint(format!(
-        "fix that and run `kgents agents remove {name}`; with --keep-access, the next agent of \
-         this name gets what is left"
+        "fix that and run `kgents agents remove {name}{option}`; with --keep-access, the next agent \
+         of this name gets what is left"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_after_a_failed_release_keeps_the_namespace() {
+        let request = Retirement {
+            to_namespace: Some("research".to_owned()),
+            ..Retirement::default()
+        };
+        let hint = still_reserved("calc", &request, &invalid("no"))
+            .hint
+            .unwrap();
+        assert!(
+            hint.contains("`kgents agents remove calc --to-namespace research`"),
+            "{hint}"
+        );
+    }
 }

@@ -35,11 +35,18 @@ impl ReviewService {
         Ok(sources)
     }
 
-    /// Lists the files and resources whose policies name an agent, without authorization.
-    pub(crate) fn policies_naming(&self, agent: &str) -> Result<Vec<String>, Failure> {
+    /// Lists the files and resources whose policies name an agent, without authorization. Each
+    /// comes with its namespace, if that is a tenant's.
+    pub(crate) fn policies_naming(
+        &self,
+        agent: &str,
+    ) -> Result<Vec<(String, Option<String>)>, Failure> {
         let place = |source: Listed| match source.namespace {
-            Some(namespace) => format!("Policy/{namespace}/{}", source.name),
-            None => format!("policies/{}", source.name),
+            Some(namespace) => (
+                format!("Policy/{namespace}/{}", source.name),
+                self.handles.tenant(&namespace),
+            ),
+            None => (format!("policies/{}", source.name), None),
         };
         Ok(self.sources_naming(agent)?.into_iter().map(place).collect())
     }
@@ -65,6 +72,10 @@ impl ReviewService {
                 continue;
             };
             let written = self.write_grant(target.clone(), source.text, None).await;
+            let written = written.map_err(|cause| Failure {
+                message: format!("cannot delete `{target}`: {}", cause.message),
+                ..cause
+            });
             if written.is_ok() {
                 let event = AdminEvent {
                     method: "AgentRemoval",
