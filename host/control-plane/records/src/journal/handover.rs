@@ -74,7 +74,8 @@ impl Journal {
             ..StandbyAccount::default()
         };
         state.standbys.accounts.insert(id.to_owned(), account);
-        state.handover = Some(self.handover.caps.lock().hand_over(self.calls()));
+        let caps = (self.handover.caps.lock()).hand_over(self.calls(), &state.caps);
+        state.handover = Some(caps);
         self.handover.successor.get_or_init(|| successor);
     }
 

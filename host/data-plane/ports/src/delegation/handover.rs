@@ -34,13 +34,24 @@ impl OpenCalls {
 pub struct ReportedCaps(HashMap<u64, AccountRecord>);
 
 impl ReportedCaps {
-    /// Returns the caps of each open call, to be stored for the next leader.
-    pub fn hand_over(&mut self, calls: &OpenCalls) -> Vec<Vec<AccountRecord>> {
+    /// Returns the caps of each open call, to be stored for the next leader. Until a former leader
+    /// has announced its calls, they may need any of the `inherited` caps, so those are stored too.
+    pub fn hand_over(
+        &mut self,
+        calls: &OpenCalls,
+        inherited: &InheritedCaps,
+    ) -> Vec<Vec<AccountRecord>> {
+        // Read before the calls, so that an announcement in between is not missed.
+        let is_complete = calls.is_complete();
+        let inherited = inherited.0.values().filter(|_| !is_complete).cloned();
         let calls = calls.all();
         let accounts = calls
             .iter()
             .filter_map(|it| it.current_hop().account.clone());
-        let mut caps: Vec<_> = accounts.map(|account| account.records()).collect();
+        let mut caps: Vec<_> = accounts
+            .chain(inherited)
+            .map(|account| account.records())
+            .collect();
         for record in caps.iter_mut().flatten() {
             *record = *self.0.entry(record.id).or_insert(*record);
             record.version += VERSION_LEAD;
@@ -148,7 +159,9 @@ mod tests {
         let _call = former.open(former.issue(Flags::default()), Arc::new(hop), callee, 0);
         let reserved = account.reserve(tokens(60)).unwrap();
         let (mut reported, outdated) = (ReportedCaps::default(), account.records());
-        let stored = reported.hand_over(&former).remove(0);
+        let stored = reported
+            .hand_over(&former, &InheritedCaps::default())
+            .remove(0);
         reserved.settle(tokens(10));
 
         let mut restorer = Restorer::new(&next);
@@ -172,5 +185,27 @@ mod tests {
                 .find(&reported.last(&outdated))
                 .is_none()
         );
+    }
+
+    #[test]
+    fn a_cap_reaches_the_third_leader_if_the_second_stops_before_its_call_is_announced() {
+        let restore = |stored: Vec<Vec<AccountRecord>>| {
+            let calls = Arc::new(OpenCalls::new().unwrap());
+            let mut restorer = Restorer::new(&calls);
+            for accounts in stored {
+                restorer.apply(effects(accounts), 0);
+            }
+            InheritedCaps::from(restorer)
+        };
+        let account = Account::new(tokens(100), None);
+        account.reserve(tokens(60)).unwrap().settle(tokens(60));
+        let (second, inherited) = (OpenCalls::new().unwrap(), restore(vec![account.records()]));
+        for is_complete in [false, true] {
+            second.set_complete(is_complete);
+            let mut third = restore(ReportedCaps::default().hand_over(&second, &inherited));
+            let used = third.find(&account.records()).map(|cap| cap.used());
+            // Once all calls are announced, a cap without one has ended.
+            assert_eq!(used, (!is_complete).then(|| tokens(60)));
+        }
     }
 }

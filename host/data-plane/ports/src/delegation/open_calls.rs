@@ -119,6 +119,11 @@ impl OpenCalls {
         self.get(token)
     }
 
+    /// Whether the table has the open calls of all replicas.
+    pub(super) fn is_complete(&self) -> bool {
+        *self.is_complete.borrow()
+    }
+
     /// Sets whether the table has the open calls of all replicas.
     pub fn set_complete(&self, is_complete: bool) {
         self.is_complete.send_replace(is_complete);
