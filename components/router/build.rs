@@ -2,6 +2,9 @@
 //! that is missing, misspelt or not finite fails the build: the generated literals must match the
 //! structs in `src/calibration.rs` field by field.
 
+#[path = "../stack_size.rs"]
+mod stack_size;
+
 use serde_json::{Map, Value};
 use std::fmt::Write;
 
@@ -13,6 +16,7 @@ const TIERS: [(&str, &str, &str); 3] = [
 ];
 
 fn main() -> Result<(), String> {
+    stack_size::main();
     let mut rust = String::new();
     for (constant, source, key) in TIERS {
         println!("cargo::rerun-if-changed={source}");

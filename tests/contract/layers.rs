@@ -174,7 +174,8 @@ fn imports(path: &Path, is_top: bool) -> BTreeSet<String> {
 #[test]
 fn no_crate_has_an_import_cycle_among_its_top_level_modules() {
     let host = crates().into_values().map(|krate| krate.path);
-    for folder in host.chain(entries(&root().join("components"))) {
+    let components = entries(&root().join("components")).into_iter();
+    for folder in host.chain(components.filter(|path| path.is_dir())) {
         let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for path in entries(&folder.join("src")) {
             graph

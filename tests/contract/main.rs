@@ -17,3 +17,4 @@ mod imports;
 mod layers;
 mod links;
 mod openapi;
+mod stacks;

@@ -134,7 +134,7 @@ fn build(app: &Path, data: &Path) {
     let ran = command.output().unwrap();
     let stdout = String::from_utf8_lossy(&ran.stdout);
     assert!(ran.status.success(), "{ran:?}");
-    assert!(stdout.contains("2 of at most 31 reflexes"), "{stdout}");
+    assert!(stdout.contains("2 of at most 100 reflexes"), "{stdout}");
 }
 
 fn load(app: &Path, rule: &str) -> Reflex {

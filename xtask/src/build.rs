@@ -10,27 +10,26 @@ use std::process::Command;
 use std::thread;
 
 use anyhow::{Context, Result, bail};
-use wit_component::{ComponentEncoder, StringEncoding, dummy_module, embed_component_metadata};
-use wit_parser::{ManglingAndAbi, Resolve};
+use wit_component::ComponentEncoder;
 
+use crate::pgo;
 use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
 use crate::workspace::{Workspace, headline, read, step, write};
-use crate::{faces, pgo};
 
 /// The five deciders: names of their folders, worlds and components.
 const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
-/// The Spin components of `spin.toml`: package, and file under `target/components`.
-const SPIN_COMPONENTS: [(&str, &str); 2] = [
-    ("kgents-gateway", "suite/gateway.wasm"),
-    ("kgents-decide", "suite/decide.wasm"),
+/// The gateway: package, and file under `target/components`.
+const GATEWAY: (&str, &str) = ("kgents-gateway", "suite/gateway.wasm");
+/// The deciders' HTTP adapters, which are example targets of `kgents-decide`.
+const DECIDER_ADAPTERS: [&str; 5] = [
+    "decide",
+    "decide_router",
+    "decide_policy",
+    "decide_pheromone",
+    "decide_health",
 ];
-/// The deciders that the component `decide` imports: package and interface.
-const REMOTE_DECIDERS: [(&str, &[&str]); 4] = [
-    ("router", &["routing", "contextual"]),
-    ("policy", &["authorization"]),
-    ("pheromone", &["sensing"]),
-    ("health", &["judging", "outcomes"]),
-];
+/// The reflexes' HTTP adapters, which are example targets of `kgents-reflexes`.
+const REFLEX_ADAPTERS: [&str; 2] = ["reflex_adapter", "call_reflex_adapter"];
 /// Spin components that only tests and benchmarks run, in the same form.
 const TEST_GUESTS: [(&str, &str); 2] = [
     ("kgents-guest-hello", "guests/hello.wasm"),
@@ -51,8 +50,8 @@ pub enum Scope {
 impl Scope {
     fn spin_components(self) -> Vec<(&'static str, &'static str)> {
         match self {
-            Self::Embedded => SPIN_COMPONENTS.to_vec(),
-            Self::Tests => [SPIN_COMPONENTS, TEST_GUESTS].concat(),
+            Self::Embedded => vec![GATEWAY],
+            Self::Tests => [GATEWAY].into_iter().chain(TEST_GUESTS).collect(),
         }
     }
 }
@@ -96,7 +95,7 @@ pub fn sidecar(workspace: &Workspace) -> Result<()> {
 }
 
 /// `cargo SUBCOMMAND` for the crates that are built as core modules: the deciders and the reflex
-/// HTTP adapter. Builds and lints select the same packages, so they share proc macros and the
+/// HTTP adapters. Builds and lints select the same packages, so they share proc macros and the
 /// output of build scripts.
 pub fn cargo_deciders(workspace: &Workspace, subcommand: &str) -> Command {
     let mut command = workspace.cargo(subcommand);
@@ -104,6 +103,7 @@ pub fn cargo_deciders(workspace: &Workspace, subcommand: &str) -> Command {
     for name in DECIDERS.into_iter().chain(["reflexes"]) {
         command.args(["-p", &format!("kgents-{name}")]);
     }
+    command.args(REFLEX_ADAPTERS.map(|name| format!("--example={name}")));
     command
 }
 
@@ -114,6 +114,8 @@ pub fn cargo_spin(workspace: &Workspace, subcommand: &str, scope: Scope) -> Comm
     for (package, _) in scope.spin_components() {
         command.args(["-p", package]);
     }
+    command.args(["-p", "kgents-decide"]);
+    command.args(DECIDER_ADAPTERS.map(|name| format!("--example={name}")));
     command
 }
 
@@ -158,31 +160,16 @@ fn spin_components(workspace: &Workspace, scope: Scope) -> Result<()> {
         let bytes = read(&built.join(format!("{}.wasm", package.replace('-', "_"))))?;
         write_if_changed(&workspace.components.join(file), &bytes)?;
     }
-    let absent = absent_deciders(&workspace.root.join("wit"))?;
-    write_if_changed(&workspace.components.join("suite/absent.wasm"), &absent)
-}
-
-/// Builds a component that exports the interfaces of the remote deciders, and traps in every
-/// function. Spin needs a dependency for each import of `decide`.
-fn absent_deciders(wit: &Path) -> Result<Vec<u8>> {
-    let mut resolve = Resolve::default();
-    let mut exports = String::new();
-    for (package, interfaces) in REMOTE_DECIDERS {
-        resolve.push_dir(wit.join(package))?;
-        for interface in interfaces {
-            exports.push_str(&format!("export kgents:{package}/{interface}@0.1.0;\n"));
-        }
+    for name in DECIDER_ADAPTERS {
+        let bytes = read(&built.join(format!("examples/{name}.wasm")))?;
+        let file = format!("suite/{}.wasm", name.replace('_', "-"));
+        write_if_changed(&workspace.components.join(file), &bytes)?;
     }
-    let text = format!("package kgents:absent;\nworld absent {{\n{exports}}}");
-    let package = resolve.push_str("absent.wit", &text)?;
-    let world = resolve.select_world(&[package], None)?;
-    let mut module = dummy_module(&resolve, world, ManglingAndAbi::Standard32);
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false)?;
-    encode(&module)
+    Ok(())
 }
 
-/// Builds the deciders into `target/components/NAME.wasm`, and the reflex HTTP adapters into
-/// `reflexes.faces`. Both start as core modules.
+/// Builds the deciders and the reflexes' HTTP adapters into `target/components/NAME.wasm`. They
+/// start as core modules.
 fn deciders(workspace: &Workspace) -> Result<()> {
     step("deciders", &mut cargo_deciders(workspace, "build"))?;
     headline("components");
@@ -193,31 +180,14 @@ fn deciders(workspace: &Workspace) -> Result<()> {
             &workspace.components.join(format!("{name}.wasm")),
         )?;
     }
-    reflex_faces(workspace, &modules.join("kgents_reflexes.wasm"))
-}
-
-/// Packs the reflex HTTP adapters, unless the packed file is newer than all of its inputs.
-fn reflex_faces(workspace: &Workspace, module: &Path) -> Result<()> {
-    let wit = |world: faces::World| workspace.root.join(format!("wit/{0}/{0}.wit", world.name));
-    let wits = faces::WORLDS.map(wit);
-    let faces = workspace.components.join("reflexes.faces");
-    let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified());
-    let xtask = std::env::current_exe().context("cannot find the path of xtask")?;
-    if let Ok(packed) = modified(&faces)
-        && [module, &xtask]
-            .into_iter()
-            .chain(wits.iter().map(AsRef::as_ref))
-            .all(|input| modified(input).is_ok_and(|at| at < packed))
-    {
-        return Ok(());
+    for name in REFLEX_ADAPTERS {
+        let file = format!("{}.wasm", name.replace('_', "-"));
+        wrap(
+            &modules.join(format!("examples/{name}.wasm")),
+            &workspace.components.join(file),
+        )?;
     }
-    let text = |wit| String::from_utf8(read(wit)?).context("a reflex's WIT is not UTF-8");
-    let wits: Vec<_> = wits
-        .iter()
-        .map(AsRef::as_ref)
-        .map(text)
-        .collect::<Result<_>>()?;
-    write(&faces, &faces::pack(&read(module)?, &wits)?)
+    Ok(())
 }
 
 /// Wraps a core module as a component and validates it.

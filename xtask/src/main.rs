@@ -2,7 +2,7 @@
 //! the command that repeats it.
 //!
 //! In reading order: [`workspace`] (paths, running commands), [`prerequisites`], [`disk`], [`build`] (with
-//! [`faces`] and [`pgo`]), then one module per command. [`nextest`] runs tests, and [`test_report`] counts
+//! [`pgo`]), then one module per command. [`nextest`] runs tests, and [`test_report`] counts
 //! their results.
 
 mod bare;
@@ -13,7 +13,6 @@ mod cluster;
 mod conformance;
 mod disk;
 mod dist;
-mod faces;
 mod fuzz;
 mod image;
 mod install;

@@ -1,4 +1,7 @@
 //! The Spin HTTP handler, and the four decider imports.
+//!
+//! Every dependency of a Spin component takes a linear memory in each request, even one that is
+//! never called. So a component imports only the deciders that it serves: the linker drops the rest.
 
 use std::pin::pin;
 
@@ -7,18 +10,35 @@ use kgents_decide_wire::{Answer, BODY_BYTES_MAX, Body};
 use spin_sdk::http::{
     Headers, IncomingRequest, Method, OutgoingBody, OutgoingResponse, ResponseOutparam,
 };
-use spin_sdk::http_component;
 
 use crate::ask::{Judged, Loaded};
 use crate::bindings::kgents::health::{judging, outcomes};
 use crate::bindings::kgents::pheromone::sensing;
 use crate::bindings::kgents::policy::authorization::{self, PolicySet};
 use crate::bindings::kgents::router::{contextual, routing};
-use crate::deciders::Deciders;
+use crate::deciders::{Decider, Deciders};
 use crate::handle::{handle, has_body};
 
-#[http_component]
-async fn answer(request: IncomingRequest, out: ResponseOutparam) {
+/// Exports the Spin handler for the named deciders, as in `export_handler!(Router | Policy)`.
+#[macro_export]
+macro_rules! export_handler {
+    ($($decider:ident)|+) => {
+        use spin_sdk::http::{IncomingRequest, ResponseOutparam};
+
+        #[spin_sdk::http_component]
+        async fn answer(request: IncomingRequest, out: ResponseOutparam) {
+            let serves = |decider| matches!(decider, $($crate::deciders::Decider::$decider)|+);
+            $crate::component::answer(request, out, serves).await;
+        }
+    };
+}
+
+/// Answers one request. A decider for which `serves` is false is not found.
+pub async fn answer(
+    request: IncomingRequest,
+    out: ResponseOutparam,
+    serves: impl Fn(Decider) -> bool,
+) {
     let method = request.method();
     let method = name(&method).to_owned();
     let target = request.path_with_query().unwrap_or_default();
@@ -32,7 +52,7 @@ async fn answer(request: IncomingRequest, out: ResponseOutparam) {
         Ok(()) => Body::Whole(&bytes),
         Err(body) => body,
     };
-    send(&handle(&method, &target, body, &Composed), out);
+    send(&handle(&method, &target, body, &Composed { serves }), out);
 }
 
 fn name(method: &Method) -> &str {
@@ -115,9 +135,15 @@ fn send(answer: &Answer, out: ResponseOutparam) {
 }
 
 /// The decider components that Spin links to the imports.
-struct Composed;
+struct Composed<F> {
+    serves: F,
+}
 
-impl Deciders for Composed {
+impl<F: Fn(Decider) -> bool> Deciders for Composed<F> {
+    fn serves(&self, decider: Decider) -> bool {
+        (self.serves)(decider)
+    }
+
     fn digest(&self, decider: &str) -> Option<String> {
         let digest = std::env::var(format!("KGENTS_DIGEST_{}", decider.to_uppercase()));
         digest.ok().filter(|digest| !digest.is_empty())

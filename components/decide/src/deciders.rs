@@ -7,9 +7,27 @@ use crate::ask::{
 };
 use crate::records::{health, pheromone, policy, router};
 
+/// One of the four deciders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decider {
+    /// Chooses the agent for a request.
+    Router,
+    /// Evaluates Cedar policies.
+    Policy,
+    /// Validates and senses pheromones.
+    Pheromone,
+    /// Derives an agent's health.
+    Health,
+}
+
 /// The functions of the deciders' WIT interfaces. The policy functions load their policies on
 /// every call, because the component is stateless.
 pub trait Deciders {
+    /// Whether this decider's functions may be called.
+    fn serves(&self, _decider: Decider) -> bool {
+        true
+    }
+
     /// Returns `sha256:HEX` of a decider's component, if it is known.
     fn digest(&self, decider: &str) -> Option<String>;
 

@@ -4,19 +4,11 @@ use kgents_decide_wire::{Answer, Body, DigestResponse, PATH, Refusal, from_json,
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::deciders::{self, Deciders};
+use crate::deciders::{self, Decider, Deciders};
 use crate::schemas;
 
 /// The error for an unknown path.
 const NOT_FOUND: Refusal = Refusal::Path { list: PATH };
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Decider {
-    Router,
-    Policy,
-    Pheromone,
-    Health,
-}
 
 /// The resource that a path addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +144,7 @@ impl Decider {
 
     fn call(self, body: &[u8], all: &impl Deciders) -> Result<Vec<u8>, Refusal> {
         match self {
+            _ if !all.serves(self) => Err(NOT_FOUND),
             Self::Router => self.call_with(body, |request| deciders::router(all, &request)),
             Self::Policy => self.call_with(body, |request| deciders::policy(all, &request)),
             Self::Pheromone => self.call_with(body, |request| deciders::pheromone(all, &request)),

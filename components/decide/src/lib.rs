@@ -18,7 +18,7 @@ pub mod records;
 pub mod schemas;
 
 #[cfg(target_family = "wasm")]
-mod component;
+pub mod component;
 
 pub use deciders::Deciders;
 pub use handle::{handle, has_body};

@@ -12,7 +12,7 @@ pub const POLICIES_MAX: usize = 10_000;
 /// Maximum bracket nesting in one policy. Cedar traverses expressions recursively and cannot
 /// check the remaining stack in Wasm, so deep nesting would overflow it. A level takes about
 /// 10 KiB (measured, optimised build), so 20 levels plus [`LINKS_MAX`] operators fit in a
-/// 512 KiB stack.
+/// 1 MiB stack.
 pub const DEPTH_MAX: u32 = 20;
 
 /// Maximum number of chained operators (`a && b && c`, `x.y.z`, `if … else if`) in one policy.

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 pub use crate::bindings::kgents::call_reflex::inspect as call;
 pub use crate::bindings::kgents::reflex::react::{
-    Action, Cause, Entry, Fault, Moment, Pheromone, Reaction, Stimulus, Value,
+    Action, Cause, Entry, Fault, Moment, Pheromone, Reaction, Stimulus, Value, react,
 };
 
 /// The request body: the inputs of one reflex run.

@@ -1,5 +1,5 @@
 //! Bindings generated from `wit/reflex` and `wit/call-reflex`: the record types, and one import
-//! for each world, through which all of its reflexes are called.
+//! for each world. The linker drops the import that a component does not call.
 #![allow(
     missing_docs,
     reason = "generated from the WIT, which documents every item"

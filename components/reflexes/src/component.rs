@@ -1,61 +1,73 @@
-//! The Spin HTTP handler. All reflexes of a world are behind one import, which dispatches to the
-//! reflex whose index [`called`] returns.
+//! The Spin HTTP handler.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-
-use kgents_decide_wire::{Answer, BODY_BYTES_MAX, Body};
+use kgents_decide_wire::{Answer, BODY_BYTES_MAX, Body, Refusal};
 use wasip2::cli::environment::get_environment;
 use wasip2::http::types::{
     Fields, IncomingRequest, Method, OutgoingBody, OutgoingResponse, ResponseOutparam,
 };
 use wasip2::io::streams::StreamError;
 
-use crate::ask::{AskAboutCall, Entry, Fault, Reaction, Stimulus, call};
-use crate::bindings::kgents::reflex::react;
-use crate::handle::{List, Reflexes, handle, has_body};
+use crate::handle::{Names, handle, has_body};
 
-/// Environment variable with the reflex manifests as JSON, in import order.
+/// The environment variable with the name of this component's reflex.
+const NAME: &str = "REFLEX";
+/// The environment variable with the manifests of the application's reflexes, as a JSON array.
 const LIST: &str = "REFLEXES";
 
 /// Chunk size for reading a request body, in bytes.
 const PIECE_BYTES: u64 = 64 * 1024;
 
-/// Index of the reflex being called.
-static CALLED: AtomicU32 = AtomicU32::new(0);
+/// Exports the Spin handler. The argument runs the reflex on a request's body.
+#[macro_export]
+macro_rules! export_handler {
+    ($run:expr) => {
+        use wasip2::http::types::{IncomingRequest, ResponseOutparam};
 
-/// Returns the index of the reflex to dispatch to. Invoked during `react` and `inspect`.
-#[unsafe(no_mangle)]
-extern "C" fn called() -> u32 {
-    CALLED.load(Relaxed)
+        struct Handler;
+
+        wasip2::http::proxy::export!(Handler);
+
+        impl wasip2::exports::http::incoming_handler::Guest for Handler {
+            fn handle(request: IncomingRequest, out: ResponseOutparam) {
+                $crate::component::answer(&request, out, $run);
+            }
+        }
+    };
 }
 
-struct Handler;
-
-wasip2::http::proxy::export!(Handler);
-
-impl wasip2::exports::http::incoming_handler::Guest for Handler {
-    fn handle(request: IncomingRequest, out: ResponseOutparam) {
-        let method = request.method();
-        let method = match &method {
-            Method::Get => "GET",
-            Method::Head => "HEAD",
-            Method::Post => "POST",
-            _ => "another",
-        };
-        let target = request.path_with_query().unwrap_or_default();
-        let mut bytes = Vec::new();
-        let read = if has_body(method, &target) {
-            read(&request, &mut bytes)
-        } else {
-            Ok(())
-        };
-        let body = match read {
-            Ok(()) => Body::Whole(&bytes),
-            Err(body) => body,
-        };
-        send(&handle(method, &target, body, &Composed), out);
-    }
+/// Answers one request.
+pub fn answer(
+    request: &IncomingRequest,
+    out: ResponseOutparam,
+    run: impl FnOnce(Body<'_>) -> Result<Vec<u8>, Refusal>,
+) {
+    let method = match request.method() {
+        Method::Get => "GET",
+        Method::Head => "HEAD",
+        Method::Post => "POST",
+        _ => "another",
+    };
+    let target = request.path_with_query().unwrap_or_default();
+    let mut bytes = Vec::new();
+    let read = if has_body(method, &target) {
+        read(request, &mut bytes)
+    } else {
+        Ok(())
+    };
+    let body = match read {
+        Ok(()) => Body::Whole(&bytes),
+        Err(body) => body,
+    };
+    let environment = get_environment();
+    let variable = |wanted: &str| {
+        let found = environment.iter().find(|(name, _)| name == wanted);
+        found.map(|(_, value)| value.as_str())
+    };
+    let names = Names {
+        own: variable(NAME),
+        list: variable(LIST),
+    };
+    send(&handle(method, &target, names, || run(body)), out);
 }
 
 /// Reads the request body, and fails once it exceeds the size limit.
@@ -113,33 +125,4 @@ fn send(answer: &Answer, out: ResponseOutparam) {
     }
     drop(stream);
     let _ = OutgoingBody::finish(body, None);
-}
-
-/// The reflexes that Spin linked to this component's imports.
-struct Composed;
-
-impl Reflexes for Composed {
-    fn list(&self) -> &List {
-        static KNOWN: OnceLock<List> = OnceLock::new();
-        KNOWN.get_or_init(|| {
-            let mut variables = get_environment().into_iter();
-            let list = variables.find(|(name, _)| name == LIST);
-            List::read(list.map_or_else(String::new, |(_, list)| list))
-        })
-    }
-
-    fn react(
-        &self,
-        place: usize,
-        stimulus: &Stimulus,
-        memory: &[Entry],
-    ) -> Result<Reaction, Fault> {
-        CALLED.store(u32::try_from(place).unwrap_or(u32::MAX), Relaxed);
-        react::react(stimulus, memory)
-    }
-
-    fn inspect(&self, place: usize, ask: &AskAboutCall) -> Result<call::Reaction, call::Fault> {
-        CALLED.store(u32::try_from(place).unwrap_or(u32::MAX), Relaxed);
-        call::inspect(&ask.call, &ask.memory)
-    }
 }

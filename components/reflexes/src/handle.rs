@@ -1,8 +1,7 @@
 //! Routes a request by method and path, and calls the reflex.
 
 use kgents_decide_wire::{Answer, Body, Refusal, from_json, to_json};
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 
 use crate::ask::{Ask, AskAboutCall, Entry, Fault, Reaction, Stimulus, call};
 
@@ -15,59 +14,13 @@ const STIMULUS_HINT: &str = "the body must be {\"stimulus\": …, \"memory\": [�
 const CALL_HINT: &str = "the body must be {\"call\": …, \"memory\": […]}, with the records of \
      `kgents:call-reflex/inspect`";
 
-/// The reflexes of the application.
-pub trait Reflexes {
-    /// Returns the list of reflexes.
-    fn list(&self) -> &List;
-
-    /// Runs the reflex at index `place` among the listed reflexes without `calls`.
-    ///
-    /// # Errors
-    /// If the rule fails to evaluate for this input.
-    fn react(&self, place: usize, stimulus: &Stimulus, memory: &[Entry])
-    -> Result<Reaction, Fault>;
-
-    /// Runs the reflex at index `place` among the listed reflexes with `calls`.
-    ///
-    /// # Errors
-    /// If the rule fails to evaluate for this input.
-    fn inspect(&self, place: usize, ask: &AskAboutCall) -> Result<call::Reaction, call::Fault>;
-}
-
-/// The reflex manifests as JSON text, and the names parsed from it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct List {
-    text: String,
-    names: Vec<String>,
-    /// The names of the reflexes with `calls`, which `names` omits.
-    call_names: Vec<String>,
-}
-
-/// The manifest fields that routing needs.
-#[derive(Deserialize)]
-struct Named {
-    name: String,
-    calls: Option<IgnoredAny>,
-}
-
-impl List {
-    /// Parses a JSON array of manifests. Invalid input gives an empty list.
-    #[must_use]
-    pub fn read(text: String) -> Self {
-        let (all, text) = match serde_json::from_str::<Vec<Named>>(&text) {
-            Ok(all) => (all, text),
-            Err(_) => (Vec::new(), "[]".to_owned()),
-        };
-        let names = |has_calls: bool| {
-            let of_world = all.iter().filter(|one| one.calls.is_some() == has_calls);
-            of_world.map(|one| one.name.clone()).collect()
-        };
-        Self {
-            text,
-            names: names(false),
-            call_names: names(true),
-        }
-    }
+/// What the application's manifest tells a component.
+#[derive(Clone, Copy, Debug)]
+pub struct Names<'a> {
+    /// The name of the component's reflex.
+    pub own: Option<&'a str>,
+    /// The manifests of all reflexes as a JSON array, for the component that serves the list.
+    pub list: Option<&'a str>,
 }
 
 /// Whether the request body must be read to produce the response.
@@ -76,42 +29,50 @@ pub fn has_body(method: &str, target: &str) -> bool {
     method == "POST" && !matches!(name(target), Ok(None) | Err(_))
 }
 
-/// Answers one request. `target` is the path with its query, as received.
+/// Answers one request. `target` is the path with its query, as received. `run` runs the reflex.
 #[must_use]
-pub fn handle(method: &str, target: &str, body: Body<'_>, reflexes: &impl Reflexes) -> Answer {
-    match answer(method, target, body, reflexes) {
-        Ok(json) => Answer::ok(json),
-        Err(refusal) => refusal.answer(),
-    }
-}
-
-fn answer(
+pub fn handle(
     method: &str,
     target: &str,
-    body: Body<'_>,
-    reflexes: &impl Reflexes,
-) -> Result<Vec<u8>, Refusal> {
-    let Some(name) = name(target)? else {
+    names: Names<'_>,
+    run: impl FnOnce() -> Result<Vec<u8>, Refusal>,
+) -> Answer {
+    let json = name(target).and_then(|name| match (name, method) {
         // HEAD is GET without its body, which the server leaves out.
-        return match method {
-            "GET" | "HEAD" => Ok(format!("{{\"reflexes\":{}}}", reflexes.list().text).into_bytes()),
-            _ => Err(Refusal::Method { allowed: "GET" }),
-        };
-    };
-    let find = |names: &[String]| names.iter().position(|known| known == name);
-    let list = reflexes.list();
-    let call_place = find(&list.call_names);
-    let place = call_place.or_else(|| find(&list.names)).ok_or(NOT_FOUND)?;
-    if method != "POST" {
-        return Err(Refusal::Method { allowed: "POST" });
-    }
-    let json = if call_place.is_some() {
-        to_json(&reflexes.inspect(place, &parse(body, CALL_HINT)?))
-    } else {
-        let Ask { stimulus, memory } = parse(body, STIMULUS_HINT)?;
-        to_json(&reflexes.react(place, &stimulus, &memory))
-    };
-    json.map_err(Refusal::Unwritable)
+        (None, "GET" | "HEAD") => {
+            let list = names.list.ok_or(NOT_FOUND)?;
+            Ok(format!("{{\"reflexes\":{list}}}").into_bytes())
+        }
+        (None, _) => Err(Refusal::Method { allowed: "GET" }),
+        _ if name != names.own => Err(NOT_FOUND),
+        (_, "POST") => run(),
+        _ => Err(Refusal::Method { allowed: "POST" }),
+    });
+    json.map_or_else(|refusal| refusal.answer(), Answer::ok)
+}
+
+/// Runs a reflex without `calls` on a request's body, and returns its result as JSON.
+///
+/// # Errors
+/// If the body is not a stimulus with a memory.
+pub fn react(
+    body: Body<'_>,
+    reflex: impl FnOnce(&Stimulus, &[Entry]) -> Result<Reaction, Fault>,
+) -> Result<Vec<u8>, Refusal> {
+    let Ask { stimulus, memory } = parse(body, STIMULUS_HINT)?;
+    to_json(&reflex(&stimulus, &memory)).map_err(Refusal::Unwritable)
+}
+
+/// Runs a reflex with `calls` on a request's body, and returns its result as JSON.
+///
+/// # Errors
+/// If the body is not a call with a memory.
+pub fn inspect(
+    body: Body<'_>,
+    reflex: impl FnOnce(&call::Call, &[call::Entry]) -> Result<call::Reaction, call::Fault>,
+) -> Result<Vec<u8>, Refusal> {
+    let AskAboutCall { call, memory } = parse(body, CALL_HINT)?;
+    to_json(&reflex(&call, &memory)).map_err(Refusal::Unwritable)
 }
 
 fn parse<T: DeserializeOwned>(body: Body<'_>, hint: &str) -> Result<T, Refusal> {
@@ -148,43 +109,45 @@ mod tests {
     const LISTED: &str =
         r#"[{"name": "first", "cost": 1}, {"name": "guard", "calls": {}}, {"name": "second"}]"#;
 
-    /// Fake reflexes: `first` fires and returns its memory, `second` faults, and `guard` denies.
-    struct Fakes(List);
-
-    impl Reflexes for Fakes {
-        fn list(&self) -> &List {
-            &self.0
-        }
-
-        fn react(&self, place: usize, _: &Stimulus, memory: &[Entry]) -> Result<Reaction, Fault> {
-            if place == 1 {
-                return Err(Fault {
-                    place: "when".into(),
-                    reason: "division by zero".into(),
-                });
-            }
-            Ok(Reaction {
-                fired: true,
-                actions: Vec::new(),
-                memory: Some(memory.to_vec()),
-            })
-        }
-
-        fn inspect(&self, place: usize, ask: &AskAboutCall) -> Result<call::Reaction, call::Fault> {
-            let reason = format!("rule {place} saw {} bytes", ask.call.text.len());
-            Ok(call::Reaction {
-                fired: true,
-                actions: vec![call::Action::Deny(reason)],
-                changes: Vec::new(),
-                memory: None,
-            })
-        }
+    /// Fires, and returns its memory.
+    fn first(_: &Stimulus, memory: &[Entry]) -> Result<Reaction, Fault> {
+        Ok(Reaction {
+            fired: true,
+            actions: Vec::new(),
+            memory: Some(memory.to_vec()),
+        })
     }
 
+    fn second(_: &Stimulus, _: &[Entry]) -> Result<Reaction, Fault> {
+        Err(Fault {
+            place: "when".into(),
+            reason: "division by zero".into(),
+        })
+    }
+
+    fn guard(call: &call::Call, _: &[call::Entry]) -> Result<call::Reaction, call::Fault> {
+        let reason = format!("the rule saw {} bytes", call.text.len());
+        Ok(call::Reaction {
+            fired: true,
+            actions: vec![call::Action::Deny(reason)],
+            changes: Vec::new(),
+            memory: None,
+        })
+    }
+
+    /// Routes as the application does: `first` has the wildcard route.
     fn check(method: &str, target: &str, body: &Value, status: u16, expected: &Value) {
-        let fakes = Fakes(List::read(LISTED.to_owned()));
-        let body = body.to_string();
-        let answer = handle(method, target, Body::Whole(body.as_bytes()), &fakes);
+        let text = body.to_string();
+        let body = Body::Whole(text.as_bytes());
+        let names = |own| Names {
+            own: Some(own),
+            list: Some(LISTED),
+        };
+        let answer = match target.trim_end_matches('?') {
+            "/reflexes/guard" => handle(method, target, names("guard"), || inspect(body, guard)),
+            "/reflexes/second" => handle(method, target, names("second"), || react(body, second)),
+            _ => handle(method, target, names("first"), || react(body, first)),
+        };
         let response: Value = serde_json::from_slice(&answer.body).unwrap();
         assert_eq!(answer.status, status, "{method} {target}: {response}");
         let response = match response.pointer("/error/details/0/reason") {
@@ -220,7 +183,7 @@ mod tests {
             "groups": [], "origin": "", "tool": "", "arguments": [], "model": "", "budgetLeft": 1.0,
             "headers": [], "text": "\n".repeat(4 << 20), "parts": [],
         }});
-        let actions = json!([{"deny": "rule 0 saw 4194304 bytes"}]);
+        let actions = json!([{"deny": "the rule saw 4194304 bytes"}]);
         let ok = json!({"ok": {"fired": true, "actions": actions, "changes": []}});
         check("POST", "/reflexes/guard", &ask, 200, &ok);
         check(

@@ -22,12 +22,16 @@ const REFLEXES: [&str; 4] = [
     "check-health",
 ];
 /// The other embedded files.
-const OTHERS: [&str; 5] = [
-    "reflexes.faces",
+const OTHERS: [&str; 9] = [
+    "reflex-adapter.wasm",
+    "call-reflex-adapter.wasm",
     "reflexes/deny-secrets.wasm",
     "suite/gateway.wasm",
     "suite/decide.wasm",
-    "suite/absent.wasm",
+    "suite/decide-router.wasm",
+    "suite/decide-policy.wasm",
+    "suite/decide-pheromone.wasm",
+    "suite/decide-health.wasm",
 ];
 const WASM_TARGETS: [&str; 2] = ["wasm32-unknown-unknown", "wasm32-wasip2"];
 /// Everything in the checkout that the nested build reads.

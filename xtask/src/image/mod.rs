@@ -48,7 +48,7 @@ const CA_BUNDLES: [&str; 3] = [
 /// Where to push.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Also push REGISTRY/kgents and the Spin application REGISTRY/suite. Needs `skopeo`.
+    /// Also push REGISTRY/kgents and the Spin application REGISTRY/suite, whole and by component. Needs `skopeo`.
     #[arg(long, value_name = "REGISTRY")]
     push: Option<String>,
     /// Push over plain HTTP.

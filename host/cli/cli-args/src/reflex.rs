@@ -35,7 +35,7 @@ pub enum ReflexCommand {
     ///
     /// Runs the reflex's examples first. Needs a Rust compiler, but no running mesh.
     #[command(
-        after_help = "Examples:\n  kgents reflex build quiet-nights.yaml -o quiet-nights.wasm\n  kgents reflex build quiet-nights.yaml --emit rust\n  kgents reflex build --spin my-app reflexes"
+        after_help = "Examples:\n  kgents reflex build quiet-nights.yaml -o quiet-nights.wasm\n  kgents reflex build quiet-nights.yaml --emit rust\n  kgents reflex build --spin my-app reflexes\n  kgents reflex build --spin my-app reflexes --push --image registry.example/team/my-app:1 | kubectl -n kgents apply -f -"
     )]
     Build(ReflexBuildArgs),
     /// Run a reflex interactively on input from stdin
@@ -133,6 +133,20 @@ pub struct ReflexBuildArgs {
     /// Image reference for the SpinApp manifest: REGISTRY/NAME:TAG
     #[arg(long, value_name = "REFERENCE", requires = "spin", value_parser = reference)]
     pub image: Option<String>,
+    /// Push the application to --image, and print its SpinApp for `kubectl apply -f -`
+    #[arg(long, requires = "image")]
+    pub push: bool,
+    /// Connect to the registry over plain HTTP (always the case for loopback)
+    #[arg(long, requires = "push")]
+    pub insecure: bool,
+    /// The SpinAppExecutor for the SpinApp manifest; the chart's is `kgents` by default
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "spin",
+        default_value = "containerd-shim-spin"
+    )]
+    pub executor: Label,
     /// Output format
     // Shadows the global option by using its ID, to drop the short form: here `-o` names the
     // output file, as for a compiler.

@@ -38,6 +38,9 @@ pub enum AppCommand {
     )]
     Export(AppExportArgs),
     /// Push a Spin application to an OCI registry, as `spin registry push` does
+    ///
+    /// For the application of `kgents app export`, also pushes each component alone, as
+    /// TAG-COMPONENT. The SpinKube manifests use those.
     #[command(
         after_help = "Examples:\n  kgents app push registry.example/team/mesh:1.0\n  kgents app push -f my-app 127.0.0.1:5000/my-app:dev"
     )]

@@ -315,7 +315,7 @@ mod tests {
             identity: "test".to_owned(),
             cache_dir: "cache".into(),
             spinkube: None,
-            adapters: &[],
+            adapters: Default::default(),
         };
         let problems = Arc::new(Problems::new(client.clone(), "kgents"));
         Shared::new(client, settings, problems).unwrap()

@@ -22,7 +22,7 @@ pub struct Settings {
     /// The ConfigMap with the SpinKube settings; `None` where SpinKube is not used.
     pub spinkube: Option<String>,
     /// The HTTP adapters of reflex applications.
-    pub adapters: &'static [u8],
+    pub adapters: kgents_reflex_compiler::spin::HttpAdapters,
 }
 
 impl Settings {

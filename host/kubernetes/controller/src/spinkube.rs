@@ -89,7 +89,7 @@ pub(crate) async fn publish(
     }
     let name = format!("reflex-{reflex:.40}-{:.8}", digest(reflex));
     let reflexes = [(reflex.to_owned(), component.to_vec())];
-    let app = kgents_reflex_compiler::spin::application(&name, None, &reflexes, settings.adapters);
+    let app = kgents_reflex_compiler::spin::application(&name, &reflexes, settings.adapters);
     let folder = tempfile::tempdir().map_err(|error| failed(&error))?;
     for file in app.map_err(|error| failed(&error))?.files {
         std::fs::write(folder.path().join(file.name), file.bytes).map_err(|e| failed(&e))?;

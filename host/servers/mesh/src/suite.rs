@@ -18,18 +18,24 @@ const HEADER: &str = "# The gateway and the deciders of kgents, written by `kgen
 # `kgents up --gateway-only --env-file .env` writes the variables; `spin up` then serves them.
 ";
 static GATEWAY: &[u8] = embedded!("suite/gateway.wasm");
-static DECIDE: &[u8] = embedded!("suite/decide.wasm");
-static ABSENT: &[u8] = embedded!("suite/absent.wasm");
+/// The HTTP adapters: one for all deciders, and one for each.
+static ADAPTERS: [(&str, &[u8]); 5] = [
+    ("decide", embedded!("suite/decide.wasm")),
+    ("decide-router", embedded!("suite/decide-router.wasm")),
+    ("decide-policy", embedded!("suite/decide-policy.wasm")),
+    ("decide-pheromone", embedded!("suite/decide-pheromone.wasm")),
+    ("decide-health", embedded!("suite/decide-health.wasm")),
+];
 /// The compiled `reflexes/deny-secrets.yaml`, for the demo.
 pub static DEMO_REFLEX: &[u8] = embedded!("reflexes/deny-secrets.wasm");
 
 /// Returns the application's files by their relative paths, the manifest last.
 pub fn files() -> Vec<(String, Cow<'static, [u8]>)> {
     let deciders = deciders::OF_SUITE.map(|decider| (decider.name, decider.wasm));
-    let own = [("gateway", GATEWAY), ("decide", DECIDE), ("absent", ABSENT)];
+    let own = [("gateway", GATEWAY)].into_iter().chain(ADAPTERS);
     let file =
         |(name, wasm): (&str, &'static [u8])| (format!("components/{name}.wasm"), wasm.into());
-    let mut files: Vec<_> = own.into_iter().chain(deciders).map(file).collect();
+    let mut files: Vec<_> = own.chain(deciders).map(file).collect();
     files.push((".gitignore".to_owned(), b".env\n.spin\n".into()));
     files.push(("spin.toml".to_owned(), manifest().into_bytes().into()));
     files

@@ -24,7 +24,7 @@
 //! `.env` is not read; variables come from the environment of the runner.
 //!
 //! Reading order: `app` (the data types), `manifest` (spin.toml), `pack` (manifest to
-//! [`Packed`]) with `files` and `compose`, `lock` (the JSON), `open` and `trigger` ([`Packed`]
+//! [`Packed`]) with `files`, `compose` and `split`, `lock` (the JSON), `open` and `trigger` ([`Packed`]
 //! to [`App`]), then the run-time parts: `template`, `variables`, `hosts`, `routes`, `runtime`.
 //!
 //! Design:
@@ -47,6 +47,7 @@ mod pack;
 mod problem;
 mod routes;
 mod runtime;
+mod split;
 mod template;
 mod trigger;
 mod variables;

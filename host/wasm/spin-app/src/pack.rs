@@ -20,6 +20,7 @@ use crate::lock::{
 use crate::manifest::{self, Manifest, ManifestComponent, Source};
 use crate::names::quoted;
 use crate::open::no_such_component;
+use crate::split::ARTIFACT_PER_COMPONENT;
 use crate::template::Template;
 
 /// The default manifest file name.
@@ -202,6 +203,9 @@ fn metadata(manifest: &Manifest) -> Map<String, Value> {
     texts("description", &manifest.description);
     if !manifest.authors.is_empty() {
         metadata.insert("authors".to_owned(), json!(manifest.authors));
+    }
+    if manifest.artifact_per_component {
+        metadata.insert(ARTIFACT_PER_COMPONENT.to_owned(), true.into());
     }
     metadata.insert("triggers".to_owned(), json!({}));
     metadata.insert("trigger".to_owned(), json!({ "type": "http" }));

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
 
 use kgents_oci::{Credentials, OciError, Reference, Settings};
-use kgents_spin_app::{AppError, PackOptions, Packed};
+use kgents_spin_app::{AppError, Digest, PackOptions, Packed};
 use serde::Serialize;
 
 use super::Context;
@@ -27,6 +27,9 @@ struct TransferReport {
     components: Vec<String>,
     /// The total size of the blobs.
     bytes: u64,
+    /// The references of the artifacts that have one component each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    artifacts: Vec<String>,
 }
 
 pub async fn run(command: AppCommand, context: &Context) -> Result<Exit, Failure> {
@@ -48,38 +51,62 @@ fn export(args: &AppExportArgs, context: &Context) -> Result<Exit, Failure> {
         let env_file = shell_word(&args.dir.join(".env").to_string_lossy());
         format!(
             "wrote the Spin application to {}\nrun it:\n  {kgents} up MESH_DIR --gateway-only \
-             --env-file {env_file} &\n  cd {} && spin up",
+             --env-file {env_file} &\n  cd {quoted} && spin up\n\
+             or push it, and one artifact for each SpinApp:\n  \
+             kgents app push -f {quoted} REGISTRY/suite:{}",
             safe(&dir),
-            shell_word(&dir)
+            env!("CARGO_PKG_VERSION"),
+            quoted = shell_word(&dir),
         )
     });
     Ok(Exit::Done)
 }
 
 async fn push(args: &AppPushArgs, context: &Context) -> Result<Exit, Failure> {
-    let reference = reference(&args.reference)?;
-    require_tag(&reference)?;
+    let whole = reference_to_push(&args.reference)?;
     let packed = pack(&args.from, &[])?;
-    let settings = settings(args.insecure, context);
-    let digest = kgents_oci::push(&packed, &reference, &settings)
-        .await
-        .map_err(|error| failure_of_registry(&error))?;
-    show_report(&reference, digest.to_string(), &packed, "pushed", context);
+    let mut parts = Vec::new();
+    for (id, part) in packed.per_component().map_err(|e| failure_of_app(&e))? {
+        parts.push((reference(&format!("{whole}-{id}"))?, part));
+    }
+    // The whole application is last, so its tag shows that the others are there too.
+    for (reference, part) in &parts {
+        upload(part, reference, args.insecure, context).await?;
+    }
+    let digest = upload(&packed, &whole, args.insecure, context).await?;
+    let report = TransferReport {
+        artifacts: parts.iter().map(|(part, _)| part.to_string()).collect(),
+        ..report(&whole, digest, &packed)
+    };
+    show_report(&report, "pushed", context);
     Ok(Exit::Done)
+}
+
+/// Pushes an application, and returns its manifest's digest.
+pub async fn upload(
+    packed: &Packed,
+    reference: &Reference,
+    insecure: bool,
+    context: &Context,
+) -> Result<Digest, Failure> {
+    kgents_oci::push(packed, reference, &settings(insecure, context))
+        .await
+        .map_err(|error| failure_of_registry(&error))
 }
 
 async fn pull(args: &AppPullArgs, context: &Context) -> Result<Exit, Failure> {
     let reference = reference(&args.reference)?;
     let pulled = fetch(&reference, args.insecure, context).await?;
-    let digest = pulled.digest.to_string();
-    show_report(&reference, digest, &pulled.packed, "pulled", context);
+    let report = report(&reference, pulled.digest, &pulled.packed);
+    show_report(&report, "pulled", context);
     Ok(Exit::Done)
 }
 
-/// Rejects a digest reference, because a push needs a tag.
-fn require_tag(reference: &Reference) -> Result<(), Failure> {
+/// Parses an OCI reference, and rejects one with a digest, because a push needs a tag.
+pub fn reference_to_push(text: &str) -> Result<Reference, Failure> {
+    let reference = reference(text)?;
     if reference.digest().is_none() {
-        return Ok(());
+        return Ok(reference);
     }
     let message = format!("cannot push to `{reference}`: expected a tag, not a digest");
     Err(Failure::new(Exit::Usage, "REFERENCE", message).hint(
@@ -88,16 +115,10 @@ fn require_tag(reference: &Reference) -> Result<(), Failure> {
     ))
 }
 
-fn show_report(
-    reference: &Reference,
-    digest: String,
-    packed: &Packed,
-    verb: &str,
-    context: &Context,
-) {
-    let report = TransferReport {
+fn report(reference: &Reference, digest: Digest, packed: &Packed) -> TransferReport {
+    TransferReport {
         reference: reference.to_string(),
-        digest,
+        digest: digest.to_string(),
         components: packed
             .lock
             .components
@@ -105,15 +126,22 @@ fn show_report(
             .map(|one| one.id.clone())
             .collect(),
         bytes: packed.blobs.values().map(|bytes| bytes.len() as u64).sum(),
-    };
-    context.output.show(&report, |style| {
-        format!(
+        artifacts: Vec::new(),
+    }
+}
+
+fn show_report(report: &TransferReport, verb: &str, context: &Context) {
+    context.output.show(report, |style| {
+        let mut text = format!(
             "{verb} {}\n  digest      {}\n  components  {}\n  bytes       {}\n",
             style.bold(&report.reference),
             report.digest,
             report.components.join(", "),
             report.bytes
-        )
+        );
+        let artifacts = report.artifacts.iter();
+        text.extend(artifacts.map(|artifact| format!("{verb} {artifact}\n")));
+        text
     });
 }
 
@@ -211,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_push_needs_a_tag() {
-        let named = |text: &str| reference(text).and_then(|named| require_tag(&named));
+        let named = reference_to_push;
         assert!(named("127.0.0.1:5000/mesh:dev").is_ok());
         let digest = "0".repeat(64);
         let failure = named(&format!("127.0.0.1:5000/mesh@sha256:{digest}")).unwrap_err();

@@ -30,7 +30,7 @@ pub fn run(args: ControllerArgs, context: &Context, verbosity: u8) -> anyhow::Re
         identity: args.identity,
         cache_dir: context.data_dir.join("controller"),
         spinkube: args.spinkube,
-        adapters: super::reflex::HTTP_ADAPTERS,
+        adapters: kgents_mesh::reflexes::HTTP_ADAPTERS,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

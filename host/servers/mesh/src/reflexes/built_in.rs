@@ -1,6 +1,7 @@
 //! The built-in reflexes, embedded in the binary.
 
 use kgents_config::mesh_file::Shipped;
+use kgents_reflex_compiler::spin::HttpAdapters;
 
 macro_rules! embedded {
     ($name:literal) => {
@@ -21,9 +22,14 @@ macro_rules! embedded {
     };
 }
 
-/// The prebuilt components that serve reflexes over HTTP, one for each number of reflexes.
-pub const HTTP_ADAPTERS: &[u8] =
-    include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflexes.faces"));
+/// The components that serve a reflex over HTTP.
+pub const HTTP_ADAPTERS: HttpAdapters = HttpAdapters {
+    react: include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflex-adapter.wasm")),
+    inspect: include_bytes!(concat!(
+        env!("KGENTS_COMPONENTS"),
+        "/call-reflex-adapter.wasm"
+    )),
+};
 
 /// Returns a built-in reflex's component and its precompiled machine code.
 pub const fn built_in(shipped: Shipped) -> (&'static [u8], &'static [u8]) {

@@ -1,14 +1,14 @@
-//! Writes the Spin and SpinKube manifests. Names are RFC 1123 labels, so none needs quoting.
+//! Writes the Spin and SpinKube manifests. Names are RFC 1123 labels, so none needs escaping.
 
-use std::fmt::Write as _;
+use std::fmt;
 
 use kgents_engine::reflexes::Manifest;
 
-use super::{Face, World, component_file};
+use super::{World, component_file};
 
-/// Writes `spin.toml`. The first adapter lists all reflexes and has the wildcard route. A second
-/// one has an exact route for each of its reflexes, which Spin prefers.
-pub(super) fn manifest(name: &str, reflexes: &[Manifest], faces: &[Face<'_>]) -> String {
+/// Writes `spin.toml`, with one component for each reflex. The first also lists all reflexes, and
+/// has the wildcard route. The others have exact routes, which Spin prefers.
+pub(super) fn manifest(name: &str, reflexes: &[Manifest]) -> String {
     let mut text = format!(
         r#"# Reflexes of an agent mesh over HTTP, made by `kgents reflex build --spin`. They decide
 # and do nothing: `POST /reflexes/NAME` with a stimulus is answered with what should be done.
@@ -20,61 +20,39 @@ name = "{name}"
 version = "0.1.0"
 "#
     );
-    if let Some((first, others)) = faces.split_first() {
-        text += &route("...", first.world);
-        text += &component(first, reflexes.iter());
-        for face in others {
-            text.extend(face.reflexes.iter().map(|one| route(&one.name, face.world)));
-            text += &component(face, face.reflexes.iter().copied());
-        }
+    for (number, reflex) in (1..).zip(reflexes) {
+        text += &component(number, reflex, (number == 1).then_some(reflexes));
     }
     text
 }
 
-fn route(suffix: &str, World { component, .. }: &World) -> String {
-    format!("\n[[trigger.http]]\nroute = \"/reflexes/{suffix}\"\ncomponent = \"{component}\"\n")
-}
-
-/// Writes an adapter's tables. Its own reflexes are among `known` in the order of its imports,
-/// which is how it maps names to imports.
-fn component<'a>(face: &Face<'_>, known: impl Iterator<Item = &'a Manifest>) -> String {
-    let World {
-        package,
-        interface,
-        component,
-        file: source,
-        ..
-    } = face.world;
-    let mut dependencies = String::new();
-    for (number, reflex) in (1..).zip(&face.reflexes) {
-        let file = component_file(&reflex.name);
-        // Writing into a String cannot fail.
-        let _ = writeln!(
-            dependencies,
-            "\"reflex:n{number:02}/{interface}\" = \
-             {{ path = \"{file}\", export = \"{package}/{interface}\" }}"
-        );
-    }
-    let listed: Vec<String> = known.map(listed).collect();
-    let listed = listed.join(",\n");
+/// Writes a reflex's trigger and component. The component is named by `number`, because Spin refuses
+/// names such as `limit-10`.
+fn component(number: usize, reflex: &Manifest, list: Option<&[Manifest]>) -> String {
+    let (name, World { package, file }) = (&reflex.name, World::of(reflex));
+    let path = component_file(name);
+    let (route, list) = match list {
+        None => (name.as_str(), String::new()),
+        Some(list) => {
+            let listed: Vec<String> = list.iter().map(listed).collect();
+            let listed = listed.join(",\n");
+            ("...", format!("REFLEXES = '''[\n{listed}\n]'''\n"))
+        }
+    };
     format!(
         r#"
-[component.{component}]
-source = "{source}"
+[[trigger.http]]
+route = "/reflexes/{route}"
+component = "reflex{number}"
 
-# What the reflexes say of themselves, in the order of the dependencies.
-[component.{component}.environment]
-REFLEXES = '''[
-{listed}
-]'''
+[component.reflex{number}]
+source = "{file}"
+dependencies = {{ "{package}" = {{ path = "{path}" }} }}
+tool.kgents = {{ reuse = 1000, timeout = "5s" }}
 
-[component.{component}.dependencies]
-{dependencies}
-# Only `kgents up -f` reads this. A reflex keeps nothing, so an instance may serve the next.
-[component.{component}.tool.kgents]
-reuse = 1000
-timeout = "5s"
-"#
+[component.reflex{number}.environment]
+REFLEX = "{name}"
+{list}"#
     )
 }
 
@@ -86,43 +64,73 @@ fn listed(reflex: &Manifest) -> String {
     json.replace('\'', "\\u0027").replace('\x7f', "\\u007f")
 }
 
-/// Writes the SpinApp resource that runs the application in a cluster.
-pub(super) fn spinapp(name: &str, image: Option<&str>) -> String {
-    let example = format!("registry.example/{name}:0.1.0");
-    let (image, note) = match image {
-        Some(image) => (image, ""),
-        None => (
-            example.as_str(),
-            "  # Where `kgents app push REGISTRY/NAME:TAG` put it.\n",
-        ),
-    };
-    format!(
-        r#"# Reflexes of an agent mesh; `kgents reflex build --spin` made this.
+/// The SpinApp resource that runs an application in a cluster. It displays as YAML.
+#[derive(Clone, Copy, Debug)]
+pub struct SpinApp<'a> {
+    /// The name of the SpinApp and of its Service.
+    pub name: &'a str,
+    /// The application's OCI reference. Without one, the YAML has a placeholder.
+    pub image: Option<&'a str>,
+    /// The name of a SpinAppExecutor.
+    pub executor: &'a str,
+}
+
+impl SpinApp<'_> {
+    /// Returns the application's URL for a mesh in the same namespace.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.name)
+    }
+
+    /// Returns the line of mesh.yaml that makes a mesh use the application.
+    pub fn mesh_line(&self) -> String {
+        format!("reflexes: {{elsewhere: [\"{}\"]}}", self.url())
+    }
+}
+
+impl fmt::Display for SpinApp<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, executor, .. } = self;
+        let image = match self.image {
+            Some(image) => format!("\"{image}\""),
+            None => format!("registry.example/{name}:0.1.0 # Replace it, or build with --image."),
+        };
+        let mesh_line = self.mesh_line();
+        write!(
+            f,
+            r#"# Reflexes of an agent mesh; `kgents reflex build --spin` made this.
+# Apply it in the mesh's namespace. When its pods are ready, add to mesh.yaml:
+#   {mesh_line}
 apiVersion: core.spinkube.dev/v1alpha1
 kind: SpinApp
 metadata:
-  name: {name}
+  name: "{name}"
   labels:
     app.kubernetes.io/part-of: kgents
 spec:
-{note}  image: {image}
-  executor: containerd-shim-spin
-  replicas: 1
+  image: {image}
+  executor: "{executor}"
+  replicas: 2
+  # The chart's NetworkPolicy lets only the nucleus call pods with these labels.
+  podLabels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/component: reflex
+  # Without `httpHeaders`, spin-operator refuses an update.
   checks:
-    # The process lives.
     liveness:
-      httpGet:
-        path: /.well-known/spin/health
-    # The face answers, and with it its reflexes.
+      httpGet: {{path: /.well-known/spin/health, httpHeaders: []}}
+      # A new pod may compile the application first.
+      initialDelaySeconds: 300
     readiness:
-      httpGet:
-        path: /reflexes
+      httpGet: {{path: /reflexes, httpHeaders: []}}
+      initialDelaySeconds: 1
+      periodSeconds: 2
   resources:
     requests:
       cpu: 50m
-      memory: 64Mi
+      memory: 128Mi
     limits:
-      memory: 512Mi
+      memory: 1Gi
 "#
-    )
+        )
+    }
 }

@@ -1,8 +1,7 @@
-//! Packages compiled reflexes as a Spin application: a prebuilt HTTP adapter for each WIT world in
-//! use, the unchanged reflexes, and a manifest that binds them to the adapters' imports. It runs on
-//! any Spin host, including SpinKube and `kgents up -f`.
+//! Packages compiled reflexes as a Spin application. Each reflex is the only dependency of its own
+//! Spin component, a prebuilt HTTP adapter, so a request instantiates no other reflex. The
+//! application runs on any Spin host, including SpinKube and `kgents up -f`.
 
-mod http_adapter;
 mod manifests;
 
 use std::collections::BTreeSet;
@@ -12,53 +11,51 @@ use kgents_engine::reflexes::{Manifest, manifest};
 
 use crate::formats;
 
-/// Spin's default limit on memories per component (`SPIN_WASMTIME_INSTANCE_MEMORIES`). The
-/// adapter and each reflex use one.
-const MEMORIES_PER_COMPONENT: usize = 32;
+pub use manifests::SpinApp;
 
-/// Spin's default limit on memories per process (`SPIN_WASMTIME_TOTAL_MEMORIES`).
-const MEMORIES_PER_PROCESS: usize = 1000;
+/// Concurrent requests of one Spin process. Spin has 1,000 linear memories
+/// (`SPIN_WASMTIME_TOTAL_MEMORIES`), and a request takes two, because components share none: the
+/// adapter's and the reflex's.
+const REQUESTS_AT_ONCE: usize = 500;
 
-/// The most reflexes in one application.
-const REFLEXES_MAX: usize = MEMORIES_PER_COMPONENT - 1;
+/// The most reflexes in one application. A pod compiles each with a copy of its adapter, and keeps
+/// the code in memory.
+const REFLEXES_MAX: usize = 100;
 
-/// A WIT world of reflexes, and the names of its adapter.
+/// The prebuilt components that serve one reflex over HTTP.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HttpAdapters {
+    /// For a reflex of `wit/reflex`.
+    pub react: &'static [u8],
+    /// For a reflex of `wit/call-reflex`, whose manifest has `calls`.
+    pub inspect: &'static [u8],
+}
+
+/// A WIT world of reflexes.
+#[derive(PartialEq, Eq)]
 struct World {
-    /// Its position in the packed adapters.
-    place: usize,
-    /// Whether its reflexes' manifests have `calls`.
-    has_calls: bool,
+    /// The package that the adapter imports.
     package: &'static str,
-    interface: &'static str,
-    /// The adapter's name in `spin.toml`.
-    component: &'static str,
     /// The adapter's file.
     file: &'static str,
 }
 
-const WORLDS: [World; 2] = [
-    World {
-        place: 0,
-        has_calls: false,
-        package: "kgents:reflex",
-        interface: "react@0.1.0",
-        component: "reflexes",
-        file: "face.wasm",
-    },
-    World {
-        place: 1,
-        has_calls: true,
-        package: "kgents:call-reflex",
-        interface: "inspect@0.1.0",
-        component: "call-reflexes",
-        file: "call-face.wasm",
-    },
-];
+const REACT: World = World {
+    package: "kgents:reflex",
+    file: "face.wasm",
+};
+const INSPECT: World = World {
+    package: "kgents:call-reflex",
+    file: "call-face.wasm",
+};
 
-/// An adapter and its reflexes, in the order of its imports; at least one.
-struct Face<'a> {
-    world: &'a World,
-    reflexes: Vec<&'a Manifest>,
+impl World {
+    const fn of(reflex: &Manifest) -> &'static Self {
+        match reflex.calls {
+            Some(_) => &INSPECT,
+            None => &REACT,
+        }
+    }
 }
 
 /// One file of an application.
@@ -73,8 +70,7 @@ pub struct File {
 /// An application of reflexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Application {
-    /// `spin.toml`, `spinapp.yaml`, `face.wasm` or `call-face.wasm` or both, and
-    /// `reflex-NAME.wasm` for each reflex.
+    /// `spin.toml`, `face.wasm` or `call-face.wasm` or both, and `reflex-NAME.wasm` for each reflex.
     pub files: Vec<File>,
     /// Its size relative to Spin's limits.
     pub room: SpinCapacity,
@@ -86,9 +82,7 @@ impl Application {
         let paths = manifest.split(" = \"").skip(1);
         let named = paths.filter_map(|rest| rest.split('"').next());
         named
-            .filter(|name| {
-                is_component_file(name) || WORLDS.iter().any(|world| world.file == *name)
-            })
+            .filter(|name| is_component_file(name) || [REACT.file, INSPECT.file].contains(name))
             .filter(|name| self.files.iter().all(|file| file.name != *name))
             .collect()
     }
@@ -101,8 +95,7 @@ pub struct SpinCapacity {
     pub reflexes: usize,
     /// Maximum number of reflexes.
     pub reflexes_max: usize,
-    /// Concurrent requests per Spin process. Each request uses one memory for its adapter and one
-    /// per reflex of that adapter.
+    /// Concurrent requests per Spin process, whatever the number of reflexes.
     pub requests_at_once: usize,
 }
 
@@ -115,9 +108,7 @@ impl fmt::Display for SpinCapacity {
         } = self;
         write!(
             f,
-            "{reflexes} of at most {reflexes_max} reflexes: Spin allows \
-             {MEMORIES_PER_COMPONENT} memories per component, and the HTTP adapter and each \
-             reflex use one; with {MEMORIES_PER_PROCESS} per process, it serves \
+            "{reflexes} of at most {reflexes_max} reflexes; a Spin process serves \
              {requests_at_once} concurrent requests"
         )
     }
@@ -139,9 +130,8 @@ pub enum Error {
     Empty,
     /// There are too many reflexes for one application.
     #[error(
-        "too many reflexes for one application ({reflexes}, limit {reflexes_max}): Spin allows \
-         {MEMORIES_PER_COMPONENT} memories per component, and the HTTP adapter and each reflex \
-         use one; split them into several applications"
+        "too many reflexes for one application ({reflexes}, limit {reflexes_max}); \
+         split them into several applications"
     )]
     TooMany {
         /// The number given.
@@ -155,9 +145,6 @@ pub enum Error {
         /// The name.
         name: String,
     },
-    /// The embedded HTTP adapters are corrupt or from another version.
-    #[error("the HTTP adapters embedded in this binary are corrupt; reinstall kgents")]
-    Faces,
 }
 
 impl Error {
@@ -168,22 +155,19 @@ impl Error {
             Self::Empty => "spin-no-reflexes",
             Self::TooMany { .. } => "spin-too-many-reflexes",
             Self::Twice { .. } => "spin-reflex-twice",
-            Self::Faces => "spin-faces",
         }
     }
 }
 
 /// Packages compiled reflexes as the application `name` (an RFC 1123 label). Each reflex is
-/// paired with its source file name, for error messages. `faces` holds the prebuilt adapters
-/// (`reflexes.faces`). `image` is the image reference to put in the SpinApp.
+/// paired with its source file name, for error messages.
 ///
 /// # Errors
 /// The first [`Error`] found.
 pub fn application(
     name: &str,
-    image: Option<&str>,
     reflexes: &[(String, Vec<u8>)],
-    adapters: &[u8],
+    adapters: HttpAdapters,
 ) -> Result<Application, Error> {
     let reflexes_max = REFLEXES_MAX;
     if reflexes.is_empty() {
@@ -209,23 +193,17 @@ pub fn application(
         }
         manifests.push(manifest);
     }
-    let faces = faces(&manifests);
     let file = |name: &str, bytes: Vec<u8>| File {
         name: name.to_owned(),
         bytes,
     };
-    let mut files = vec![
-        file(
-            "spin.toml",
-            manifests::manifest(name, &manifests, &faces).into_bytes(),
-        ),
-        file("spinapp.yaml", manifests::spinapp(name, image).into_bytes()),
-    ];
-    for face in &faces {
-        let adapter = http_adapter::of(adapters, face).ok_or(Error::Faces)?;
-        files.push(file(face.world.file, adapter));
+    let manifest = manifests::manifest(name, &manifests);
+    let mut files = vec![file("spin.toml", manifest.into_bytes())];
+    for (world, adapter) in [(&REACT, adapters.react), (&INSPECT, adapters.inspect)] {
+        if manifests.iter().any(|reflex| World::of(reflex) == world) {
+            files.push(file(world.file, adapter.to_vec()));
+        }
     }
-    let largest = faces.iter().map(|face| face.reflexes.len()).max();
     for (manifest, (_, component)) in manifests.iter().zip(reflexes) {
         files.push(file(&component_file(&manifest.name), component.clone()));
     }
@@ -234,19 +212,9 @@ pub fn application(
         room: SpinCapacity {
             reflexes: reflexes.len(),
             reflexes_max,
-            requests_at_once: MEMORIES_PER_PROCESS / (largest.unwrap_or(0) + 1),
+            requests_at_once: REQUESTS_AT_ONCE,
         },
     })
-}
-
-/// Groups reflexes by their world.
-fn faces(manifests: &[Manifest]) -> Vec<Face<'_>> {
-    let face = |world: &'static World| {
-        let is_of_world = |manifest: &&Manifest| manifest.calls.is_some() == world.has_calls;
-        let reflexes: Vec<_> = manifests.iter().filter(is_of_world).collect();
-        (!reflexes.is_empty()).then_some(Face { world, reflexes })
-    };
-    WORLDS.iter().filter_map(face).collect()
 }
 
 /// Returns a reflex's file name. The prefix prevents a collision with an adapter's file.

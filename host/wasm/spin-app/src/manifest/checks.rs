@@ -65,6 +65,7 @@ pub(super) fn manifest(document: Document, profile: Option<&str>) -> Result<Mani
         version: application.version,
         description: application.description,
         authors: application.authors,
+        artifact_per_component: application.tool.kgents.artifact_per_component,
         variables,
         triggers,
         components: checked,

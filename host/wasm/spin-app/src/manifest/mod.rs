@@ -29,6 +29,7 @@ pub struct Manifest {
     pub(crate) version: String,
     pub(crate) description: String,
     pub(crate) authors: Vec<String>,
+    pub(crate) artifact_per_component: bool,
     pub(crate) variables: BTreeMap<String, LockedVariable>,
     pub(crate) triggers: Vec<ManifestTrigger>,
     pub(crate) components: BTreeMap<String, ManifestComponent>,

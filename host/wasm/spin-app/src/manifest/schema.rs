@@ -41,9 +41,22 @@ pub(crate) struct Application {
     _targets: Vec<TextOr<TargetTable>>,
     #[serde(default)]
     pub trigger: BTreeMap<String, Table>,
-    /// Other tools' tables.
-    #[serde(default, rename = "tool")]
-    _tool: BTreeMap<String, Table>,
+    #[serde(default)]
+    pub tool: ApplicationTools,
+}
+
+/// `[application.tool]`. Other tools' tables are ignored.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(crate) struct ApplicationTools {
+    #[serde(default)]
+    pub kgents: PushTable,
+}
+
+/// `[application.tool.kgents]`. Unknown keys are ignored, as they are in other tools' tables.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(crate) struct PushTable {
+    #[serde(default)]
+    pub artifact_per_component: bool,
 }
 
 #[derive(Debug, Clone, Deserialize)]

@@ -28,9 +28,9 @@ struct BuildReport {
     out: Option<String>,
 }
 
-pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
+pub async fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
     if let Some(folder) = &args.spin {
-        return spin::run(folder, args, context);
+        return spin::run(folder, args, context).await;
     }
     let [file] = &args.files[..] else {
         let message = "only one reflex can be built at a time";

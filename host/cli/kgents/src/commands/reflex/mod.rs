@@ -14,8 +14,6 @@ mod run;
 mod spin;
 mod test;
 
-pub use spin::HTTP_ADAPTERS;
-
 use std::path::{Path, PathBuf};
 
 use kgents_reflex_compiler::Mistake;
@@ -34,7 +32,7 @@ pub async fn run(command: ReflexCommand, context: &Context) -> Result<Exit, Fail
         ReflexCommand::New(args) => new::run(&args, context),
         ReflexCommand::Check(args) => check::run(&args, context),
         ReflexCommand::Test(args) => test::run(&args, context),
-        ReflexCommand::Build(args) => build::run(&args, context),
+        ReflexCommand::Build(args) => build::run(&args, context).await,
         ReflexCommand::Run(args) => run::run(&args, context),
         ReflexCommand::Replay(args) => replay::run(&args, context),
         ReflexCommand::Explain(args) => explain::run(&args, context).await,

@@ -1,0 +1,6 @@
+//! The Spin component that serves one reflex of `wit/reflex`.
+#![cfg(target_family = "wasm")]
+
+use kgents_reflexes::{ask, handle};
+
+kgents_reflexes::export_handler!(|body| handle::react(body, ask::react));
