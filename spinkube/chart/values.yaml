@@ -177,11 +177,14 @@ spinkube:
   # `kgents` runs SpinApps in pods of the image above; `containerd-shim-spin` needs the shim.
   executor: kgents
   runtimeClassName: wasmtime-spin-v2
-  # The gateway and the deciders. Default: `suite` beside `image.repository`, with its tag.
+  # Where `kgents app push` put the suite, as REPOSITORY:TAG. Each SpinApp pulls TAG-COMPONENT.
+  # Default: `suite` beside `image.repository`, with its tag.
+  suite: ""
+  # One artifact for all SpinApps, in place of `suite`. Every pod of the shim then loads all of it.
   image: ""
   # Where the controller pushes Reflexes with `runtime: spinkube`, like `registry.example/team`.
   registry: ""
-  # A Secret of type kubernetes.io/dockerconfigjson for that registry and for `image`.
+  # A Secret of type kubernetes.io/dockerconfigjson for that registry and for the suite.
   registrySecret: ""
   # A Secret with the registry's CA under the key `ca-certificates.crt`.
   caCertSecret: ""
@@ -194,6 +197,7 @@ spinkube:
     policy: { replicas: 2 }
     pheromone: { replicas: 2 }
     health: { replicas: 2 }
+  # `auto` is each SpinApp's own value in files/spinapp-memory.yaml.
   resources:
-    requests: { cpu: 50m, memory: 96Mi }
-    limits: { memory: 1Gi }
+    requests: { cpu: 50m, memory: auto }
+    limits: { memory: auto }

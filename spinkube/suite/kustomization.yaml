@@ -1,4 +1,4 @@
-# The SpinApps of the suite, from one image. `decide` has all four deciders, and the last four
+# The SpinApps of the suite, each from its own artifact. `decide` has all four deciders, and the last four
 # have one each: remove what you do not use. Apply an overlay: ../shim or ../kgents.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/part-of: kgents
 spec:
-  image: kgents.invalid/suite:0.1.0
+  image: kgents.invalid/suite:0.1.0-gateway
   # The overlay of the executor that runs it says which.
   executor: containerd-shim-spin
   components:
@@ -23,15 +23,20 @@ spec:
         secretKeyRef:
           name: gateway-token
           key: token
+  # Without `httpHeaders`, spin-operator refuses an update.
   checks:
     # The process lives.
     liveness:
       httpGet:
         path: /.well-known/spin/health
+        httpHeaders: []
+      # A new pod may compile its component first.
+      initialDelaySeconds: 300
     # The component answers.
     readiness:
       httpGet:
         path: /healthz
+        httpHeaders: []
   resources:
     requests:
       cpu: 100m

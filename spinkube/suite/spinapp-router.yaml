@@ -7,30 +7,35 @@ metadata:
   labels:
     app.kubernetes.io/part-of: kgents
 spec:
-  image: kgents.invalid/suite:0.1.0
+  image: kgents.invalid/suite:0.1.0-router
   # The overlay of the executor that runs it says which.
   executor: containerd-shim-spin
   components:
     - router
   replicas: 2
   variables:
-    # The suite requires both of every pod; this component sees neither.
+    # Only the whole suite, as another image, requires these. This component sees neither.
     - name: nucleus_url
       value: http://unused.invalid
     - name: gateway_token
       value: unused
+  # Without `httpHeaders`, spin-operator refuses an update.
   checks:
     # The process lives.
     liveness:
       httpGet:
         path: /.well-known/spin/health
+        httpHeaders: []
+      # A new pod may compile its component first.
+      initialDelaySeconds: 300
     # The component answers.
     readiness:
       httpGet:
         path: /v1/decide/router/schema
+        httpHeaders: []
   resources:
     requests:
       cpu: 100m
-      memory: 128Mi
+      memory: 96Mi
     limits:
       memory: 1Gi

@@ -5,7 +5,7 @@
 //!
 //! In process: [`deciders`], [`codecs`], [`encoder`], [`search`], [`routing`], [`reflex`],
 //! [`audit`]. Against the binary: [`hop`], [`start`], [`memory`], [`streams`], [`database`],
-//! [`scale`], [`spin`], [`agentdojo`].
+//! [`scale`], [`spin`], [`spinapps`], [`agentdojo`].
 
 mod agent;
 mod agentdojo;
@@ -29,6 +29,7 @@ mod scale;
 mod search;
 mod sidecars;
 mod spin;
+mod spinapps;
 mod start;
 mod streams;
 mod table;
@@ -51,7 +52,7 @@ struct Subject {
 }
 
 /// In the order they run, the most important first.
-const SUBJECTS: [Subject; 18] = [
+const SUBJECTS: [Subject; 19] = [
     Subject {
         name: "hop",
         run: hop::run,
@@ -119,6 +120,10 @@ const SUBJECTS: [Subject; 18] = [
     Subject {
         name: "spin",
         run: spin::run,
+    },
+    Subject {
+        name: "spinapps",
+        run: spinapps::run,
     },
     Subject {
         name: "agentdojo",

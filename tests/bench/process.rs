@@ -16,11 +16,15 @@ pub fn cpu_with_children(pid: u32) -> Option<Duration> {
 
 /// Like [`cpu_with_children`], including the running children of the main thread.
 pub fn cpu_of_tree(pid: u32) -> Option<Duration> {
-    let own = cpu_with_children(pid)?;
+    let running: Duration = children(pid)?.into_iter().filter_map(cpu).sum();
+    Some(cpu_with_children(pid)? + running)
+}
+
+/// The running children of a process's main thread.
+pub fn children(pid: u32) -> Option<Vec<u32>> {
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
     let children = children.split_ascii_whitespace();
-    let running: Duration = children.filter_map(|child| cpu(child.parse().ok()?)).sum();
-    Some(own + running)
+    children.map(|child| child.parse().ok()).collect()
 }
 
 /// Sums the first `count` of `utime`, `stime`, `cutime` and `cstime`.
@@ -44,6 +48,8 @@ pub struct Memory {
     pub resident: u64,
     /// The anonymous part of the resident set.
     pub anonymous: u64,
+    /// Page tables, which a cgroup counts too.
+    pub page_tables: u64,
     /// Peak resident set size.
     pub peak: u64,
 }
@@ -59,6 +65,7 @@ pub fn memory(pid: u32) -> Option<Memory> {
     Some(Memory {
         resident: bytes("VmRSS:")?,
         anonymous: bytes("RssAnon:")?,
+        page_tables: bytes("VmPTE:")?,
         peak: bytes("VmHWM:")?,
     })
 }

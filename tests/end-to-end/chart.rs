@@ -176,3 +176,35 @@ fn one_value_puts_the_gateway_and_a_spinapp_for_each_decider_to_use() {
     let app = config(&objects, "kgents-spinkube", "spinkube.json")["deciders"].take();
     assert_eq!(app["metadata"]["name"], "kgents-deciders");
 }
+
+#[test]
+fn each_spinapp_has_its_own_artifact_and_memory_unless_values_name_others() {
+    let Some(helm) = Helm::find() else { return };
+    let apps = |values: &str| {
+        let values = format!("spinkube.serve=true,image.repository=r.example/kgents,{values}");
+        let objects = helm.render(&values).unwrap();
+        let mut all = config(&objects, "kgents-spinkube", "spinkube.json");
+        let deciders = all["deciders"].as_array().unwrap().iter();
+        let mut specs = deciders.map(|app| &app["spec"]);
+        let policy = specs.find(|spec| spec["components"][0] == "policy");
+        [policy.unwrap().clone(), all["gateway"]["spec"].take()]
+    };
+    let [policy, gateway] = apps("image.tag=v7");
+    assert_eq!(policy["image"], "r.example/suite:v7-policy");
+    assert_eq!(gateway["image"], "r.example/suite:v7-gateway");
+    let limit = |spec: &Value| spec["resources"]["limits"]["memory"].clone();
+    assert!(limit(&policy) != limit(&gateway) && limit(&gateway) != "auto");
+    assert_eq!(apps("spinkube.suite=s:1")[0]["image"], "s:1-policy");
+    assert!(helm.render("spinkube.suite=r.example:5000/s").is_err());
+
+    // The values of earlier releases keep their meaning.
+    for spec in apps("spinkube.image=s:1,spinkube.resources.limits.memory=5Gi") {
+        assert_eq!(
+            (&spec["image"], limit(&spec)),
+            (&json!("s:1"), json!("5Gi"))
+        );
+    }
+    assert!(limit(&apps("spinkube.resources.limits=null")[0]).is_null());
+    let [policy, _] = apps("spinkube.deciders.policy.resources.limits.cpu=2");
+    assert_eq!(policy["resources"], json!({ "limits": { "cpu": 2 } }));
+}

@@ -1,5 +1,5 @@
 //! The SpinKube manifests must match `spin.toml` in image, version, components, variables and
-//! routes. `pods` checks that they start.
+//! routes. `pods` checks that they start, `memory` that they fit, and `push` how reflexes get there.
 
 #![allow(
     clippy::unwrap_used,
@@ -12,7 +12,9 @@
 #[allow(dead_code, reason = "no account is needed here")]
 #[path = "../../host/wasm/oci/tests/integration/support/docker.rs"]
 mod docker;
+mod memory;
 mod pods;
+mod push;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -83,15 +85,16 @@ fn is(table: &toml::Value, key: &str) -> bool {
 }
 
 #[test]
-fn every_component_has_one_spinapp_of_the_image_of_this_version() {
+fn every_component_has_one_spinapp_of_its_own_artifact_of_this_version() {
     let spin = spin();
     let version = spin["application"]["version"].as_str().unwrap();
     assert_eq!(version, env!("CARGO_PKG_VERSION"));
     let mut components = Vec::new();
     for (file, app) in apps() {
+        let component = texts(&app["spec"]["components"]).concat();
         assert_eq!(
             app["spec"]["image"],
-            format!("kgents.invalid/suite:{version}"),
+            format!("kgents.invalid/suite:{version}-{component}"),
             "{file}"
         );
         assert_eq!(

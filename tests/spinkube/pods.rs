@@ -11,8 +11,23 @@ use serde_json::Value;
 use crate::docker::Registry;
 use crate::{apps, texts};
 
-/// Pushes the application and returns its reference.
-fn push(registry: &Registry) -> String {
+/// The SpinApp's image, after `kustomize edit set image` has named the registry.
+fn image_in(registry: &Registry, app: &Value) -> String {
+    let image = app["spec"]["image"].as_str().unwrap();
+    image.replace("kgents.invalid", &registry.host)
+}
+
+/// The SpinApps of this checkout and of the last release.
+fn current_and_released_apps() -> Vec<Value> {
+    let path = root().join("tests/compatibility/release-4/spinapps.yaml");
+    let released = std::fs::read_to_string(path).unwrap();
+    let released = released.split("---\n");
+    let released = released.map(|text| serde_saphyr::from_str(text).unwrap());
+    apps().into_values().chain(released).collect()
+}
+
+/// Pushes the suite.
+fn push(registry: &Registry) {
     let image = format!("{}/suite:{}", registry.host, env!("CARGO_PKG_VERSION"));
     let folder = tempfile::tempdir().unwrap();
     let pushed = Command::new(binary())
@@ -26,15 +41,16 @@ fn push(registry: &Registry) -> String {
     assert!(pushed.status.success(), "{stderr}");
     let report: Value = serde_json::from_slice(&pushed.stdout).unwrap();
     assert_eq!(report["reference"], image);
-    image
+    let own: Vec<String> = apps().values().map(|app| image_in(registry, app)).collect();
+    assert_eq!(texts(&report["artifacts"]), own);
 }
 
 /// Starts the pod of `app` and runs its probes.
-fn check(runtime: &Runtime, image: &str, app: &Value) {
+pub fn check(runtime: &Runtime, image: &str, app: &Value) {
     let variables: Vec<(&str, &str)> = app["spec"]["variables"]
         .as_array()
-        .unwrap()
-        .iter()
+        .into_iter()
+        .flatten()
         // No probe needs the value of a Secret.
         .map(|one| {
             (
@@ -64,12 +80,13 @@ fn check(runtime: &Runtime, image: &str, app: &Value) {
 }
 
 #[test]
-fn a_pod_of_each_spinapp_answers_its_checks() {
+fn a_pod_of_each_current_and_released_spinapp_answers_its_checks() {
     let Some(registry) = Registry::start(false) else {
         return;
     };
-    let image = push(&registry);
-    for app in apps().into_values() {
+    push(&registry);
+    for app in current_and_released_apps() {
+        let image = image_in(&registry, &app);
         check(&Runtime::Ours, &image, &app);
     }
 }
@@ -83,8 +100,26 @@ fn spin_loads_what_was_pushed() {
     let Some(registry) = Registry::start(false) else {
         return;
     };
-    let image = push(&registry);
-    for app in apps().into_values() {
+    push(&registry);
+    for app in current_and_released_apps() {
+        let image = image_in(&registry, &app);
         check(&spin, &image, &app);
+    }
+}
+
+#[test]
+fn the_artifact_of_a_decider_has_nothing_else_and_needs_no_variable() {
+    let Some(registry) = Registry::start(false) else {
+        return;
+    };
+    push(&registry);
+    let image = image_in(&registry, &apps()["spinapp-health.yaml"]);
+    let pod = App::start(&Runtime::Ours, Path::new(&image), &[]);
+    for (path, status) in [
+        ("/v1/decide/health/schema", 200),
+        ("/v1/decide/policy/schema", 404),
+        ("/v1/decide", 404),
+    ] {
+        assert_eq!(pod.client(None).get(path).status, status, "{path}");
     }
 }

@@ -1,10 +1,16 @@
-{{- /* The fields that all SpinApps share. Takes the root context, a component, a probe's path and the resources. */ -}}
+{{- /* The fields that all SpinApps share. Takes the root context, a pod label, a probe's path, the resources and the Spin component. */ -}}
 {{- define "kgents.spinApp" -}}
 {{- $values := (index . 0).Values.spinkube -}}
 executor: {{ $values.executor }}
 podLabels:
   {{- include "kgents.selector" (index . 1) | nindent 2 }}
-resources: {{ toJson (index . 3 | default $values.resources) }}
+{{- $measured := get ((index . 0).Files.Get "files/spinapp-memory.yaml" | fromYaml) (index . 4) }}
+{{- $resources := index . 3 | default $values.resources | default dict | deepCopy }}
+{{- range $kind, $memory := $measured }}
+{{- $amounts := get $resources $kind | default dict }}
+{{- if eq (get $amounts "memory" | toString) "auto" }}{{ $_ := set $amounts "memory" $memory }}{{ end }}
+{{- end }}
+resources: {{ toJson $resources }}
 # Without `httpHeaders`, spin-operator's webhook sets it to null on an update, which its CRD refuses.
 checks:
   liveness:
@@ -33,25 +39,32 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{- /* Takes the root context, the image, a name, a component, its replicas, its resources and a probe's path. */ -}}
+{{- /* Takes the root context and a component. */ -}}
+{{- define "kgents.spinAppImage" -}}
+{{- $root := index . 0 -}}
+{{- $values := $root.Values.spinkube -}}
+{{- $suite := $values.suite | default (printf "%s/suite:%s" (dir $root.Values.image.repository) (include "kgents.tag" $root)) -}}
+{{- $values.image | default (printf "%s-%s" $suite (index . 1)) | quote -}}
+{{- end }}
+
+{{- /* Takes the root context, a name, a component, its replicas, its resources and a probe's path. */ -}}
 {{- define "kgents.decider" -}}
 apiVersion: core.spinkube.dev/v1alpha1
 kind: SpinApp
-metadata: { name: kgents-{{ index . 2 }} }
+metadata: { name: kgents-{{ index . 1 }} }
 spec:
-  image: {{ index . 1 | quote }}
-  components: [{{ index . 3 }}]
-  replicas: {{ index . 4 }}
-  # The application requires both; this component sees neither.
+  image: {{ include "kgents.spinAppImage" (list (index . 0) (index . 2)) }}
+  components: [{{ index . 2 }}]
+  replicas: {{ index . 3 }}
+  # The whole suite requires both; this component sees neither.
   variables:
     - { name: nucleus_url, value: "http://unused.invalid" }
     - { name: gateway_token, value: unused }
-  {{- include "kgents.spinApp" (list (index . 0) "deciders" (index . 6) (index . 5)) | nindent 2 }}
+  {{- include "kgents.spinApp" (list (index . 0) "deciders" (index . 5) (index . 4) (index . 2)) | nindent 2 }}
 {{- end }}
 
 {{- define "kgents.spinkube" -}}
 {{- $values := .Values.spinkube -}}
-{{- $image := $values.image | default (printf "%s/suite:%s" (dir .Values.image.repository) (include "kgents.tag" .)) -}}
 registry: {{ quote $values.registry }}
 executor:
   apiVersion: core.spinkube.dev/v1alpha1
@@ -75,7 +88,7 @@ gateway:
   kind: SpinApp
   metadata: { name: kgents-gateway }
   spec:
-    image: {{ quote $image }}
+    image: {{ include "kgents.spinAppImage" (list . "gateway") }}
     components: [gateway]
     replicas: {{ $values.gatewayReplicas }}
     variables:
@@ -88,17 +101,17 @@ gateway:
       {{- with .Values.mesh.public_url }}
       - { name: public_url, value: {{ quote . }} }
       {{- end }}
-    {{- include "kgents.spinApp" (list . "gateway" "/healthz" dict) | nindent 4 }}
+    {{- include "kgents.spinApp" (list . "gateway" "/healthz" dict "gateway") | nindent 4 }}
 deciders:
   {{- range include "kgents.ownDeciders" . | fromJsonArray }}
   {{- $own := get ($values.deciders | default dict) . | default dict }}
-  - {{ include "kgents.decider" (list $ $image . . ($own.replicas | default 2) $own.resources (printf "/v1/decide/%s/schema" .)) | indent 4 | trim }}
+  - {{ include "kgents.decider" (list $ . . ($own.replicas | default 2) $own.resources (printf "/v1/decide/%s/schema" .)) | indent 4 | trim }}
   {{- else }}
-  {{- include "kgents.decider" (list . $image "deciders" "decide" $values.deciderReplicas dict "/v1/decide") | nindent 2 }}
+  {{- include "kgents.decider" (list . "deciders" "decide" $values.deciderReplicas dict "/v1/decide") | nindent 2 }}
   {{- end }}
 reflex:
   replicas: 1
-  {{- include "kgents.spinApp" (list . "reflex" "/reflexes" dict) | nindent 2 }}
+  {{- include "kgents.spinApp" (list . "reflex" "/reflexes" dict "reflex") | nindent 2 }}
 {{- end }}
 
 {{- if include "kgents.hasSpinKube" . }}

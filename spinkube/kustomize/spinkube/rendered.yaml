@@ -213,7 +213,7 @@ data:
             "decide"
           ],
           "executor": "kgents",
-          "image": "kgents.invalid/suite:0.1.0",
+          "image": "kgents.invalid/suite:0.1.0-decide",
           "podLabels": {
             "app.kubernetes.io/component": "deciders",
             "app.kubernetes.io/name": "kgents"
@@ -221,11 +221,11 @@ data:
           "replicas": 1,
           "resources": {
             "limits": {
-              "memory": "1Gi"
+              "memory": "3Gi"
             },
             "requests": {
               "cpu": "50m",
-              "memory": "96Mi"
+              "memory": "320Mi"
             }
           },
           "variables": [
@@ -282,7 +282,7 @@ data:
             "gateway"
           ],
           "executor": "kgents",
-          "image": "kgents.invalid/suite:0.1.0",
+          "image": "kgents.invalid/suite:0.1.0-gateway",
           "podLabels": {
             "app.kubernetes.io/component": "gateway",
             "app.kubernetes.io/name": "kgents"
@@ -294,7 +294,7 @@ data:
             },
             "requests": {
               "cpu": "50m",
-              "memory": "96Mi"
+              "memory": "128Mi"
             }
           },
           "variables": [
@@ -344,7 +344,7 @@ data:
           },
           "requests": {
             "cpu": "50m",
-            "memory": "96Mi"
+            "memory": "128Mi"
           }
         }
       },

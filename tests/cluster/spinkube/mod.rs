@@ -1,6 +1,7 @@
 //! The gateway, the deciders and a reflex as SpinApps, under the real spin-operator with its
 //! webhooks, from a registry with TLS.
 
+mod plain;
 mod serving;
 
 use std::path::Path;
@@ -11,6 +12,11 @@ use kgents_tests::root;
 use crate::cluster::{Cluster, kubectl};
 use crate::manifests::{filter, reflexes_may, resource};
 use crate::process::{Daemon, Forward, assert_has, eventually, has, run as try_run, succeed};
+
+fn rolled_out(deployment: &str) {
+    let status = format!("-n kgents rollout status deployment/{deployment} --timeout 5s");
+    eventually(|| try_run(&mut kubectl(&status), ""));
+}
 
 pub fn run(cluster: &Cluster) {
     let (node, ip) = (
@@ -47,9 +53,11 @@ pub fn run(cluster: &Cluster) {
     enforce("baseline");
     let values = format!(
         "spinkube.enabled=true,spinkube.gatewayReplicas=1,spinkube.caCertSecret=registry-ca,\
-         spinkube.image={registry}/suite:test,spinkube.registry={registry}/reflexes"
+         spinkube.suite={registry}/suite:test,spinkube.registry={registry}/reflexes"
     );
-    cluster.helm(&[&values]);
+    // The whole suite, as earlier releases name it.
+    let whole_suite = format!("{values},spinkube.image={registry}/suite:test");
+    cluster.helm(&[&whole_suite]);
     eventually(|| {
         has(
             cluster.event("kgents", "CRDMissing"),
@@ -58,16 +66,6 @@ pub fn run(cluster: &Cluster) {
     });
     let operator =
         Daemon::start(Command::new(root().join("tests/cluster/spin-operator.sh")).arg("run"));
-    let rolled_out = |name: &str| {
-        eventually(|| {
-            try_run(
-                &mut kubectl(&format!(
-                    "-n kgents rollout status deployment/{name} --timeout 5s"
-                )),
-                "",
-            )
-        })
-    };
     rolled_out("kgents-gateway");
     rolled_out("kgents-deciders");
     let webhook = cluster.try_apply(
@@ -131,6 +129,12 @@ pub fn run(cluster: &Cluster) {
             .ok_or(format!("{part} is left"))
     };
     eventually(|| is_gone("reflex-"));
+
+    plain::apply_released_spinapps(cluster, &format!("{registry}/suite:test"));
+    plain::push_and_apply_a_reflex(cluster, node, &registry, &whole_suite);
+    eventually(|| has(call("add ham").err().unwrap_or_default(), "no ham here"));
+    cluster.helm(&[&whole_suite]);
+    cluster.kubectl("-n kgents delete spinapp/team-rules policy/reflexes");
 
     serving::run(cluster, &values, &ip, &token);
     eventually(|| is_gone("kgents-deciders"));

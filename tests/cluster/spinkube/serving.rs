@@ -97,6 +97,13 @@ pub fn run(cluster: &Cluster, values: &str, node_ip: &str, token: &str) {
     cluster.helm(&[values, &serving]);
     cluster.apply("kgents", &policy("refunds", POLICIES));
     let pods = two_pods_each(cluster);
+    for app in APPS {
+        let spinapp = cluster.json(&format!("-n kgents get spinapp kgents-{app}"));
+        assert_has(
+            spinapp["spec"]["image"].to_string(),
+            &format!("/suite:test-{app}"),
+        );
+    }
     cluster.in_force("kgents", "policy/refunds");
     let address =
         cluster.kubectl("-n kgents get service kgents-gateway -o jsonpath={.spec.clusterIP}");
