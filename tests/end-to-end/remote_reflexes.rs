@@ -17,10 +17,14 @@ const SCREEN: &str =
 
 /// Serves the rule `guard` for the agent `echo`. The rule allows every request.
 fn application(is_up: Arc<AtomicBool>) -> Scripted {
+    application_of_version("1", is_up)
+}
+
+fn application_of_version(version: &str, is_up: Arc<AtomicBool>) -> Scripted {
     let manifest = Manifest {
         name: "guard".into(),
         description: String::new(),
-        version: "1".into(),
+        version: version.into(),
         trigger: Trigger::Request {
             to: Some("echo".into()),
             from: None,
@@ -125,4 +129,18 @@ fn a_mesh_is_unready_until_its_application_has_answered_and_while_a_guard_may_no
     assert!(mesh.client().get("/readyz").text().contains("screen"));
     mesh.write("policies/guard.cedar", SCREEN);
     until_statuses([200, 200, 200]);
+}
+
+#[test]
+fn a_guard_whose_name_another_application_has_taken_refuses_its_calls() {
+    for (version, expected) in [("1", [200, 200]), ("2", [503, 403])] {
+        let apps = ["1", version].map(|it| application_of_version(it, Arc::new(true.into())));
+        let [first, second] = apps.each_ref().map(|app| &app.url);
+        let yaml = format!("reflexes: {{ elsewhere: ['{first}', '{second}'] }}\n");
+        let mesh = Mesh::with(setup(&yaml, &[("policies/guard.cedar", SCREEN)]));
+        let ready = mesh.client().get("/readyz").status;
+        let call = mesh.client().say("/agents/echo", "hello").status;
+        assert_eq!([ready, call], expected, "version {version}");
+        assert!(mesh.cli(&["check"]).stdout.contains("rename one of them"));
+    }
 }

@@ -206,12 +206,23 @@ impl Application {
         }
         for reflex in listed {
             let name = reflex.manifest().name.clone();
+            let version = reflex.manifest().version.clone();
             let calls = GuardedCalls::of_manifest(reflex.manifest());
             let Err(reason) = self.deploy(&reflexes, reflex, is_down) else {
                 continue;
             };
-            let owner = reflexes.owner(&name);
-            let calls = calls.filter(|_| owner.is_none_or(|owner| owner.tenant().is_some()));
+            // A local rule replaces a remote guard. Another application's rule does not, unless it is
+            // the same rule, and an older version of this application's own stays in force.
+            let is_replaced = reflexes.owner(&name).is_some_and(|owner| match owner {
+                Owner::Application => {
+                    let own = self.versions_by_name.get(&name);
+                    reflexes.version(&name).is_some_and(|active| {
+                        active == version || own.is_some_and(|own| own.contains(&active))
+                    })
+                }
+                _ => owner.tenant().is_none(),
+            });
+            let calls = calls.filter(|_| !is_replaced);
             missing.extend(calls.map(|calls| missing_guard(&name, calls, reason.clone())));
             problem.get_or_insert(reason);
         }
@@ -267,7 +278,7 @@ impl Application {
                 .is_some_and(|item| item.tenant().is_none())
         {
             return Err(format!(
-                "`{name}` is already active in this mesh, so the remote one is ignored"
+                "`{name}` is already active in this mesh, so the remote one is ignored; rename one of them"
             ));
         }
         let deployed = match is_down {

@@ -16,8 +16,7 @@ use crate::config::folder::{self, RuleFile};
 
 pub(super) const SUBJECT: &str = "reflexes";
 const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
-pub(super) const APPLICATION_FIX: &str =
-    "start the application at that URL, or remove it from `reflexes.elsewhere` in mesh.yaml";
+pub(super) const APPLICATION_FIX: &str = "start or correct the application at that URL, or remove it from `reflexes.elsewhere` in mesh.yaml";
 
 /// The admin listener's `/reflexes` response.
 #[derive(Deserialize)]
