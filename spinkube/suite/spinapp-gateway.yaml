@@ -23,7 +23,7 @@ spec:
         secretKeyRef:
           name: gateway-token
           key: token
-  # Without `httpHeaders`, spin-operator refuses an update.
+  # Without `httpHeaders`, spin-operator refuses the SpinApp.
   checks:
     # The process lives.
     liveness:

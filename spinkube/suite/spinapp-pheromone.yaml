@@ -19,7 +19,7 @@ spec:
       value: http://unused.invalid
     - name: gateway_token
       value: unused
-  # Without `httpHeaders`, spin-operator refuses an update.
+  # Without `httpHeaders`, spin-operator refuses the SpinApp.
   checks:
     # The process lives.
     liveness:

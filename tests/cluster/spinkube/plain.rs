@@ -20,7 +20,9 @@ pub fn apply_released_spinapps(cluster: &Cluster, suite: &str) {
     let manifests = released
         .replace("kgents.invalid/suite:0.1.0", suite)
         .replace("executor: containerd-shim-spin", "executor: kgents")
-        .replace("replicas: 2", "replicas: 1");
+        .replace("replicas: 2", "replicas: 1")
+        // spin-operator 0.6.1 refuses a probe without this field, whichever the image.
+        .replace("httpGet:\n", "httpGet:\n        httpHeaders: []\n");
     cluster.kubectl("-n kgents create secret generic gateway-token --from-literal token=unused");
     // One at a time, because their liveness probes leave 30 s for compiling.
     for manifest in manifests.split("---\n") {

@@ -35,7 +35,7 @@ pub enum ReflexCommand {
     ///
     /// Runs the reflex's examples first. Needs a Rust compiler, but no running mesh.
     #[command(
-        after_help = "Examples:\n  kgents reflex build quiet-nights.yaml -o quiet-nights.wasm\n  kgents reflex build quiet-nights.yaml --emit rust\n  kgents reflex build --spin my-app reflexes\n  kgents reflex build --spin my-app reflexes --push --image registry.example/team/my-app:1 | kubectl -n kgents apply -f -"
+        after_help = "Examples:\n  kgents reflex build quiet-nights.yaml -o quiet-nights.wasm\n  kgents reflex build quiet-nights.yaml --emit rust\n  kgents reflex build --spin my-app reflexes\n  kgents reflex build --spin my-app reflexes --push --image registry.example/team/my-app:1 --executor kgents | kubectl -n kgents apply -f -"
     )]
     Build(ReflexBuildArgs),
     /// Run a reflex interactively on input from stdin

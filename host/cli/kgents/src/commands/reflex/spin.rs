@@ -55,10 +55,17 @@ pub async fn run(
     let path = context.environment.current_dir.join(folder);
     let destination = args.image.as_deref().filter(|_| args.push);
     let destination = destination.map(app::reference_to_push).transpose()?;
-    if destination.is_some() {
-        check_service_name(&path)?;
-    }
     let name = name(&path);
+    if let Err(failure) = check_service_name(&path) {
+        if destination.is_some() {
+            return Err(failure);
+        }
+        // The application itself runs under any name.
+        let warning = format!("warning: do not apply spinapp.yaml, which names `{name}`");
+        context
+            .output
+            .note(&format!("{warning}: {}", failure.message));
+    }
     let written = write_application(folder, name, args, context)?;
     let mut pushed = None;
     if let Some(to) = destination {
@@ -85,7 +92,7 @@ pub async fn run(
     if let Some(image) = &pushed {
         context.output.note(&format!(
             "pushed {image}, with {}\napply the SpinApp in the mesh's namespace; when its pods are \
-             ready, add to mesh.yaml:\n  {}",
+             ready, permit the rules' actions in a policy, add this to mesh.yaml and restart:\n  {}",
             written.room,
             spinapp.mesh_line()
         ));
