@@ -27,6 +27,7 @@ const CASES: &str = r#"
 "desk" | Agent:desk infer Mesh:m model=a | Agent:other infer Mesh:m model=a
 "dev" | dev infer Mesh:m model=a | dev remove a
 Reflex::"moderate" | Reflex:moderate screen a | Reflex:other screen a
+principal is Reflex, action == Action::"screen" | Reflex:a screen a | Reflex:a limit a
 Reflex::"slow-down" | Reflex:slow-down limit a | Reflex:other limit a
 "payments-for-finance" | Agent:a invoke payments on_behalf_of=ada on_behalf_of.groups=finance | Agent:a invoke payments on_behalf_of=eve
 "payments-for-finance" | eve invoke payments | Agent:a invoke payments
