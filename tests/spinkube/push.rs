@@ -81,3 +81,35 @@ fn a_failed_push_gives_kubectl_nothing_to_apply() {
         assert!(!output.status.success() && output.stdout.is_empty());
     }
 }
+
+#[test]
+fn a_build_warns_of_a_folder_that_cannot_name_a_spinapp() {
+    let folder = tempfile::tempdir().unwrap();
+    for (app, warns) in [("team-rules", false), ("My_Rules", true), ("policy", true)] {
+        let mut command = build(folder.path(), app);
+        let output = command.arg(compiled("limit-callers")).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{app}: {stderr}");
+        assert_eq!(stderr.contains("do not apply"), warns, "{app}: {stderr}");
+    }
+}
+
+#[test]
+fn a_build_overwrites_no_file_that_it_did_not_write() {
+    // The second manifest is in Latin-1, so it cannot be read as text.
+    for (app, file, bytes, cause) in [
+        ("rule.yaml", "rule.yaml", &b"kind: Reflex"[..], "is a file"),
+        (".", "spin.toml", b"# caf\xe9", "cannot read"),
+        (".", "spin.toml", b"# cafe", "another application"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join(file);
+        std::fs::write(&file, bytes).unwrap();
+        let mut command = build(folder.path(), app);
+        let output = command.arg(compiled("limit-callers")).output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{stderr}");
+        assert!(stderr.contains(cause), "{stderr}");
+        assert_eq!(std::fs::read(file).unwrap(), bytes);
+    }
+}

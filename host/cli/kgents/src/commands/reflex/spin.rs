@@ -1,6 +1,7 @@
 //! `kgents reflex build --spin DIR`: packages reflexes as one Spin application, and may push it.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use kgents_mesh::reflexes::HTTP_ADAPTERS;
@@ -122,18 +123,7 @@ fn write_application(
     context: &Context,
 ) -> Result<Application, Failure> {
     let path = context.environment.current_dir.join(folder);
-    let before = fs::read_to_string(path.join(MANIFEST)).ok();
-    if before
-        .as_ref()
-        .is_some_and(|manifest| !manifest.starts_with(MANIFEST_HEADER))
-    {
-        let message = format!(
-            "`{}` belongs to another application",
-            folder.join(MANIFEST).display()
-        );
-        return Err(Failure::new(Exit::Usage, "REFLEX_FOLDER", message)
-            .hint("choose a separate folder; it is created if it does not exist"));
-    }
+    let before = previous_manifest(&path, folder)?;
     let mut reflexes = Vec::new();
     let mut build_env = None;
     for file in files(&args.files, context)? {
@@ -149,11 +139,29 @@ fn write_application(
         let to = path.join(&file.name);
         fs::write(&to, &file.bytes).map_err(|error| write_failure(&to, &error))?;
     }
-    for name in app.dropped(&before.unwrap_or_default()) {
+    for name in app.dropped(&before) {
         // The manifest no longer references the file, so a failed removal is harmless.
         let _ = fs::remove_file(path.join(name));
     }
     Ok(app)
+}
+
+/// Reads the manifest of the last build in `path`, which the user gave as `folder`. It is empty if
+/// there was none. Fails if a build would overwrite anything else.
+fn previous_manifest(path: &Path, folder: &Path) -> Result<String, Failure> {
+    let manifest = folder.join(MANIFEST);
+    let message = match fs::read_to_string(path.join(MANIFEST)) {
+        Ok(text) if text.starts_with(MANIFEST_HEADER) => return Ok(text),
+        Ok(_) => format!("`{}` belongs to another application", manifest.display()),
+        Err(_) if path.is_file() => format!(
+            "--spin takes the folder to write, but `{}` is a file",
+            folder.display()
+        ),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(String::new()),
+        Err(error) => format!("cannot read `{}`: {error}", manifest.display()),
+    };
+    Err(Failure::new(Exit::Usage, "REFLEX_FOLDER", message)
+        .hint("choose a separate folder; it is created if it does not exist"))
 }
 
 /// Checks that the folder's name can name a new Service beside the mesh's own.
