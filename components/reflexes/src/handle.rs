@@ -14,7 +14,7 @@ const STIMULUS_HINT: &str = "the body must be {\"stimulus\": …, \"memory\": [�
 const CALL_HINT: &str = "the body must be {\"call\": …, \"memory\": […]}, with the records of \
      `kgents:call-reflex/inspect`";
 
-/// What the application's manifest tells a component.
+/// The environment variables that the application's manifest sets for a component.
 #[derive(Clone, Copy, Debug)]
 pub struct Names<'a> {
     /// The name of the component's reflex.

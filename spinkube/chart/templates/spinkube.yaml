@@ -11,7 +11,7 @@ podLabels:
 {{- if eq (get $amounts "memory" | toString) "auto" }}{{ $_ := set $amounts "memory" $memory }}{{ end }}
 {{- end }}
 resources: {{ toJson $resources }}
-# Without `httpHeaders`, spin-operator's webhook sets it to null on an update, which its CRD refuses.
+# Without `httpHeaders`, spin-operator's webhook sets it to null, which its CRD refuses.
 checks:
   liveness:
     httpGet: { path: /.well-known/spin/health, httpHeaders: [] }

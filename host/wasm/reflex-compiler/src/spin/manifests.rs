@@ -114,7 +114,7 @@ spec:
   podLabels:
     app.kubernetes.io/name: kgents
     app.kubernetes.io/component: reflex
-  # Without `httpHeaders`, spin-operator refuses an update.
+  # Without `httpHeaders`, spin-operator refuses the SpinApp.
   checks:
     liveness:
       httpGet: {{path: /.well-known/spin/health, httpHeaders: []}}
