@@ -48,11 +48,16 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         let start = |manifest: &Path, variables: &[(&str, &str)], args: &[&str]| {
             // A new folder has no compiled code, like a new pod.
             let state = tempfile::tempdir_in(&settings.work)?.keep();
+            let mut args = args.to_vec();
+            if matches!(runtime, Runtime::Spin(_)) {
+                // Spin keeps compiled code outside that folder.
+                args.push("--disable-cache");
+            }
             anyhow::Ok(App::in_folder(
                 &runtime,
                 manifest,
                 variables,
-                args,
+                &args,
                 Some(&state),
             ))
         };
