@@ -31,6 +31,7 @@ mod sidecars;
 mod spin;
 mod spinapps;
 mod start;
+mod stats;
 mod streams;
 mod table;
 mod timing;
@@ -52,7 +53,7 @@ struct Subject {
 }
 
 /// In the order they run, the most important first.
-const SUBJECTS: [Subject; 19] = [
+const SUBJECTS: [Subject; 20] = [
     Subject {
         name: "hop",
         run: hop::run,
@@ -100,6 +101,10 @@ const SUBJECTS: [Subject; 19] = [
     Subject {
         name: "compliance",
         run: compliance::run,
+    },
+    Subject {
+        name: "stats",
+        run: stats::run,
     },
     Subject {
         name: "observed",

@@ -202,6 +202,9 @@ fn audit(tour: &mut Tour) {
     tour.get("/v1/audit/events?limit=1000");
     tour.get(&format!("/v1/audit/events/{event}/tree"));
     tour.get(&format!("/v1/why?id={event}"));
+    tour.post("/v1/stats/rebuild", json!({}));
+    tour.get("/v1/stats?by=caller,agent&series=true");
+    tour.get("/v1/calls?limit=5");
     tour.get(&format!("/v1/audit/calls?events={event}"));
     tour.post(&format!("/v1/requests/{event}/stop"), json!({}));
     tour.get("/v1/audit/files/vkey?offset=1");

@@ -18,7 +18,7 @@ const CEL: &str = "tests/bench/cel/Cargo.toml";
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Run only this benchmark; default: all.
-    #[arg(value_parser = ["hop", "start", "memory", "deciders", "codecs", "encoder", "search", "routing", "reflex", "audit", "federation", "compliance", "observed", "scale", "streams", "database", "spin", "spinapps", "agentdojo"])]
+    #[arg(value_parser = ["hop", "start", "memory", "deciders", "codecs", "encoder", "search", "routing", "reflex", "audit", "federation", "compliance", "stats", "observed", "scale", "streams", "database", "spin", "spinapps", "agentdojo"])]
     subject: Option<String>,
     /// Take rough measurements, about a minute in total, without the counts of `hop`.
     #[arg(long)]

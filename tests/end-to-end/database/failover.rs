@@ -94,6 +94,8 @@ fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop(
     assert_eq!(arrivals(&agent, SPEND), 3);
     events.push(call(&Client::new(second.url(), key["key"].as_str()), "hello").unwrap());
     task.assert_only_its_owner_reads_it(&second);
+    let spent = crate::stats::stats(&second.client(), "user=planner");
+    assert_eq!(spent["total"]["agent_tokens"], 3 * TOKENS);
     second.verified();
 
     first.up();

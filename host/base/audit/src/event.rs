@@ -15,6 +15,9 @@ use smol_str::SmolStr;
 pub use decision::{Cause, Decision, DecisionOutcome, Shadow};
 pub use time::{event_name, parse_timestamp, read_timestamp, timestamp};
 
+/// The `input_hash` of an event that the demo made up. No caller can choose that field.
+pub const GENERATED: &str = "generated";
+
 /// The schema's version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AuditApiVersion")]
@@ -325,7 +328,7 @@ pub struct Action {
     /// `POLICY_CHANGE`: the names and digests of the policy files and resources that differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diff: Option<String>,
-    /// Keyed hash of the input: `hmac-sha256:` and 64 hex digits.
+    /// Keyed hash of the input: `hmac-sha256:` and 64 hex digits, or `generated` in the demo's history.
     #[schemars(with = "String")]
     pub input_hash: SmolStr,
 }

@@ -55,11 +55,19 @@ pub fn replay(disk: Arc<dyn Disk>, from: Position) -> Result<Replay, Error> {
 }
 
 /// A saved [`Replay`] position, for resuming without rescanning the segment.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Bookmark {
     pub(crate) segment: u64,
     pub(crate) index: u64,
     pub(crate) offset: u64,
+}
+
+impl Bookmark {
+    /// The index of the record that follows it.
+    #[must_use]
+    pub const fn index(self) -> u64 {
+        self.index
+    }
 }
 
 /// Records in order, each with its position. Ends after the first error.

@@ -19,7 +19,8 @@ use crate::providers::{Alias, Provider, Reservations};
 use crate::servers::Server;
 use crate::sidecars::{Sidecars, Tls};
 use crate::values::{
-    Address, CardSource, HttpUrl, KeySource, Label, Range, RedisAddress, Span, TrustDomain,
+    Address, CardSource, Currency, HttpUrl, KeySource, Label, Range, RedisAddress, Span,
+    TrustDomain,
 };
 
 /// A safe default: `.local` is never a public name (RFC 6762).
@@ -102,6 +103,8 @@ pub struct MeshFile {
     pub aliases: BTreeMap<String, Alias>,
     /// The reservation mode for language model calls.
     pub reservations: Reservations,
+    /// The currency of all prices and cost limits, as an ISO 4217 code. Nothing is converted.
+    pub currency: Currency,
     /// Durability, retention and archive of the audit trail.
     pub audit: Audit,
     /// How long the owners of tasks and conversations are kept.
@@ -329,6 +332,7 @@ impl Default for MeshFile {
             providers: BTreeMap::new(),
             aliases: BTreeMap::new(),
             reservations: Reservations::default(),
+            currency: Currency::default(),
             audit: Audit::default(),
             owners: Owners::default(),
             health: Health::default(),

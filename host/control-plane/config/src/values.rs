@@ -49,6 +49,12 @@ pub struct Range {
 #[schemars(with = "String", extend("format" = "kgents-trust-domain", "examples" = ["mesh.local"]))]
 pub struct TrustDomain(String);
 
+/// An ISO 4217 code of three capital letters, such as `USD`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(with = "String", extend("format" = "kgents-currency", "examples" = ["USD", "EUR"]))]
+pub struct Currency(String);
+
 /// An `http://` or `https://` URL with a host and without credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
@@ -194,6 +200,26 @@ impl TrustDomain {
     }
 }
 
+impl Default for Currency {
+    /// Most providers publish their prices in US dollars.
+    fn default() -> Self {
+        Self("USD".to_owned())
+    }
+}
+
+impl FromStr for Currency {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_uppercase()) {
+            return Ok(Self(text.to_owned()));
+        }
+        Err(format!(
+            "`{text}` is not a currency; write its code in three capitals, like `EUR`"
+        ))
+    }
+}
+
 impl FromStr for TrustDomain {
     type Err = String;
 
@@ -307,6 +333,7 @@ written_as_text! {
     Address => |address| address.0.to_string();
     Range => |range| range.text.clone();
     TrustDomain => |domain| domain.0.clone();
+    Currency => |currency| currency.0.clone();
     HttpUrl => |url| url.0.clone();
     KeySource => |source| match source {
         KeySource::Url(url) => url.0.clone(),
@@ -327,6 +354,7 @@ pub fn check_format(format: &str, text: &str) -> Result<(), String> {
         "kgents-range" => text.parse::<Range>().map(drop),
         "kgents-label" => text.parse::<Label>().map(drop),
         "kgents-trust-domain" => text.parse::<TrustDomain>().map(drop),
+        "kgents-currency" => text.parse::<Currency>().map(drop),
         "kgents-url" => text.parse::<HttpUrl>().map(drop),
         "kgents-card-source" => text.parse::<CardSource>().map(drop),
         "kgents-key-source" => text.parse::<KeySource>().map(drop),
@@ -357,6 +385,8 @@ mod tests {
             ("kgents-range", "10.0.0.0/33", false),
             ("kgents-range", "fd00::/8", true),
             ("kgents-range", "everything", false),
+            ("kgents-currency", "EUR", true),
+            ("kgents-currency", "€", false),
             ("kgents-label", "b-gent", true),
             ("kgents-label", "B-gent", false),
             ("kgents-label", "-a", false),

@@ -10,6 +10,7 @@ use kgents_login::connections::{
 };
 use kgents_ports::{Action, bug};
 use kgents_proposals::{Draft as ProposalDraft, Proposal, ProposalList};
+use kgents_stats::{CallList, Stats};
 use kgents_status::Status as MeshStatus;
 use kgents_types::admin::queries;
 use kgents_types::validate::invalid;

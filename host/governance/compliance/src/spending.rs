@@ -75,6 +75,14 @@ impl Usage {
     }
 }
 
+impl Row<'_> {
+    /// The agent tokens, model tokens and cost in millionths that a report counts for the event.
+    pub fn spending(&self) -> [u64; 3] {
+        let usage = Usage::of(self);
+        [usage.agent_tokens, usage.model_tokens, usage.cost_micros]
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct SpendingCounter(HashMap<String, Usage>);
 

@@ -119,13 +119,13 @@ impl<'a> Row<'a> {
     }
 
     /// The caller's SPIFFE ID, or its name if it has none.
-    pub(crate) fn caller(&self) -> &str {
+    pub fn caller(&self) -> &str {
         let (name, svid) = self.event.attributed_caller();
         if svid.is_empty() { name } else { svid }
     }
 
     /// The event's chain, unless its caller is unverified.
-    pub(crate) fn chain(&self) -> Option<&Chain> {
+    pub fn chain(&self) -> Option<&Chain> {
         let metadata = &self.event.metadata;
         let chain = metadata.chain.as_deref();
         chain.filter(|_| !metadata.caller_unverified)
@@ -140,20 +140,20 @@ impl<'a> Row<'a> {
     }
 
     /// Like [`Self::caller`], for the original caller.
-    pub(crate) fn origin(&self) -> &str {
+    pub fn origin(&self) -> &str {
         let (name, svid) = self.original_caller();
         if svid.is_empty() { name } else { svid }
     }
 
     /// The event of its request's first call.
-    pub(crate) fn request(&self) -> &str {
+    pub fn request(&self) -> &str {
         let metadata = &self.event.metadata;
         let own = metadata.caller_event.as_deref().unwrap_or(&metadata.name);
         self.chain().map_or(own, |chain| &chain.request)
     }
 
     /// The code of its denial or failure.
-    pub(crate) fn reason(&self) -> Option<&str> {
+    pub fn reason(&self) -> Option<&str> {
         self.event
             .spec
             .decision

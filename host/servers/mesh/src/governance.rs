@@ -176,6 +176,7 @@ pub async fn start(
         components,
         api_keys: Arc::clone(&nucleus.api_keys),
         certificates: crate::settings::sidecars::certificates(config),
+        currency: config.mesh.currency.to_string(),
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
         capacity_bytes: config.mesh.audit.capacity,
         sealed_bytes: Default::default(),

@@ -83,6 +83,9 @@ delegation:
 # contexts early, and request fields that the mesh cannot price.
 reservations: estimate
 
+# The currency of all prices and cost limits. Nothing is converted.
+currency: USD
+
 # Health check interval. A response slower than `timeout` marks the agent degraded.
 health:
   every: 10s

@@ -33,6 +33,7 @@ use kgents_approvals::Approvals;
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
+use kgents_stats::Counter;
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload, TypedOperation};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -240,6 +241,9 @@ impl Governance {
         handlers! { call;
             GetStatus => monitor.status(interaction, principal, includes_peers).await,
             ListBudgets => monitor.list_budgets(interaction, principal),
+            GetStats(query) => monitor.ask_stats(interaction, principal, query, Counter::stats).await,
+            RebuildStats => monitor.rebuild_stats().await.map(|()| api::Empty {}),
+            ListCalls(query) => monitor.ask_stats(interaction, principal, query, Counter::calls).await,
             PauseAgent => self.agents.set_paused(interaction, principal, id, true).await,
             ResumeAgent => self.agents.set_paused(interaction, principal, id, false).await,
             RestartAgent => self.agents.restart(interaction, principal, id).await,

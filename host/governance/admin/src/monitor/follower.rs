@@ -41,6 +41,8 @@ pub(crate) struct Follower {
     /// Held during a batch. `state` is not held while reading, which can wait for the database.
     bookmark: Mutex<Option<Bookmark>>,
     pub state: Mutex<State>,
+    /// Is offered each record.
+    pub stats: Arc<kgents_stats::Counter>,
     pub anomalies: Family<[(&'static str, String); 1], Counter>,
     /// Number of records in the trail at startup. Their anomalies are not reported again.
     old_records: u64,
@@ -99,7 +101,10 @@ impl Follower {
             join_refused_ms: None,
         };
         handles.log.keep_recent(UNREAD_BYTES_MAX);
+        let (context, log) = (&handles.context, handles.log.clone());
+        let documents = context.state.documents().folder("stats");
         Self {
+            stats: kgents_stats::Counter::new(log, context.cluster(), documents).into(),
             old_records: handles.log.records(),
             handles,
             bookmark: Mutex::default(),
@@ -149,6 +154,7 @@ impl Follower {
                 break;
             };
             let (position, record) = item?;
+            (self.stats).offer(position.index(), &record, records.bookmark(), now_ms);
             let mut state = self.state.lock();
             (state.next, *bookmark) = (position.index() + 1, records.bookmark());
             let Record::Outcome(Outcome { event, .. }) = record else {

@@ -3,7 +3,7 @@
 //! Reading order: `follower` (tails the audit trail), `outcomes` (of agents' calls), `agents`,
 //! `budgets` (burn rates), `breakdown` (model
 //! calls), `database`, `upkeep` (disk and expiry), `status`, `events` (search, files and reports),
-//! `searches` (their limit), `requests` (trees and
+//! `stats` (totals over time), `searches` (their limit), `requests` (trees and
 //! stops) and `why` (explanations). The caller authorizes each operation but a stop and an explanation; results are filtered here.
 
 mod agents;
@@ -16,6 +16,7 @@ mod member;
 mod outcomes;
 mod requests;
 mod searches;
+mod stats;
 mod status;
 mod tool_changes;
 pub mod upkeep;
@@ -92,6 +93,8 @@ pub struct Handles {
     pub certificates: upkeep::Certificates,
     /// Whether an anomaly emits a `WARNING` pheromone.
     pub warn_of_anomalies: bool,
+    /// The currency of the prices, such as `USD`.
+    pub currency: String,
     /// `audit.capacity`.
     pub capacity_bytes: Option<u64>,
     /// Caches the length of each sealed segment, by number.
@@ -166,6 +169,7 @@ impl Monitor {
         tokio::join!(
             Arc::clone(&self.follower).run(),
             self.budgets.run(),
+            self.update_stats(),
             upkeep::sample(&self.handles, &self.statuses.upkeep),
             database::sample(&self.handles, &self.statuses.database)
         );

@@ -127,6 +127,70 @@ queries! {
         /// The maximum number of events; default 100, at most 1000
         limit: Option<u64>,
     }
+    /// Selects and groups the calls to sum up.
+    StatsQuery {
+        /// The start: a duration before now such as `90m` or `7d`, `today`, a date or an RFC 3339 time; default `24h`
+        since: Option<String>,
+        /// The end, in the same forms; a date includes its day; default now
+        until: Option<String>,
+        /// The IANA time zone of dates; default UTC
+        tz: Option<String>,
+        /// Only calls that this caller made itself, by name or SPIFFE ID
+        caller: Option<String>,
+        /// Only calls of the requests that this caller began, by name or SPIFFE ID
+        user: Option<String>,
+        /// Only calls of the requests that this group's members began
+        group: Option<String>,
+        /// Only calls of this agent or MCP server
+        agent: Option<String>,
+        /// Only calls of this MCP tool, by its name at the server
+        tool: Option<String>,
+        /// Only calls of this model
+        model: Option<String>,
+        /// The cluster that answers; default this one
+        cluster: Option<String>,
+        /// What makes a row: `caller`, `user`, `group`, `agent`, `tool` or `model`, or several with commas; default no rows
+        by: Option<String>,
+        /// The order of the rows: `calls`, `failures`, `tokens` or `cost`; default `calls`
+        sort: Option<String>,
+        /// The maximum number of rows; default 100, at most 5000
+        limit: Option<u64>,
+        /// The length of a step in a series, such as `1h` or `1d`; default one that gives at most 200 steps
+        step: Option<String>,
+        /// Whether each row gets a series too; default false
+        series: Option<bool>,
+    }
+    /// Selects the calls to list.
+    CallQuery {
+        /// The start: a duration before now such as `90m` or `7d`, `today`, a date or an RFC 3339 time; default `24h`
+        since: Option<String>,
+        /// The end, in the same forms; a date includes its day; default now
+        until: Option<String>,
+        /// The IANA time zone of dates; default UTC
+        tz: Option<String>,
+        /// Only calls that this caller made itself, by name or SPIFFE ID
+        caller: Option<String>,
+        /// Only calls of the requests that this caller began, by name or SPIFFE ID
+        user: Option<String>,
+        /// Only calls of the requests that this group's members began
+        group: Option<String>,
+        /// Only calls of this agent or MCP server
+        agent: Option<String>,
+        /// Only calls of this MCP tool, by its name at the server
+        tool: Option<String>,
+        /// Only calls of this model
+        model: Option<String>,
+        /// The cluster that answers; default this one
+        cluster: Option<String>,
+        /// `allowed`, `denied` or `failed`
+        outcome: Option<String>,
+        /// Whether to list only the first call of each request; default false
+        first_only: Option<bool>,
+        /// The `older` of an earlier response, to get the next page
+        before: Option<u64>,
+        /// The maximum number of calls; default 50, at most 500
+        limit: Option<u64>,
+    }
     /// Selects the request to explain.
     WhyQuery {
         /// An event's name, a trace id or a task id; default the caller's last failure

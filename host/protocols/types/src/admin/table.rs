@@ -21,6 +21,12 @@ macro_rules! admin_operations {
         GetStatus: "GET" "/v1/status" query ClusterQuery -> MeshStatus, "OBSERVE" needs "observe";
         /// List the budgets whose balance the caller may read
         ListBudgets: "GET" "/v1/budgets" -> BudgetList, "OBSERVE";
+        /// Sum up calls, tokens and cost over time: all for the action `audit`, otherwise your own
+        GetStats: "GET" "/v1/stats" query StatsQuery -> Stats, "OBSERVE";
+        /// Discard the stored statistics, and count the audit trail again
+        RebuildStats: "POST" "/v1/stats/rebuild" body Empty -> Empty, "AUDIT" needs "audit";
+        /// List calls, newest first: all for the action `audit`, otherwise your own
+        ListCalls: "GET" "/v1/calls" query CallQuery -> CallList, "OBSERVE";
         /// Route around an agent and refuse new calls to it, until it is resumed
         PauseAgent: "POST" "/v1/agents/{id}/pause" ("The agent's name in this mesh")
             body Empty -> AgentState, "PAUSE_AGENT" fails [UnknownAgent, Refused];

@@ -1,0 +1,85 @@
+//! Serves the totals over time and the list of calls, and keeps the totals up to date.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource, blocking};
+use kgents_stats::{Counter, Error, Viewer};
+use kgents_types::Failure;
+use kgents_types::validate::invalid;
+
+use crate::context::{mesh_decision, unavailable};
+use crate::monitor::Monitor;
+
+/// How often the records that the follower could not hand over are read from the trail.
+const UPDATE_EVERY: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+
+impl Monitor {
+    /// Answers a question about calls. A caller without the action `audit` gets only her own.
+    pub async fn ask_stats<Query: Send + 'static, Answer: Send + 'static>(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        query: Query,
+        answer: fn(&Counter, &Query, &Viewer, u64) -> Result<Answer, Error>,
+    ) -> Result<Answer, Failure> {
+        let context = &self.handles.context;
+        let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
+        let is_auditor = context.exchange.judge(interaction, principal, audit)?;
+        if !is_auditor {
+            interaction.set_decision(mesh_decision(true));
+        }
+        let viewer = Viewer {
+            // No call has an empty ID, so the anonymous caller sees none.
+            own_only: (!is_auditor).then(|| principal.svid().to_owned()),
+            trust_domain: context.trust_domain().to_owned(),
+            currency: self.handles.currency.clone(),
+        };
+        let turn = self.handles.searches.enter(principal).await?;
+        let (counter, now_ms) = (Arc::clone(&self.follower.stats), context.now_ms());
+        blocking(move || {
+            let _turn = turn;
+            let answer = || answer(&counter, &query, &viewer, now_ms);
+            match answer() {
+                Err(damage @ Error::Damaged(_)) => {
+                    tracing::warn!("{damage}");
+                    answer().map_err(failure)
+                }
+                other => other.map_err(failure),
+            }
+        })
+        .await
+    }
+
+    /// Discards the totals. They are counted again in the background.
+    pub async fn rebuild_stats(&self) -> Result<(), Failure> {
+        let counter = Arc::clone(&self.follower.stats);
+        blocking(move || counter.rebuild().map_err(failure)).await
+    }
+
+    /// Counts and saves. Never returns.
+    pub(super) async fn update_stats(&self) {
+        let context = &self.handles.context;
+        loop {
+            let (counter, now_ms) = (Arc::clone(&self.follower.stats), context.now_ms());
+            match tokio::task::spawn_blocking(move || counter.update(now_ms)).await {
+                Ok(Ok(true)) => {}
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "cannot update the statistics; retrying");
+                    context.clock().sleep(RETRY_AFTER).await;
+                }
+                _ => context.clock().sleep(UPDATE_EVERY).await,
+            }
+        }
+    }
+}
+
+fn failure(error: Error) -> Failure {
+    match error {
+        Error::Usage(message) => invalid(message),
+        other => unavailable(other).hint("try again; if it fails again, run `kgents audit verify`"),
+    }
+}

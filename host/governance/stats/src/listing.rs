@@ -1,0 +1,245 @@
+//! Lists calls from the audit trail, newest first. The totals are its index: only the records of
+//! buckets with a matching call are read.
+
+use std::collections::{BTreeMap, BinaryHeap, HashSet};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use kgents_audit::calls::Calls;
+use kgents_audit::{AgentAuditEvent, Bookmark, DecisionOutcome, Position, Record};
+use kgents_compliance::Row;
+use kgents_types::admin::queries::CallQuery;
+
+use crate::call::{Key, NONE};
+use crate::counter::{Counter, DAY_MS};
+use crate::day::{Day, MINUTE_MS};
+use crate::error::Error;
+use crate::model::{CallList, ListedCall};
+use crate::range::TimeRange;
+use crate::selection::{Selection, Viewer};
+use crate::totals::Totals;
+
+const LIMIT_MAX: u64 = 500;
+/// The trail can only be read forwards, so it is read in chunks of this many records.
+const CHUNK_RECORDS: u64 = 1024;
+const SEARCH_TIME: Duration = Duration::from_secs(3);
+
+struct Search<'a> {
+    selection: Selection<'a>,
+    range: TimeRange,
+    outcome: Option<DecisionOutcome>,
+    is_first_only: bool,
+    /// The end and the start of each range of records that may have a match.
+    candidates: BinaryHeap<(u64, u64)>,
+    bookmarks: BTreeMap<u64, Bookmark>,
+    /// The users with the wanted group, for events that have only a digest of their groups.
+    members: HashSet<String>,
+}
+
+impl Counter {
+    /// Answers `GET /v1/calls`.
+    pub fn calls(
+        &self,
+        query: &CallQuery,
+        viewer: &Viewer,
+        now_ms: u64,
+    ) -> Result<CallList, Error> {
+        let mut search = Search::new(query, viewer, now_ms)?;
+        let (snapshot, began) = (self.snapshot(now_ms)?, Instant::now());
+        let numbers = search.range.since_ms / DAY_MS..search.range.until_ms.div_ceil(DAY_MS);
+        let days = snapshot.days.range(numbers);
+        let mut days: BinaryHeap<_> = days.map(|(number, (end, _))| (*end, *number)).collect();
+        let limit = query.limit.unwrap_or(50).clamp(1, LIMIT_MAX) as usize;
+        let (mut before, mut calls) = (query.before.unwrap_or(u64::MAX), Vec::new());
+        let older = loop {
+            let newest = search.newest(snapshot.first_kept..before);
+            if let Some(&(end, number)) = days.peek()
+                && newest.as_ref().is_none_or(|it| it.end < end.min(before))
+            {
+                days.pop();
+                if let Some(day) = snapshot.day(number)? {
+                    search.add_day(number * DAY_MS, &day);
+                }
+                continue;
+            }
+            let Some(records) = newest else {
+                break None;
+            };
+            if calls.len() == limit
+                || (began.elapsed() > SEARCH_TIME && Some(before) != query.before)
+            {
+                break Some(before);
+            }
+            before = records.start.max(records.end.saturating_sub(CHUNK_RECORDS));
+            for (index, call) in self.read(&search, before..records.end)?.into_iter().rev() {
+                if calls.len() == limit {
+                    before = index + 1;
+                    break;
+                }
+                add_once(&mut calls, call);
+            }
+        };
+        Ok(CallList {
+            calls: calls.into_iter().map(|(_, call)| call).collect(),
+            older,
+            currency: viewer.currency.clone(),
+            complete: snapshot.is_complete,
+            own_only: viewer.own_only.is_some(),
+        })
+    }
+
+    fn read(&self, search: &Search<'_>, records: Range<u64>) -> Result<Vec<(u64, Found)>, Error> {
+        let bookmark = search.bookmarks.range(..=records.start).next_back();
+        let replay = self.log.replay(Position::at(records.start));
+        let mut found = Vec::new();
+        for item in replay.resuming(bookmark.map(|(_, it)| *it)) {
+            let (position, record) = item?;
+            if let (true, Record::Outcome(outcome)) = (position.index() < records.end, record) {
+                let call = search.call_of(&outcome.event, &self.cluster);
+                found.extend(call.map(|call| (position.index(), call)));
+            }
+            if position.index() + 1 >= records.end {
+                break;
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// A call, with the name of its event at its caller's sidecar or else its own.
+type Found = (String, ListedCall);
+
+/// Adds a call, unless it is a sidecar's record of one that the nucleus has recorded too.
+fn add_once(calls: &mut Vec<Found>, (name, call): Found) {
+    let is_relayed = name != call.event;
+    let is_same = |(other, it): &&mut Found| {
+        *other == name
+            && it.labels.caller_id == call.labels.caller_id
+            && is_relayed == (*other == it.event)
+    };
+    match calls.iter_mut().find(is_same) {
+        Some((_, known)) if is_relayed => *known = call,
+        Some(_) => {}
+        None => calls.push((name, call)),
+    }
+}
+
+impl<'a> Search<'a> {
+    fn new(query: &'a CallQuery, viewer: &'a Viewer, now_ms: u64) -> Result<Self, Error> {
+        let outcome = match query.outcome.as_deref().map(str::to_lowercase).as_deref() {
+            None => None,
+            Some("allowed") => Some(DecisionOutcome::Allowed),
+            Some("denied") => Some(DecisionOutcome::Denied),
+            Some("failed") => Some(DecisionOutcome::Failed),
+            Some(_) => {
+                let message = "`outcome` must be allowed, denied or failed";
+                return Err(Error::Usage(message.to_owned()));
+            }
+        };
+        let times = [&query.since, &query.until, &query.tz].map(Option::as_deref);
+        let CallQuery {
+            caller,
+            user,
+            group,
+            agent,
+            tool,
+            model,
+            ..
+        } = query;
+        Ok(Self {
+            selection: Selection::new(viewer, [caller, user, group, agent, tool, model]),
+            range: TimeRange::parse(times, now_ms)?,
+            outcome,
+            is_first_only: query.first_only == Some(true) || viewer.own_only.is_some(),
+            candidates: BinaryHeap::new(),
+            bookmarks: BTreeMap::new(),
+            members: HashSet::new(),
+        })
+    }
+
+    /// The newest candidate records within `unread`, whose end must not grow.
+    fn newest(&mut self, unread: Range<u64>) -> Option<Range<u64>> {
+        loop {
+            let &(end, start) = self.candidates.peek()?;
+            let records = start.max(unread.start)..end.min(unread.end);
+            if !records.is_empty() {
+                return Some(records);
+            }
+            self.candidates.pop();
+        }
+    }
+
+    fn add_day(&mut self, day_ms: u64, day: &Day) {
+        let may_match = |number| {
+            let (key, groups) = day.keys.get(number)?;
+            let is_member = !self.selection.groups(groups).is_empty();
+            if is_member && self.selection.group.is_some() {
+                self.members.insert(key.user.to_owned());
+            }
+            let is_match = is_member && self.selection.select(key).is_some();
+            Some((is_match || key.is_merged()) && !(self.is_first_only && key.is_delegated))
+        };
+        let may_match: Vec<_> = (0..day.keys.len()).map(may_match).collect();
+        let is_candidate = |(key, totals): (usize, Totals)| {
+            let has_outcome = match self.outcome {
+                Some(DecisionOutcome::Failed) => totals.failures > 0,
+                Some(DecisionOutcome::Denied) => totals.denials > 0,
+                _ => true,
+            };
+            has_outcome && may_match.get(key) == Some(&Some(true))
+        };
+        for (minute, bucket) in day.buckets() {
+            let start_ms = day_ms + minute * MINUTE_MS;
+            let end_ms = start_ms + day.width_at(minute) * MINUTE_MS;
+            let overlaps = start_ms < self.range.until_ms && end_ms > self.range.since_ms;
+            if overlaps && bucket.entries().any(is_candidate) {
+                (self.candidates).push((bucket.records.end, bucket.records.start));
+            }
+        }
+        (self.bookmarks).extend(day.bookmarks().iter().map(|it| (it.index(), *it)));
+    }
+
+    fn call_of(&self, event: &AgentAuditEvent, cluster: &str) -> Option<Found> {
+        let (metadata, spec) = (&event.metadata, &event.spec);
+        let row = Row::new(event, (cluster, 0), &mut Calls::default(), |_| false)?;
+        let key = self.selection.select(Key::of(&row)?)?;
+        let start_ms = u64::try_from(row.time.as_millisecond()).ok()?;
+        // The caller's side has a record of these calls too.
+        let is_repeated = metadata.recorded_by.is_some()
+            && !metadata.caller_unverified
+            && (metadata.caller_event.is_some() || key.model.is_some());
+        let is_match = (self.range.since_ms..self.range.until_ms).contains(&start_ms)
+            && self.outcome.is_none_or(|it| it == spec.decision.outcome)
+            && !(self.is_first_only && key.is_delegated)
+            && self
+                .selection
+                .group
+                .is_none_or(|it| self.is_member(&row, it));
+        let call = (is_match && !is_repeated).then(|| ListedCall {
+            event: metadata.name.to_string(),
+            request: row.request().to_owned(),
+            start_ms,
+            labels: self.selection.labels(key),
+            outcome: spec.decision.outcome,
+            reason: row.reason().map(str::to_owned),
+            latency_ms: spec.decision.latency_ms,
+            tokens: spec.processing.tokens.unwrap_or(0),
+            cost: row.spending().last().map_or(0.0, |it| *it as f64 / 1e6),
+            generated: key.is_generated,
+        })?;
+        let at_caller = metadata.caller_event.as_ref().unwrap_or(&call.event);
+        Some((at_caller.clone(), call))
+    }
+
+    fn is_member(&self, row: &Row<'_>, group: &str) -> bool {
+        let metadata = &row.event.metadata;
+        let (groups, digest) = match row.chain().filter(|it| it.on_behalf_of.is_some()) {
+            Some(chain) => (&chain.origin_groups, &chain.origin_groups_digest),
+            None => (&metadata.groups, &metadata.groups_digest),
+        };
+        match digest.is_some() || metadata.group_count.is_none() || metadata.caller_unverified {
+            true => self.members.contains(row.origin()),
+            false => groups.iter().any(|it| it == group) || (groups.is_empty() && group == NONE),
+        }
+    }
+}

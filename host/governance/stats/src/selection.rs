@@ -1,0 +1,98 @@
+//! Selects the calls that a question is about and that its viewer may see, and names them. Pure.
+
+use kgents_ports::principal::escape_name;
+
+use crate::call::{Key, NONE};
+use crate::model::Labels;
+
+/// Stands for the callers and targets of the calls that agents made for a member.
+const ON_BEHALF: &str = "(on your behalf)";
+
+/// The caller who asks.
+#[derive(Clone, Debug)]
+pub struct Viewer {
+    /// Its SPIFFE ID, if it may see only the requests that it began.
+    pub own_only: Option<String>,
+    /// The mesh's trust domain. Its callers are named without it.
+    pub trust_domain: String,
+    /// The currency of the prices.
+    pub currency: String,
+}
+
+/// The filters of a question.
+pub(crate) struct Selection<'a> {
+    pub viewer: &'a Viewer,
+    /// For the caller and the user: the given name, and its form in a SPIFFE ID.
+    callers: [Option<(&'a str, String)>; 2],
+    pub group: Option<&'a str>,
+    /// The agent, the tool and the model.
+    targets: [Option<&'a str>; 3],
+}
+
+impl<'a> Selection<'a> {
+    /// Takes the filters `caller`, `user`, `group`, `agent`, `tool` and `model`.
+    pub fn new(viewer: &'a Viewer, filters: [&'a Option<String>; 6]) -> Self {
+        let [caller, user, group, agent, tool, model] = filters.map(Option::as_deref);
+        Self {
+            viewer,
+            callers: [caller, user].map(|name| name.map(|name| (name, escape_name(name)))),
+            group,
+            targets: [agent, tool, model],
+        }
+    }
+
+    /// The key as the viewer may see it, if it passes all filters but `group`.
+    pub fn select<'k>(&self, key: Key<&'k str>) -> Option<Key<&'k str>> {
+        let key = match &self.viewer.own_only {
+            Some(own) if own != key.user => return None,
+            // She may not know the agents, tools and models behind those that she calls.
+            Some(_) if key.is_delegated => Key {
+                caller: ON_BEHALF,
+                tool: None,
+                ..key.with_target(ON_BEHALF)
+            },
+            _ => key,
+        };
+        let is_named = |(wanted, id): (&Option<(&str, String)>, &str)| {
+            wanted.as_ref().is_none_or(|(given, escaped)| {
+                let name = id.rsplit('/').next().unwrap_or(id);
+                id == *given || name == *given || name == escaped
+            })
+        };
+        let mut callers = self.callers.iter().zip([key.caller, key.user]);
+        let mut targets = self.targets.iter().zip([key.agent, key.tool, key.model]);
+        let is_match =
+            callers.all(is_named) && targets.all(|(it, name)| it.is_none() || *it == name);
+        is_match.then_some(key)
+    }
+
+    /// The groups that a call counts in; none if it does not pass the filter `group`.
+    pub fn groups<'k>(&self, mut groups: Vec<&'k str>) -> Vec<&'k str> {
+        if groups.is_empty() {
+            groups.push(NONE);
+        }
+        groups.retain(|group| self.group.is_none_or(|wanted| wanted == *group));
+        groups
+    }
+
+    /// The labels of a key in a response. An empty caller or user is left out.
+    pub fn labels(&self, key: Key<&str>) -> Labels {
+        let name = |id: &str| {
+            let path = id.strip_prefix("spiffe://");
+            let path = path.and_then(|it| it.strip_prefix(self.viewer.trust_domain.as_str()));
+            let name = path.and_then(|it| it.strip_prefix('/')?.split_once('/'));
+            (!id.is_empty()).then(|| name.map_or(id, |(_, name)| name).to_owned())
+        };
+        let id = |id: &str| id.starts_with("spiffe://").then(|| id.to_owned());
+        Labels {
+            caller: name(key.caller),
+            caller_id: id(key.caller),
+            user: name(key.user),
+            user_id: id(key.user),
+            group: None,
+            agent: key.agent.map(str::to_owned),
+            tool: key.tool.map(str::to_owned),
+            model: key.model.map(str::to_owned),
+        }
+    }
+}

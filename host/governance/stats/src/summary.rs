@@ -1,0 +1,250 @@
+//! Sums up the calls of a range: in total, step by step, and in rows.
+
+use std::cmp::Reverse;
+
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+use kgents_types::admin::queries::StatsQuery;
+
+use crate::call::Key;
+use crate::counter::{Counter, DAY_MS, Snapshot};
+use crate::day::{DAY_MINUTES, Day, MINUTE_MS, QUARTER_HOUR};
+use crate::error::Error;
+use crate::model::{Labels, Row, Stats};
+use crate::range::TimeRange;
+use crate::selection::{Selection, Viewer};
+use crate::totals::{Totals, series};
+
+const ROWS_MAX: u64 = 5000;
+/// Limits rows times steps, and so a response to a few megabytes.
+const POINTS_MAX: usize = 200_000;
+const DIMENSIONS: [&str; 6] = ["caller", "user", "group", "agent", "tool", "model"];
+
+struct Question<'a> {
+    selection: Selection<'a>,
+    range: TimeRange,
+    steps_ms: Vec<u64>,
+    /// Whether each of `DIMENSIONS` makes rows.
+    by: [bool; 6],
+}
+
+impl Counter {
+    /// Answers `GET /v1/stats`.
+    pub fn stats(&self, query: &StatsQuery, viewer: &Viewer, now_ms: u64) -> Result<Stats, Error> {
+        let (by, rank) = (parse_by(query.by.as_deref())?, parse_sort(query)?);
+        let times = [&query.since, &query.until, &query.tz].map(Option::as_deref);
+        let mut range = TimeRange::parse(times, now_ms)?;
+        let snapshot = self.snapshot(now_ms)?;
+        let resolution = align(&mut range, &snapshot, now_ms)?;
+        let StatsQuery {
+            caller,
+            user,
+            group,
+            agent,
+            tool,
+            model,
+            ..
+        } = query;
+        let question = Question {
+            selection: Selection::new(viewer, [caller, user, group, agent, tool, model]),
+            steps_ms: range.steps(query.step.as_deref(), resolution)?,
+            range,
+            by,
+        };
+        let (steps, mut rows, generated_calls) = question.sum(&snapshot)?;
+        rows.sort_by_cached_key(|labels, totals| (Reverse(rank(totals)), labels.clone()));
+        let (count, limit) = (rows.len(), query.limit.unwrap_or(100).min(ROWS_MAX));
+        rows.truncate(limit as usize);
+        let row_steps = match query.series {
+            Some(true) => question.sum_steps(&snapshot, &rows)?,
+            _ => Vec::new(),
+        };
+        let mut total = Totals::default();
+        steps.iter().for_each(|step| total.add(step));
+        let row = |(number, (labels, totals)): (usize, (Labels, Totals))| Row {
+            labels,
+            figures: totals.figures(),
+            series: row_steps.get(number).map(|steps| series(steps)),
+        };
+        Ok(Stats {
+            since_ms: question.range.since_ms,
+            until_ms: question.range.until_ms,
+            currency: viewer.currency.clone(),
+            complete: snapshot.is_complete,
+            own_only: viewer.own_only.is_some(),
+            generated_calls,
+            total: total.figures(),
+            steps_ms: question.steps_ms,
+            series: series(&steps),
+            unlisted_rows: (count - rows.len()) as u64,
+            rows: rows.into_iter().enumerate().map(row).collect(),
+        })
+    }
+}
+
+type Rows = IndexMap<Labels, Totals, RandomState>;
+
+impl Question<'_> {
+    /// Returns the totals of each step and each row, and the number of generated calls.
+    fn sum(&self, snapshot: &Snapshot<'_>) -> Result<(Vec<Totals>, Rows, u64), Error> {
+        let mut steps = vec![Totals::default(); self.steps_ms.len()];
+        let (mut rows, mut generated) = (Rows::default(), 0);
+        self.each_day(snapshot, |start_ms, day| {
+            let keys = (0..day.keys.len()).map(|number| self.select(day, number));
+            let keys = keys.map(|it| it.map(|(key, _)| (key.is_generated, Totals::default())));
+            let mut sums: Vec<_> = keys.collect();
+            self.each_entry((start_ms, day), snapshot, |step, key, totals| {
+                if let (Some(Some((_, sum))), Some(step)) = (sums.get_mut(key), steps.get_mut(step))
+                {
+                    sum.add(totals);
+                    step.add(totals);
+                }
+            });
+            for (number, sum) in sums.into_iter().enumerate() {
+                if let Some((is_generated, sum)) = sum.filter(|(_, it)| *it != Totals::default()) {
+                    generated += u64::from(is_generated) * sum.calls;
+                    for labels in self.rows_of(day, number) {
+                        rows.entry(labels).or_default().add(&sum);
+                    }
+                }
+            }
+        })?;
+        Ok((steps, rows, generated))
+    }
+
+    /// Returns the totals of each step for each of these rows.
+    fn sum_steps(&self, snapshot: &Snapshot<'_>, rows: &Rows) -> Result<Vec<Vec<Totals>>, Error> {
+        if rows.len() * self.steps_ms.len() > POINTS_MAX {
+            return Err(Error::Usage(format!(
+                "the rows have over {POINTS_MAX} steps in all; lower `limit`, or use a longer `step`"
+            )));
+        }
+        let mut all = vec![vec![Totals::default(); self.steps_ms.len()]; rows.len()];
+        self.each_day(snapshot, |start_ms, day| {
+            let numbers = |key| {
+                let labels = self.rows_of(day, key);
+                Vec::from_iter(labels.iter().filter_map(|it| rows.get_index_of(it)))
+            };
+            let rows_of_key: Vec<_> = (0..day.keys.len()).map(numbers).collect();
+            self.each_entry((start_ms, day), snapshot, |step, key, totals| {
+                for row in rows_of_key.get(key).into_iter().flatten() {
+                    if let Some(sum) = all.get_mut(*row).and_then(|steps| steps.get_mut(step)) {
+                        sum.add(totals);
+                    }
+                }
+            });
+        })?;
+        Ok(all)
+    }
+
+    /// Visits the days of the range with their start. Only one stored day is in memory at a time.
+    fn each_day(&self, from: &Snapshot<'_>, mut visit: impl FnMut(u64, &Day)) -> Result<(), Error> {
+        for number in self.range.since_ms / DAY_MS..self.range.until_ms.div_ceil(DAY_MS) {
+            if let Some(day) = from.day(number)? {
+                visit(number * DAY_MS, &day);
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits a day's entries in the range, with the numbers of their step and their key.
+    fn each_entry(
+        &self,
+        (day_ms, day): (u64, &Day),
+        snapshot: &Snapshot<'_>,
+        mut visit: impl FnMut(usize, usize, &Totals),
+    ) {
+        for (minute, bucket) in day.buckets() {
+            let at_ms = day_ms + minute * MINUTE_MS;
+            if (self.range.since_ms..self.range.until_ms).contains(&at_ms)
+                && bucket.records.end > snapshot.first_kept
+            {
+                let step = self.steps_ms.partition_point(|start| *start <= at_ms) - 1;
+                (bucket.entries()).for_each(|(key, totals)| visit(step, key, &totals));
+            }
+        }
+    }
+
+    /// A key with only the names of `by`, and its groups, if its calls count.
+    fn select<'d>(&self, day: &'d Day, number: usize) -> Option<(Key<&'d str>, Vec<&'d str>)> {
+        let [by_caller, by_user, by_group, by_agent, by_tool, by_model] = self.by;
+        let (key, groups) = day.keys.get(number)?;
+        let (key, groups) = (self.selection.select(key)?, self.selection.groups(groups));
+        let key = Key {
+            caller: if by_caller { key.caller } else { "" },
+            user: if by_user { key.user } else { "" },
+            agent: key.agent.filter(|_| by_agent),
+            tool: key.tool.filter(|_| by_tool),
+            model: key.model.filter(|_| by_model),
+            ..key
+        };
+        let has_row =
+            by_caller || by_user || by_group || key.agent.or(key.tool).or(key.model).is_some();
+        (!groups.is_empty() && (has_row || self.by == [false; 6])).then_some((key, groups))
+    }
+
+    /// The rows that a key's calls count in.
+    fn rows_of(&self, day: &Day, number: usize) -> Vec<Labels> {
+        let [_, _, by_group, ..] = self.by;
+        let Some((key, groups)) = self.select(day, number).filter(|_| self.by != [false; 6]) else {
+            return Vec::new();
+        };
+        let labels = |group: Option<&str>| Labels {
+            group: group.map(str::to_owned),
+            ..self.selection.labels(key)
+        };
+        match by_group {
+            true => groups.into_iter().map(Some).map(labels).collect(),
+            false => vec![labels(None)],
+        }
+    }
+}
+
+/// Rounds both ends down to the start of a bucket, so that adjacent ranges share no call. Returns
+/// the width in minutes that steps must be a multiple of.
+fn align(range: &mut TimeRange, snapshot: &Snapshot<'_>, now_ms: u64) -> Result<u64, Error> {
+    let by_age = |at_ms: u64| match at_ms / DAY_MS + 1 < now_ms / DAY_MS {
+        true => QUARTER_HOUR,
+        false => 1,
+    };
+    for at_ms in [&mut range.since_ms, &mut range.until_ms] {
+        // No later call can be in the bucket that is still filling.
+        if *at_ms <= now_ms {
+            let (day, minute) = (snapshot.day(*at_ms / DAY_MS)?, *at_ms / MINUTE_MS);
+            let width = day.map_or(1, |day| day.width_at(minute % DAY_MINUTES));
+            *at_ms -= *at_ms % (width.max(by_age(*at_ms)) * MINUTE_MS);
+        }
+    }
+    Ok(by_age(range.since_ms))
+}
+
+fn parse_by(text: Option<&str>) -> Result<[bool; 6], Error> {
+    let names: Vec<_> = text
+        .iter()
+        .flat_map(|it| it.split(','))
+        .map(str::trim)
+        .collect();
+    match names.iter().all(|name| DIMENSIONS.contains(name)) {
+        true => Ok(DIMENSIONS.map(|name| names.contains(&name))),
+        false => Err(Error::Usage(format!(
+            "`by` must be one or more of {}, with commas",
+            DIMENSIONS.join(", ")
+        ))),
+    }
+}
+
+/// Later numbers break ties.
+type Rank = fn(&Totals) -> [u64; 3];
+
+fn parse_sort(query: &StatsQuery) -> Result<Rank, Error> {
+    Ok(match query.sort.as_deref().unwrap_or("calls") {
+        "calls" => |it| [it.calls, 0, 0],
+        "failures" => |it| [it.failures, it.denials, it.calls],
+        "tokens" => |it| [it.model_tokens.max(it.agent_tokens), it.calls, 0],
+        "cost" => |it| [it.cost_micros, it.model_tokens, it.agent_tokens],
+        _ => {
+            let message = "`sort` must be calls, failures, tokens or cost";
+            return Err(Error::Usage(message.to_owned()));
+        }
+    })
+}
