@@ -279,7 +279,13 @@ fn a_caller_learns_only_about_her_own_calls_and_the_agents_that_she_may_list() {
         let event = event_of(&ada.say(&format!("/agents/{name}"), "hello"));
         let mut found = why(&ada, &event);
         // These have times.
-        for pointer in ["/text", "/summary", "/calls/0/durationMs"] {
+        for pointer in [
+            "/text",
+            "/summary",
+            "/calls/0/durationMs",
+            "/waterfall/calls/0/startMs",
+            "/waterfall/calls/0/durationMs",
+        ] {
             found.pointer_mut(pointer).unwrap().take();
         }
         (
@@ -300,8 +306,16 @@ fn a_caller_cannot_tell_a_denied_model_from_one_that_does_not_exist() {
     let [served, absent] = ["secret-a", "secret-b"].map(|model| {
         let body = json!({"model": model, "messages": [{"role": "user", "content": "hi"}]});
         let event = event_of(&ada.post("/v1/chat/completions", &body));
-        let found = why(&ada, &event);
-        let parts = json!([outline(&found), found["cause"], found["next"]]);
+        let mut found = why(&ada, &event);
+        for time in ["startMs", "durationMs"] {
+            found["waterfall"]["calls"][0][time].take();
+        }
+        let parts = json!([
+            outline(&found),
+            found["cause"],
+            found["next"],
+            found["waterfall"]
+        ]);
         parts.to_string().replace(&event, "").replace(model, "")
     });
     assert_eq!(served, absent);

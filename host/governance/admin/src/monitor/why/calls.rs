@@ -4,7 +4,7 @@
 //! the codes of the calls below them to targets that she may use.
 
 use kgents_compliance::tree::{CallOutcome, Facts, Node, Part, Source, Tree};
-use kgents_engine::deciders::agents::explaining::{Call, Ending, Routing, RuleMatch};
+use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Routing, RuleMatch};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
@@ -37,14 +37,13 @@ pub(super) fn is_own(asker: &Principal, caller: &str, origin: Option<&str>) -> b
 }
 
 impl Asker<'_> {
-    /// Returns the calls in the order of the tree, the index of the one with `event`, and whether
-    /// a limit has left some out.
-    pub(super) fn visible_calls(
+    /// Returns the request with its focus on `event`, and the cost of each of its calls.
+    pub(super) fn visible_request(
         &self,
         tree: &Tree,
         event: &str,
-    ) -> Result<(Vec<Call>, u32, bool), Failure> {
-        let (mut calls, mut focus, mut is_cut) = (Vec::new(), 0, false);
+    ) -> Result<(Request, Vec<f64>), Failure> {
+        let (mut calls, mut costs, mut focus, mut is_cut) = (Vec::new(), Vec::new(), 0, false);
         // A depth is `None` until a call is visible.
         let top = self.is_operator.then_some(0);
         let mut pending: Vec<_> = tree.calls.iter().rev().map(|node| (node, top)).collect();
@@ -60,13 +59,24 @@ impl Asker<'_> {
                     focus = if is_focus { calls.len() as u32 } else { focus };
                     let below = Some(call.depth + 1);
                     calls.push(call);
+                    costs.push(node.cost);
                     below
                 }
                 None => None,
             };
             pending.extend(node.calls.iter().rev().map(|child| (child, below)));
         }
-        Ok((calls, focus, is_cut))
+        let missing = tree.missing.iter();
+        let missing = missing.map(|it| (name(&it.cluster), sentence(&it.error)));
+        let request = Request {
+            calls,
+            focus,
+            now_ms: self.handles.context.now_ms(),
+            is_operator: self.is_operator,
+            is_truncated: self.is_operator && (tree.truncated || is_cut),
+            missing: missing.collect(),
+        };
+        Ok((request, costs))
     }
 
     /// Whether the call with `event` is among these, and is the asker's.
@@ -262,6 +272,6 @@ pub(super) fn name(text: &str) -> String {
     printable(text, NAME_BYTES_MAX)
 }
 
-pub(super) fn sentence(text: &str) -> String {
+fn sentence(text: &str) -> String {
     printable(&text.replace('\n', " "), SENTENCE_BYTES_MAX)
 }

@@ -1,18 +1,19 @@
 //! Explains a request. `lookup` finds its event, `calls` reduces its tree to what the asker may see,
 //! `surroundings` adds what happened meanwhile, the agents decider finds the cause and words it,
-//! and `response` is the API's form of that.
+//! and `response` and `waterfall` are the API's form of that.
 
 mod calls;
 mod lookup;
 mod response;
 mod surroundings;
+mod waterfall;
 
 use std::sync::Arc;
 
 use kgents_audit::AgentAuditEvent;
 use kgents_compliance::tree::{CallKind, Part, Tree};
 use kgents_engine::Agents;
-use kgents_engine::deciders::agents::explaining::{Ending, Request};
+use kgents_engine::deciders::agents::explaining::Ending;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -22,6 +23,7 @@ use crate::context::mesh_decision;
 use crate::monitor::follower::Follower;
 use crate::monitor::{Handles, requests};
 pub use response::Why;
+use waterfall::Waterfall;
 
 /// The caller who asks for an explanation.
 pub(super) struct Asker<'a> {
@@ -91,7 +93,7 @@ impl<'a> Asker<'a> {
             (None, Some(id)) => return Err(self.not_found(id)),
             (None, None) => (String::new(), Tree::default()),
         };
-        let mut request = self.visible_request(&tree, &name)?;
+        let (mut request, costs) = self.visible_request(&tree, &name)?;
         let focus = request.calls.get_mut(request.focus as usize);
         if let Some((read, call)) = read.zip(focus.filter(|call| call.ending == Ending::Ok)) {
             (call.ending, call.reason) = (Ending::Failed, lookup::TASK_FAILED.to_owned());
@@ -105,7 +107,8 @@ impl<'a> Asker<'a> {
         let explanation = decider
             .explain(&request, &surroundings)
             .map_err(decider_failed)?;
-        Ok(Why::new(&request, explanation))
+        let waterfall = Waterfall::new(&tree, &request, &costs);
+        Ok(Why::new(&request, explanation, waterfall))
     }
 
     /// The tree of an event's request. An operation that is no call stands alone.
@@ -127,20 +130,6 @@ impl<'a> Asker<'a> {
             ..part
         };
         Ok(Tree::build(vec![alone], name, handles.context.cluster()).unwrap_or_default())
-    }
-
-    fn visible_request(&self, tree: &Tree, event: &str) -> Result<Request, Failure> {
-        let (calls, focus, is_cut) = self.visible_calls(tree, event)?;
-        let missing = tree.missing.iter();
-        let missing = missing.map(|it| (calls::name(&it.cluster), calls::sentence(&it.error)));
-        Ok(Request {
-            calls,
-            focus,
-            now_ms: self.handles.context.now_ms(),
-            is_operator: self.is_operator,
-            is_truncated: self.is_operator && (tree.truncated || is_cut),
-            missing: missing.collect(),
-        })
     }
 }
 

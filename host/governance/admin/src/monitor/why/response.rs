@@ -4,6 +4,8 @@ use kgents_engine::deciders::agents::explaining::{Explanation, Request};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::waterfall::Waterfall;
+
 /// Why a request ended as it did.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RequestExplanation")]
@@ -20,6 +22,9 @@ pub struct Why {
     pub cause: Option<FailureCause>,
     /// The advice, if there is any.
     pub next: Option<NextStep>,
+    /// The request's calls with their times, costs and rules.
+    #[serde(default)]
+    pub waterfall: Waterfall,
 }
 
 /// A call of an explained request.
@@ -76,7 +81,7 @@ pub struct NextStep {
 }
 
 impl Why {
-    pub(super) fn new(request: &Request, explanation: Explanation) -> Self {
+    pub(super) fn new(request: &Request, explanation: Explanation, waterfall: Waterfall) -> Self {
         let call = |index: u32| request.calls.get(index as usize);
         let present = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let cause_index = explanation.cause.as_ref().map(|cause| cause.index);
@@ -116,6 +121,7 @@ impl Why {
                 text: next.text,
                 command: next.command,
             }),
+            waterfall,
         }
     }
 }
