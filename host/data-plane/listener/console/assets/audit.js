@@ -1,16 +1,16 @@
-// Searches the audit trail, and draws the events of one trace on a time line.
+// Searches the audit trail.
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
 import { escapeInvisible } from "./display.js";
-import { RequestTree } from "./request.js";
-import { badge, bar, card, diffView, link, loaded, notice, submitted, table, utc } from "./widgets.js";
+import { Request } from "./request.js";
+import { badge, card, diffView, link, loaded, notice, submitted, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
 const CALLS = "INVOKE,INFER,ROUTE";
 
-/** @param {{query: Record<string, string>}} props */
-export const Audit = ({ query }) => (query.event ? html`<${RequestTree} event=${query.event} />` : html`<${Search} query=${query} />`);
+/** @param {{query: Record<string, string>, member?: Json}} props */
+export const Audit = ({ query, member }) => (query.event ? html`<${Request} query=${{ id: query.event }} member=${member} />` : html`<${Search} query=${query} />`);
 
 /** @param {{query: Record<string, string>}} props */
 function Search({ query }) {
@@ -32,7 +32,6 @@ function Search({ query }) {
     </form>
     ${loaded(found, ({ events, complete }) => html`
       ${notice(!complete && "Older events were not searched in time. Use `kgents audit search`.", "warn")}
-      ${filter.trace && events.length > 0 && waterfall(events)}
       ${list(events, Boolean(filter.trace))}`)}`;
 }
 
@@ -45,10 +44,10 @@ function list(events, withDetails) {
     utc(spec.timestamp), spec.agent.name, spec.action.type, spec.action.target,
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
     html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
-    html`${spec.decision.policy} <a href=${link("why", { id: metadata.name })}>Explain</a>`,
+    spec.decision.policy,
     escapeInvisible((spec.processing?.reflexes ?? []).map(reflexMatch).join("; ")),
     spec.trace?.trace_id && html`<a href=${link("audit", { trace: spec.trace.trace_id })}><code>${spec.trace.trace_id.slice(0, 8)}…</code></a>`,
-    (metadata.chain?.onBehalfOf || ["INVOKE", "INFER"].includes(spec.action.type)) && html`<a href=${link("audit", { event: metadata.name })}>Tree</a>`,
+    html`<a href=${link("request", { id: metadata.name })}>Explain</a>`,
   ]);
   return card(`Latest events: ${events.length}`,
     table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Reflexes", "Trace", "Request"], rows, "No event matches."),
@@ -56,18 +55,4 @@ function list(events, withDetails) {
       <summary>${utc(timestamp)} ${escapeInvisible(`${[action.target, action.tool].filter(Boolean).join("/")}: ${action.operation}`)}</summary>${diffView(action.diff)}
     </details>`),
     withDetails && html`<details><summary>JSON</summary><pre>${JSON.stringify(events, null, 2)}</pre></details>`);
-}
-
-/** @param {Json[]} events */
-function waterfall(events) {
-  const spans = events.flatMap(({ spec }) => {
-    const [start, isAllowed] = [Date.parse(spec.timestamp), spec.decision.outcome === "ALLOWED"];
-    const whole = { name: `${spec.agent.name} → ${spec.action.target}`, start, ms: spec.decision.latency_ms, tone: isAllowed ? "accent" : "bad" };
-    const micros = spec.routing?.latency_us;
-    return micros === undefined ? [whole] : [whole, { name: `↳ routing (${spec.routing.method})`, start, ms: micros / 1000, tone: "dim" }];
-  }).sort((a, b) => a.start - b.start);
-  const length = Math.max(...spans.map((span) => span.start + span.ms - spans[0].start), 1);
-  return card("Trace, as this cluster recorded it", table(["Call", "Time", `0 to ${length.toFixed(0)} ms`], spans.map((span) => [
-    span.name, `${span.ms} ms`, bar([[(span.start - spans[0].start) / length, "gap"], [Math.max(span.ms / length, 0.005), span.tone]], "timeline"),
-  ]), ""));
 }
