@@ -136,7 +136,7 @@ pub struct DemoArgs {
     /// Run the gateway and the deciders as a Spin application, as `kgents up --spin` does
     #[arg(long, conflicts_with_all = ["agent", "sidecars", "clusters", "live"])]
     pub spin: bool,
-    /// Keep three clusters running with traffic, for `kgents ui` and `kgents terrarium`
+    /// Keep three clusters running with traffic and a generated week of history, for `kgents ui` and `kgents terrarium`
     #[arg(long, conflicts_with_all = ["agent", "sidecars", "listen", "clusters"])]
     pub live: bool,
 }

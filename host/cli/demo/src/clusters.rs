@@ -44,8 +44,13 @@ pub async fn run(
         (watch::Sender::new(true), Vec::new(), Vec::new());
     let agents: [Arc<dyn Agent>; 3] = [Arc::new(Calc), Arc::new(Compliance), Arc::new(TextStats)];
     for (name, agent) in NAMES.into_iter().take(count).zip(agents.iter().cycle()) {
-        let cluster =
-            Cluster::start(name, home.inner(name), operator, is_connected.subscribe()).await?;
+        let cluster = Cluster::start(
+            name,
+            (home.inner(name), ""),
+            operator,
+            is_connected.subscribe(),
+        )
+        .await?;
         let server = open(Arc::clone(agent)).await.map_err(failed)?;
         kgents(&cluster.folder, &["agents", "add", &server.card_url()]).await?;
         reporter.print(&format!("{name} has {}", agent.name()));
@@ -145,16 +150,17 @@ pub async fn run(
 }
 
 impl Cluster {
+    /// Starts a cluster in `folder`, with `more_settings` in its mesh.yaml.
     pub async fn start(
         name: &'static str,
-        folder: Folder,
+        (folder, more_settings): (Folder, &str),
         operator: &str,
         is_connected: watch::Receiver<bool>,
     ) -> Result<Self, Failure> {
         let relay = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
         let settings = format!(
             "cluster: {name}\ntrust_domain: {name}.example\nregion: {name}\nupstreams: {{ allow: [loopback] }}\nhealth: {{ every: 1s }}\n\
-             federation: {{ listen: '127.0.0.1:0', advertise: '{}', stale_after: 1s }}\n",
+             federation: {{ listen: '127.0.0.1:0', advertise: '{}', stale_after: 1s }}\n{more_settings}",
             relay.local_addr().map_err(failed)?
         );
         templates::write(&folder.mesh(), operator, false).map_err(failed)?;

@@ -9,6 +9,7 @@ mod agents;
 mod clusters;
 mod commands;
 mod folder;
+mod history;
 mod live;
 mod process;
 mod reporter;

@@ -1,4 +1,5 @@
-//! `kgents demo --live`: three clusters with traffic, an agent that fails and recovers, and proposals.
+//! `kgents demo --live`: three clusters with traffic, a generated week of history, an agent that fails
+//! and recovers, and proposals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,22 +7,31 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::agents::{Agent, AgentServer, Calc, Compliance, TextStats, open, open_on};
+use super::agents::{Agent, AgentServer, Calc, Compliance, TextStats, open, open_on, refunds};
 use super::clusters::Cluster;
 use super::commands::{failed, kgents};
 use super::folder::Folder;
+use super::history;
+use super::requests::new_message;
 use kgents_cli_base::Context;
-use kgents_cli_base::client::{Mesh, Message, MessageId};
+use kgents_cli_base::client::Mesh;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_config::templates;
 
 const POLICY: &str = r#"@id("demo-callers")
-permit (principal in Group::"everyone", action in [Action::"use", Action::"ask", Action::"signal", Action::"balance", Action::"propose"], resource)
+permit (principal in Group::"everyone", action in [Action::"use", Action::"ask", Action::"infer", Action::"signal", Action::"balance", Action::"propose"], resource)
 unless { principal == User::"eve" };
 @id("demo-observers")
 permit (principal in Group::"clusters", action in [Action::"observe", Action::"top-consumers"], resource);
 "#;
+/// The budgets of two callers: account, tokens, cost and window.
+const BUDGETS: [(&str, u32, u32, &str); 2] = [
+    ("ada", 100_000, 1, "hour"),
+    ("support-bot", 1_000_000, 20, "day"),
+];
+/// The cluster that has the history, the models and the agents of a refund.
+const FIRST: &str = "us-west";
 const CALLERS: [&str; 3] = ["/agents/planner", "/users/ada", "/agents/support-bot"];
 const QUESTIONS: [&str; 7] = [
     "What is the sum of 12 and 30?",
@@ -42,13 +52,25 @@ pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exi
     let (is_connected, mut clusters, mut servers) =
         (watch::Sender::new(true), Vec::<Cluster>::new(), Vec::new());
     let agents: [(&str, Arc<dyn Agent>); 3] = [
-        ("us-west", Arc::new(Calc)),
+        (FIRST, Arc::new(Calc)),
         ("eu", Arc::new(Compliance)),
         ("apac", Arc::new(TextStats)),
     ];
+    let first = &home.inner(FIRST);
+    std::fs::create_dir(first.path()).map_err(failed)?;
+    let generated = history::write(&first.data(), FIRST, clock::now_ms()).await?;
+    let services = refunds::open(first.data()).await.map_err(failed)?;
+    let providers = providers(&services);
     for (name, agent) in agents {
-        let cluster =
-            Cluster::start(name, home.inner(name), operator, is_connected.subscribe()).await?;
+        let files = (
+            home.inner(name),
+            if name == FIRST {
+                providers.as_str()
+            } else {
+                ""
+            },
+        );
+        let cluster = Cluster::start(name, files, operator, is_connected.subscribe()).await?;
         templates::put(&cluster.folder.mesh().join("policies/demo.cedar"), POLICY)
             .map_err(failed)?;
         let server = open(agent).await.map_err(failed)?;
@@ -67,10 +89,7 @@ pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exi
         clusters.push(cluster);
         servers.push(server);
     }
-    let first = &clusters
-        .first()
-        .ok_or_else(|| failed("no cluster started"))?
-        .folder;
+    add_services_and_budgets(first, &services).await?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .map_err(failed)?;
@@ -82,11 +101,49 @@ pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exi
         .iter()
         .map(|cluster| cluster.folder.data())
         .collect();
-    context.output.show_next(&json!({ "data": data }), |style| {
-        let commands = ["ui", "terrarium --all-clusters", "status --all-clusters"].map(|command| format!("  kgents {command} --data {}\n", first.data().display()));
-        format!("{} three clusters are running, with traffic. In another terminal, try:\n{}Ctrl-C stops them.", style.green("ready:"), commands.concat())
+    context.output.show_next(&json!({ "data": data, "generated_calls": generated }), |style| {
+        let commands = ["ui", "stats --since 7d", "terrarium --all-clusters", "status --all-clusters"].map(|command| format!("  kgents {command} --data {}\n", first.data().display()));
+        format!("{} three clusters are running, with traffic. The {generated} calls of the past week are generated. In another terminal, try:\n{}Ctrl-C stops them.", style.green("ready:"), commands.concat())
     });
-    let mut spare: Option<AgentServer> = Some(spare);
+    run_traffic(&clusters, spare, address).await;
+    Ok(Exit::Done)
+}
+
+/// The settings of the stand-in provider, which serves the history's models.
+fn providers(services: &AgentServer) -> String {
+    let prices = history::MODELS
+        .map(|(model, input, output)| (model, json!({ "input": input, "output": output })));
+    let (url, models) = (
+        format!("{}v1", services.url()),
+        history::MODELS.map(|(model, ..)| model),
+    );
+    let provider = json!({ "url": url, "models": models, "prices": Value::from_iter(prices) });
+    format!("providers:\n  {}: {provider}\n", history::PROVIDER)
+}
+
+async fn add_services_and_budgets(folder: &Folder, services: &AgentServer) -> Result<(), Failure> {
+    for (account, tokens, cost, window) in BUDGETS {
+        let spec = json!({ "account": account, "tokens": tokens, "cost": cost, "window": window });
+        let budget = format!(
+            "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata:\n  name: {account}\nspec: {spec}\n"
+        );
+        templates::put(
+            &folder.mesh().join(format!("budgets/{account}.yaml")),
+            &budget,
+        )
+        .map_err(failed)?;
+    }
+    let [planner, clerk, mcp] =
+        ["planner", "clerk", "mcp"].map(|path| format!("{}{path}", services.url()));
+    kgents(folder, &["agents", "add", &planner]).await?;
+    kgents(folder, &["agents", "add", &clerk]).await?;
+    kgents(folder, &["agents", "add", "--mcp", &mcp]).await?;
+    Ok(())
+}
+
+/// Sends requests, and stops and starts the spare agent at `address`.
+async fn run_traffic(clusters: &[Cluster], spare: AgentServer, address: std::net::SocketAddr) {
+    let mut spare = Some(spare);
     for tick in 0..u32::MAX {
         match (tick % OUTAGE_TICKS, spare.take()) {
             (0, Some(server)) => server.close().await,
@@ -100,15 +157,26 @@ pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exi
         }
         // The traffic comes in waves, and mostly to the first cluster.
         for (number, cluster) in (1..)
-            .zip(&clusters)
+            .zip(clusters)
             .filter(|(number, _)| tick % (number * (1 + tick / 80 % 2)) == 0)
         {
             // The demo includes refused requests on purpose.
             let _ = send(&cluster.folder, tick / number + number).await;
         }
+        if let Some(first) = clusters.first().filter(|_| tick % 20 == 0) {
+            let _ = refund(&first.folder, tick).await;
+        }
         tokio::time::sleep(TICK).await;
     }
-    Ok(Exit::Done)
+}
+
+/// Sends a request that passes through two agents, a model and a tool.
+async fn refund(folder: &Folder, order: u32) -> Result<(), Failure> {
+    let mesh = Mesh::find(&folder.data(), "/users/ada", clock::now_ms())?;
+    let text = format!("refund order {order}");
+    mesh.send(Some("planner"), &new_message(&text, false))
+        .await?;
+    Ok(())
 }
 
 async fn send(folder: &Folder, turn: u32) -> Result<(), Failure> {
@@ -131,18 +199,8 @@ async fn send(folder: &Folder, turn: u32) -> Result<(), Failure> {
         mesh.post::<Value>("/v1/pheromones", draft.to_string().into())
             .await?;
     }
-    let id = MessageId::new(clock::now_ms(), std::process::id(), turn);
-    mesh.send(
-        None,
-        &Message {
-            text: pick(&QUESTIONS, turn),
-            data: None,
-            reply_to: None,
-            id,
-            stream: false,
-        },
-    )
-    .await?;
+    mesh.send(None, &new_message(pick(&QUESTIONS, turn), false))
+        .await?;
     Ok(())
 }
 

@@ -276,7 +276,8 @@ fn print_attribution(reporter: &Reporter, head: &Head, content: &Content, took_m
     ));
 }
 
-fn new_message(text: &str, stream: bool) -> Message<'_> {
+/// Builds a text message with a new id.
+pub fn new_message(text: &str, stream: bool) -> Message<'_> {
     use std::sync::atomic::{AtomicU32, Ordering};
     static SENT: AtomicU32 = AtomicU32::new(0);
     let number = SENT.fetch_add(1, Ordering::Relaxed);
