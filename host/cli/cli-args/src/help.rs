@@ -35,7 +35,15 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Monitoring and audit commands",
-        &["why", "status", "ui", "terrarium", "audit", "compliance"],
+        &[
+            "why",
+            "status",
+            "stats",
+            "ui",
+            "terrarium",
+            "audit",
+            "compliance",
+        ],
     ),
     (
         "Deployment commands",

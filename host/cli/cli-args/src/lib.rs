@@ -20,6 +20,7 @@ mod router;
 mod sidecar;
 mod spin;
 mod state;
+mod stats;
 mod tasks;
 
 use std::path::{Path, PathBuf};
@@ -45,6 +46,7 @@ pub use router::*;
 pub use sidecar::*;
 pub use spin::*;
 pub use state::StateCommand;
+pub use stats::*;
 pub use tasks::*;
 
 use kgents_cli_base::output::{Colour, Format};
@@ -301,6 +303,14 @@ pub enum Command {
         after_help = "Examples:\n  kgents status\n  kgents status --all-clusters --output json"
     )]
     Status(StatusArgs),
+    /// Sum up calls, failures, latency, tokens and cost over a range of time
+    ///
+    /// Only model calls have a cost, so sum it up by user, group, caller or model. Without the action
+    /// `audit` you see only the requests that you began.
+    #[command(
+        after_help = "Examples:\n  kgents stats --by agent --since 7d\n  kgents stats --by group --since 7d --sort cost\n  kgents stats --by user,model --since 30d --step 1d --format csv > spending.csv"
+    )]
+    Stats(Box<StatsArgs>),
     /// Watch and operate the mesh in a terminal UI
     #[command(after_help = "Examples:\n  kgents terrarium")]
     Terrarium(StatusArgs),

@@ -21,6 +21,7 @@ mod policy;
 mod proposals;
 mod requests;
 mod state;
+mod stats;
 mod status;
 
 mod progress;
@@ -75,6 +76,7 @@ pub const fn mesh_access(command: &Command) -> MeshAccess {
         | Command::Audit(_)
         | Command::Compliance(_)
         | Command::Status(_)
+        | Command::Stats(_)
         | Command::Terrarium(_)
         | Command::Ui(_)
         | Command::Budget(_)
@@ -157,6 +159,7 @@ pub async fn run(
         Command::Federation(command) => federation::run(command, context).await,
         Command::Compliance(command) => compliance::run(command, context).await,
         Command::Status(args) => status::show(&args, context).await,
+        Command::Stats(args) => stats::run(*args, context).await,
         Command::Terrarium(args) => status::terrarium(&args, context).await,
         Command::Ui(args) => ui::run(&args, context).await,
         Command::Budget(command) => budget::run(command, context).await,

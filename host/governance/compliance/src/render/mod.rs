@@ -101,7 +101,7 @@ pub fn csv(report: &Report) -> String {
                 .iter()
                 .enumerate()
                 .for_each(|(index, value)| child(&index.to_string(), value)),
-            Value::String(text) => lines.push(format!("{path},{}", cell(text))),
+            Value::String(text) => lines.push(format!("{path},{}", csv_cell(text))),
             Value::Null => lines.push(format!("{path},")),
             other => lines.push(format!("{path},{other}")),
         }
@@ -117,7 +117,7 @@ pub fn csv(report: &Report) -> String {
 }
 
 /// Escapes a CSV cell, and guards against spreadsheet formula injection.
-fn cell(text: &str) -> String {
+pub fn csv_cell(text: &str) -> String {
     let guard =
         if text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']) {
             "'"
