@@ -35,6 +35,8 @@ budget:
   # namespace replaces this.
   tokens: 1000000
   window: day
+  # The limit of each user who has no Budget, within `mesh`, such as `{tokens: 100000, cost: 5}`.
+  perUser: {}
   # The account of each other namespace. `window` and `cost` default to those of `mesh`.
   share:
     tokens: 1000000

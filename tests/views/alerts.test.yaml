@@ -48,6 +48,7 @@ tests:
       - { series: 'kgents_status_alert{alert="Anomalies",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="AuditFailing",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="BudgetExceeded",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="BudgetNearLimit",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="BudgetProjectedOver",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="ClusterUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="ConfigurationDiffers",mesh_cluster="eu"}', values: 1x40 }
@@ -67,7 +68,7 @@ tests:
       - { series: 'up{job="kgents"}', values: 1x40 }
       - { series: kgents_spans_dropped_total, values: 0x40 }
     promql_expr_test:
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 21 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 22 }] }
   - name: a missing nucleus and lost spans fire
     interval: 1m
     input_series:

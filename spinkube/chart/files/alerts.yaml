@@ -34,6 +34,11 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations: { summary: "A budget is used up" }
+      - alert: KgentsBudgetNearLimit
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="BudgetNearLimit"}) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations: { summary: "At least 80% of a budget is used; kgents budget list names it" }
       - alert: KgentsBudgetProjectedOver
         expr: max by (mesh_cluster) (kgents_status_alert{alert="BudgetProjectedOver"}) == 1
         for: 15m

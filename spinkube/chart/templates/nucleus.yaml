@@ -21,7 +21,7 @@ data:
     apiVersion: policy.kgents.io/v1
     kind: Budget
     metadata: { name: mesh }
-    spec: { account: mesh, tokens: {{ int64 .Values.budget.tokens }}, window: {{ .Values.budget.window }} }
+    spec: { account: mesh, tokens: {{ int64 .Values.budget.tokens }}, window: {{ .Values.budget.window }}{{ with .Values.budget.perUser }}, perUser: {{ toJson . }}{{ end }} }
 ---
 apiVersion: v1
 kind: ServiceAccount

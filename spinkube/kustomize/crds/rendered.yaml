@@ -214,6 +214,29 @@ spec:
                 nullable: true
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
+              perUser:
+                description: The limits of each user who has no Budget, within those
+                  of this one. Only for the account `mesh`.
+                nullable: true
+                properties:
+                  cost:
+                    description: Money per window for language models.
+                    maximum: 1000000000000
+                    minimum: 0
+                    nullable: true
+                    type: number
+                  tokens:
+                    description: 'Tokens per window: 1 to 10^15.'
+                    maximum: 1000000000000000
+                    minimum: 1
+                    type: integer
+                  warnOnly:
+                    description: If true, exceeding these limits raises an alert,
+                      and refuses nothing.
+                    type: boolean
+                required:
+                - tokens
+                type: object
               timeZone:
                 description: The IANA time zone in which days, weeks and months begin;
                   UTC by default.
@@ -224,6 +247,12 @@ spec:
                 maximum: 1000000000000000
                 minimum: 1
                 type: integer
+              user:
+                description: |-
+                  A user who pays from this account, by name or email address. A user with the account's name
+                  needs no entry.
+                nullable: true
+                type: string
               warnOnly:
                 description: If true, exceeding this budget raises an alert, and refuses
                   nothing.

@@ -14,6 +14,7 @@ mod policy_tools;
 mod proposal_effects;
 mod proposals;
 pub mod retention;
+mod user_budgets;
 
 use std::fs;
 use std::path::Path;

@@ -70,3 +70,22 @@ fn a_tenant_cannot_hide_its_share_from_the_operator() {
         );
     }
 }
+
+#[test]
+fn only_the_operator_sets_the_budgets_of_users() {
+    let cluster = Cluster::start("", "");
+    let default = json!({ "account": "mesh", "tokens": 9000, "perUser": { "tokens": 700 } });
+    apply(&cluster, ("Budget", "kgents", "mesh"), &default);
+    let lower = json!({ "account": "mesh", "tokens": 9, "perUser": { "tokens": 1 } });
+    apply(&cluster, ("Budget", "doe", "lower"), &lower);
+    let taken = json!({ "account": "taken", "tokens": 9, "user": "john.doe" });
+    apply(&cluster, ("Budget", "doe", "taken"), &taken);
+    let namesake = json!({ "account": "john", "tokens": 9 });
+    apply(&cluster, ("Budget", "doe", "john"), &namesake);
+    let states = json!(cluster.inventory()).to_string();
+    let refusals = states.matches("`perUser` belong in the namespace `kgents`");
+    assert_eq!(refusals.count(), 2, "{states}");
+    let me = cluster.mesh.client_of("john.doe").get("/v1/me").json();
+    assert_eq!(me["spending"]["account"], "users/john.doe");
+    assert_eq!(me["spending"]["limit"], 700);
+}

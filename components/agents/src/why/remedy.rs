@@ -97,6 +97,9 @@ fn larger_budget(call: &Call) -> Advice {
         Some(namespace) => {
             format!("raise the share of `{namespace}` under `budget.shares` in the chart's values")
         }
+        None if account.starts_with("users/") => {
+            "raise `perUser` in the Budget of `mesh`, or give the user a Budget".to_owned()
+        }
         None => format!("raise `tokens` or `cost` in the Budget of `{account}`"),
     };
     let resets = call.hint.split("; ").find(|part| part.contains("resets"));

@@ -2,9 +2,12 @@
 
 use super::hierarchy::Role;
 use super::today::{self, Today};
+use super::users::Usage;
 use super::{Error, ModelRows, Terms, Window};
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// One account's balance in its current window. A transfer changes the limit of every later
 /// window too, like a grant.
@@ -51,6 +54,9 @@ pub struct Account {
     /// here.
     #[serde(default)]
     pub(super) moved_below: u64,
+    /// The users with a default budget in this window. Copied on write.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) users: Arc<BTreeMap<SmolStr, Usage>>,
 }
 
 impl Account {
@@ -73,7 +79,18 @@ impl Account {
             cost_reserved: 0,
             below: (0, 0),
             moved_below: 0,
+            users: Arc::default(),
         }
+    }
+
+    /// An account in the same window, with this usage and no budget.
+    pub(super) fn part(&self, usage: Usage) -> Self {
+        let mut part = Self::new(self.window);
+        (part.window_number, part.rewound_from) = (self.window_number, self.rewound_from);
+        part.terms.time_zone.clone_from(&self.terms.time_zone);
+        (part.spent, part.cost_spent) = usage.spent;
+        (part.reserved, part.cost_reserved) = usage.reserved;
+        part
     }
 
     /// Its limit in each window.
@@ -197,6 +214,10 @@ impl Account {
                 (self.spent, self.cost_spent) = (0, 0);
                 self.consumers.clear();
                 self.models = ModelRows::default();
+                Arc::make_mut(&mut self.users).retain(|_, usage| {
+                    usage.spent = (0, 0);
+                    usage.reserved != (0, 0)
+                });
             }
         }
     }
@@ -212,7 +233,7 @@ impl Account {
     }
 
     /// Whether [`Self::roll`] would reset the usage.
-    fn resets_at(&self, now_ms: u64) -> bool {
+    pub(super) fn resets_at(&self, now_ms: u64) -> bool {
         let number = self.window_at(now_ms);
         number > self.window_number && self.rewound_from != Some(number)
     }

@@ -35,6 +35,15 @@ pub enum Error {
         /// The name of its window, such as `hour`.
         window: &'static str,
     },
+    /// The default budget has its maximum of users in this window.
+    #[error(
+        "no room for `{account}`: {} users have a default budget in this window",
+        crate::USERS_MAX
+    )]
+    TooManyUsers {
+        /// The user's default account.
+        account: String,
+    },
 }
 
 impl Error {
@@ -45,6 +54,7 @@ impl Error {
             Self::Insufficient { .. } => "insufficient-tokens",
             Self::CostLimit { .. } => "cost-limit",
             Self::OtherWindow { .. } => "other-window",
+            Self::TooManyUsers { .. } => "too-many-users",
         }
     }
 }

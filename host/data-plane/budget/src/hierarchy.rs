@@ -4,11 +4,12 @@
 //! therefore counts only the money spent. The mesh's ancestors count both tokens and money.
 
 use super::shares::share_account;
-use super::{Account, Error, Ledger, MESH_ACCOUNT};
+use super::{Account, Error, Ledger, MESH_ACCOUNT, PerUser, user_of};
 use kgents_ports::Available;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
+use std::borrow::Cow;
 
 /// The maximum length of the chain from an account to its root. It also bounds a cycle.
 pub const DEPTH_MAX: usize = 8;
@@ -27,6 +28,12 @@ pub struct Terms {
     /// The tenant namespace that owns the account; the operator if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The name in policies of a user who pays from the account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The default budget of each user. It applies only in the mesh's account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_user: Option<PerUser>,
 }
 
 /// How an account counts another account's usage.
@@ -129,8 +136,10 @@ impl Ledger {
         })
     }
 
-    /// Returns the account and every account that counts its usage, without duplicates.
+    /// Returns the account and every account that counts its usage, without duplicates. A user's
+    /// default account is a part of the mesh's, and has its lineage.
     fn lineage(&self, name: &str) -> Lineage {
+        let name = user_of(name).map_or(name, |_| MESH_ACCOUNT);
         let mut lineage = Lineage::new();
         if self.accounts.get(name).is_some_and(is_alone) {
             lineage.push((name.into(), Role::Own));
@@ -165,10 +174,13 @@ impl Ledger {
         }
     }
 
-    fn enforced(&self, name: &str) -> Vec<(&Account, Role)> {
+    fn enforced(&self, name: &str) -> Vec<(Cow<'_, Account>, Role)> {
         let lineage = self.lineage(name).into_iter();
         lineage
-            .filter_map(|(name, role)| Some((self.accounts.get(name.as_str())?, role)))
+            .filter_map(|(name, role)| {
+                Some((Cow::Borrowed(self.accounts.get(name.as_str())?), role))
+            })
+            .chain(self.user_limit(name).map(|it| (Cow::Owned(it), Role::Own)))
             .filter(|(account, _)| !account.terms.warn_only)
             .collect()
     }
@@ -181,19 +193,26 @@ impl Ledger {
         cost: u64,
         now_ms: u64,
     ) -> Result<(), Error> {
-        for (name, role) in self.lineage(name) {
-            let account = self.known(&name)?;
+        let check = |account: &Account, name: &str, role: Role| -> Result<(), Error> {
             if account.terms.warn_only {
-                continue;
+                return Ok(());
             }
             if role.counts_tokens() {
-                account.check(&name, tokens, now_ms)?;
+                account.check(name, tokens, now_ms)?;
             }
             if account.cost_free_at(now_ms).is_some_and(|free| free < cost) {
                 return Err(Error::CostLimit {
                     account: name.into(),
                 });
             }
+            Ok(())
+        };
+        if let Some(account) = self.user_limit(name) {
+            self.check_room(name, now_ms)?;
+            check(&account, name, Role::Own)?;
+        }
+        for (name, role) in self.lineage(name) {
+            check(self.known(&name)?, &name, role)?;
         }
         Ok(())
     }
@@ -205,6 +224,10 @@ impl Ledger {
         at_ms: u64,
         change: impl Fn(&mut Account, Role),
     ) {
+        let name = user_of(name).map_or(name, |user| {
+            self.update_user(user, at_ms, &change);
+            MESH_ACCOUNT
+        });
         match self.accounts.get_mut(name) {
             Some(account) if is_alone(account) => {
                 account.roll(at_ms);

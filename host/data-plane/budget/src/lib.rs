@@ -12,21 +12,25 @@
 mod account;
 mod entry;
 mod error;
+mod forecast;
 mod hierarchy;
 pub mod lease;
 mod models;
 mod shares;
 mod today;
+mod users;
 mod window;
 
 pub use account::Account;
 pub use entry::Entry;
 pub use error::Error;
+pub use forecast::{Forecast, used_share};
 pub use hierarchy::{DEPTH_MAX, Terms};
 pub use kgents_ports::Available;
 pub use models::{ModelRows, ModelUsage};
 pub use shares::{SHARE_NAME, Share, Shares};
 pub use today::OTHERS;
+pub use users::{PerUser, USER_PREFIX, USERS_MAX, user_of};
 pub use window::{Window, is_time_zone};
 
 use serde::{Deserialize, Serialize};
@@ -57,6 +61,9 @@ pub struct Ledger {
     /// From the configuration; `None` outside Kubernetes.
     #[serde(skip)]
     shares: Option<Shares>,
+    /// From the configuration: the account of each user whom a budget names.
+    #[serde(skip)]
+    payers: BTreeMap<String, String>,
 }
 
 impl Ledger {
@@ -80,8 +87,12 @@ impl Ledger {
                 ..Terms::default()
             };
         }
+        self.payers.clear();
         for budget in budgets {
             self.grant(budget, now_ms);
+            if let Some(user) = budget.terms.user.clone() {
+                self.payers.entry(user).or_insert(budget.account.clone());
+            }
         }
         // No window is advanced here, since records of an earlier one may be replayed next.
         self.accounts.retain(|_, account| {
@@ -115,11 +126,10 @@ impl Ledger {
 
     /// One account, as of `now_ms`.
     pub fn account(&self, name: &str, now_ms: u64) -> Option<Account> {
-        self.accounts.get(name).map(|account| {
-            let mut account = account.clone();
-            account.roll(now_ms);
-            account
-        })
+        let stored = self.accounts.get(name).cloned();
+        let mut account = stored.or_else(|| self.user_account(name))?;
+        account.roll(now_ms);
+        Some(account)
     }
 
     /// Returns the `Retry-After` for a refused reservation. It is one second if only other
@@ -135,7 +145,7 @@ impl Ledger {
         }
     }
 
-    /// All accounts by name, as stored.
+    /// All accounts by name, as stored, without the default accounts of users.
     pub fn accounts(&self) -> impl Iterator<Item = (&str, &Account)> {
         self.accounts
             .iter()
@@ -333,6 +343,9 @@ impl Ledger {
         let window = mesh.window;
         if name == MESH_ACCOUNT {
             return Ok(());
+        }
+        if user_of(name).is_some() {
+            self.known(name)?;
         }
         mesh.check(MESH_ACCOUNT, tokens, now_ms)?;
         match self.accounts.get(name) {

@@ -95,10 +95,21 @@ impl ModelUsage {
 #[serde(transparent)]
 pub struct ModelRows(Arc<Vec<ModelUsage>>);
 
+impl FromIterator<ModelUsage> for ModelRows {
+    /// The rows must be sorted.
+    fn from_iter<T: IntoIterator<Item = ModelUsage>>(rows: T) -> Self {
+        Self(Arc::new(rows.into_iter().collect()))
+    }
+}
+
 impl ModelRows {
     /// The rows, sorted by caller, model and provider.
     pub fn as_slice(&self) -> &[ModelUsage] {
         self.0.as_slice()
+    }
+
+    pub(super) fn of_caller<'a>(&'a self, caller: &'a str) -> impl Iterator<Item = &'a ModelUsage> {
+        self.0.iter().filter(move |row| row.caller == caller)
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -9,7 +9,7 @@ use kgents_ports::Reservation;
 use kgents_ports::principal::Principal;
 use smol_str::SmolStr;
 
-use crate::{Budget, Ledger, MESH_ACCOUNT, Terms, Window};
+use crate::{Budget, Ledger, MESH_ACCOUNT, Terms, Window, user_of};
 
 /// The share of a namespace is the account `namespace.NAMESPACE`.
 pub const SHARE_NAME: &str = "namespace";
@@ -54,9 +54,12 @@ impl Ledger {
     }
 
     /// Returns the paying account: the one named after the caller, if the caller's tenant owns it,
-    /// else the namespace's share, else the mesh's.
+    /// else a user's default account, else the namespace's share, else the mesh's.
     pub fn payer(&self, principal: &Principal) -> SmolStr {
         let tenant = self.tenant(principal);
+        if let Some(account) = self.user_payer(principal).filter(|_| tenant.is_none()) {
+            return account;
+        }
         let named = self.accounts.get(principal.entity());
         if named
             .is_some_and(|account| account.is_funded() && account.terms.owner.as_deref() == tenant)
@@ -68,14 +71,19 @@ impl Ledger {
         })
     }
 
-    /// An empty reservation on the account that pays for a caller. Opens the caller's share.
+    /// An empty reservation on the account that pays for a caller. Opens the caller's share, or
+    /// her default account, so that it is listed even if the call is refused.
     pub fn quote(&mut self, principal: &Principal, now_ms: u64) -> Reservation {
         let namespace = self.tenant(principal).map(str::to_owned);
         if let Some(namespace) = &namespace {
             self.open_share(namespace, now_ms);
         }
+        let account = self.payer(principal);
+        if let Some(user) = user_of(&account) {
+            self.update_user(user, now_ms, |_, _| {});
+        }
         Reservation {
-            account: self.payer(principal),
+            account,
             consumer: principal.entity().into(),
             namespace,
             ..Reservation::default()

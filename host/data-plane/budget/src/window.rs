@@ -61,6 +61,19 @@ impl Window {
         Some(start_ms.unsigned_abs().saturating_sub(now_ms))
     }
 
+    /// The start of the window that `now_ms` falls into; `None` if it never resets.
+    pub(super) fn start_ms(self, zone: Option<&str>, now_ms: u64) -> Option<u64> {
+        let (zone, today) = local(zone, now_ms);
+        let first = match self {
+            Self::Total => return None,
+            Self::Hour => return Some(now_ms - now_ms % HOUR_MS),
+            Self::Day => today,
+            Self::Week => today.saturating_sub(today.weekday().to_monday_zero_offset().days()),
+            Self::Month => today.first_of_month(),
+        };
+        u64::try_from(first.to_zoned(zone).ok()?.timestamp().as_millisecond()).ok()
+    }
+
     /// The number of the window that `now_ms` falls into.
     pub(super) fn number(self, zone: Option<&str>, now_ms: u64) -> u64 {
         let days = || match zone {
@@ -115,6 +128,13 @@ mod tests {
                 Some(ms(end) - now),
                 "{window:?}"
             );
+            assert_eq!(window.start_ms(zone, ms(end) + HOUR_MS), Some(ms(end)));
+            let start = window.start_ms(zone, now).unwrap();
+            assert_eq!(
+                window.number(zone, start),
+                window.number(zone, start - 1) + 1
+            );
+            assert_eq!(window.number(zone, start), window.number(zone, now));
             assert_eq!(window.number(zone, ms(end) - 1), window.number(zone, now));
             assert_eq!(window.number(zone, ms(end)), window.number(zone, now) + 1);
         }

@@ -9,12 +9,13 @@ use crate::approvals::WaitingApprovals;
 pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
 
 /// The names of all alerts. Each has a Prometheus rule and a runbook entry.
-pub const ALERTS: [&str; 21] = [
+pub const ALERTS: [&str; 22] = [
     "AgentCallsFailing",
     "AgentsFailed",
     "Anomalies",
     "AuditFailing",
     "BudgetExceeded",
+    "BudgetNearLimit",
     "BudgetProjectedOver",
     "ClusterUnreachable",
     "ConfigurationDiffers",

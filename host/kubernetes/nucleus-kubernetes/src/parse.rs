@@ -35,6 +35,14 @@ pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, 
     let budget: resources::Budget = parse_node(node(content)?).map_err(invalid_fields)?;
     let account = budget.spec.account.get();
     tenancy.check_account(account)?;
+    if tenancy.is_tenant() && (budget.spec.user.is_some() || budget.spec.per_user.is_some()) {
+        let message = format!(
+            "spec: users do not pay from a namespace's accounts; `user` and `perUser` belong in \
+             the namespace `{}`",
+            tenancy.settings.namespace
+        );
+        return Err(Problem::invalid(message));
+    }
     budget
         .check()
         .map_err(|(field, message)| Problem::invalid(format!("{field}: {message}")))?;

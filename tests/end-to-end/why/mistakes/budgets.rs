@@ -96,6 +96,15 @@ pub const MISTAKES: &[Mistake<Budgets>] = &[
         names: &["`mesh`", "tokens"],
         fix: Fix::Edit("`tokens`", |it| it.write("mesh", "tokens: 100000000")),
     },
+    Mistake {
+        title: "The user has used up the default budget",
+        stage: |it| it.write("mesh", "tokens: 100000000, perUser: {tokens: 1000}"),
+        attempt: |it| it.call("uma"),
+        names: &["`users/uma`", "`perUser`"],
+        fix: Fix::Edit("`perUser`", |it| {
+            it.write("mesh", "tokens: 100000000, perUser: {tokens: 100000000}");
+        }),
+    },
 ];
 
 #[test]

@@ -1,7 +1,8 @@
 //! `kgents budget list` and `show`.
 
 use kgents_admin::api;
-use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetView};
+use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetList, BudgetView};
+use kgents_ports::principal::local_user;
 use kgents_status::number;
 use kgents_types::spelling::{similar, suggest};
 
@@ -10,7 +11,7 @@ use crate::cli::{BudgetCommand, BudgetGrouping};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, one_line, table};
 
-const HEAD: [&str; 8] = [
+const HEAD: [&str; 9] = [
     "ACCOUNT",
     "PARENT",
     "WINDOW",
@@ -19,6 +20,7 @@ const HEAD: [&str; 8] = [
     "PER MINUTE",
     "PROJECTED",
     "COST",
+    "SHARE USED",
 ];
 /// The columns of a breakdown that follow its names.
 const FIGURES: [&str; 8] = [
@@ -32,41 +34,41 @@ const FIGURES: [&str; 8] = [
     "FIRST TOKEN",
 ];
 
+/// The JSON of `show`.
+#[derive(serde::Serialize)]
+struct Shown<'a> {
+    #[serde(flatten)]
+    view: &'a BudgetView,
+    currency: &'a str,
+}
+
 pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Failure> {
     let list = context.mesh()?.call::<api::ListBudgets>("", &()).await?;
+    let currency = list.currency.as_str();
     let BudgetCommand::Show { account, by } = command else {
-        let rows: Vec<_> = list.budgets.iter().map(row).collect();
+        let rows: Vec<_> = list.budgets.iter().map(|it| row(it, currency)).collect();
         context.output.show(&list, |style| {
-            table(style, context.output.columns, &HEAD, &rows, |_, _, cell| {
+            let text = table(style, context.output.columns, &HEAD, &rows, |_, _, cell| {
                 cell.to_owned()
-            })
+            });
+            match list.unlisted_users {
+                0 => text,
+                count => format!("{text}\nand {count} users who have used less of the default"),
+            }
         });
         return Ok(Exit::Done);
     };
-    let accounts = list.budgets.iter().map(|view| view.account.as_str());
-    let meant = similar(&account, accounts).first().copied();
-    let hint = suggest(meant, "see: kgents budget list");
-    let mut view = list
-        .budgets
-        .into_iter()
-        .find(|view| view.account == account)
-        .ok_or_else(|| {
-            Failure::new(
-                Exit::Failed,
-                "NO_ACCOUNT",
-                format!("no account that you may read is named `{account}`"),
-            )
-            .hint(hint)
-        })?;
+    let mut view = find(&list, &account)?.clone();
     if let Some(by) = by {
         group(&mut view, by)?;
     }
-    context.output.show(&view, |style| {
+    let view = &view;
+    context.output.show(&Shown { view, currency }, |style| {
         let fields = HEAD
             .into_iter()
             .map(str::to_lowercase)
-            .zip(row(&view))
-            .chain([("reserved".to_owned(), number(view.reserved))]);
+            .zip(row(view, currency))
+            .chain(details(view, currency).map(|(label, value)| (label.to_owned(), value)));
         let consumers = view.top_consumers.iter().map(|(name, tokens)| {
             (
                 "consumer".to_owned(),
@@ -74,7 +76,8 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
             )
         });
         let breakdown = view.breakdown.as_ref();
-        let models = breakdown.and_then(|it| breakdown_table(it, style, context.output.columns));
+        let models =
+            breakdown.and_then(|it| breakdown_table(it, currency, style, context.output.columns));
         fields
             .chain(consumers)
             .map(|(label, value)| {
@@ -89,6 +92,54 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
             .join("\n")
     });
     Ok(Exit::Done)
+}
+
+/// Finds an account by its name, or a default budget by its user's name or email address.
+fn find<'a>(list: &'a BudgetList, account: &str) -> Result<&'a BudgetView, Failure> {
+    let named = |name: &str| list.budgets.iter().find(|view| view.account == name);
+    let found = named(account).or_else(|| named(&format!("users/{}", local_user(account))));
+    found.ok_or_else(|| {
+        let accounts = list.budgets.iter().map(|view| view.account.as_str());
+        let meant = similar(account, accounts).first().copied();
+        let otherwise = match list.budgets.iter().any(|view| view.per_user.is_some()) {
+            true => "`kgents budget list` has the users who have used most of their default budget",
+            false => "see: kgents budget list",
+        };
+        let message = format!("no account that you may read is named `{account}`");
+        Failure::new(Exit::Failed, "NO_ACCOUNT", message).hint(suggest(meant, otherwise))
+    })
+}
+
+/// The lines that `show` adds to the columns of `list`.
+fn details(view: &BudgetView, currency: &str) -> impl Iterator<Item = (&'static str, String)> {
+    let time = |ms: u64| format!("{:.16} UTC", kgents_audit::timestamp(ms).replace('T', " "));
+    let forecast = view.forecast.map(|it| {
+        let (tokens, cost, end) = (number(it.tokens), it.cost, time(it.at_ms));
+        format!("{tokens} tokens and {cost:.4} {currency} by {end}")
+    });
+    let runs_out = view.forecast.and_then(|it| it.exhausted_at_ms);
+    let per_user = view.per_user.map(|it| {
+        let cost = it.cost_limit.map(|cost| format!(" and {cost} {currency}"));
+        let note = if it.warn_only { " (warn only)" } else { "" };
+        format!(
+            "{} tokens{}{note}",
+            number(it.limit),
+            cost.unwrap_or_default()
+        )
+    });
+    let source = "`perUser` in the Budget of `mesh`";
+    [
+        ("reserved", Some(number(view.reserved))),
+        ("forecast", forecast),
+        (
+            "runs out",
+            runs_out.filter(|_| view.used_share < 1.0).map(time),
+        ),
+        ("per user", per_user),
+        ("set by", view.is_default.then(|| source.to_owned())),
+    ]
+    .into_iter()
+    .filter_map(|(label, value)| Some((label, value?)))
 }
 
 fn group(view: &mut BudgetView, by: BudgetGrouping) -> Result<(), Failure> {
@@ -109,7 +160,12 @@ fn group(view: &mut BudgetView, by: BudgetGrouping) -> Result<(), Failure> {
 }
 
 /// Formats the model calls after an empty line; `None` if there are none.
-fn breakdown_table(breakdown: &Breakdown, style: &Style, columns: Option<usize>) -> Option<String> {
+fn breakdown_table(
+    breakdown: &Breakdown,
+    currency: &str,
+    style: &Style,
+    columns: Option<usize>,
+) -> Option<String> {
     let first = breakdown.rows.first()?;
     let names = [
         ("CALLER", &first.caller),
@@ -118,17 +174,23 @@ fn breakdown_table(breakdown: &Breakdown, style: &Style, columns: Option<usize>)
     ];
     let titles = names.into_iter().filter(|(_, name)| name.is_some());
     let head: Vec<&str> = titles.map(|(title, _)| title).chain(FIGURES).collect();
-    let rows: Vec<_> = breakdown.rows.iter().map(breakdown_row).collect();
+    let rows: Vec<_> = breakdown
+        .rows
+        .iter()
+        .map(|it| breakdown_row(it, currency))
+        .collect();
     let text = table(style, columns, &head, &rows, |_, _, cell| cell.to_owned());
     let (tokens, cost) = (number(breakdown.other_tokens), breakdown.other_cost);
     Some(if breakdown.other_tokens > 0 || cost > 0.0 {
-        format!("\n{text}\nother usage, such as calls of agents: {tokens} tokens, cost {cost:.4}")
+        format!(
+            "\n{text}\nother usage, such as calls of agents: {tokens} tokens, {cost:.4} {currency}"
+        )
     } else {
         format!("\n{text}")
     })
 }
 
-fn breakdown_row(row: &BreakdownRow) -> Vec<String> {
+fn breakdown_row(row: &BreakdownRow, currency: &str) -> Vec<String> {
     let names = [&row.caller, &row.model, &row.provider];
     let counts = [
         row.calls,
@@ -146,11 +208,11 @@ fn breakdown_row(row: &BreakdownRow) -> Vec<String> {
         .flatten()
         .cloned()
         .chain(counts.map(number))
-        .chain([format!("{:.4}", row.cost), first_token])
+        .chain([format!("{:.4} {currency}", row.cost), first_token])
         .collect()
 }
 
-fn row(view: &BudgetView) -> Vec<String> {
+fn row(view: &BudgetView, currency: &str) -> Vec<String> {
     let or_dash = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     vec![
         view.account.clone(),
@@ -165,11 +227,13 @@ fn row(view: &BudgetView) -> Vec<String> {
         or_dash(view.burn_per_minute.map(|rate| format!("{rate:.1}"))),
         or_dash(view.projected.map(number)),
         format!(
-            "{:.4}{}",
+            "{:.4}{} {currency}",
             view.cost_used,
             view.cost_limit
                 .map(|limit| format!(" of {limit}"))
                 .unwrap_or_default()
         ),
+        // Rounded down, so that 80% and 100% agree with the alerts.
+        format!("{}%", (view.used_share * 100.0 + 1e-9).floor()),
     ]
 }

@@ -14,12 +14,20 @@ use crate::resources::{Budget, Label};
 /// Reads budgets/*.yaml, or returns the errors of all files. An account may have only one budget.
 pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
     let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
+    let mut users = BTreeMap::new();
     let mut read = |file: &Path, node| {
         let budget = parse_node::<Budget>(node)?;
         budget
             .check()
             .map_err(|(field, message)| vec![Mistake::whole(field, message)])?;
         let account = budget.spec.account.get().to_owned();
+        if let Some(first) = budget
+            .user()
+            .and_then(|it| users.insert(it, account.clone()))
+        {
+            let message = format!("this user already pays from `{first}`; remove one of the two");
+            return Err(vec![Mistake::whole("spec.user", message)]);
+        }
         match accounts.insert(account.clone(), file.to_owned()) {
             Some(first) => {
                 let message = format!("`{account}` already has a budget in {}", first.display());

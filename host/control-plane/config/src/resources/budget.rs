@@ -1,5 +1,7 @@
 //! The `Budget` resource.
 
+use kgents_budget::MESH_ACCOUNT;
+use kgents_ports::principal::{is_segment, local_user};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +66,29 @@ pub struct BudgetSpec {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub warn_only: bool,
+    /// A user who pays from this account, by name or email address. A user with the account's name
+    /// needs no entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The limits of each user who has no Budget, within those of this one. Only for the account `mesh`.
+    #[serde(default, rename = "perUser", skip_serializing_if = "Option::is_none")]
+    pub per_user: Option<PerUser>,
+}
+
+/// The default budget of each user, in the window of the account `mesh`.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PerUser {
+    /// Tokens per window: 1 to 10^15.
+    #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
+    pub tokens: u64,
+    /// Money per window for language models.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0, max = 1e12))]
+    pub cost: Option<f64>,
+    /// If true, exceeding these limits raises an alert, and refuses nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub warn_only: bool,
 }
 
 /// When a budget resets.
@@ -89,6 +114,7 @@ impl Budget {
     /// # Errors
     /// The path of the invalid field, and a message.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
+        let is_mesh = self.spec.account.get() == MESH_ACCOUNT;
         match &self.spec.time_zone {
             Some(zone) if !kgents_budget::is_time_zone(zone) => Err((
                 "spec.timeZone",
@@ -98,8 +124,26 @@ impl Budget {
                 "spec.parent",
                 "an account cannot be its own parent".to_owned(),
             )),
+            _ if self.spec.per_user.is_some() && !is_mesh => Err((
+                "spec.perUser",
+                "users without a Budget pay from the account `mesh`; move `perUser` to its Budget"
+                    .to_owned(),
+            )),
+            _ if self.spec.user.is_some() && is_mesh => Err((
+                "spec.user",
+                "`mesh` is the account of all callers; give the user another account".to_owned(),
+            )),
+            _ if self.user().is_some_and(|user| !is_segment(&user)) => Err((
+                "spec.user",
+                "expected an email address, or a user's name as policies write it".to_owned(),
+            )),
             _ => Ok(()),
         }
+    }
+
+    /// The name in policies of `spec.user`.
+    pub fn user(&self) -> Option<String> {
+        self.spec.user.as_deref().map(local_user)
     }
 
     /// Converts the budget to the ledger's type.
@@ -117,6 +161,12 @@ impl Budget {
                 cost_micros: self.spec.cost.map(micros),
                 owner: None,
                 warn_only: self.spec.warn_only,
+                user: self.user(),
+                per_user: self.spec.per_user.map(|limit| kgents_budget::PerUser {
+                    tokens: limit.tokens,
+                    cost_micros: limit.cost.map(micros),
+                    warn_only: limit.warn_only,
+                }),
             },
             window: self.spec.window.for_ledger(),
         }

@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use budget::micros;
-pub use budget::{Budget, BudgetKind, BudgetSpec, BudgetVersion, Window};
+pub use budget::{Budget, BudgetKind, BudgetSpec, BudgetVersion, PerUser, Window};
 pub use pheromone::Pheromone;
 pub use policy::Policy;
 pub use routing_examples::{ExamplesKind, ExamplesSpec, ExamplesVersion, RoutingExamples};

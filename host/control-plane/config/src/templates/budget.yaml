@@ -12,3 +12,5 @@ spec:
   tokens: 500000000
   # day, hour, or total
   window: day
+  # The limit of each user who has no Budget, within the one above:
+  # perUser: { tokens: 50000000 }

@@ -5,25 +5,30 @@ use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_types::{Failure, FailureKind};
 
 pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {
-    let hint = "ask b-gent for the balance, or raise the budget in budgets/";
     let (ledger::Error::Insufficient { account, .. }
     | ledger::Error::CostLimit { account }
     | ledger::Error::NoAccount { account }
+    | ledger::Error::TooManyUsers { account }
     | ledger::Error::OtherWindow { account, .. }) = error;
     let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string());
     let failure = failure.fact(kgents_types::cause::ACCOUNT, account);
-    let hint_of = |account: &str| {
-        let account = ledger.account(account, now_ms);
-        match account.and_then(|account| account.remaining_ms(now_ms)) {
-            Some(ms) => {
-                let time = kgents_audit::timestamp(now_ms.saturating_add(ms));
-                format!(
-                    "the budget resets at {}; {hint}",
-                    time.replace(".000Z", "Z")
-                )
-            }
-            None => hint.to_owned(),
+    let found = ledger.account(account, now_ms);
+    let hint = match ledger::user_of(account).zip(found.as_ref()) {
+        Some((user, found)) => default_hint(user, found),
+        None => "ask b-gent for the balance, or raise the budget in budgets/".to_owned(),
+    };
+    let with_reset = || match found
+        .as_ref()
+        .and_then(|account| account.remaining_ms(now_ms))
+    {
+        Some(ms) => {
+            let time = kgents_audit::timestamp(now_ms.saturating_add(ms));
+            format!(
+                "the budget resets at {}; {hint}",
+                time.replace(".000Z", "Z")
+            )
         }
+        None => hint.clone(),
     };
     match error {
         ledger::Error::Insufficient {
@@ -31,14 +36,28 @@ pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> 
             available,
             asked,
         } => {
-            let failure = failure.hint(hint_of(account));
+            let failure = failure.hint(with_reset());
             let failure = failure.fact("available", available.to_string());
             let seconds = ledger.retry_after_seconds(account, *asked, now_ms);
             failure.fact(RETRY_AFTER_FACT, seconds.to_string())
         }
-        ledger::Error::CostLimit { account } => failure.hint(hint_of(account)),
+        ledger::Error::CostLimit { .. } => failure.hint(with_reset()),
+        ledger::Error::TooManyUsers { .. } => {
+            failure.hint("give the user a Budget, or shorten the `window` of `mesh`")
+        }
         ledger::Error::NoAccount { .. } | ledger::Error::OtherWindow { .. } => failure.hint(hint),
     }
+}
+
+/// Names the limits of a user's default account, and how to raise them.
+fn default_hint(user: &str, account: &ledger::Account) -> String {
+    let (tokens, cost) = (account.allocated(), account.terms.cost_micros);
+    let cost = cost.map(|micros| format!(" and a cost of {}", micros as f64 / 1e6));
+    format!(
+        "each user's limit is {tokens} tokens{}: raise `perUser` in the Budget of `mesh`, or add a \
+         Budget with `user: {user}`",
+        cost.unwrap_or_default()
+    )
 }
 
 pub(super) fn unavailable(error: &kgents_audit::Error) -> Failure {

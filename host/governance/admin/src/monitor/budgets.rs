@@ -1,10 +1,10 @@
-//! Reports each budget account's usage, burn rate and projected usage.
+//! Reports each budget account's usage, burn rate and forecast, and raises the alerts about them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_budget::{Account, Window};
+use kgents_budget::{Account, Forecast, Ledger, MESH_ACCOUNT, USER_PREFIX, Window, user_of};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -18,6 +18,10 @@ use crate::monitor::Handles;
 use crate::monitor::breakdown::Breakdown;
 
 const CONSUMERS_MAX: usize = 5;
+/// The most default accounts in a list: about 300 kB.
+const USERS_LISTED_MAX: usize = 500;
+/// The used share of a limit at which `BudgetNearLimit` fires.
+const NEAR_LIMIT_PERCENT: u8 = 80;
 
 /// An account in its current window, with its descendants. Amounts are tokens unless they are costs.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -54,13 +58,45 @@ pub struct BudgetView {
     /// Its usage by caller, model and provider; absent without the right to see its consumers.
     #[serde(default)]
     pub breakdown: Option<Breakdown>,
+    /// The larger of the used shares of its two limits. At 1 or more, it is used up.
+    #[serde(default)]
+    pub used_share: f64,
+    /// The start of its window, in milliseconds since the epoch; null if it never resets.
+    #[serde(default)]
+    pub window_start_ms: Option<u64>,
+    /// Null if it never resets, and in the first 5 % of a window.
+    #[serde(default)]
+    pub forecast: Option<Forecast>,
+    /// Whether it is a user's default budget, named `users/NAME`. Those have no burn rate.
+    #[serde(default)]
+    pub is_default: bool,
+    /// The default budget that it gives each user.
+    #[serde(default)]
+    pub per_user: Option<PerUserView>,
+}
+
+/// The limits of each user who has no budget of her own.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PerUserView {
+    /// Her limit in tokens.
+    pub limit: u64,
+    /// Her cost limit.
+    pub cost_limit: Option<f64>,
+    /// Whether they are only reported, not enforced.
+    pub warn_only: bool,
 }
 
 /// The accounts whose balance the caller may read.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct BudgetList {
-    /// The funded accounts.
+    /// The funded accounts, and then the 500 fullest default budgets of users.
     pub budgets: Vec<BudgetView>,
+    /// The number of further default budgets.
+    #[serde(default)]
+    pub unlisted_users: usize,
+    /// The currency of each cost, such as `USD`.
+    #[serde(default)]
+    pub currency: String,
 }
 
 pub(crate) struct Budgets {
@@ -138,8 +174,9 @@ impl Budgets {
     }
 
     fn view(&self, name: String, account: Account, now_ms: u64) -> BudgetView {
+        let is_default = user_of(&name).is_some();
         let (burn_per_minute, resets_in_ms) = (
-            self.burn.lock().per_minute(&name),
+            self.burn.lock().per_minute(&name).filter(|_| !is_default),
             account.remaining_ms(now_ms),
         );
         let left_ms = Window::Day
@@ -151,6 +188,15 @@ impl Budgets {
         let limit = account.allocated();
         BudgetView {
             account: name,
+            used_share: account.used_share(),
+            window_start_ms: account.window_start_ms(now_ms),
+            forecast: account.forecast(now_ms),
+            is_default,
+            per_user: account.terms.per_user.map(|it| PerUserView {
+                limit: it.tokens,
+                cost_limit: it.cost_micros.map(|micros| micros as f64 / 1e6),
+                warn_only: it.warn_only,
+            }),
             parent: account.terms.parent,
             owner: account.terms.owner,
             window: account.window,
@@ -203,7 +249,77 @@ impl Budgets {
                 ..self.view(name, account, now_ms)
             });
         }
-        Ok(BudgetList { budgets })
+        // A user's default budget shows her part of the mesh's account, as its breakdown does.
+        let shows_all =
+            (budgets.iter()).any(|it| it.account == MESH_ACCOUNT && it.breakdown.is_some());
+        let (users, unlisted_users) = self.defaults(principal, shows_all, now_ms);
+        budgets.extend(users);
+        Ok(BudgetList {
+            budgets,
+            unlisted_users,
+            currency: self.handles.currency.clone(),
+        })
+    }
+
+    /// The fullest default budgets and the number of the others, or else only the caller's own.
+    fn defaults(
+        &self,
+        caller: &Principal,
+        shows_all: bool,
+        now_ms: u64,
+    ) -> (Vec<BudgetView>, usize) {
+        let ledger = self.ledger();
+        let own = ledger.payer(caller);
+        let mut users = match shows_all {
+            true => ledger.default_users(now_ms),
+            false => Vec::from_iter(user_of(&own).map(|user| (user, 0.0))),
+        };
+        users.sort_by(|a, b| b.1.total_cmp(&a.1));
+        let views = users.iter().take(USERS_LISTED_MAX).filter_map(|(user, _)| {
+            let name = format!("{USER_PREFIX}{user}");
+            let account = ledger.account(&name, now_ms)?;
+            Some(BudgetView {
+                breakdown: Some(Breakdown::of(&account)),
+                ..self.view(name, account, now_ms)
+            })
+        });
+        (
+            views.collect(),
+            users.len().saturating_sub(USERS_LISTED_MAX),
+        )
+    }
+
+    /// A copy of the ledger, so that no call waits for a pass over all users.
+    fn ledger(&self) -> Ledger {
+        self.handles.journal.ledger(Clone::clone)
+    }
+
+    /// The alerts about `views` and the users' default budgets. They name no account.
+    pub fn alerts(&self, views: &[BudgetView]) -> [(&'static str, bool, String); 3] {
+        let ledger = self.ledger();
+        let users = ledger.default_users(self.handles.context.now_ms());
+        let shares = views.iter().map(|view| view.used_share);
+        let shares = shares.chain(users.iter().map(|(_, share)| *share));
+        let spent = shares.clone().filter(|share| *share >= 1.0).count();
+        let near_limit = f64::from(NEAR_LIMIT_PERCENT) / 100.0..1.0;
+        let near = shares.filter(|share| near_limit.contains(share)).count();
+        let heading_over = views
+            .iter()
+            .filter(|view| {
+                view.used_share < 1.0 && view.projected.is_some_and(|end| end > view.limit)
+            })
+            .count();
+        let nearly = format!("with at least {NEAR_LIMIT_PERCENT}% used");
+        [
+            ("BudgetExceeded", spent, "used up"),
+            ("BudgetNearLimit", near, nearly.as_str()),
+            (
+                "BudgetProjectedOver",
+                heading_over,
+                "that will run out today",
+            ),
+        ]
+        .map(|(name, count, text)| (name, count > 0, format!("budgets {text}: {count}")))
     }
 
     /// Whether the caller may see the consumers of every account in the status's totals.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kgents_approvals::Approval;
-use kgents_budget::{OTHERS, Window};
+use kgents_budget::{OTHERS, Window, user_of};
 use kgents_directory::Agent;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
@@ -30,6 +30,9 @@ pub struct Member {
     pub spending: Option<MemberSpending>,
     /// Her calls that wait for approval, and those made on her behalf.
     pub waiting: Vec<Approval>,
+    /// The currency of each cost, such as `USD`.
+    #[serde(default)]
+    pub currency: String,
 }
 
 /// An agent or MCP server that the caller may call.
@@ -58,6 +61,9 @@ pub struct MemberSpending {
     pub limit: Option<u64>,
     /// Its cost limit, under the same condition.
     pub cost_limit: Option<f64>,
+    /// Whether the account is her default budget, named `users/NAME`.
+    #[serde(default)]
+    pub is_default: bool,
 }
 
 impl Monitor {
@@ -101,6 +107,7 @@ impl Monitor {
                 .collect::<Result<_, Failure>>()?,
             spending: self.spending(principal)?,
             waiting,
+            currency: self.handles.currency.clone(),
         })
     }
 
@@ -114,8 +121,9 @@ impl Monitor {
             return Ok(None);
         };
         let balance = PolicyRequest::new(Action::Balance, Resource::Account(&name));
-        let shows_limits =
-            account.is_funded() && (name == caller || context.may(principal, balance)?);
+        let is_default = user_of(&name).is_some();
+        let is_own = is_default || name == caller || account.terms.user.as_deref() == Some(caller);
+        let shows_limits = account.is_funded() && (is_own || context.may(principal, balance)?);
         let rows = account
             .models
             .as_slice()
@@ -131,7 +139,11 @@ impl Monitor {
                 .get(caller)
                 .copied()
                 .or(is_complete.then_some(0)),
-            cost: money(rows.map(|row| row.cost_micros).fold(0, u64::saturating_add)),
+            cost: money(match is_default {
+                true => account.cost_spent,
+                false => rows.map(|row| row.cost_micros).fold(0, u64::saturating_add),
+            }),
+            is_default,
             limit: shows_limits.then(|| account.allocated()),
             cost_limit: account
                 .terms

@@ -213,15 +213,6 @@ impl Statuses {
         last_anomaly_ms: Option<u64>,
     ) -> Vec<Alert> {
         let handles = &self.handles;
-        let is_spent = |view: &&BudgetView| {
-            (view.used > 0 && view.used >= view.limit)
-                || view.cost_limit.is_some_and(|limit| view.cost_used >= limit)
-        };
-        let spent = budgets.iter().filter(is_spent).count();
-        let heading_over = budgets
-            .iter()
-            .filter(|view| !is_spent(view) && view.projected.is_some_and(|end| end > view.limit))
-            .count();
         let silent: Vec<&str> = status
             .peers
             .iter()
@@ -255,16 +246,6 @@ impl Statuses {
                 "AuditFailing",
                 handles.log.is_failing(),
                 "the audit log cannot be written".to_owned(),
-            ),
-            (
-                "BudgetExceeded",
-                spent > 0,
-                format!("budgets used up: {spent}"),
-            ),
-            (
-                "BudgetProjectedOver",
-                heading_over > 0,
-                format!("budgets that will run out today: {heading_over}"),
             ),
             (
                 "ClusterUnreachable",
@@ -312,6 +293,7 @@ impl Statuses {
         agents::alerts(&status.agents)
             .into_iter()
             .chain(all)
+            .chain(self.budgets.alerts(budgets))
             .chain(of_database)
             .chain(upkeep::alerts(&self.upkeep.lock()))
             .chain(self.loop_alert(status.at_ms))

@@ -268,6 +268,7 @@ impl BuiltinAgents {
                 asked,
                 available,
             } => Outcome::Insufficient((account, asked, available)),
+            ledger::Error::TooManyUsers { account } => Outcome::NoAccount(account),
             ledger::Error::CostLimit { .. } | ledger::Error::OtherWindow { .. } => {
                 return Err(Failure::new(FailureKind::Refused, refused.to_string())
                     .hint("set the same `window` for both in budgets/"));

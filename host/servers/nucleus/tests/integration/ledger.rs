@@ -76,7 +76,7 @@ impl Model {
                     cost_micros: random.bool().then(|| random.u64(1000..12_000)),
                     warn_only: account != MESH_ACCOUNT && random.u8(..8) == 0,
                     owner: owner.map(str::to_owned),
-                    time_zone: None,
+                    ..Terms::default()
                 },
             };
             model.budgets.insert(account.to_owned(), budget);

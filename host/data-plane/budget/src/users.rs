@@ -1,0 +1,169 @@
+//! The default budget of each user who has no account of her own.
+//!
+//! Her account `users/NAME` is not stored. It is computed from the limit in the terms of the mesh's
+//! account, and from four counters in that account. It therefore always has the current limit, and
+//! the window of the mesh's account.
+
+use std::sync::Arc;
+
+use kgents_ports::principal::{Principal, PrincipalKind};
+use serde::{Deserialize, Serialize};
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::hierarchy::Role;
+use crate::{Account, Error, Ledger, MESH_ACCOUNT, Terms};
+
+/// The start of the name of a default account. No other account has a `/` in its name.
+pub const USER_PREFIX: &str = "users/";
+/// The most users with a default budget in one window: about 3 MB of memory. Further ones are refused.
+pub const USERS_MAX: usize = 50_000;
+
+/// The limits of each user, in each window of the mesh's account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PerUser {
+    /// Tokens.
+    pub tokens: u64,
+    /// Money, in millionths.
+    pub cost_micros: Option<u64>,
+    /// Whether exceeding a limit is only reported, not enforced.
+    pub warn_only: bool,
+}
+
+/// One user's tokens and money. The names are short, since each checkpoint repeats them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Usage {
+    #[serde(rename = "s")]
+    pub spent: (u64, u64),
+    #[serde(rename = "r")]
+    pub reserved: (u64, u64),
+}
+
+/// The user whose default account has this name.
+pub fn user_of(account: &str) -> Option<&str> {
+    account.strip_prefix(USER_PREFIX)
+}
+
+impl Account {
+    /// A user's part of this account. It includes what she used before there was a default.
+    fn usage_of(&self, user: &str) -> Usage {
+        let mut usage = self.users.get(user).copied().unwrap_or_else(|| {
+            let costs = self.models.of_caller(user).map(|row| row.cost_micros);
+            Usage {
+                spent: (0, costs.fold(0, u64::saturating_add)),
+                ..Usage::default()
+            }
+        });
+        let consumed = self.consumers.get(user).copied().unwrap_or(0);
+        usage.spent.0 = usage.spent.0.max(consumed);
+        usage
+    }
+
+    fn has_room_for(&self, user: &str, now_ms: u64) -> bool {
+        self.users.len() < USERS_MAX || self.users.contains_key(user) || self.resets_at(now_ms)
+    }
+}
+
+impl Ledger {
+    /// The account that pays for a user; `None` for other callers, and if that is the mesh's.
+    pub(super) fn user_payer(&self, principal: &Principal) -> Option<SmolStr> {
+        let user = (principal.kind() == PrincipalKind::User).then(|| principal.entity())?;
+        match self.own_account(user) {
+            Some(account) => Some(account.into()),
+            None => self
+                .per_user()
+                .map(|_| format_smolstr!("{USER_PREFIX}{user}")),
+        }
+    }
+
+    /// The account whose budget names a user, or else the operator's account with her name.
+    fn own_account<'a>(&'a self, user: &'a str) -> Option<&'a str> {
+        let is_named = self.accounts.get(user).is_some_and(|account| {
+            account.is_funded() && account.terms.owner.is_none() && user != MESH_ACCOUNT
+        });
+        let assigned = self.payers.get(user).map(String::as_str);
+        assigned.or(is_named.then_some(user))
+    }
+
+    fn per_user(&self) -> Option<(&Account, PerUser)> {
+        let mesh = self.accounts.get(MESH_ACCOUNT)?;
+        Some((mesh, mesh.terms.per_user?))
+    }
+
+    /// The default account with this name, as stored and without its consumers and model calls.
+    pub(super) fn user_limit(&self, name: &str) -> Option<Account> {
+        let (user, (mesh, limit)) = (user_of(name)?, self.per_user()?);
+        let mut account = mesh.part(mesh.usage_of(user));
+        account.grant(Some(limit.tokens));
+        account.terms = Terms {
+            parent: Some(MESH_ACCOUNT.to_owned()),
+            cost_micros: limit.cost_micros,
+            warn_only: limit.warn_only,
+            ..account.terms
+        };
+        Some(account)
+    }
+
+    /// The whole default account with this name, as stored.
+    pub(super) fn user_account(&self, name: &str) -> Option<Account> {
+        let (user, mut account) = (user_of(name)?, self.user_limit(name)?);
+        let rows = self.accounts.get(MESH_ACCOUNT)?.models.of_caller(user);
+        account.models = rows.cloned().collect();
+        account.consumers.insert(user.to_owned(), account.spent);
+        Some(account)
+    }
+
+    /// Fails if `name` is the default account of a user for whom there is no room.
+    pub(super) fn check_room(&self, name: &str, now_ms: u64) -> Result<(), Error> {
+        match user_of(name).zip(self.per_user()) {
+            Some((user, (mesh, _))) if !mesh.has_room_for(user, now_ms) => {
+                Err(Error::TooManyUsers {
+                    account: name.to_owned(),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies `change` to a user's counters, before the mesh's account gets the same change.
+    pub(super) fn update_user(
+        &mut self,
+        user: &str,
+        at_ms: u64,
+        change: impl Fn(&mut Account, Role),
+    ) {
+        let mesh = self.entry(MESH_ACCOUNT, at_ms);
+        if !mesh.has_room_for(user, at_ms) {
+            return;
+        }
+        let mut account = mesh.part(mesh.usage_of(user));
+        change(&mut account, Role::Own);
+        let usage = Usage {
+            spent: (account.spent, account.cost_spent),
+            reserved: (account.reserved, account.cost_reserved),
+        };
+        if mesh.users.get(user) != Some(&usage) {
+            Arc::make_mut(&mut mesh.users).insert(user.into(), usage);
+        }
+    }
+
+    /// Each user who has called under the default in this window, with the [`used_share`](crate::used_share)
+    /// of her limits.
+    pub fn default_users(&self, now_ms: u64) -> Vec<(&str, f64)> {
+        let Some((mesh, limit)) = self.per_user().filter(|(mesh, _)| !mesh.resets_at(now_ms))
+        else {
+            return Vec::new();
+        };
+        let users = mesh.users.keys().map(SmolStr::as_str);
+        users
+            .filter(|user| self.own_account(user).is_none())
+            .map(|user| {
+                let (spent, limits) =
+                    (mesh.usage_of(user).spent, (limit.tokens, limit.cost_micros));
+                (user, crate::used_share(spent, limits))
+            })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;
