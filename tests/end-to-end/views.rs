@@ -6,7 +6,7 @@ use std::process::Command;
 
 use kgents_tests::process::{Killed, free_address, has, run};
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Agent, AgentOptions, Client, Mesh, binary, node, root, until};
+use kgents_tests::{Agent, AgentOptions, Client, Mesh, binary, node, root, until, until_computed};
 use serde_json::{Value, json};
 
 use crate::agent_commands::fail_calls;
@@ -385,25 +385,82 @@ fn a_policys_text_is_listed_only_for_its_possible_approvers() {
     assert_has(problem(&ada).unwrap(), "the details need");
 }
 
+/// `kgents demo --live`, which stops its clusters when this is dropped.
+struct LiveDemo {
+    process: Killed,
+    /// The data folders. The first has the generated week.
+    clusters: Vec<PathBuf>,
+    dir: tempfile::TempDir,
+}
+
+impl LiveDemo {
+    fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, mut command) = (dir.path().join("demo.log"), Command::new(binary()));
+        command
+            .args(["demo", "--live", "-o", "json"])
+            .env("TMPDIR", dir.path())
+            .env("XDG_CACHE_HOME", dir.path());
+        let mut demo = Self {
+            process: Killed::start(&mut command, &log),
+            clusters: Vec::new(),
+            dir,
+        };
+        let ready = until_computed("the demo", || {
+            let printed = fs::read_to_string(&log).unwrap();
+            assert!(demo.process.0.try_wait().unwrap().is_none(), "{printed}");
+            let mut lines = printed.lines();
+            lines.find_map(|line| serde_json::from_str::<Value>(line).ok())
+        });
+        demo.clusters = serde_json::from_value(ready["data"].clone()).unwrap();
+        demo
+    }
+}
+
+impl Drop for LiveDemo {
+    fn drop(&mut self) {
+        if matches!(self.process.0.try_wait(), Ok(None)) {
+            let pid = rustix::process::Pid::from_child(&self.process.0);
+            let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
+            let _ = self.process.0.wait();
+        }
+    }
+}
+
+/// Runs a script of tests/views against the live demo's first cluster.
+fn browse_demo(script: &str) {
+    let Some((script, folder)) = has("chromium").then(|| install_script(script)).flatten() else {
+        return;
+    };
+    let demo = LiveDemo::start();
+    run_ok(
+        Command::new(node::program(&folder))
+            .arg(script)
+            .args(std::env::var_os("SCREENSHOTS"))
+            .env("KGENTS", binary())
+            .env("KGENTS_DATA", &demo.clusters[0]),
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_console_answers_a_leads_questions_about_a_week_and_passes_axe() {
+    browse_demo("history.mjs");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_console_lists_requests_and_draws_their_waterfalls_and_the_map() {
+    browse_demo("requests.mjs");
+}
+
 #[test]
 #[ignore = "slow"]
 fn every_query_of_the_dashboard_has_data_from_the_live_demo_and_a_model() {
     if !(has("prometheus") && has("promtool")) {
         return;
     }
-    let dir = tempfile::tempdir().unwrap();
-    let (log, mut command) = (dir.path().join("demo.log"), Command::new(binary()));
-    command
-        .args(["demo", "--live", "-o", "json"])
-        .env("TMPDIR", dir.path())
-        .env("XDG_CACHE_HOME", dir.path());
-    let mut demo = Killed::start(&mut command, &log);
-    let ready = until("the demo", || {
-        fs::read_to_string(&log)
-            .unwrap()
-            .lines()
-            .find_map(|line| serde_json::from_str::<Value>(line).ok())
-    });
+    let demo = LiveDemo::start();
     let provider = Scripted::start(generate);
     let mut setup = serving(&[&provider], "tokens: 100000");
     setup.yaml.push_str("health: { every: 200ms }\n");
@@ -412,9 +469,9 @@ fn every_query_of_the_dashboard_has_data_from_the_live_demo_and_a_model() {
     with_model.add(&agent);
     fail_calls(&with_model, "parrot");
     drop(agent);
-    let mut meshes: Vec<PathBuf> = serde_json::from_value(ready["data"].clone()).unwrap();
+    let mut meshes = demo.clusters.clone();
     meshes.push(with_model.data());
-    let prometheus = Prometheus::start(dir.path(), &meshes);
+    let prometheus = Prometheus::start(demo.dir.path(), &meshes);
     // A rate needs a series that grows after its first scrape.
     call_model(&with_model, "m-1", true);
     prometheus.value("kgents_model_first_token_seconds_count");
@@ -445,12 +502,6 @@ fn every_query_of_the_dashboard_has_data_from_the_live_demo_and_a_model() {
             .args(["test", "rules"])
             .arg(root().join("tests/views/alerts.test.yaml")),
     );
-    rustix::process::kill_process(
-        rustix::process::Pid::from_child(&demo.0),
-        rustix::process::Signal::TERM,
-    )
-    .unwrap();
-    demo.0.wait().unwrap();
 }
 
 #[test]

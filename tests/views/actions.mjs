@@ -186,8 +186,8 @@ async function removePlanner() {
 
 async function showTree() {
   await page.goto(`${mesh}/ui/#/audit?action=INVOKE&target=echo`);
-  await press("td a", "Tree");
-  await shows("First event");
+  await press("td a", "Explain");
+  await shows("Waterfall");
   await shows("→ echo");
   await inspect("tree");
 }
@@ -195,7 +195,7 @@ async function showTree() {
 async function changePolicy() {
   await page.goto(`${mesh}/ui/#/audit?outcome=denied&target=echo`);
   await press("td a", "Explain");
-  await shows("The policy `no-echo` forbade `ada`");
+  await shows("The policy no-echo forbade ada");
   await inspect("why");
   await page.goto(`${mesh}/ui/#/policies?as=user:ada&action=invoke&resource=echo`);
   await shows("The policy `no-echo` forbids it");

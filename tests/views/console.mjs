@@ -46,7 +46,8 @@ async function tour() {
   await shows("Latest events");
   await capture("audit");
   await page.locator("td a code").click();
-  await shows("↳ routing");
+  await press("td a", "Explain");
+  await shows("routed by");
   await capture("trace");
 
   await press("nav a", "Proposals");
@@ -60,11 +61,11 @@ async function tour() {
   await press("nav a", "Budgets");
   await shows("Model calls");
   const modelCalls = () => page.$$eval("[aria-label='Model calls'] tbody tr", (rows) => rows.map((row) => [...row.cells].map((cell) => cell.innerText).join(" ")).join("\n"));
-  assert.match(await modelCalls(), /^kim m-1 p0 1 0 10 0 100 0 0\.2100 [\d,]+ ms\nkim m-2 p0 1 0 10 0 100 0 0\.2100 $/);
+  assert.match(await modelCalls(), /^kim m-1 p0 1 0 10 0 100 0 \$0\.21 [\d,]+ ms\nkim m-2 p0 1 0 10 0 100 0 \$0\.21 $/);
   await capture("model-calls");
   await page.select("select[name=by]", "provider");
-  await shows("0.4200");
-  assert.match(await modelCalls(), /^p0 2 0 20 0 200 0 0\.4200 [\d,]+ ms$/);
+  await shows("p0\t2");
+  assert.match(await modelCalls(), /^p0 2 0 20 0 200 0 \$0\.42 [\d,]+ ms$/);
 
   await press("nav a", "Reflexes");
   await press("td a", "check-health");
@@ -98,13 +99,18 @@ async function health() {
   await shows("25.0%");
   await capture("failing-agent");
   await press("nav a", "Agents");
-  await shows("Description");
+  await shows("Trend");
   await shows("MALFORMED, ");
   await capture("agents");
   await page.locator("input[type=search]").fill("paused");
   await shows("1 of ");
   await press("td a", "idle");
   await shows("kgents agents resume idle");
+}
+
+async function panels() {
+  await press("summary", "Components");
+  return page.$$eval(".card", (all) => all.map((one) => one.innerText.replace(/\s+/g, " ")));
 }
 
 try {
@@ -114,7 +120,7 @@ try {
   assert(!page.url().includes("token"));
   if (mode === "tour") await tour();
   else if (mode === "health") await health();
-  else console.log(JSON.stringify(await page.$$eval("section", (all) => Object.fromEntries(all.map((one) => [one.ariaLabel, one.innerText.replace(/\s+/g, " ")])))));
+  else console.log(JSON.stringify(await panels()));
   assert.deepEqual(problems, []);
 } finally {
   await browser.close();

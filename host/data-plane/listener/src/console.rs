@@ -1,5 +1,5 @@
 //! The files of the web console, embedded in the binary. They are served as written, with no build
-//! step and no Node.js. `console/assets/vendor/` has Preact with htm, and uPlot.
+//! step and no Node.js. `console/assets/vendor/` has Preact with htm, uPlot and dagre.
 
 macro_rules! assets {
     ($($path:literal),*) => { [$(($path, include_bytes!(concat!("../console/assets/", $path)).as_slice())),*] };
@@ -14,8 +14,14 @@ pub fn file(path: &str) -> Option<(&'static str, &'static [u8])> {
         "app.js",
         "api.js",
         "widgets.js",
+        "range.js",
+        "chart.js",
+        "activity.js",
+        "spending.js",
         "overview.js",
-        "graph.js",
+        "map.js",
+        "map-layout.js",
+        "traffic.css",
         "access.js",
         "agents.js",
         "alerts.js",
@@ -32,13 +38,14 @@ pub fn file(path: &str) -> Option<(&'static str, &'static [u8])> {
         "playground.js",
         "audit.js",
         "request.js",
-        "why.js",
+        "requests.js",
         "proposals.js",
         "approvals.js",
         "display.js",
         "signals.js",
         "compliance.js",
         "vendor/LICENSES.txt",
+        "vendor/dagre.js",
         "vendor/preact.js",
         "vendor/uplot.js",
         "vendor/uplot.css"

@@ -1,26 +1,44 @@
 // The catalogue of agents, and the forms that add and remove one.
 import { html, useState } from "./vendor/preact.js";
+import { Activity, success, useStats } from "./activity.js";
 import { call, remove, useAction, useApi } from "./api.js";
-import { Confirm, badge, card, facts, field, link, loaded, notice, number, percent, submitted, table, utc } from "./widgets.js";
+import { sparkline } from "./chart.js";
+import { localTime, setFilter } from "./range.js";
+import { Confirm, badge, card, dataNotices, duration, facts, field, link, loaded, nameLink, notice, number, submitted, table } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
 const ROWS_MAX = 200;
-const CALL_COLUMNS = ["Calls a minute", "Success rate", "p50", "p95", "Last failure"];
+const SPARKLINES_MAX = 30;
 
 /** @param {{query: Record<string, string>}} props */
 export function Agents({ query }) {
-  const [filter, setFilter] = useState(query.filter ?? "");
-  const response = useApi(query.add ? null : `agents${query.name ? `/${encodeURIComponent(query.name)}` : ""}`, 5000);
   if (query.add) return html`<${Add} />`;
-  if (query.name) return loaded(response, details);
+  return query.name ? html`<${Agent} key=${query.name} name=${query.name} />` : html`<${Catalogue} filter=${query.filter ?? ""} />`;
+}
+
+/** @param {{filter: string}} props */
+function Catalogue({ filter }) {
+  const response = useApi("agents", 5000);
+  const stats = useStats({ by: "agent", limit: 5000 });
+  const busiest = useStats({ by: "agent", limit: SPARKLINES_MAX, series: true }).data?.rows ?? [];
+  const figures = new Map([...stats.data?.rows ?? [], ...busiest].map((row) => [row.agent, row]));
   return html`
     <div class="row">
-      <input class="grow" type="search" aria-label="Filter" placeholder="Filter by name, health, cluster or description" value=${filter}
-        onInput=${(/** @type {{target: HTMLInputElement}} */ event) => setFilter(event.target.value)} />
-      <a class="button primary" href="#/agents?add=on">Add an agent</a>
+      <input class="grow" type="search" aria-label="Filter" placeholder="Filter by name, health, cluster or description" value=${filter} onInput=${setFilter} />
+      <a class="button primary" href=${link("agents", { add: "on" })}>Add an agent</a>
     </div>
-    ${loaded(response, ({ agents }) => [nextStep(agents), list(agents, filter.toLowerCase())])}`;
+    ${notice(stats.error)}${stats.data && dataNotices(stats.data)}
+    ${loaded(response, ({ agents }) => [nextStep(agents), list(agents, filter.toLowerCase(), figures)])}`;
+}
+
+/** An agent's figures outlive its entry in the catalogue. @param {{name: string}} props */
+function Agent({ name }) {
+  const response = useApi(`agents/${encodeURIComponent(name)}`, 5000);
+  const agent = response.data;
+  return html`${agent && html`<${Actions} agent=${agent} />`}
+    <${Activity} kind="agent" name=${name} />
+    ${response.status === 404 ? html`<p class="dim">The catalogue has no agent of this name that is visible to you.</p>` : loaded(response, details)}`;
 }
 
 /** What to do first, while the viewer sees only built-in agents. @param {Json[]} agents */
@@ -29,8 +47,8 @@ export function nextStep(agents) {
   return agents.every((agent) => agent.source === "own") && card("Next step",
     html`<h3>Add your first agent</h3>
       <p>You see only the built-in agents. Add an A2A agent or an MCP server, and the mesh authorizes, budgets and audits each call to it.</p>
-      <p class="row"><a class="button primary" href="#/agents?add=on">Add an agent or MCP server</a>
-        ${agents.some((agent) => agent.name === "echo") && html`<a class="button" href="#/call?agent=echo">Try a call to echo</a>`}</p>`);
+      <p class="row"><a class="button primary" href=${link("agents", { add: "on" })}>Add an agent or MCP server</a>
+        ${agents.some((agent) => agent.name === "echo") && html`<a class="button" href=${link("call", { agent: "echo" })}>Try a call to echo</a>`}</p>`);
 }
 
 function Add() {
@@ -70,18 +88,21 @@ function Add() {
 }
 
 /** @param {{agent: Json}} props */
-function Actions({ agent: { name, source } }) {
+function Actions({ agent }) {
+  const { name, source } = agent;
   const [isAsking, setAsking] = useState(false);
   const action = useAction();
   const answer = (/** @type {boolean} */ isConfirmed) => {
     setAsking(false);
-    if (isConfirmed) action.run(() => remove(`agents/${encodeURIComponent(name)}`).then(() => location.assign("#/agents")));
+    if (isConfirmed) action.run(() => remove(`agents/${encodeURIComponent(name)}`).then(() => location.assign(link("agents"))));
   };
-  return html`<p class="row">
+  return html`<div class="row">
+      ${badge(state(agent))}<span class="grow dim summary">${agent.description}</span>
       <a class="button primary" href=${link("call", { agent: name })}>Call it</a>
-      <a class="button" href=${link("audit", { target: name })}>Its calls</a>
+      <a class="button" href=${link("requests", { agent: name })}>Requests</a>
       ${source !== "own" && html`<button class="bad" disabled=${action.isBusy} onClick=${() => setAsking(true)}>Remove</button>`}
-    </p>
+    </div>
+    ${notice(agent.paused && `It is paused, and gets no new calls until \`kgents agents resume ${name}\`.`, "warn")}
     ${notice(action.error)}
     ${isAsking && html`<${Confirm} question="Remove ${name}?" verb="Remove" onAnswer=${answer}><p>Calls to it will fail, and its grants and keys are revoked. Other policies that name it stay.</p><//>`}`;
 }
@@ -89,43 +110,35 @@ function Actions({ agent: { name, source } }) {
 /** `paused`, or else the agent's health. @param {Json} agent */
 const state = (agent) => (agent.paused ? "paused" : agent.health);
 
-/** @param {number} ms */
-const duration = (ms) => (ms < 1000 ? `${ms}\u00a0ms` : `${(ms / 1000).toFixed(1)}\u00a0s`);
+/** @param {Json} agent */
+const lastFailure = ({ calls }) => (calls?.last_failure ? `${calls.last_failure.reason}, ${localTime(calls.last_failure.at_ms)}` : "–");
 
-/** The values of `CALL_COLUMNS`. @param {Json | undefined} calls */
-function callFigures(calls) {
-  const failure = calls?.last_failure;
-  return [
-    calls?.per_minute.toFixed(1) ?? "-",
-    ...(calls?.count ? [percent(calls.success_rate), duration(calls.p50_ms), duration(calls.p95_ms)] : ["-", "-", "-"]),
-    failure ? `${failure.reason}, ${utc(failure.at_ms)} UTC` : "-",
-  ];
-}
-
-/** @param {Json[]} all @param {string} filter */
-function list(all, filter) {
+/** The matching agents, the busiest first. @param {Json[]} all @param {string} filter @param {Map<string, Json>} figures by agent */
+function list(all, filter, figures) {
+  const calls = (/** @type {Json} */ agent) => figures.get(agent.name)?.calls ?? 0;
   const agents = all.filter((agent) => `${agent.name} ${state(agent)} ${agent.cluster} ${agent.description}`.toLowerCase().includes(filter));
-  const rows = agents.slice(0, ROWS_MAX).map((agent) => [
-    html`<a class="nowrap" href=${link("agents", { name: agent.name })}>${agent.name}</a>`, badge(state(agent)), agent.cluster, number(agent.skills.length),
-    ...callFigures(agent.calls), agent.description,
-  ]);
-  return card(`${number(rows.length)} of ${number(all.length)} agents`, table(["Agent", "Health", "Cluster", "Skills", ...CALL_COLUMNS, "Description"], rows, "No agent matches."));
+  const rows = agents.sort((a, b) => calls(b) - calls(a)).slice(0, ROWS_MAX).map((agent) => {
+    const { series, success_rate: share = null, p95_ms: p95 = null } = figures.get(agent.name) ?? {};
+    return [html`${nameLink("agent", agent.name)}<div class="dim summary">${agent.description}</div>`, badge(state(agent)), agent.cluster,
+      series && sparkline(series.calls, "accent"), number(calls(agent)), success(share), p95 === null ? "–" : duration(p95), lastFailure(agent)];
+  });
+  return card(`${number(rows.length)} of ${number(all.length)} agents`,
+    table(["Agent", "Health", "Cluster", "Trend", "Calls", "Success", "p95", "Last failure"], rows, "No agent matches.", "figures agents"));
 }
 
 /** @param {Json} agent */
 function details(agent) {
-  return html`<div class="grid two">
-    ${card(agent.name, html`<p>${agent.description}</p>`,
-      notice(agent.paused && `It is paused, and gets no new calls until \`kgents agents resume ${agent.name}\`.`, "warn"), facts([
+  return html`<div class="grid two top">
+    ${card("Details", html`<p>${agent.description}</p>`, facts([
       ["Health", html`${agent.health_reason} ${badge(agent.health)}`],
+      ["Last failure", lastFailure(agent)],
       ["Cluster", agent.cluster],
       ["Version", agent.version + (agent.deprecated ? ", deprecated" : "")],
       ["Source", agent.source],
       ["Card signature", agent.signature?.state ?? "none"],
       ...agent.interfaces.map((/** @type {Json} */ one) => [one.binding, one.url]),
       ["Labels", Object.entries(agent.labels ?? {}).map((pair) => pair.join("=")).join(", ") || "none"],
-    ]), html`<${Actions} key=${agent.name} agent=${agent} />`)}
-    ${agent.calls && card("Calls in the last five minutes", facts(callFigures(agent.calls).map((figure, index) => [CALL_COLUMNS[index], figure])))}
+    ]))}
     ${card("Skills", table(["Skill", "Description"], agent.skills.map((/** @type {Json} */ skill) => [skill.name, skill.description]), "None."))}
   </div>`;
 }

@@ -153,22 +153,22 @@ export const messageOf = (error) => (error instanceof Error ? error.message : St
  * Loads `path`, and again every `everyMs` while the tab is visible. After a failure the last data stays.
  * @param {string | null} path
  * @param {number} [everyMs]
- * @returns {{data?: Json, error?: string, reload: () => void}}
+ * @returns {{data?: Json, error?: string, status?: number, reload: () => void}} `status` is that of a refusal
  */
 export function useApi(path, everyMs) {
-  const [state, setState] = useState(/** @type {{path?: string, data?: Json, error?: string}} */ ({}));
+  const [state, setState] = useState(/** @type {{path?: string, data?: Json, error?: string, status?: number}} */ ({}));
   const [round, setRound] = useState(0);
   useEffect(() => {
     if (!path) return undefined;
     let [timer, watchdog, isCurrent] = [0, 0, true];
-    /** @param {string} error */
-    const fail = (error) => isCurrent && setState((last) => ({ path, error, data: last.path === path ? last.data : undefined }));
+    /** @param {string} error @param {number} [status] */
+    const fail = (error, status) => isCurrent && setState((last) => ({ path, error, status, data: last.path === path ? last.data : undefined }));
     const load = async () => {
       if (everyMs) watchdog = setTimeout(() => fail("The mesh is slow to answer"), 5 * everyMs);
       await call(path).then((data) => isCurrent && setState({ path, data }), (error) => {
-        fail(messageOf(error));
+        fail(messageOf(error), error.cause);
         // Each denial is an audit event, and many are an anomaly.
-        if (error.cause === 403) isCurrent = false;
+        if ([403, 404].includes(error.cause)) isCurrent = false;
       });
       clearTimeout(watchdog);
       if (everyMs && isCurrent) wait();

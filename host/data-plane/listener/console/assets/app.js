@@ -1,7 +1,8 @@
-// The frame of the console: login, navigation and theme.
+// The frame of the console: login, navigation, time range and theme.
 import { html, render, useEffect, useState } from "./vendor/preact.js";
 import { setToken, token, useApi } from "./api.js";
 import { Access } from "./access.js";
+import { Subject } from "./activity.js";
 import { Agents } from "./agents.js";
 import { Approvals } from "./approvals.js";
 import { Audit } from "./audit.js";
@@ -12,32 +13,54 @@ import { Connect, Connected } from "./connections.js";
 import { Home } from "./home.js";
 import { Keys } from "./keys.js";
 import { Login, completeLogin, logOut } from "./login.js";
+import { MeshMap } from "./map.js";
 import { Overview } from "./overview.js";
 import { Playground } from "./playground.js";
 import { Policies } from "./policies.js";
 import { Proposals } from "./proposals.js";
+import { RangePicker, link, route } from "./range.js";
+import { Request } from "./request.js";
+import { Requests } from "./requests.js";
 import { Signals } from "./signals.js";
-import { Why } from "./why.js";
+import { Spending } from "./spending.js";
+import { displayName } from "./widgets.js";
 
-/** The menu leaves out a page whose action the viewer lacks. @type {{path: string, title: string, Page: Function, needs?: string}[]} */
+/** @typedef {{path: string, title: string, Page: Function, needs?: string, hasRange?: boolean, isNamed?: boolean, under?: string}} Entry `under` is the menu entry that leads to it */
+
+/** The menu leaves out a page whose action the viewer lacks. @type {Record<string, Entry[]>} */
+const MENU = {
+  Monitor: [
+    { path: "", title: "Overview", Page: Overview, needs: "observe", hasRange: true },
+    { path: "requests", title: "Requests", Page: Requests, hasRange: true },
+    { path: "map", title: "Map", Page: MeshMap, hasRange: true },
+    { path: "agents", title: "Agents", Page: Agents, hasRange: true, isNamed: true },
+    { path: "spending", title: "Spending", Page: Spending, hasRange: true },
+    { path: "why", title: "Why", Page: Request },
+  ],
+  Use: [
+    { path: "home", title: "Your page", Page: Home, hasRange: true },
+    { path: "call", title: "Call", Page: Call },
+    { path: "playground", title: "Playground", Page: Playground, needs: "ask" },
+    { path: "keys", title: "API keys", Page: Keys },
+  ],
+  Govern: [
+    { path: "access", title: "Access", Page: Access, needs: "explain" },
+    { path: "policies", title: "Policies", Page: Policies, needs: "explain" },
+    { path: "budgets", title: "Budgets", Page: Budgets },
+    { path: "signals", title: "Reflexes", Page: Signals, needs: "observe" },
+  ],
+  Review: [
+    { path: "proposals", title: "Proposals", Page: Proposals },
+    { path: "approvals", title: "Approvals", Page: Approvals },
+    { path: "audit", title: "Audit trail", Page: Audit, needs: "audit" },
+    { path: "compliance", title: "Compliance", Page: Compliance, needs: "audit" },
+  ],
+};
+/** @type {Entry[]} */
 const PAGES = [
-  { path: "home", title: "Your page", Page: Home },
-  { path: "", title: "Overview", Page: Overview, needs: "observe" },
-  { path: "agents", title: "Agents", Page: Agents },
-  { path: "call", title: "Call", Page: Call },
-  { path: "playground", title: "Playground", Page: Playground, needs: "ask" },
-  { path: "why", title: "Why", Page: Why },
-  { path: "audit", title: "Audit trail", Page: Audit, needs: "audit" },
-  { path: "access", title: "Access", Page: Access, needs: "explain" },
-  { path: "policies", title: "Policies", Page: Policies, needs: "explain" },
-  { path: "proposals", title: "Proposals", Page: Proposals },
-  { path: "approvals", title: "Approvals", Page: Approvals },
-  { path: "budgets", title: "Budgets", Page: Budgets },
-  { path: "keys", title: "API keys", Page: Keys },
-  { path: "signals", title: "Reflexes", Page: Signals, needs: "observe" },
-  { path: "compliance", title: "Compliance", Page: Compliance, needs: "audit" },
-];
-const CONNECTION_PAGES = [
+  ...Object.values(MENU).flat(),
+  { path: "request", title: "Request", Page: Request, under: "requests" },
+  ...Object.entries({ caller: "Caller", user: "User", group: "Team", model: "Model" }).map(([path, title]) => ({ path, title, Page: Subject, hasRange: true, isNamed: true })),
   { path: "connect", title: "Connect", Page: Connect },
   { path: "connected", title: "Connect", Page: Connected },
 ];
@@ -61,29 +84,52 @@ function App() {
   return token() ? html`<${Shell} key=${linked} />` : html`<${Login} />`;
 }
 
+/** The router owns the URL's fragment, so the skip link moves the focus itself. @param {Event} event */
+function skipMenu(event) {
+  event.preventDefault();
+  document.querySelector("main")?.focus();
+}
+
+/** @param {{current: Entry, isAllowed: (page: Entry) => boolean, name?: string}} props */
+function Menu({ current, isAllowed, name }) {
+  const [isOpen, setOpen] = useState(false);
+  return html`<nav class=${isOpen ? "open" : ""} aria-label="Menu">
+    <a class="skip button" href="#main" onClick=${skipMenu}>Skip to the content</a>
+    <div class="brand"><img src="icon.svg" width="26" height="26" alt="" />kgents
+      <button aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>Menu</button></div>
+    ${Object.entries(MENU).map(([heading, pages]) => html`<div class="entries" role="group" aria-label=${heading}>
+      <span aria-hidden="true">${heading}</span>
+      ${pages.filter(isAllowed).map(({ path, title }) =>
+        html`<a href=${link(path)} aria-current=${path === (current.under ?? current.path) ? "page" : undefined} onClick=${() => setOpen(false)}>${title}</a>`)}
+    </div>`)}
+    <div class="entries account">
+      <b>${name && displayName(name)}</b>
+      <select aria-label="Theme" onChange=${(/** @type {{target: HTMLSelectElement}} */ event) => setTheme(event.target.value)}>
+        ${["system", "light", "dark"].map((theme) => html`<option value=${theme} selected=${theme === localStorage.getItem("theme")}>Theme: ${theme}</option>`)}
+      </select>
+      <button onClick=${logOut}>Log out</button>
+    </div>
+  </nav>`;
+}
+
 function Shell() {
   const { data: member, error } = useApi("me");
+  const { path: whole, query } = route();
+  useEffect(() => scrollTo(0, 0), [whole, query.name, query.id]);
   if (!member && !error) return html`<main><p class="dim">Loading…</p></main>`;
-  const menu = PAGES.filter(({ needs }) => !needs || !member || member.actions.includes(needs));
-  const [route, ...search] = location.hash.slice(2).split("?");
-  const [path, server] = route.split("/");
-  const current = (path ? [...PAGES, ...CONNECTION_PAGES] : menu).find((page) => page.path === path) ?? PAGES[0];
-  document.title = `${current.title} · kgents`;
+  const isAllowed = (/** @type {Entry} */ { needs }) => !needs || !member || member.actions.includes(needs);
+  const [path, server] = whole.split("/");
+  const current = PAGES.find((page) => page.path === path && (path || isAllowed(page))) ?? MENU.Use[0];
+  const name = current.isNamed && query.name && displayName(query.name);
+  document.title = `${name || current.title} · kgents`;
   return html`<div class="shell">
-    <nav>
-      <div class="brand"><img src="icon.svg" width="26" height="26" alt="" />kgents</div>
-      ${menu.map((page) => html`<a href="#/${page.path}" aria-current=${page === current ? "page" : undefined}>${page.title}</a>`)}
-    </nav>
-    <main>
+    <${Menu} current=${current} isAllowed=${isAllowed} name=${member?.name} />
+    <main id="main" tabindex="-1">
       <header>
-        <h1>${current.title}</h1>
-        <select aria-label="Theme" onChange=${(/** @type {{target: HTMLSelectElement}} */ event) => setTheme(event.target.value)}>
-          ${["system", "light", "dark"].map((name) => html`<option value=${name} selected=${name === localStorage.getItem("theme")}>Theme: ${name}</option>`)}
-        </select>
-        <span class="dim">${member?.name}</span>
-        <button onClick=${logOut}>Log out</button>
+        <h1>${name ? html`<span class="dim">${current.title} / </span>${name}` : current.title}</h1>
+        ${current.hasRange && !query.add && html`<${RangePicker} />`}
       </header>
-      <${current.Page} key=${server && location.hash} server=${server} member=${member} query=${Object.fromEntries(new URLSearchParams(search.join("?")))} />
+      <${current.Page} key=${server && location.hash} kind=${path} server=${server} member=${member} query=${query} />
     </main>
   </div>`;
 }

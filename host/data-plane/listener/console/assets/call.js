@@ -172,6 +172,6 @@ function turnView(turn) {
       ${turn.state === "stopped" && html`<p class="dim">The console stopped waiting. The agent may still finish the call.</p>`}
       ${notice(turn.error)}
       ${!turn.error && turn.event && ["failed", "rejected"].includes(turn.state) && html`<p>Why it failed: ${whyLink(turn.event)}</p>`}
-      ${turn.isDenied && html`<p><a href="#/audit?outcome=denied">Find the denial in the audit trail</a></p>`}
+      ${turn.isDenied && html`<p><a href=${link("audit", { outcome: "denied" })}>Find the denial in the audit trail</a></p>`}
     </div>`;
 }

@@ -1,15 +1,16 @@
 // The compliance report of a period.
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
+import { COLORS, Chart } from "./chart.js";
 import { escapeInvisible } from "./display.js";
-import { Chart, NO_DATA, card, facts, headline, link, loaded, notice, number, submitted, table, utc } from "./widgets.js";
+import { NO_DATA, card, facts, headline, link, loaded, money, notice, number, submitted, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
 const DAY_MS = 86_400_000;
 
-/** @param {{query: Record<string, string>}} props */
-export function Compliance({ query }) {
+/** @param {{query: Record<string, string>, member?: Json}} props */
+export function Compliance({ query, member }) {
   const day = (/** @type {number} */ ago) => utc(Date.now() - ago * DAY_MS).slice(0, 10);
   const report = useApi(query.start ? `compliance/report?${new URLSearchParams(query)}` : null);
   const compute = submitted((fields) => {
@@ -22,7 +23,7 @@ export function Compliance({ query }) {
       <label>to <input type="date" name="end" defaultValue=${query.end ?? day(0)} required /></label>
       <button class="primary">Compute</button>
     </form>
-    ${query.start ? loaded(report, sections) : html`<p class="dim">Verifies this cluster's audit trail and counts its events. Dates are in UTC.</p>`}`;
+    ${query.start ? loaded(report, (data) => sections(data, member?.currency)) : html`<p class="dim">Verifies this cluster's audit trail and counts its events. Dates are in UTC.</p>`}`;
 }
 
 /** @param {Json} report */
@@ -32,8 +33,8 @@ function download(report) {
   URL.revokeObjectURL(href);
 }
 
-/** @param {Json} report */
-function sections(report) {
+/** @param {Json} report @param {string} currency */
+function sections(report, currency) {
   const { interactions, spending, residency, erasures, audit, anomalies, proof } = report;
   const days = Object.entries(interactions?.by_day ?? {});
   return html`
@@ -49,10 +50,11 @@ function sections(report) {
           ["Records verified by an earlier report", number(proof.verified_earlier ?? 0)]]),
         html`<p><button onClick=${() => download(report)}>Download for <code>kgents compliance verify</code></button></p>`)}
     </div>
-    ${days.length > 1 && card("Interactions a day", html`<${Chart} label="Interactions" seconds=${days.map(([date]) => Date.parse(date) / 1000)} values=${days.map(([, count]) => count)} />`)}
+    ${days.length > 1 && card("Interactions a day", html`<${Chart} label="Interactions" format=${number}
+      times=${days.map(([date]) => Date.parse(`${date}T00:00`))} series=${[{ label: "All calls", color: COLORS.teal, values: days.map(([, count]) => count) }]} />`)}
     ${spending && card("Spending by original caller", table(["Caller", "Requests", "Calls", "Agent tokens", "Model tokens", "Cost"],
       [...spending.by_original_caller, ...spending.unlisted ? [{ caller: "Other callers", ...spending.unlisted }] : []].map((one) => [
-        escapeInvisible(one.caller), ...[one.requests, one.calls, one.agent_tokens, one.model_tokens].map((count) => number(count)), String(one.cost_micros / 1e6),
+        escapeInvisible(one.caller), ...[one.requests, one.calls, one.agent_tokens, one.model_tokens].map((count) => number(count)), money(one.cost_micros / 1e6, currency),
       ]), ""))}
     ${residency?.violations.length > 0 && card("Residency violations",
       table(["Event", "Data class", "Target", "Region"], residency.violations.map((/** @type {Json} */ one) => [one.event, one.data_class, one.target, one.region]), ""))}

@@ -22,11 +22,12 @@ export function Connections() {
       ? html`<button class="bad" aria-label="Disconnect ${server}" disabled=${action.isBusy} onClick=${() => disconnect(server)}>Disconnect</button>`
       : html`<a aria-label="Connect ${server}" href=${link ?? `#/connect/${server}`}>Connect</a>`,
   ];
+  if (!response.error && !response.data?.connections.length) return null;
   return card("Your connections",
     notice(action.error),
     notice(unrevoked && `The mesh has deleted your tokens. Revoke its access in the settings of ${unrevoked} too.`, "warn"),
     loaded(response, ({ connections }) =>
-      table(["Server", "URL", "Status", "Since (UTC)", "Action"], connections.map(row), "No server that you may use needs your own login.")));
+      table(["Server", "URL", "Status", "Since (UTC)", "Action"], connections.map(row), "")));
 }
 
 /** Runs one request when a page opens. @param {() => Promise<Json>} send @returns {{data?: Json, error?: string}} */

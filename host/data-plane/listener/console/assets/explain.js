@@ -3,7 +3,7 @@ import { html, useEffect, useState } from "./vendor/preact.js";
 import { call, useAction } from "./api.js";
 import { escapeInvisible } from "./display.js";
 import { parseField } from "./schema-form.js";
-import { badge, card, facts, field, notice, shortName, submitted } from "./widgets.js";
+import { badge, card, facts, field, link, notice, shortName, submitted } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
@@ -59,7 +59,7 @@ export function Explain({ query }) {
     </div>
     <datalist id="actions">${ACTIONS.map((name) => html`<option value=${name} />`)}</datalist>
     <div class="row"><button class="primary" disabled=${asking.isBusy}>Explain</button>
-      <span class="dim">Uses the policies in force now. For a call that has happened, see <a href="#/why">Why</a>.</span></div>
+      <span class="dim">Uses the policies in force now. For a call that has happened, see <a href=${link("why")}>Why</a>.</span></div>
     ${notice(asking.error)}${answer && verdict(answer)}
   </form>`);
 }

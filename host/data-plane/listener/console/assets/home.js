@@ -1,34 +1,39 @@
 // A member's own page: her connections, agents, spending, waiting calls and client settings.
 import { html, useState } from "./vendor/preact.js";
+import { charts, useStats } from "./activity.js";
 import { useAction, useApi } from "./api.js";
 import { Connections } from "./connections.js";
 import { escapeInvisible } from "./display.js";
 import { useLoginSettings } from "./login.js";
-import { card, facts, headline, link, loaded, notice, number, table, utc } from "./widgets.js";
+import { card, dataNotices, facts, headline, link, loaded, money, notice, number, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
 const UNKNOWN_GROUPS = "Your token does not list your groups, so you are refused wherever a group is forbidden. Ask an operator to have the issuer send them.";
 
 export function Home() {
-  return loaded(useApi("me", 10_000), ({ name, groups, agents, spending, waiting }) => html`
+  return loaded(useApi("me", 10_000), ({ name, groups, agents, spending, waiting, currency }) => html`
     <div class="grid two">
       ${card("You", facts([["Name in policies", name], ["Groups", escapeInvisible(groups.join(", ")) || "none"]]),
         notice(groups.some((/** @type {string} */ group) => group.endsWith("(unknown)")) && UNKNOWN_GROUPS, "warn"))}
-      ${card("Your spending", spending ? spendingView(spending) : html`<p class="dim">No budget counts your calls yet.</p>`)}
+      ${card("Your spending", spending ? spendingView(spending, currency) : html`<p class="dim">No budget counts your calls yet.</p>`)}
     </div>
+    <${OwnCalls} name=${name} />
     <${Connections} />
-    ${card("Your waiting calls", table(["Target", "Since (UTC)", "Reason"], waiting.map(waitingRow), "None waits for approval."))}
+    ${waiting.length > 0 && card("Your waiting calls", table(["Target", "Since (UTC)", "Reason"], waiting.map(waitingRow), ""))}
     ${card("Your agents and tools",
       table(["Agent", "Description", "Skills or tools"], agents.map(agentRow), "None yet. Give an operator your name or one of your groups."))}
     <${ClientSettings} />`);
 }
 
-/** @param {Json} spending */
-function spendingView({ account, window, tokens, cost, limit, cost_limit }) {
-  const limits = [limit !== null && `${number(limit)} tokens`, cost_limit !== null && `a cost of ${number(cost_limit)}`].filter(Boolean).join(" and ");
+/** @param {{name: string}} props */
+const OwnCalls = ({ name }) => loaded(useStats({ user: name }), (stats) => [dataNotices({ ...stats, own_only: false }), charts(stats)]);
+
+/** @param {Json} spending @param {string} currency */
+function spendingView({ account, window, tokens, cost, limit, cost_limit }, currency) {
+  const limits = [limit !== null && `${number(limit)} tokens`, cost_limit !== null && money(cost_limit, currency)].filter(Boolean).join(" and ");
   return html`${headline(number(tokens), window === "total" ? "tokens in all" : window === "day" ? "tokens today" : `tokens this ${window}`)}
-    ${facts([["Cost of model calls", cost.toFixed(4)], ["Paid by", limits ? `${account}, up to ${limits}` : account]])}`;
+    ${facts([["Cost of model calls", money(cost, currency)], ["Paid by", limits ? `${account}, up to ${limits}` : account]])}`;
 }
 
 /** @param {Json} approval */
@@ -70,5 +75,5 @@ function ClientSettings() {
       </select>
       ${navigator.clipboard && html`<button onClick=${copy}>${copied === text ? "Copied" : "Copy"}</button>`}
     </div>
-    ${notice(action.error)}<pre>${text}</pre>`);
+    ${notice(action.error)}<pre tabindex="0">${text}</pre>`);
 }

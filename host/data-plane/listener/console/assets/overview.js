@@ -1,46 +1,66 @@
-// The six panels of the status, the rate of calls, the call graph and the components.
+// The calls of the time range, the failing agents and top spenders, and the status now.
 import { html } from "./vendor/preact.js";
+import { Ranking, charts, hasSpent, useStats } from "./activity.js";
 import { nextStep } from "./agents.js";
 import { alerts } from "./alerts.js";
 import { useApi } from "./api.js";
-import { graph } from "./graph.js";
-import { Chart, NO_DATA, badge, bar, card, facts, headline, link, loaded, notice, number, percent } from "./widgets.js";
+import { NO_DATA, badge, bar, card, dataNotices, displayName, facts, headline, link, loaded, notice, number, percent } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
-const BUCKET_SECONDS = 10;
+const RANKED_MAX = 5;
 
 /** @param {{query: Record<string, string>}} props */
 export function Overview({ query }) {
   const status = useApi(`status?${new URLSearchParams(query.cluster ? { cluster: query.cluster } : {})}`, 2000);
   const own = useApi("status", 30_000).data;
   const agents = useApi("agents").data?.agents;
+  const stats = useStats({});
   const peers = own?.peers ?? [];
   const select = (/** @type {{target: HTMLSelectElement}} */ event) => location.assign(link("", { cluster: event.target.value }));
   return html`
     ${agents && nextStep(agents)}
-    ${peers.length > 0 && html`<div class="row">
+    ${status.data && alerts(status.data, own?.clusters[0])}
+    ${loaded(stats, history)}
+    <div class="row"><h2 class="section grow">Right now</h2>
+      ${peers.length > 0 && html`${peers.map((/** @type {Json} */ peer) => html`<span class="dim">${peer.cluster} ${badge(peer.state)}</span>`)}
       <label>Cluster <select value=${query.cluster ?? ""} onChange=${select}>
         <option value="">${own?.clusters[0]}</option>
         ${peers.map((/** @type {Json} */ peer) => html`<option value=${peer.cluster}>${peer.cluster}</option>`)}
         <option value="all">All clusters</option>
-      </select></label>
-      ${peers.map((/** @type {Json} */ peer) => html`<span class="dim">${peer.cluster}</span>${badge(peer.state)}`)}
-    </div>`}
-    ${loaded(status, (data) => panels(data, own?.clusters[0]))}`;
+      </select></label>`}
+    </div>
+    ${loaded(status, (data) => panels(data, peers.length > 0))}`;
 }
 
-/** @param {Json} status @param {string | undefined} ownCluster */
-function panels(status, ownCluster) {
+/** Calls that reached no agent are no agent's failures. @param {Json} row */
+const isFailingAgent = ({ agent, failures }) => failures > 0 && !["(none)", "mesh"].includes(agent);
+
+/** @param {Json} stats */
+function history(stats) {
+  const { total } = stats;
+  const [sort, amount] = total.cost > 0 ? ["cost", "Cost"] : ["tokens", "Tokens"];
+  return html`${dataNotices(stats)}${charts(stats)}
+    <div class="grid two">
+      ${total.failures > 0 && html`<${Ranking} title="Agents that fail most" columns=${["Agent", "When", "Failed", "Success"]}
+        params=${{ by: "agent", sort: "failures", limit: RANKED_MAX }} keep=${isFailingAgent} more=${link("agents")}>
+        <p><a href=${link("requests", { outcome: "failed" })}>Show all failed calls</a></p>
+      <//>`}
+      ${hasSpent(total) && html`<${Ranking} title="Top spenders" columns=${["User", "Trend", "Calls", amount]}
+        params=${{ by: "user", sort, limit: RANKED_MAX }} keep=${hasSpent} more=${link("spending")} />`}
+    </div>`;
+}
+
+/** The panels of the features that are in use. @param {Json} status @param {boolean} hasPeers */
+function panels(status, hasPeers) {
+  const others = status.other_budgets ?? [];
+  const hasReviews = [status.proposals, status.approvals ?? {}].some((counts) => Object.values(counts).some(Boolean));
   return html`
     ${status.missing.map((/** @type {Json} */ one) => notice(`No status from ${one.cluster}: ${one.reason}`, "warn"))}
-    <div class="grid">
-      ${health(status.agents)}${routing(status.routing)}${tokens(status.tokens, status.other_budgets ?? [], status.alerts.some((/** @type {Json} */ alert) => /^Budget/.test(alert.name)))}
-      ${proposals(status.proposals, status.approvals)}${traffic(status)}${alerts(status, ownCluster)}
-    </div>
-    <div class="grid two">
-      ${card("Calls per second", rate(status))}
-      ${card(`Who calls whom in ${status.clusters[0]}, last five minutes`, status.requests ? graph(status.calls) : NO_DATA)}
+    <div class="grid fit">
+      ${health(status.agents)}${status.routing && routing(status.routing)}
+      ${(status.tokens || others.length > 0) && tokens(status.tokens, others, status.alerts.some((/** @type {Json} */ alert) => /^Budget/.test(alert.name)))}
+      ${hasReviews && proposals(status.proposals, status.approvals)}${hasPeers && traffic(status)}
     </div>
     ${components(status.components ?? [])}`;
 }
@@ -49,7 +69,9 @@ function panels(status, ownCluster) {
 function components(all) {
   const state = (/** @type {Json} */ { problem, digest }) =>
     problem ? html`${badge("failed")} ${problem}` : html`<span class="dim" title=${digest}>${digest?.slice(0, 19) ?? "no digest reported"}</span>`;
-  return card("Components", facts(all.map((one) => [one.name, html`${one.location} ${state(one)}`])));
+  return html`<details class="card" open=${all.some((one) => one.problem)}>
+    <summary>Components</summary>${facts(all.map((one) => [one.name, html`${one.location} ${state(one)}`]))}
+  </details>`;
 }
 
 /** @param {Json} agents */
@@ -65,12 +87,12 @@ function health(agents) {
     facts([["Degraded", withNames("degraded")], ["Failed", withNames("failed")], ["Paused", withNames("paused")], ["Not probed", number(agents.unknown)]]));
 }
 
-/** @param {Json | null} it */
+/** @param {Json} it */
 function routing(it) {
   return card("Semantic routing",
-    headline(percent(it?.cache_hit_rate), "cache hit rate"),
-    bar([[it?.cache_hit_rate ?? 0, "accent"]]),
-    facts([["P99 latency", it ? `${it.p99_ms.toFixed(2)} ms` : NO_DATA], ["Fallback rate", percent(it?.fallback_rate)], ["Decisions", number(it?.decisions)]]));
+    headline(percent(it.cache_hit_rate), "cache hit rate"),
+    bar([[it.cache_hit_rate, "accent"]]),
+    facts([["P99 latency", `${it.p99_ms.toFixed(2)} ms`], ["Fallback rate", percent(it.fallback_rate)], ["Decisions", number(it.decisions)]]));
 }
 
 /** @param {Json | null} it @param {Json[]} others the budgets that are not daily @param {boolean} isHeadingOver */
@@ -80,9 +102,9 @@ function tokens(it, others, isHeadingOver) {
   return card("Token economy",
     headline(number(it?.used), "used today"),
     bar(it?.budget ? [[(it.used - elsewhere) / it.budget, isHeadingOver ? "warn" : "accent"]] : []),
-    facts([["Daily budget", number(it?.budget)], ["Projected", number(it?.projected)], ["Top consumer", top ? `${top[0]} (${percent(top[1] / Math.max(it?.used, 1))})` : NO_DATA]]),
+    facts([["Daily budget", number(it?.budget)], ["Projected today", number(it?.projected)], ["Top consumer", top ? `${displayName(top[0])} (${percent(top[1] / Math.max(it?.used, 1))})` : NO_DATA]]),
     ...others.slice(0, 3).map((one) => facts([[`${one.account} (${one.window})`, `${number(one.used)} of ${number(one.limit)}`]])),
-    others.length > 3 && html`<a href="#/budgets">${others.length - 3} more budgets</a>`);
+    others.length > 3 && html`<a href=${link("budgets")}>${others.length - 3} more budgets</a>`);
 }
 
 /** @param {Json} it @param {Json | null} approvals */
@@ -91,8 +113,8 @@ function proposals(it, approvals) {
   const waiting = kinds.map(([count, kind]) => `${count} ${kind}${count === 1 ? "" : "s"}`).join(", ") || "0";
   return card("Proposal activity",
     headline(number(it.pending), "pending"),
-    facts([["Review queue", html`<a href="#/proposals">${number(it.human_queue)}</a>`], ["Auto-merged today", number(it.auto_merged_today)], ["Rejected today", number(it.rejected_today)],
-      ["Waiting approvals", approvals ? html`<a href="#/approvals">${waiting}</a>` : NO_DATA]]));
+    facts([["Review queue", html`<a href=${link("proposals")}>${number(it.human_queue)}</a>`], ["Auto-merged today", number(it.auto_merged_today)], ["Rejected today", number(it.rejected_today)],
+      ["Waiting approvals", approvals ? html`<a href=${link("approvals")}>${waiting}</a>` : NO_DATA]]));
 }
 
 /** @param {Json} status */
@@ -101,14 +123,4 @@ function traffic({ traffic: flows, requests }) {
   return card("Cross-cluster traffic",
     headline(requests ? total.toFixed(1) : NO_DATA, "calls a minute"),
     facts(flows.map((/** @type {Json} */ flow) => [`${flow.from} → ${flow.to}`, `${flow.per_minute.toFixed(1)}/min`])));
-}
-
-/** @param {Json} status */
-function rate({ requests, at_ms }) {
-  if (!requests) return NO_DATA;
-  // The last bucket is still filling.
-  const counts = /** @type {number[]} */ (requests.slice(0, -1));
-  const end = Math.floor(at_ms / 1000 / BUCKET_SECONDS) * BUCKET_SECONDS;
-  return html`<${Chart} label="Calls per second" values=${counts.map((count) => count / BUCKET_SECONDS)}
-    seconds=${counts.map((_, index) => end - (counts.length - 1 - index) * BUCKET_SECONDS)} />`;
 }

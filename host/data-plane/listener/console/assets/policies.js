@@ -34,7 +34,7 @@ function InForce({ query }) {
     });
   }
   return html`<${Explain} query=${query} />
-    <div class="row"><h3 class="grow">Policies in force</h3><a class="button" href="#/policies?new=on">New policy</a></div>
+    <div class="row"><h3 class="grow">Policies in force</h3><a class="button" href=${link("policies", { new: "on" })}>New policy</a></div>
     ${loaded(response, ({ policies, problems }) => html`
       ${notice(problems.length > 0 && `The latest files did not load, so the last valid policies stay in force.\n${problems.join("\n")}`)}
       ${policies.length > 0 ? policies.map(source) : html`<p class="dim">None.</p>`}`)}`;
@@ -65,7 +65,7 @@ function Editor({ target, name, text }) {
     ${field("Reason", html`<input name="reason" required />`, "For the reviewers.")}
     ${notice(action.error)}
     <div class="row">
-      <button class="primary" disabled=${action.isBusy}>Propose</button><a class="button" href="#/policies">Discard</a>
+      <button class="primary" disabled=${action.isBusy}>Propose</button><a class="button" href=${link("policies")}>Discard</a>
       <span class="dim">The mesh checks the text and runs the policy tests. Nothing changes until someone else approves it.</span>
     </div>
   </form>`);

@@ -1,9 +1,12 @@
 // Formatting and the small components that all pages share.
 import { html, useEffect, useRef } from "./vendor/preact.js";
 import { escapeInvisible, escapeLines } from "./display.js";
+import { link } from "./range.js";
 
 /** @import { View } from "./vendor/preact.js" */
 /** @import { Json } from "./api.js" */
+
+export { link };
 
 export const NO_DATA = "no data";
 
@@ -19,8 +22,48 @@ export const utc = (time) => new Date(time).toISOString().slice(0, 19).replace("
 /** The end of a SPIFFE ID, such as `users/ada`. @param {string} id */
 export const shortName = (id) => id.replace(/^spiffe:\/\/[^/]+\//, "");
 
-/** @param {string} page @param {Record<string, string>} query */
-export const link = (page, query) => `#/${page}?${new URLSearchParams(query)}`;
+/** A large number in short, such as `1.2M`. @param {number} value */
+export const compact = (value) => value.toLocaleString("en-US", { notation: "compact", maximumSignificantDigits: 3 });
+
+/** An amount with its currency. Amounts below 0.1 keep up to three significant digits. @param {number} amount @param {string} currency */
+export function money(amount, currency) {
+  const options = { minimumFractionDigits: 2, maximumFractionDigits: amount > 0 && amount < 0.1 ? Math.min(2 - Math.floor(Math.log10(amount)), 6) : 2 };
+  return /^[A-Z]{3}$/.test(currency)
+    ? amount.toLocaleString("en-US", { ...options, style: "currency", currency })
+    : `${amount.toLocaleString("en-US", options)}\u00a0${currency}`;
+}
+
+/** @param {number | null | undefined} ms */
+export function duration(ms) {
+  if (typeof ms !== "number") return NO_DATA;
+  if (ms < 1000) return `${ms < 10 ? Number(ms.toFixed(2)) : Math.round(ms)}\u00a0ms`;
+  return ms < 120_000 ? `${(ms / 1000).toFixed(1)}\u00a0s` : `${(ms / 60_000).toFixed(1)}\u00a0min`;
+}
+
+/** A name in policies, for people: `ada_40example.com` is `ada@example.com`. @param {string} name */
+export const displayName = (name) =>
+  escapeInvisible(/^[\w./-]+_40[\w.-]+$/.test(name) ? name.replace(/_(2[1-9a-f]|[3-6][0-9a-f]|7[0-9a-e])/g, (_, hex) => String.fromCharCode(parseInt(hex, 16))) : name);
+
+/**
+ * A link to the page of a name. A name in parentheses stands for several, and has no page.
+ * @param {string} kind `agent`, `caller`, `user`, `group` or `model` @param {string} name @param {string} [id] a caller's or user's SPIFFE ID
+ */
+export function nameLink(kind, name, id) {
+  const text = ["caller", "user"].includes(kind) ? displayName(name) : escapeInvisible(name);
+  if (/^\(.*\)$/.test(name)) return html`<span class="dim">${text}</span>`;
+  const isAgent = kind === "agent" || (kind === "caller" && id?.includes("/agents/"));
+  return html`<a class="name" href=${isAgent ? link("agents", { name }) : link(kind, { name, id })}>${text}</a>`;
+}
+
+/** What a reader must know about a response of `/v1/stats` or `/v1/calls`. @param {Json} response */
+export function dataNotices({ generated_calls: generated, calls, complete, own_only: isOwnOnly }) {
+  const notes = [
+    (generated > 0 || calls?.some((/** @type {Json} */ call) => call.generated)) && ["Generated history", `The demo made up ${generated ? number(generated) : "some"} of these calls.`],
+    complete === false && ["Still counting", "The mesh has not read its whole audit trail yet, so some calls are missing."],
+    isOwnOnly && ["Your requests only", "Other callers' figures need the action audit."],
+  ];
+  return notes.map((note) => note && html`<p class="note" role="status"><b>${note[0]}</b> ${note[1]}</p>`);
+}
 
 /**
  * A submit handler that passes on the fields that are filled in.
@@ -45,7 +88,7 @@ export const tone = (word) => Object.entries(TONES).find(([, words]) => words.in
 export const badge = (word) => html`<span class="badge ${tone(word)}">${word}</span>`;
 
 /** A link to the explanation of an event. @param {string} event */
-export const whyLink = (event) => html`<a href="#/why/${encodeURIComponent(event)}" title="Explain this call">${event}</a>`;
+export const whyLink = (event) => html`<a href=${link(`why/${encodeURIComponent(event)}`)} title="Explain this call">${event}</a>`;
 
 /** Links the event with which `describe` ends an error. @param {string} text */
 const withWhyLink = (text) => text.split(/(evt-[0-9a-f-]+)(?=\])/).map((piece, index) => (index % 2 ? whyLink(piece) : piece));
@@ -69,19 +112,22 @@ const DIFF_TONES = /** @type {Record<string, string>} */ ({ "+": "good", "-": "b
 export const diffView = (diff) =>
   html`<pre class="whole">${diff.replace(/\n$/, "").split("\n").map((line) => html`<span class=${DIFF_TONES[line[0]]}>${escapeInvisible(line)}</span>`)}</pre>`;
 
-/** Shares of a whole, from 0 to 1, each with a class. @param {[number, string][]} parts @param {string} [kind] */
-export const bar = (parts, kind = "") => html`<div class="bar ${kind}" aria-hidden="true">
+/** Shares of a whole, from 0 to 1, each with a class. @param {[number, string][]} parts */
+export const bar = (parts) => html`<div class="bar" aria-hidden="true">
   ${parts.filter(([share]) => share > 0).map(([share, name]) => html`<i class=${name} style=${{ width: percent(Math.min(share, 1)) }} />`)}
 </div>`;
 
-/** @param {string[]} columns @param {View[][]} rows @param {string} whenEmpty */
-export const table = (columns, rows, whenEmpty) =>
+/**
+ * A table that scrolls sideways where it does not fit.
+ * @param {string[]} columns @param {View[][]} rows @param {string} whenEmpty @param {string} [kind] `figures` aligns all columns but the first to the right
+ */
+export const table = (columns, rows, whenEmpty, kind) =>
   rows.length === 0
     ? html`<p class="dim">${whenEmpty}</p>`
-    : html`<table>
-        <thead><tr>${columns.map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
+    : html`<div class="scroll" tabindex="0"><table class=${kind}>
+        <thead><tr>${columns.map((name) => (name ? html`<th scope="col">${name}</th>` : html`<td />`))}</tr></thead>
         <tbody>${rows.map((cells) => html`<tr>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`)}</tbody>
-      </table>`;
+      </table></div>`;
 
 /**
  * Shows a response. After an error, older data is dimmed in place, so that its forms keep their input.
@@ -109,33 +155,4 @@ export function Confirm({ question, verb, onAnswer, children }) {
       <button type="button" class="danger" onClick=${() => dialog.current?.close("yes")}>${verb}</button>
     </div>
   </dialog>`;
-}
-
-/** A time series. @param {{seconds: number[], values: number[], label: string}} props */
-export function Chart({ seconds, values, label }) {
-  const parent = useRef(/** @type {HTMLElement | null} */ (null));
-  const plot = useRef(/** @type {Json | null} */ (null));
-  useEffect(() => {
-    const element = parent.current;
-    if (!element) return undefined;
-    const axis = { stroke: "#7d8b99", grid: { stroke: "#7d8b9926", width: 1 }, ticks: { show: false } };
-    const size = () => ({ width: element.clientWidth, height: 230 });
-    const { uPlot } = /** @type {Json} */ (window);
-    const chart = new uPlot({
-      ...size(),
-      tzDate: (/** @type {number} */ time) => uPlot.tzDate(new Date(time * 1000), "Etc/UTC"),
-      scales: { y: { range: (/** @type {unknown} */ _, /** @type {number} */ _low, /** @type {number} */ high) => [0, Math.max(high * 1.1, 1)] } },
-      axes: [{ ...axis, size: 28, space: 80, values: [[86400, "{MM}-{DD}"], [60, "{HH}:{mm}"], [1, "{HH}:{mm}:{ss}"]] }, { ...axis, size: 56 }],
-      series: [{ label: "UTC" }, { label, stroke: "#14b8a6", fill: "#14b8a626", width: 2, points: { show: false } }],
-    }, [[], []], element);
-    plot.current = chart;
-    const observer = new ResizeObserver(() => chart.setSize(size()));
-    observer.observe(element);
-    return () => {
-      observer.disconnect();
-      chart.destroy();
-    };
-  }, [label]);
-  useEffect(() => void plot.current?.setData([seconds, values]), [seconds, values]);
-  return html`<div ref=${parent} role="img" aria-label=${label} />`;
 }
