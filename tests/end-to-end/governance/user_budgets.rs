@@ -76,7 +76,7 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
     let ada = client(&mesh, 0);
     assert!(spend(&ada, 600));
     write(&mesh, ("mesh", &spec("{tokens: 1000}")), &ada, json!(1000));
-    assert!(spend(&ada, 400));
+    assert!(spend(&ada, 1000));
     let refused = client(&mesh, 1).say("/agents/parrot", "hello").text();
     assert_has(&refused, "`users/ada_40example.com` has 0 tokens available");
     assert_has(&refused, "limit is 1000 tokens: raise `perUser`");
@@ -91,7 +91,7 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
         ["used", "limit", "is_default", "parent"].map(|field| shown[field].clone()),
         [json!(1000), json!(1000), json!(true), json!("mesh")]
     );
-    assert_eq!(mesh.json(&["budget", "show", "mesh"])["used"], 1007);
+    assert_eq!(mesh.json(&["budget", "show", "mesh"])["used"], 1607);
 
     write(&mesh, ("mesh", &spec("{tokens: 1500}")), &ada, json!(1500));
     assert!(spend(&ada, 500) && !spend(&ada, 1));
@@ -99,6 +99,8 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
     write(&mesh, ("lead", own), &ada, json!(9000));
     assert!(spend(&ada, 2000));
     assert_eq!(spending(&ada)["account"], "lead");
+    let shown = mesh.json(&["budget", "show", "Ada@example.com"]);
+    assert_eq!(shown["account"], "lead");
     until_alerts(&ada, &[]);
 
     let newcomer = mesh.client_of("newcomer");

@@ -90,7 +90,8 @@ impl Ledger {
         self.payers.clear();
         for budget in budgets {
             self.grant(budget, now_ms);
-            if let Some(user) = budget.terms.user.clone() {
+            if let Some(user) = &budget.terms.user {
+                let user = kgents_ports::principal::removal_id(user).into_owned();
                 self.payers.entry(user).or_insert(budget.account.clone());
             }
         }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::{Principal, PrincipalKind, removal_id};
 use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
@@ -38,24 +38,21 @@ pub(super) struct Usage {
     pub reserved: (u64, u64),
 }
 
+/// The name of a user's default account. All cases of an email address share one.
+fn default_account(user: &str) -> SmolStr {
+    format_smolstr!("{USER_PREFIX}{}", removal_id(user))
+}
+
 /// The user whose default account has this name.
 pub fn user_of(account: &str) -> Option<&str> {
     account.strip_prefix(USER_PREFIX)
 }
 
 impl Account {
-    /// A user's part of this account. It includes what she used before there was a default.
+    /// What a user has used under the default. `consumers` cannot add what she used before, since
+    /// it counts an agent of the same name with her.
     fn usage_of(&self, user: &str) -> Usage {
-        let mut usage = self.users.get(user).copied().unwrap_or_else(|| {
-            let costs = self.models.of_caller(user).map(|row| row.cost_micros);
-            Usage {
-                spent: (0, costs.fold(0, u64::saturating_add)),
-                ..Usage::default()
-            }
-        });
-        let consumed = self.consumers.get(user).copied().unwrap_or(0);
-        usage.spent.0 = usage.spent.0.max(consumed);
-        usage
+        self.users.get(user).copied().unwrap_or_default()
     }
 
     fn has_room_for(&self, user: &str, now_ms: u64) -> bool {
@@ -69,9 +66,7 @@ impl Ledger {
         let user = (principal.kind() == PrincipalKind::User).then(|| principal.entity())?;
         match self.own_account(user) {
             Some(account) => Some(account.into()),
-            None => self
-                .per_user()
-                .map(|_| format_smolstr!("{USER_PREFIX}{user}")),
+            None => self.per_user().map(|_| default_account(user)),
         }
     }
 
@@ -80,7 +75,7 @@ impl Ledger {
         let is_named = self.accounts.get(user).is_some_and(|account| {
             account.is_funded() && account.terms.owner.is_none() && user != MESH_ACCOUNT
         });
-        let assigned = self.payers.get(user).map(String::as_str);
+        let assigned = self.payers.get(&*removal_id(user)).map(String::as_str);
         assigned.or(is_named.then_some(user))
     }
 
@@ -106,8 +101,11 @@ impl Ledger {
     /// The whole default account with this name, as stored.
     pub(super) fn user_account(&self, name: &str) -> Option<Account> {
         let (user, mut account) = (user_of(name)?, self.user_limit(name)?);
-        let rows = self.accounts.get(MESH_ACCOUNT)?.models.of_caller(user);
-        account.models = rows.cloned().collect();
+        let mesh = self.accounts.get(MESH_ACCOUNT)?;
+        // Otherwise the rows under her name have calls that this account did not pay for.
+        if mesh.consumers.get(user) == Some(&account.spent) {
+            account.models = mesh.models.of_caller(user).cloned().collect();
+        }
         account.consumers.insert(user.to_owned(), account.spent);
         Some(account)
     }

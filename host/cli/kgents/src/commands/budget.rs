@@ -2,7 +2,7 @@
 
 use kgents_admin::api;
 use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetList, BudgetView};
-use kgents_ports::principal::local_user;
+use kgents_ports::principal::{local_user, removal_id};
 use kgents_status::number;
 use kgents_types::spelling::{similar, suggest};
 
@@ -94,10 +94,14 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
     Ok(Exit::Done)
 }
 
-/// Finds an account by its name, or a default budget by its user's name or email address.
+/// Finds an account by its name, or by its user's name or email address.
 fn find<'a>(list: &'a BudgetList, account: &str) -> Result<&'a BudgetView, Failure> {
     let named = |name: &str| list.budgets.iter().find(|view| view.account == name);
-    let found = named(account).or_else(|| named(&format!("users/{}", local_user(account))));
+    let user = removal_id(&local_user(account)).into_owned();
+    let is_hers = |view: &&BudgetView| view.user.as_ref().is_some_and(|it| removal_id(it) == user);
+    let found = named(account)
+        .or_else(|| list.budgets.iter().find(is_hers))
+        .or_else(|| named(&format!("users/{user}")));
     found.ok_or_else(|| {
         let accounts = list.budgets.iter().map(|view| view.account.as_str());
         let meant = similar(account, accounts).first().copied();
@@ -183,7 +187,7 @@ fn breakdown_table(
     let (tokens, cost) = (number(breakdown.other_tokens), breakdown.other_cost);
     Some(if breakdown.other_tokens > 0 || cost > 0.0 {
         format!(
-            "\n{text}\nother usage, such as calls of agents: {tokens} tokens, {cost:.4} {currency}"
+            "\n{text}\nother usage, such as calls of agents and calls cut off by a crash: {tokens} tokens, {cost:.4} {currency}"
         )
     } else {
         format!("\n{text}")

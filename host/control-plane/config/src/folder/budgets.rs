@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_budget::DEPTH_MAX;
 use kgents_config_yaml::Mistake;
+use kgents_ports::principal::removal_id;
 
 use crate::files::{FileError, each, placed};
 use crate::layout::{BUDGETS, endings};
@@ -23,7 +24,7 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
         let account = budget.spec.account.get().to_owned();
         if let Some(first) = budget
             .user()
-            .and_then(|it| users.insert(it, account.clone()))
+            .and_then(|it| users.insert(removal_id(&it).into_owned(), account.clone()))
         {
             let message = format!("this user already pays from `{first}`; remove one of the two");
             return Err(vec![Mistake::whole("spec.user", message)]);

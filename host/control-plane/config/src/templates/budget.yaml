@@ -10,7 +10,8 @@ spec:
   account: mesh
   # A day of one coding agent: 3,000 turns of 150,000 tokens. Cached tokens count too.
   tokens: 500000000
-  # day, hour, or total
+  # hour, day, week, month or total
   window: day
-  # The limit of each user who has no Budget, within the one above:
+  # The limit of each user who has no Budget, within the one above. What agents
+  # spend for her counts only with `delegation.charge: origin` in mesh.yaml.
   # perUser: { tokens: 50000000 }

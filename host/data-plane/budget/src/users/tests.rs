@@ -83,6 +83,8 @@ fn only_users_without_an_account_of_their_own_get_the_default() {
     for (principal, account) in [
         (caller("users/ada"), "ada"),
         (caller("users/kim_40example.com"), "lead"),
+        (caller("users/Kim_40Example.com"), "lead"),
+        (caller("users/Jo_40example.com"), "users/jo_40example.com"),
         (caller("agents/kim_40example.com"), "mesh"),
         (caller("users/john.doe"), "users/john.doe"),
         (caller("users/mesh"), "users/mesh"),
@@ -98,26 +100,39 @@ fn only_users_without_an_account_of_their_own_get_the_default() {
 fn a_new_changed_or_removed_default_applies_to_users_who_have_called() {
     let mut ledger = ledger(&[mesh(None)]);
     spend(&mut ledger, "ada", 60);
-    let call = ModelUsage {
-        caller: "ada".into(),
-        calls: 1,
-        cost_micros: 7,
-        ..ModelUsage::default()
-    };
-    ledger.count_model_call(MESH_ACCOUNT, &call, 0);
     for (default, expected) in [
-        (Some(100), (40, Some(43))),
-        (Some(300), (230, Some(43))),
+        (Some(100), (100, Some(50))),
+        (Some(300), (290, Some(50))),
         (None, (920, None)),
-        (Some(100), (10, Some(43))),
+        (Some(100), (80, Some(50))),
     ] {
         ledger.configure(&[mesh(default)], 0);
         assert_eq!(free(&ledger, "ada", 0), expected, "{default:?}");
         spend(&mut ledger, "ada", 10);
     }
-    assert_eq!(ledger.default_users(0), [("ada", 1.0)]);
+    assert_eq!(ledger.default_users(0), [("ada", 0.3)]);
     ledger.configure(&[mesh(Some(100)), budget("ada", 5, Terms::default())], 0);
     assert!(ledger.default_users(0).is_empty());
+}
+
+#[test]
+fn an_agent_with_a_users_name_does_not_spend_her_default() {
+    let mut ledger = ledger(&[mesh(Some(100))]);
+    spend(&mut ledger, "planner", 10);
+    let reserved = ledger.quote(&caller("agents/planner"), 0);
+    ledger
+        .apply(Entry::Settle { reserved, used: 60 }, 0)
+        .unwrap();
+    let call = ModelUsage {
+        caller: "planner".into(),
+        calls: 1,
+        cost_micros: 7,
+        ..ModelUsage::default()
+    };
+    ledger.count_model_call(MESH_ACCOUNT, &call, 0);
+    assert_eq!(free(&ledger, "planner", 0), (90, Some(50)));
+    let account = ledger.account("users/planner", 0).unwrap();
+    assert!(account.models.as_slice().is_empty());
 }
 
 #[test]

@@ -70,6 +70,9 @@ pub struct BudgetView {
     /// Whether it is a user's default budget, named `users/NAME`. Those have no burn rate.
     #[serde(default)]
     pub is_default: bool,
+    /// The user whom its Budget names, by her name in policies.
+    #[serde(default)]
+    pub user: Option<String>,
     /// The default budget that it gives each user.
     #[serde(default)]
     pub per_user: Option<PerUserView>,
@@ -192,6 +195,7 @@ impl Budgets {
             window_start_ms: account.window_start_ms(now_ms),
             forecast: account.forecast(now_ms),
             is_default,
+            user: account.terms.user.clone(),
             per_user: account.terms.per_user.map(|it| PerUserView {
                 limit: it.tokens,
                 cost_limit: it.cost_micros.map(|micros| micros as f64 / 1e6),

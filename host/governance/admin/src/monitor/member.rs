@@ -6,7 +6,7 @@ use kgents_approvals::Approval;
 use kgents_budget::{OTHERS, Window, user_of};
 use kgents_directory::Agent;
 use kgents_exchange::Interaction;
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Principal, removal_id};
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
 use schemars::JsonSchema;
@@ -122,7 +122,8 @@ impl Monitor {
         };
         let balance = PolicyRequest::new(Action::Balance, Resource::Account(&name));
         let is_default = user_of(&name).is_some();
-        let is_own = is_default || name == caller || account.terms.user.as_deref() == Some(caller);
+        let is_named = account.terms.user.as_deref().map(removal_id) == Some(removal_id(caller));
+        let is_own = is_default || name == caller || is_named;
         let shows_limits = account.is_funded() && (is_own || context.may(principal, balance)?);
         let rows = account
             .models
@@ -134,10 +135,8 @@ impl Monitor {
         Ok(Some(MemberSpending {
             account: name.to_string(),
             window: account.window,
-            tokens: account
-                .consumers
-                .get(caller)
-                .copied()
+            tokens: (is_default.then_some(account.spent))
+                .or(account.consumers.get(caller).copied())
                 .or(is_complete.then_some(0)),
             cost: money(match is_default {
                 true => account.cost_spent,
