@@ -64,6 +64,8 @@ mod secrets;
 mod servers;
 mod sidecars;
 mod spin;
+mod stats;
+mod stats_command;
 mod streams;
 mod tasks;
 mod tenants;

@@ -133,6 +133,9 @@ fn a_member_gets_her_own_figures_and_calls_and_cannot_rebuild() {
     cy.say("/agents/parrot", "use 70");
     cy.post("/v1/chat/completions", &chat("m-1", false));
 
+    cy.say("/", "zzz qqq");
+    assert_eq!(stats(&cy, "agent=(none)")["total"]["calls"], 1);
+
     let own = stats(&bob, "by=user");
     assert_eq!(
         json!([

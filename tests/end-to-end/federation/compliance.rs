@@ -19,6 +19,8 @@ fn a_report_and_an_erasure_cover_every_cluster_or_say_which_is_missing() {
         west.json(&["status", "--all-clusters"])["missing"][0]["cluster"],
         "east"
     );
+    let stats = ["stats", "--cluster", "east"];
+    assert_has(west.cli(&stats).stderr, "audit");
 
     east.write("policies/audit.cedar", r#"permit (principal, action in [Action::"audit", Action::"erase", Action::"observe"], resource)
         when { principal has spiffe_id && principal.spiffe_id == "spiffe://west.example/users/tester" };"#);
@@ -26,6 +28,7 @@ fn a_report_and_an_erasure_cover_every_cluster_or_say_which_is_missing() {
         (west.json(&["status", "--all-clusters"])["clusters"] == json!(["west", "east"]))
             .then_some(())
     });
+    assert_eq!(west.json(&stats)["rows"][0]["agent"], "parrot");
     let erased = west.json(&erase);
     assert_eq!(
         [

@@ -8,7 +8,7 @@ pub struct StatsArgs {
     /// What makes a row; several with commas
     #[arg(
         long,
-        default_value = "agent",
+        default_value = "agent,model",
         value_name = "LABEL",
         value_delimiter = ','
     )]

@@ -265,6 +265,8 @@ impl Federation {
                 if matches!(
                     admin.operation,
                     A::GetStatus
+                        | A::GetStats
+                        | A::ListCalls
                         | A::ListCallRecords
                         | A::ListTrailFiles
                         | A::ReadTrailFile

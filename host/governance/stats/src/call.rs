@@ -48,10 +48,10 @@ impl<'a> Key<&'a str> {
     /// The key of an event; `None` unless it is a call of an agent, a tool or a model.
     pub fn of(row: &'a Row<'_>) -> Option<Self> {
         let (action, processing) = (&row.event.spec.action, &row.event.spec.processing);
+        // The target of a message is `mesh` until the router has chosen an agent.
+        let is_unrouted = action.target.is_empty() || (action.target == "mesh" && !processing.sent);
         let (agent, model) = match action.kind.as_str() {
-            "INVOKE" if action.target.is_empty() || row.reason() == Some("UNKNOWN_AGENT") => {
-                (Some(NONE), None)
-            }
+            "INVOKE" if is_unrouted || row.reason() == Some("UNKNOWN_AGENT") => (Some(NONE), None),
             "INVOKE" => (Some(action.target.as_str()), None),
             "INFER" => {
                 let used = processing.inference.as_ref().map(|it| it.model.as_str());

@@ -1,6 +1,6 @@
 //! Selects the calls that a question is about and that its viewer may see, and names them. Pure.
 
-use kgents_ports::principal::escape_name;
+use kgents_ports::principal::{escape_name, removal_id};
 
 use crate::call::{Key, NONE};
 use crate::model::Labels;
@@ -56,7 +56,7 @@ impl<'a> Selection<'a> {
         let is_named = |(wanted, id): (&Option<(&str, String)>, &str)| {
             wanted.as_ref().is_none_or(|(given, escaped)| {
                 let name = id.rsplit('/').next().unwrap_or(id);
-                id == *given || name == *given || name == escaped
+                id == *given || name == *given || removal_id(name) == removal_id(escaped)
             })
         };
         let mut callers = self.callers.iter().zip([key.caller, key.user]);

@@ -2,6 +2,7 @@
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
 import { escapeInvisible } from "./display.js";
+import { rangeDays } from "./range.js";
 import { Request } from "./request.js";
 import { badge, card, diffView, link, loaded, notice, submitted, table, utc } from "./widgets.js";
 
@@ -10,7 +11,7 @@ import { badge, card, diffView, link, loaded, notice, submitted, table, utc } fr
 const CALLS = "INVOKE,INFER,ROUTE";
 
 /** @param {{query: Record<string, string>, member?: Json}} props */
-export const Audit = ({ query, member }) => (query.event ? html`<${Request} query=${{ id: query.event }} member=${member} />` : html`<${Search} query=${query} />`);
+export const Audit = ({ query, member }) => (query.event ? html`<${Request} query=${{ id: query.event }} member=${member} />` : html`<${Search} query=${{ ...rangeDays(), ...query }} />`);
 
 /** @param {{query: Record<string, string>}} props */
 function Search({ query }) {

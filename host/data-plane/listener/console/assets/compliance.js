@@ -3,6 +3,7 @@ import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
 import { COLORS, Chart } from "./chart.js";
 import { escapeInvisible } from "./display.js";
+import { rangeDays } from "./range.js";
 import { NO_DATA, card, facts, headline, link, loaded, money, notice, number, submitted, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
@@ -19,8 +20,8 @@ export function Compliance({ query, member }) {
   });
   return html`
     <form class="row" onSubmit=${compute}>
-      <label>From <input type="date" name="start" defaultValue=${query.start ?? day(6)} required /></label>
-      <label>to <input type="date" name="end" defaultValue=${query.end ?? day(0)} required /></label>
+      <label>From <input type="date" name="start" defaultValue=${query.start ?? rangeDays().start ?? day(6)} required /></label>
+      <label>to <input type="date" name="end" defaultValue=${query.end ?? rangeDays().end ?? day(0)} required /></label>
       <button class="primary">Compute</button>
     </form>
     ${query.start ? loaded(report, (data) => sections(data, member?.currency)) : html`<p class="dim">Verifies this cluster's audit trail and counts its events. Dates are in UTC.</p>`}`;

@@ -34,7 +34,7 @@ export function Overview({ query }) {
 }
 
 /** Calls that reached no agent are no agent's failures. @param {Json} row */
-const isFailingAgent = ({ agent, failures }) => failures > 0 && !["(none)", "mesh"].includes(agent);
+const isFailingAgent = ({ agent, failures }) => failures > 0 && agent !== "(none)";
 
 /** @param {Json} stats */
 function history(stats) {

@@ -4,6 +4,7 @@ import { html, useState } from "./vendor/preact.js";
 const DEFAULT_SINCE = "24h";
 const PRESETS = { "15m": "Last 15 minutes", "1h": "Last hour", "24h": "Last 24 hours", "7d": "Last 7 days", "30d": "Last 30 days" };
 const DAY_MS = 86_400_000;
+const UNIT_MS = /** @type {Record<string, number>} */ ({ m: 60_000, h: 3_600_000, d: DAY_MS });
 
 /** @typedef {Record<string, string | number | boolean | null | undefined>} Params */
 
@@ -27,6 +28,17 @@ export const linkHere = (params) => link(route().path, { ...route().query, befor
 export function rangeQuery(extra) {
   const { since, until } = route().range;
   return encode({ since: since || DEFAULT_SINCE, until, tz: Intl.DateTimeFormat().resolvedOptions().timeZone, ...extra });
+}
+
+/** The first and last UTC day of a chosen range, for the pages that count whole days. @returns {{start?: string, end?: string}} */
+export function rangeDays() {
+  const day = (/** @type {string} */ bound) => {
+    const [, count, unit] = /^(\d+)([mhd])$/.exec(bound) ?? [];
+    const ms = unit ? Date.now() - Number(count) * UNIT_MS[unit] : Date.parse(bound);
+    return new Date(ms).toJSON()?.slice(0, 10);
+  };
+  const { since, until } = route().range;
+  return Object.fromEntries([["start", since && day(since)], ["end", until && day(until)]].filter(([, date]) => date));
 }
 
 /** Stores a filter in the URL as it is typed, without a step in the history for each letter. @param {{target: HTMLInputElement}} event */

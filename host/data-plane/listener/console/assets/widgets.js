@@ -51,7 +51,8 @@ export const displayName = (name) =>
 export function nameLink(kind, name, id) {
   const text = ["caller", "user"].includes(kind) ? displayName(name) : escapeInvisible(name);
   if (/^\(.*\)$/.test(name)) return html`<span class="dim">${text}</span>`;
-  const isAgent = kind === "agent" || (kind === "caller" && id?.includes("/agents/"));
+  // An agent of another cluster is named by its ID, and has no page here.
+  const isAgent = kind === "agent" || (kind === "caller" && name !== id && id?.includes("/agents/"));
   return html`<a class="name" href=${isAgent ? link("agents", { name }) : link(kind, { name, id })}>${text}</a>`;
 }
 

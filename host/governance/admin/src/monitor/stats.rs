@@ -27,6 +27,10 @@ impl Monitor {
         answer: fn(&Counter, &Query, &Viewer, u64) -> Result<Answer, Error>,
     ) -> Result<Answer, Failure> {
         let context = &self.handles.context;
+        // Another cluster vouches for its callers, so the policies here must name them.
+        if principal.home_cluster().is_some() {
+            context.authorize(interaction, principal, Action::Audit)?;
+        }
         let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
         let is_auditor = context.exchange.judge(interaction, principal, audit)?;
         if !is_auditor {

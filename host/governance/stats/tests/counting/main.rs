@@ -320,7 +320,7 @@ fn a_user_is_found_by_her_email_address_and_a_relayed_call_is_listed_once() {
     let his = world.calls.iter().filter(|call| call.user == USERS[1]);
     let events = listed(
         &world,
-        &[("user", "bob@example.com"), ("limit", "500")],
+        &[("user", "Bob@Example.com"), ("limit", "500")],
         None,
     );
     let mut expected = Vec::from_iter(his.map(|call| &call.event));

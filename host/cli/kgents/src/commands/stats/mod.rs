@@ -31,6 +31,11 @@ pub async fn run(args: StatsArgs, context: &Context) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     let is_table = args.format.is_none() && output.format == Format::Text;
+    if let Some(step) = args.step.as_ref().filter(|_| is_table) {
+        let message = format!("a table cannot show steps of `{step}`");
+        let hint = "add --format csv or --output json, or leave --step out";
+        return Err(Failure::new(Exit::Usage, "USAGE", message).hint(hint));
+    }
     let has_series = if is_table {
         output.columns.is_some()
     } else {
