@@ -1,6 +1,7 @@
 //! Sums up the calls of a range: in total, step by step, and in rows.
 
 use std::cmp::Reverse;
+use std::hash::Hash;
 
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
@@ -88,27 +89,37 @@ impl Question<'_> {
     /// Returns the totals of each step and each row, and the number of generated calls.
     fn sum(&self, snapshot: &Snapshot<'_>) -> Result<(Vec<Totals>, Rows, u64), Error> {
         let mut steps = vec![Totals::default(); self.steps_ms.len()];
-        let (mut rows, mut generated) = (Rows::default(), 0);
+        let mut rows = Rows::default();
+        // Keys that count in the same rows share a sum, so a user's groups cost nothing for each entry.
+        let mut sums = IndexMap::<(Vec<usize>, bool), Totals, RandomState>::default();
         self.each_day(snapshot, |start_ms, day| {
-            let keys = (0..day.keys.len()).map(|number| self.select(day, number));
-            let keys = keys.map(|it| it.map(|(key, _)| (key.is_generated, Totals::default())));
-            let mut sums: Vec<_> = keys.collect();
+            let sum_of = |number| {
+                let (key, groups) = self.select(day, number)?;
+                let labels = self.rows_of(key, groups).into_iter();
+                let numbers = labels.map(|labels| number_of(&mut rows, labels)).collect();
+                Some(number_of(&mut sums, (numbers, key.is_generated)))
+            };
+            let sum_of_key: Vec<_> = (0..day.keys.len()).map(sum_of).collect();
             self.each_entry((start_ms, day), snapshot, |step, key, totals| {
-                if let (Some(Some((_, sum))), Some(step)) = (sums.get_mut(key), steps.get_mut(step))
+                if let Some(&Some(number)) = sum_of_key.get(key)
+                    && let Some(((_, sum), step)) =
+                        sums.get_index_mut(number).zip(steps.get_mut(step))
                 {
                     sum.add(totals);
                     step.add(totals);
                 }
             });
-            for (number, sum) in sums.into_iter().enumerate() {
-                if let Some((is_generated, sum)) = sum.filter(|(_, it)| *it != Totals::default()) {
-                    generated += u64::from(is_generated) * sum.calls;
-                    for labels in self.rows_of(day, number) {
-                        rows.entry(labels).or_default().add(&sum);
-                    }
+        })?;
+        let mut generated = 0;
+        for ((numbers, is_generated), sum) in sums {
+            generated += u64::from(is_generated) * sum.calls;
+            for number in numbers {
+                if let Some((_, row)) = rows.get_index_mut(number) {
+                    row.add(&sum);
                 }
             }
-        })?;
+        }
+        rows.retain(|_, totals| *totals != Totals::default());
         Ok((steps, rows, generated))
     }
 
@@ -122,7 +133,9 @@ impl Question<'_> {
         let mut all = vec![vec![Totals::default(); self.steps_ms.len()]; rows.len()];
         self.each_day(snapshot, |start_ms, day| {
             let numbers = |key| {
-                let labels = self.rows_of(day, key);
+                let selected = self.select(day, key);
+                let labels =
+                    selected.map_or_else(Vec::new, |(key, groups)| self.rows_of(key, groups));
                 Vec::from_iter(labels.iter().filter_map(|it| rows.get_index_of(it)))
             };
             let rows_of_key: Vec<_> = (0..day.keys.len()).map(numbers).collect();
@@ -184,20 +197,26 @@ impl Question<'_> {
     }
 
     /// The rows that a key's calls count in.
-    fn rows_of(&self, day: &Day, number: usize) -> Vec<Labels> {
+    fn rows_of(&self, key: Key<&str>, groups: Vec<&str>) -> Vec<Labels> {
         let [_, _, by_group, ..] = self.by;
-        let Some((key, groups)) = self.select(day, number).filter(|_| self.by != [false; 6]) else {
-            return Vec::new();
-        };
         let labels = |group: Option<&str>| Labels {
             group: group.map(str::to_owned),
             ..self.selection.labels(key)
         };
         match by_group {
             true => groups.into_iter().map(Some).map(labels).collect(),
+            false if self.by == [false; 6] => Vec::new(),
             false => vec![labels(None)],
         }
     }
+}
+
+/// The number of a key, which is added if it is new.
+fn number_of<K: Hash + Eq>(sums: &mut IndexMap<K, Totals, RandomState>, key: K) -> usize {
+    let entry = sums.entry(key);
+    let number = entry.index();
+    entry.or_default();
+    number
 }
 
 /// Rounds both ends down to the start of a bucket, so that adjacent ranges share no call. Returns
