@@ -49,8 +49,8 @@ pub fn user_of(account: &str) -> Option<&str> {
 }
 
 impl Account {
-    /// What a user has used under the default. `consumers` cannot add what she used before, since
-    /// it counts an agent of the same name with her.
+    /// A user's usage under the default. Her earlier usage is left out, because `consumers` does not
+    /// separate it from that of an agent with the same name.
     fn usage_of(&self, user: &str) -> Usage {
         self.users.get(user).copied().unwrap_or_default()
     }

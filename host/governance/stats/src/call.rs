@@ -12,7 +12,7 @@ pub(crate) const OTHER: &str = "(other)";
 /// Stands for a missing group, and for a target that does not exist.
 pub(crate) const NONE: &str = "(none)";
 
-/// Who called what. `Name` is a text, or its number in a day.
+/// The caller and the target of a call. `Name` is a string, or its number in a day's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Key<Name> {
     /// The caller's SPIFFE ID, or its name if it has none.
@@ -91,7 +91,7 @@ impl<'a> Key<&'a str> {
 /// Has room for the longest SPIFFE ID. A sidecar writes its own events, and could send longer names.
 const NAME_BYTES_MAX: usize = 512;
 
-/// What an event adds. A call's second event adds only what the first could not know: a model's usage.
+/// The totals of one event. A call's second event adds only a model's usage, which the first lacks.
 pub(crate) fn totals_of(row: &Row<'_>) -> Totals {
     let decision = &row.event.spec.decision;
     let [agent_tokens, model_tokens, cost_micros] = row.spending();

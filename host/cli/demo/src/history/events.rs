@@ -52,7 +52,7 @@ struct Week<'a> {
     events: Vec<(u64, AgentAuditEvent)>,
 }
 
-/// Who makes a call, and in which request.
+/// The caller of a call, with its chain and trace.
 struct Source {
     caller: Agent,
     groups: Vec<String>,

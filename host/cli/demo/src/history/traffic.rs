@@ -10,7 +10,7 @@ pub const MODELS: [(&str, u64, u64); 3] =
 const WRITER: &str = "writer";
 const REASONER: &str = "reasoner";
 
-/// What a call is sent to.
+/// The target of a call.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Target {
     Agent(&'static str),

@@ -125,7 +125,7 @@ impl View<'_> {
         at.to_zoned(self.zone.clone()).strftime(format).to_string()
     }
 
-    /// What a reader must know to trust the figures.
+    /// The caveats that apply to the figures.
     fn notes(&self) -> Vec<String> {
         let stats = self.stats;
         let (generated, unlisted) = (stats.generated_calls, stats.unlisted_rows);
