@@ -10,6 +10,7 @@ mod echoed_keys;
 mod estimates;
 mod failover;
 mod names;
+mod regions;
 mod requests;
 mod transport;
 

@@ -35,6 +35,8 @@ Reflex::"slow-down" | Reflex:slow-down limit a | Reflex:other limit a
 "visitors" | eve+clusters invoke a | eve invoke a
 "cluster.eu" | eve+cluster.eu register a | eve+cluster.us register a
 "eu-data-stays-in-eu" | eve invoke a data_class=eu-personal .region=eu-1 | eve invoke a data_class=eu-personal .region=us-1
+"eu-data-stays-with-eu-models" | eve infer Mesh:m model=a data_class=eu-personal region=eu-1 | eve infer Mesh:m model=a data_class=eu-personal region=us-1
+"eu-data-stays-with-eu-models" | eve infer Mesh:m model=a | eve infer Mesh:m model=a data_class=eu-personal
 "small-models" | Agent:a infer Mesh:m model=gpt-5-mini | Agent:a infer Mesh:m model=gpt-5
 "shared-agents" | eve route a .namespace=platform | eve route a .namespace=other
 "default--scale-up" | Reflex:default--scale-up scale a replicas=2 | Reflex:other scale a replicas=2

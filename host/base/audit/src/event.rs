@@ -182,10 +182,13 @@ pub struct Processing {
     /// The region of the caller's cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_region: Option<String>,
-    /// The region of the agent that received the request.
+    /// The region of the agent that received the request, or of the last provider that did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to_region: Option<String>,
-    /// That agent's cluster, if it is not the caller's.
+    /// The regions of the providers that received it before a failover; `(unknown)` for one without.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_regions: Vec<String>,
+    /// The agent's cluster, if it is not the caller's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to_cluster: Option<String>,
     /// Whether the request was sent to an agent.
@@ -270,9 +273,17 @@ pub struct Inference {
 }
 
 impl Processing {
+    /// Stands in `earlier_regions` for a provider without a region. No region can have this name.
+    pub const UNKNOWN_REGION: &str = "(unknown)";
+
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+}
+
+impl Action {
+    /// The `operation` of a `REGISTER` event in which a primary authorizes a replica's own agent.
+    pub const AT_REPLICA: &str = "at its replica";
 }
 
 /// The caller of an interaction.

@@ -109,6 +109,9 @@ pub struct ExplainArgs {
     /// The class of the data in the request
     #[arg(long, value_name = "CLASS")]
     pub data_class: Option<String>,
+    /// The region of the model's provider
+    #[arg(long, value_name = "REGION")]
+    pub region: Option<String>,
     /// The amount that the action requests, in tokens, percent or replicas
     #[arg(long, value_name = "N")]
     pub amount: Option<u64>,

@@ -42,6 +42,10 @@ pub struct Question {
     /// The request's data class.
     #[serde(default)]
     pub data_class: Option<String>,
+    /// For `infer`: the provider's region. By default a running mesh tries those of the model's
+    /// providers, and a test has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
     /// The tokens of `allocate` and `settle`, the percent of `emit`, or the replicas of `scale`.
     #[serde(default)]
     pub amount: Option<u64>,

@@ -6,7 +6,7 @@ use kgents_types::resources::EnvValue;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::values::{HttpUrl, Span};
+use crate::values::{HttpUrl, Label, Span};
 
 /// A server of language models.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -15,6 +15,10 @@ pub struct Provider {
     /// Its base URL, such as `https://api.openai.com/v1`. It may have a query. If its path ends in
     /// `/deployments`, as at Azure, the model's name is appended.
     pub url: HttpUrl,
+    /// The region in which it processes requests, such as `eu-west-1`, for compliance reports and
+    /// policies. Without one it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<Label>,
     /// The API that it speaks; `openai` by default.
     #[serde(default)]
     pub api: Option<Api>,

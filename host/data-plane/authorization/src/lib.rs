@@ -383,6 +383,7 @@ fn key<'a>(
         resource,
         tokens: None,
         target: None,
+        region: None,
         intensity_percent: None,
         replicas: None,
         item,

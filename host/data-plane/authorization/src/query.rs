@@ -42,6 +42,9 @@ impl PolicyStore {
             };
             context.push(attribute(name, Value::Text(target.to_owned())));
         }
+        if let (Some(region), Action::Infer) = (request.region, request.action) {
+            context.push(attribute("region", Value::Text(region.to_owned())));
+        }
         if let Some(percent) = request.intensity_percent {
             let number = Value::Number(i64::from(percent));
             context.push(attribute("intensity_percent", number));

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use kgents_directory::Agent;
 use kgents_exchange::{Admission, Admitted, Callee, Interaction, Refusal};
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, PolicyDecision, PolicyRequest, Verdict, bug};
+use kgents_ports::{PolicyDecision, PolicyRequest, Verdict, bug};
 use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind, InferenceCall, Operation};
 
 use crate::call::{Call, Services};
 use crate::candidates::{Candidate, Offer};
-use crate::catalog::{Catalog, Target};
+use crate::catalog::{Catalog, Target, regions};
 use crate::owners::{Found, Owned};
 use crate::request::Request;
 use crate::stored;
@@ -61,6 +61,42 @@ impl ModelCall<'_> {
             Ok(_) => Err(bug()),
             Err(refusal) => Err(interaction.refuse(refusal)),
         }
+    }
+
+    fn check(
+        &self,
+        interaction: &Interaction,
+        model: &str,
+        region: Option<&str>,
+    ) -> Result<PolicyDecision, Refusal> {
+        let request = PolicyRequest::for_model(model, region);
+        (interaction.exchange()).check_policy(interaction, self.principal, request, model)
+    }
+
+    /// Keeps the providers in whose region the caller may use all models that the request names.
+    /// Returns the first decision that allows, or else the first refusal.
+    fn keep_permitted_regions(
+        &self,
+        interaction: &Interaction,
+        models: &mut Models,
+    ) -> Result<PolicyDecision, Refusal> {
+        let check = |region: Option<&str>| -> Result<PolicyDecision, Refusal> {
+            let decision = self.check(interaction, &models.name, region)?;
+            for model in &models.request.named.models {
+                self.check(interaction, self.catalog.canonical(model), region)?;
+            }
+            Ok(decision)
+        };
+        let mut results = Vec::new();
+        for region in regions(models.offers.iter().map(|offer| &offer.target)) {
+            let result = check(region.as_deref());
+            if result.is_err() {
+                (models.offers).retain(|offer| offer.target.provider.region != region);
+            }
+            results.push(result);
+        }
+        let best = results.into_iter().min_by_key(Result::is_err);
+        best.ok_or_else(|| bug())?
     }
 }
 
@@ -159,24 +195,21 @@ impl Callee for ModelCall<'_> {
         models: &mut Models,
     ) -> Result<PolicyDecision, Refusal> {
         let (exchange, api) = (interaction.exchange(), self.request.api);
-        let Models {
-            request,
-            name,
-            offers,
-        } = models;
-        let check = |model: &str| {
-            let request = PolicyRequest::for_target(Action::Infer, model);
-            exchange.check_policy(interaction, self.principal, request, model)
-        };
-        let mut decision = check(name)?;
-        for model in &request.named.models {
-            check(self.catalog.canonical(model))?;
-        }
-        let is_served = !offers.is_empty();
-        offers.retain(|offer| offer.target.provider.is_anthropic == api.is_anthropic());
+        let is_served = !models.offers.is_empty();
+        models.offers.retain(|offer| {
+            // `shared_ids` lets a caller continue a response, but not read or delete it.
+            offer.target.provider.is_anthropic == api.is_anthropic()
+                && (!api.is_stored_response() || !offer.owned.is_empty())
+        });
+        let mut decision = self.keep_permitted_regions(interaction, models)?;
+        let Models { name, offers, .. } = models;
         let Some(first) = offers.first().map(|offer| offer.target.clone()) else {
             let mut meant = similar(name, self.catalog.names()).into_iter();
-            let meant = meant.find(|model| !is_served && check(model).is_ok());
+            let may_use = |model: &str| {
+                let regions = regions(&self.catalog.targets(model));
+                (regions.iter()).any(|it| self.check(interaction, model, it.as_deref()).is_ok())
+            };
+            let meant = meant.find(|model| !is_served && may_use(model));
             return Err(Refusal::new(
                 decision,
                 unserved(name, is_served).suggesting(meant),
@@ -185,7 +218,8 @@ impl Callee for ModelCall<'_> {
         if first.is_aliased {
             let requests: Vec<_> = offers
                 .iter()
-                .map(|offer| PolicyRequest::for_target(Action::Infer, &offer.target.model))
+                .map(|offer| &offer.target)
+                .map(|it| PolicyRequest::for_model(&it.model, it.provider.region.as_deref()))
                 .collect();
             let decisions = exchange.evaluate_all(self.principal, &requests);
             let decisions = decisions.map_err(|failure| Refusal::new(decision.clone(), failure))?;
@@ -196,11 +230,10 @@ impl Callee for ModelCall<'_> {
                     .is_some_and(|it| it.allowed || &*it.policy == "default-deny")
             });
             if offers.is_empty() {
-                decision = check(&first.model)?;
+                decision =
+                    self.check(interaction, &first.model, first.provider.region.as_deref())?;
             }
         }
-        // `shared_ids` lets a caller continue a response, but not read or delete it.
-        offers.retain(|offer| !api.is_stored_response() || !offer.owned.is_empty());
         Ok(decision)
     }
 

@@ -51,6 +51,8 @@ pub(crate) struct Progress {
     pub meter: Meter,
     /// The ids of stored state that the provider issued.
     pub issued: BTreeMap<String, Issued>,
+    /// Whether the provider may have received the request.
+    pub is_delivered: bool,
     /// Whether the caller has received an event.
     pub is_committed: bool,
     /// Whether the mesh stopped reading a response that was too large, or that its caller did not read.
@@ -247,9 +249,11 @@ impl Attempt<'_> {
                 .body(body);
         }
         (self.progress.secrets, self.progress.last_activity) = (secrets, Some(Instant::now()));
+        let was_delivered = std::mem::replace(&mut self.progress.is_delivered, true);
         match request.send().await {
             Ok(response) => Ok(response),
             Err(error) => {
+                self.progress.is_delivered = was_delivered || !error.is_connect();
                 let diagnosis = Box::pin(client.diagnose(&error)).await;
                 let detail = source_chain(&error.without_url());
                 Err(Fault::unreachable(

@@ -66,7 +66,6 @@ impl Call {
     pub async fn start(self, services: Arc<Services>, mut interaction: Interaction) -> Reply {
         let (mut caller, reply) = Caller::new();
         let running = async move {
-            interaction.reauthorization.calls_model(&self.name);
             let result = self.run(&services, &mut interaction, &mut caller).await;
             services
                 .metrics
@@ -106,6 +105,8 @@ impl Call {
         let mut untried: Vec<&Candidate> = self.candidates.iter().collect();
         // The last error that a provider put in its own words, with its headers.
         let mut explained = None;
+        // The regions of the providers that may have received the request.
+        let mut reached = Vec::new();
         interaction.used(0);
         while !caller.has_left() {
             let ids = untried
@@ -115,6 +116,8 @@ impl Call {
                 return Some(Err(bug()));
             };
             let candidate = untried.remove(index);
+            let region = candidate.target.provider.region.as_deref();
+            interaction.reauthorization.calls_model(&self.name, region);
             let mut attempt = Attempt {
                 request: &self.request,
                 name: &self.name,
@@ -128,6 +131,11 @@ impl Call {
             let outcome = watch(&mut attempt, &services.client, interaction, caller).await;
             let ending = outcome.ending(&attempt.progress);
             settle(&mut attempt, ending, &services.prefixes, interaction);
+            reached.extend(attempt.progress.is_delivered.then_some(region));
+            match reached.as_slice() {
+                [] => interaction.set_provider_regions(&[region]),
+                reached => interaction.set_provider_regions(reached),
+            }
             let fault = match outcome {
                 Outcome::Answered(payload) => {
                     attempt.in_flight.judge(Verdict::Answered);

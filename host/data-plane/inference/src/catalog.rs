@@ -26,6 +26,21 @@ pub(crate) struct Target {
     pub is_aliased: bool,
 }
 
+/// The distinct regions of these targets' providers, in order. `None` stands for a provider without
+/// a region, and for no provider, so the list is never empty.
+pub(crate) fn regions<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Vec<Option<String>> {
+    let mut regions = Vec::new();
+    for target in targets {
+        if !regions.contains(&target.provider.region) {
+            regions.push(target.provider.region.clone());
+        }
+    }
+    if regions.is_empty() {
+        regions.push(None);
+    }
+    regions
+}
+
 impl Catalog {
     /// Takes providers in order of preference, and the models of each alias in order.
     ///

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use kgents_exchange::{Inference, Interaction, Reply};
-use kgents_ports::Accounts;
+use kgents_exchange::{Exchange, Inference, Interaction, Reply};
 use kgents_ports::principal::Principal;
-use kgents_types::{Call, InferenceCall};
+use kgents_ports::{Accounts, PolicyDecision};
+use kgents_types::{Call, Failure, InferenceCall};
 use prometheus_client::registry::Registry;
 
 use crate::admission::ModelCall;
 use crate::call::Services;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, regions};
 use crate::client::Client;
-use crate::listing::Listing;
+use crate::listing::{Listing, decide};
 use crate::metrics::Metrics;
 use crate::owners::Owners;
 use crate::prefixes::Prefixes;
@@ -62,6 +62,24 @@ impl Gateway {
     pub fn model_patterns(&self) -> Vec<String> {
         let served = self.catalog.providers.iter().flat_map(|it| &it.models);
         self.catalog.aliases.keys().chain(served).cloned().collect()
+    }
+
+    /// The regions of a model's or alias's providers, in order; `None` for those without one.
+    pub fn regions(&self, name: &str) -> Vec<Option<String>> {
+        regions(&self.catalog.targets(name))
+    }
+
+    /// Decides for each model or alias whether the caller may use it in some region.
+    ///
+    /// # Errors
+    /// When the policy decider fails.
+    pub fn decide<'a>(
+        &self,
+        exchange: &Exchange,
+        principal: &Principal,
+        names: impl IntoIterator<Item = &'a String>,
+    ) -> Result<Vec<PolicyDecision>, Failure> {
+        decide(&self.catalog, exchange, principal, names)
     }
 
     /// Whether a call can have this model or alias as its `context.model`.

@@ -7,6 +7,7 @@
 //!   features that the mesh or the operator can bound and price.
 //! - In [`Mode::Estimate`], it covers an estimate of the input, and unknown features pass.
 //! - Every model that a request names is authorized and priced. No caller's cap is raised.
+//! - A request goes only to providers in whose region it is authorized.
 //! - Requests, responses and errors pass as they were sent, except where the budget, the operator
 //!   or an alias requires a change.
 //! - An id of provider-side state is forwarded only for the caller to whom the provider issued it.

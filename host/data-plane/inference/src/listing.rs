@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kgents_exchange::Interaction;
+use kgents_exchange::{Exchange, Interaction};
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, PolicyRequest};
+use kgents_ports::{PolicyDecision, PolicyRequest};
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Payload};
 use serde_json::{Map, Value, json};
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, regions};
 use crate::client::{self, Client};
 use crate::headers::ANTHROPIC_VERSION;
 use crate::provider::Provider;
@@ -24,6 +24,27 @@ type Description = Map<String, Value>;
 pub(crate) struct Listing<'a> {
     pub catalog: &'a Catalog,
     pub client: &'a Client,
+}
+
+/// Decides for each model or alias whether the caller may use it in some region.
+pub(crate) fn decide<'a>(
+    catalog: &Catalog,
+    exchange: &Exchange,
+    principal: &Principal,
+    names: impl IntoIterator<Item = &'a String>,
+) -> Result<Vec<PolicyDecision>, Failure> {
+    let with_regions = |name: &'a String| (name, regions(&catalog.targets(name)));
+    let models: Vec<_> = names.into_iter().map(with_regions).collect();
+    let requests = models.iter().flat_map(|(name, regions)| {
+        (regions.iter()).map(move |region| PolicyRequest::for_model(name, region.as_deref()))
+    });
+    let requests: Vec<_> = requests.collect();
+    let mut decisions = exchange.evaluate_all(principal, &requests)?.into_iter();
+    let best = models.iter().map(|(_, regions)| {
+        let own = decisions.by_ref().take(regions.len());
+        (own.min_by_key(|decision| !decision.allowed)).unwrap_or_else(PolicyDecision::none)
+    });
+    Ok(best.collect())
 }
 
 impl Listing<'_> {
@@ -42,11 +63,7 @@ impl Listing<'_> {
         let mut missing = Vec::new();
         let all = self.models(is_anthropic, &mut missing).await;
         interaction.set_missing(missing);
-        let requests: Vec<_> = all
-            .keys()
-            .map(|name| PolicyRequest::for_target(Action::Infer, name))
-            .collect();
-        let decisions = interaction.exchange().evaluate_all(principal, &requests)?;
+        let decisions = decide(self.catalog, interaction.exchange(), principal, all.keys())?;
         interaction.set_decision(decisions.iter().find(|one| one.allowed).cloned());
         let allowed = all
             .iter()

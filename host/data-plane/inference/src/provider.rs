@@ -16,6 +16,8 @@ pub struct Provider {
     pub name: String,
     /// Its base URL.
     pub url: String,
+    /// The region in which it processes requests, if the operator declared one.
+    pub region: Option<String>,
     /// Whether it speaks Anthropic's API instead of OpenAI's.
     pub is_anthropic: bool,
     /// Patterns of the models that it serves.
@@ -174,6 +176,7 @@ pub(crate) mod tests {
         Provider {
             name: name.into(),
             url: String::new(),
+            region: None,
             is_anthropic: false,
             models: vec!["*".into()],
             key_file: None,

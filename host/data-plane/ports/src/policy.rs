@@ -193,6 +193,8 @@ pub struct PolicyRequest<'a> {
     pub tokens: Option<u64>,
     /// The target of a pheromone or a proposal, or the model of `infer`.
     pub target: Option<&'a str>,
+    /// The region of the provider, for `infer`.
+    pub region: Option<&'a str>,
     /// The intensity of an emitted pheromone, 0 to 100.
     pub intensity_percent: Option<u8>,
     /// How many pods, for `scale`.
@@ -209,6 +211,7 @@ impl<'a> PolicyRequest<'a> {
             resource,
             tokens: None,
             target: None,
+            region: None,
             intensity_percent: None,
             replicas: None,
             item: None,
@@ -228,6 +231,14 @@ impl<'a> PolicyRequest<'a> {
         Self {
             target: Some(target),
             ..Self::new(action, Resource::Mesh)
+        }
+    }
+
+    /// A call of a model at a provider in this region.
+    pub fn for_model(model: &'a str, region: Option<&'a str>) -> Self {
+        Self {
+            region,
+            ..Self::for_target(Action::Infer, model)
         }
     }
 

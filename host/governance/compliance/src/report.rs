@@ -242,7 +242,16 @@ impl Counts {
         let was_sent = processing.sent
             || (spec.action.kind == "INVOKE" && has_answered)
             || (is_current && has_provider);
-        match (&processing.data_class, &processing.to_region) {
+        // After a failover the worst region counts: one outside the area, or else an unknown one.
+        let earlier = processing.earlier_regions.iter();
+        let region = earlier
+            .map(|it| Some(it).filter(|it| *it != kgents_audit::Processing::UNKNOWN_REGION))
+            .fold(processing.to_region.as_ref(), |worst, next| {
+                std::cmp::min_by_key(worst, next, |it| {
+                    it.map_or(1, |it| 2 * u8::from(is_in_area(it)))
+                })
+            });
+        match (&processing.data_class, region) {
             _ if !was_sent => return,
             (None, _) => return residency.undeclared += 1,
             (Some(class), _) if !is_in_area(class) => {

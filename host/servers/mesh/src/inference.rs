@@ -66,6 +66,7 @@ fn provider(name: &str, settings: &providers::Provider, dir: &Path) -> Provider 
     Provider {
         name: name.to_owned(),
         url: settings.url.get().to_owned(),
+        region: settings.region.as_ref().map(|it| it.get().to_owned()),
         is_anthropic: settings.api == Some(Api::Anthropic),
         models: settings.models.clone(),
         key_file: settings.key_file.as_ref().map(|file| dir.join(file)),

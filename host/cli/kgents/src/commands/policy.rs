@@ -184,6 +184,7 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
         trust_domain,
         cluster,
         exchange: None,
+        models: None,
         enforces_delegation: content.mesh.delegation.enforce,
     };
     let results = mesh.run_tests(dir).map_err(invalid)?;
@@ -240,6 +241,7 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
         on_behalf_of_groups,
         via,
         data_class,
+        region,
         amount,
         tool,
         prompt,
@@ -260,6 +262,7 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
         on_behalf_of_groups,
         via,
         data_class,
+        region,
         amount,
         tool,
         prompt,

@@ -36,6 +36,8 @@ pub struct Context<'a> {
     pub cluster: &'a str,
     /// Supplies the servers' tools. Tests have none, so they do not depend on a server being up.
     pub exchange: Option<&'a Exchange>,
+    /// Supplies the regions of models. Tests name their own.
+    pub models: Option<&'a kgents_inference::Gateway>,
     /// `delegation.enforce` of mesh.yaml.
     pub enforces_delegation: bool,
 }
@@ -60,6 +62,7 @@ impl<'a> Context<'a> {
             trust_domain: handles.context.trust_domain(),
             cluster: handles.context.cluster(),
             exchange: None,
+            models: None,
             enforces_delegation: handles.context.exchange.delegation.settings.is_enforced,
         }
     }
@@ -75,6 +78,28 @@ impl<'a> Context<'a> {
         let class = question.data_class.as_deref();
         let principal = class.into_iter().fold(principal, Principal::declaring);
         self.explain_for(&self.with_chain(principal, question)?, question)
+    }
+
+    /// The region for a question about a model: its own, or else that of the first provider that the
+    /// call may use, or else that of the last.
+    fn region(
+        &self,
+        principal: &Principal,
+        question: &Question,
+    ) -> Result<Option<String>, Failure> {
+        let is_open = question.action == Action::Infer.name() && question.region.is_none();
+        let Some(models) = self.models.filter(|_| is_open) else {
+            return Ok(question.region.clone());
+        };
+        let mut chosen = None;
+        for region in models.regions(&question.resource) {
+            chosen = region;
+            let ask = PolicyRequest::for_model(&question.resource, chosen.as_deref());
+            if (self.policies.judge(principal, &[ask])?.iter()).all(|it| it.allowed) {
+                break;
+            }
+        }
+        Ok(chosen)
     }
 
     /// Like [`Self::explain`], for a principal that is already known.
@@ -102,7 +127,11 @@ impl<'a> Context<'a> {
         }
         let item = item::of(question)?;
         let agent = self.agent(name, question, item.is_some())?;
-        let ask = request(action, question, &agent)?;
+        let region = self.region(principal, question)?;
+        let ask = PolicyRequest {
+            region: region.as_deref(),
+            ..request(action, question, &agent)?
+        };
         let note = (matches!(ask.resource, Resource::Agent(_)) && (self.agents)(name).is_none())
             .then(|| format!("no agent is named `{name}`, so an empty card was assumed"));
         let mut asks = vec![ask];

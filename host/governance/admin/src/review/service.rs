@@ -77,6 +77,7 @@ impl ReviewService {
     pub fn policy_context(&self) -> policies::Context<'_> {
         policies::Context {
             exchange: Some(&self.handles.context.exchange),
+            models: Some(&self.handles.models),
             ..policies::Context::of(&self.handles, &self.handles.policies)
         }
     }

@@ -98,10 +98,16 @@ const TEXTS: [(&str, Text); 34] = [
     ("parent", |row| row.chain()?.parent.as_deref()),
 ];
 
-/// The last column. New columns go to the end, so that the others keep their positions.
+/// The last number. New columns go to the end, so that the others keep their positions.
 fn cost_micros(row: &Row<'_>) -> Option<i64> {
     let inference = row.event.spec.processing.inference.as_ref()?;
     inference.cost_micros?.try_into().ok()
+}
+
+/// The last column: the regions, with commas between them.
+fn earlier_regions(row: &Row<'_>) -> Option<ByteArray> {
+    let regions = &row.event.spec.processing.earlier_regions;
+    (!regions.is_empty()).then(|| regions.join(",").into_bytes().into())
 }
 
 /// A nullable column: its non-null values, and each row's definition level (0 for null).
@@ -137,6 +143,7 @@ pub(super) struct Table<W: Write> {
     flags: [Column<bool>; FLAGS.len()],
     texts: [Column<ByteArray>; TEXTS.len()],
     costs: Column<i64>,
+    earlier_regions: Column<ByteArray>,
 }
 
 impl<W: Write + Send> Table<W> {
@@ -151,7 +158,7 @@ impl<W: Write + Send> Table<W> {
                 .map(|(name, _)| format!("optional binary {name} (STRING);"))
                 .concat();
         let schema = Arc::new(parse_message_type(&format!(
-            "message events {{ {fields} optional int64 cost_micros; }}"
+            "message events {{ {fields} optional int64 cost_micros; optional binary earlier_regions (STRING); }}"
         ))?);
         let properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
@@ -164,6 +171,7 @@ impl<W: Write + Send> Table<W> {
             flags: Default::default(),
             texts: std::array::from_fn(|_| Column::default()),
             costs: Column::default(),
+            earlier_regions: Column::default(),
         })
     }
 
@@ -181,6 +189,7 @@ impl<W: Write + Send> Table<W> {
             .zip(TEXTS)
             .for_each(|(column, (_, get))| column.push(get(row).map(Into::into)));
         self.costs.push(cost_micros(row));
+        self.earlier_regions.push(earlier_regions(row));
         self.rows += 1;
         if self.rows == GROUP_ROWS {
             self.flush()
@@ -208,6 +217,7 @@ impl<W: Write + Send> Table<W> {
             .iter_mut()
             .try_for_each(|column| column.flush::<ByteArrayType>(&mut group))?;
         self.costs.flush::<Int64Type>(&mut group)?;
+        self.earlier_regions.flush::<ByteArrayType>(&mut group)?;
         self.rows = 0;
         group.close().map(drop)
     }

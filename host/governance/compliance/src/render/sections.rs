@@ -247,7 +247,10 @@ fn in_region(residency: &Residency) -> String {
         unknown_region,
         ..
     } = *residency;
-    let unknown = format!("{} went to agents without a region", number(unknown_region));
+    let unknown = format!(
+        "{} went to agents or models without a region",
+        number(unknown_region)
+    );
     match unknown_region {
         0 => format!(
             "{} ({} of {})",

@@ -70,6 +70,17 @@ impl Interaction {
         self.context.processing.inference = Some(inference);
     }
 
+    /// Records the regions of the providers that received a model call, in order.
+    pub fn set_provider_regions(&mut self, regions: &[Option<&str>]) {
+        let Some((last, earlier)) = regions.split_last() else {
+            return;
+        };
+        let unknown = kgents_audit::Processing::UNKNOWN_REGION;
+        let earlier = earlier.iter().map(|it| it.unwrap_or(unknown).to_owned());
+        self.context.processing.earlier_regions = earlier.collect();
+        self.context.processing.to_region = last.map(str::to_owned);
+    }
+
     /// Sets the further response headers of a model call.
     pub fn set_reply_headers(&mut self, headers: Vec<(String, String)>) {
         self.context.reply_headers = headers;

@@ -74,7 +74,10 @@ enum Source {
         items: Vec<Arc<Item>>,
         is_routed: bool,
     },
-    Model(String),
+    Model {
+        name: String,
+        region: Option<String>,
+    },
 }
 
 impl Exchange {
@@ -159,9 +162,12 @@ impl Reauthorization {
         });
     }
 
-    /// Notes that the call uses this language model.
-    pub fn calls_model(&self, model: &str) {
-        self.grant(|| Source::Model(model.to_owned()));
+    /// Notes that the call uses this language model, at a provider in this region.
+    pub fn calls_model(&self, model: &str, region: Option<&str>) {
+        self.grant(|| Source::Model {
+            name: model.to_owned(),
+            region: region.map(str::to_owned),
+        });
     }
 
     fn grant(&self, source: impl FnOnce() -> Source) {
@@ -223,7 +229,7 @@ impl OpenStream {
         }
         let agent = grant.as_ref().and_then(|grant| match &grant.source {
             Source::Agent { agent, .. } => Some(&**agent),
-            Source::Model(_) => None,
+            Source::Model { .. } => None,
         });
         for check in exchange.0.stream_checks.0.read().iter() {
             check(&self.principal, agent)?;
@@ -259,7 +265,10 @@ impl OpenStream {
 
     fn authorize(&self, source: &Source) -> Result<(), Refusal> {
         let (name, requests) = match source {
-            Source::Model(model) => (model, vec![PolicyRequest::for_target(Action::Infer, model)]),
+            Source::Model { name, region } => (
+                name,
+                vec![PolicyRequest::for_model(name, region.as_deref())],
+            ),
             Source::Agent {
                 agent,
                 action,

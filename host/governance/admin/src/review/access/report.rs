@@ -227,10 +227,7 @@ impl Survey {
                 }
             }
         }
-        let requests: Vec<_> = (self.models.iter())
-            .map(|model| PolicyRequest::for_target(Action::Infer, model))
-            .collect();
-        let decisions = exchange.evaluate_all(principal, &requests)?;
+        let decisions = handles.models.decide(exchange, principal, &self.models)?;
         for (model, decision) in self.models.iter().zip(&decisions) {
             add(None, Kind::Model, model, decision, false);
         }

@@ -219,7 +219,10 @@ impl<'a> Comparison<'a> {
         let required = request.needs.required.iter().map(|need| (need, principal));
         let further = alone.as_ref().map(|(need, agent)| (need, *agent));
         for (need @ (action, name), principal) in required.chain(further) {
-            let asks = [ask(&directory, *action, name, tokens)];
+            let asks = [PolicyRequest {
+                region: request.region.as_deref(),
+                ..ask(&directory, *action, name, tokens)
+            }];
             let [mut old, mut new] = match action {
                 A::Export | A::Import => {
                     let gateway = format!("spiffe://{}/gateways/federation", self.trust_domain);

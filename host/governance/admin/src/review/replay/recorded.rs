@@ -50,6 +50,8 @@ pub(super) struct Request {
     /// The caller's groups, and those of the original caller.
     pub groups: [Recorded; 2],
     pub data_class: Option<String>,
+    /// The region of the provider that received a model call.
+    pub region: Option<String>,
     pub needs: Needs,
     pub usage: Usage,
     /// Whether policies permitted it, even if a reviewer, the budget or the agent then did not.
@@ -182,6 +184,7 @@ fn request(event: &AgentAuditEvent, cluster: &str, lists: &mut LongLists) -> Opt
         home,
         groups,
         data_class: spec.processing.data_class.clone(),
+        region: (spec.processing.to_region.clone()).filter(|_| spec.processing.inference.is_some()),
         usage,
         was_held,
         was_allowed: was_held
