@@ -257,30 +257,6 @@ fn a_call_loop_is_stopped_after_eight_hops() {
 }
 
 #[test]
-fn a_replica_forwards_registrations_to_its_primary() {
-    let [us, eu] = ["us", "eu"].map(|name| cluster(name, "primary: us"));
-    let agent = Agent::start();
-    join(&eu, &us);
-    assert!(
-        eu.cli(&["agents", "add", &agent.card_url()])
-            .stderr
-            .contains("may not register")
-    );
-    us.write("policies/replicas.cedar", r#"permit (principal == User::"spiffe://eu.example/users/tester", action in Action::"manage", resource);"#);
-    until("the registration", || {
-        (eu.cli(&["agents", "add", &agent.card_url()]).code == 0).then_some(())
-    });
-    assert!(agent_of(&us, "parrot").is_some() && agent_of(&eu, "parrot").is_none());
-    assert_eq!(
-        eu.json(&["agents", "add", &agent.card_url()])["name"],
-        "parrot--us"
-    );
-    until_health(&eu, "parrot--us", "healthy");
-    eu.cli(&["agents", "remove", "parrot--us"]).ended(0);
-    assert!(agent_of(&us, "parrot").is_none());
-}
-
-#[test]
 fn a_member_that_misbehaves_is_refused_and_named() {
     let [us, mut eu, apac] = federation(["us", "eu", "apac"]);
     let (private, agent) = (Agent::named("private"), Agent::start());

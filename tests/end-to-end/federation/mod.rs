@@ -6,6 +6,7 @@ mod failover;
 mod membership;
 #[cfg(target_os = "linux")]
 mod partition;
+mod primary;
 mod restores;
 mod routing;
 

@@ -272,6 +272,9 @@ impl RevertedChanges {
                 (self.trail.requests_stopped.insert(target.into(), at)).is_none()
             }
             _ if is_in_backup => false,
+            "REGISTER" if action.operation.as_deref() == Some(kgents_audit::Action::AT_REPLICA) => {
+                false
+            }
             "REGISTER" => self.agents_registered.insert(target.into()),
             "CREATE_KEY" => self.keys_created.insert(target.into()),
             "FEDERATION" => {

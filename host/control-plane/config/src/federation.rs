@@ -25,8 +25,8 @@ pub struct Federation {
     pub advertise: Option<String>,
     /// A file with a token of `kgents federation invite`. It is used until it has worked once.
     pub join_file: Option<String>,
-    /// The cluster that takes the API's registrations and removals of agents. Other clusters
-    /// with this setting forward them to it.
+    /// The cluster that authorizes and records the API's registrations of agents in the other
+    /// clusters with this setting. An agent stays in the cluster where it is added.
     pub primary: Option<Label>,
     /// The agents of a cluster that has not answered for this long are stale, and after twice as
     /// long unavailable; at least `1s`.

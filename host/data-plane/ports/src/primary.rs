@@ -4,7 +4,7 @@ use crate::{Answer, CallContext};
 use futures_util::future::BoxFuture;
 use kgents_types::{Failure, Operation, Target};
 
-/// The cluster that stores this cluster's agent registrations.
+/// The cluster that authorizes and records this cluster's agent registrations.
 pub trait Primary: Send + Sync {
     /// The cluster's name.
     fn name(&self) -> &str;

@@ -85,7 +85,7 @@ pub struct Services {
 pub struct Extensions {
     /// Performs the Kubernetes actions of reflexes; `None` outside Kubernetes.
     pub cluster: Option<Arc<dyn ClusterActions>>,
-    /// Receives registrations, if this cluster is a replica.
+    /// Authorizes and records registrations, if this cluster is a replica.
     pub primary: Option<Arc<dyn Primary>>,
     /// Serves status, compliance, policy tools and proposals.
     pub governance: Option<Arc<dyn Governance>>,

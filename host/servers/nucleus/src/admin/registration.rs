@@ -1,5 +1,6 @@
 //! Registers and removes agents for a caller of the API.
 
+use super::primary::{NEEDS_SOURCE, name_only, record_for_replica};
 use super::views::{RegisteredAgent, RemovedAgent};
 use super::{Admin, fetch_card, parse_remote_card};
 use kgents_admin::api::{EndedAccess, Retirement};
@@ -31,17 +32,10 @@ impl Admin {
             PolicyRequest::new(Action::Register, Resource::AgentName(&requested_name));
         self.authorize(interaction, principal, policy_request, &requested_name)?;
         self.intend(interaction).await?;
-        if let Some(primary) = &self.services.extensions.primary {
-            let operation = Operation::RegisterAgent(registration.clone());
-            let registered = self
-                .forward_write(&**primary, interaction, principal, Target::Mesh, operation)
-                .await?;
-            let name: Option<String> = registered
-                .member("name")
-                .and_then(|name| serde_json::from_slice(name.as_bytes()).ok());
-            let local_name =
-                name.map(|name| Payload::of(&kgents_directory::remote_name(&name, primary.name())));
-            return Ok(registered.amended(&[("name", local_name)]));
+        if let Some(home) = principal.home_cluster()
+            && *registration == name_only(&requested_name)
+        {
+            return record_for_replica(interaction, &requested_name, home);
         }
         let entry = self.entry(registration).await?;
         self.services.cards.admit(&entry.card).await?;
@@ -52,7 +46,12 @@ impl Admin {
         }
         interaction.set_target(&entry.name);
         self.services.registry.check_api_managed(&entry.name)?;
-        let mut warnings = Vec::from_iter(self.take_name(principal, &entry).await?);
+        let mut warnings = Vec::new();
+        warnings.extend(
+            self.ask_primary(interaction, principal, &entry.name)
+                .await?,
+        );
+        warnings.extend(self.take_name(principal, &entry).await?);
         let needs_login = entry.card.user_login().is_some();
         let (registry, name) = (Arc::clone(&self.services.registry), entry.name.clone());
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
@@ -138,7 +137,7 @@ impl Admin {
             ),
             (None, Some(card), None) => (card.clone(), "api".to_owned()),
             (None, None, Some(url)) => (self.server_card(url, registration).await?, url.clone()),
-            _ => return Err(refused("set exactly one of `url`, `card` and `mcp`")),
+            _ => return Err(refused(NEEDS_SOURCE)),
         };
         let mut card = parse_remote_card(&*self.upstream, raw)?;
         card.endpoint.clone_from(&registration.endpoint);

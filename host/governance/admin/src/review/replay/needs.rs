@@ -72,7 +72,14 @@ impl Needs {
             ("DESCRIBE", _) => self.require(&[A::Invoke, A::List], agent?),
             (_, "ListAgents") => self.filters.push(A::List),
             ("REGISTER", _) => {
-                self.require(&[A::Register], agent?);
+                // A primary's policies see the name that the agent has at its replica.
+                let suffix = match spec.action.operation.as_deref() {
+                    Some(kgents_audit::Action::AT_REPLICA) => {
+                        kgents_directory::remote_name("", &spec.agent.cluster)
+                    }
+                    _ => String::new(),
+                };
+                self.require(&[A::Register], agent?.strip_suffix(&suffix)?);
                 self.filters.push(A::Register);
             }
             (_, "RemoveAgent") => self.require(&[A::Remove, A::List], agent?),

@@ -1,12 +1,17 @@
 //! Administrative changes are recorded first, and complete even if the caller disconnects.
 
 use super::world::*;
+use futures_util::future::BoxFuture;
 use kgents_audit::{DecisionOutcome, Record};
 use kgents_directory::Status;
 use kgents_engine::deciders::health::Outcome;
-use kgents_ports::Action;
+use kgents_ports::primary::Primary;
+use kgents_ports::{Action, Answer, CallContext};
 use kgents_registry::health::Mark;
-use kgents_types::{FailureKind, Operation, PheromoneDraft, Registration, SenseFilter};
+use kgents_types::{
+    Failure, FailureKind, Operation, PheromoneDraft, Registration, SenseFilter, Target,
+};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -35,6 +40,39 @@ async fn a_registration_is_finished_when_its_caller_goes_away() {
     assert_eq!(event.spec.action.target, "fetched");
     assert!(world.registry.directory().agent("fetched").is_some());
     assert!(matches!(world.records()[0], Record::Intent(_)));
+}
+
+/// Answers as the releases do in which a primary stores each agent itself.
+struct EarlierPrimary;
+
+impl Primary for EarlierPrimary {
+    fn name(&self) -> &'static str {
+        "us"
+    }
+
+    fn forward<'a>(
+        &'a self,
+        _: Target,
+        operation: &'a Operation,
+        _: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        let sent = serde_json::to_string(operation).unwrap();
+        assert_eq!(sent, r#"{"register_agent":{"name":"fetched"}}"#);
+        let message = "set exactly one of `url`, `card` and `mcp`";
+        Box::pin(async move { Err(Failure::new(FailureKind::Refused, message)) })
+    }
+}
+
+#[tokio::test]
+async fn a_replica_asks_for_the_upgrade_of_an_earlier_primary_and_stores_nothing() {
+    let mut world = World::new();
+    let mut services = world.services.clone();
+    services.extensions.primary = Some(Arc::new(EarlierPrimary));
+    world.exchange = (world.exchange).with_ports(|parts| parts.control = Arc::new(services));
+    world.agent.card_ready.notify_one();
+    let refusal = failure(world.ask("", by_url()).await);
+    assert_eq!(refusal.hint.as_deref(), Some("upgrade kgents in `us`"));
+    assert!(world.registry.directory().agent("fetched").is_none());
 }
 
 #[tokio::test]
