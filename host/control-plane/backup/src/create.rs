@@ -23,8 +23,9 @@ const AUDIT: &str = "audit";
 const KEYS: [&str; 2] = ["identity", "subjects"];
 /// Files that are not backed up: caches, state that only the running process needs, and approvals
 /// and users' tokens, which a restore would make usable again.
-const LEFT_OUT: [&str; 6] = [
+const LEFT_OUT: [&str; 7] = [
     "vectors.redb",
+    "classifier",
     "report.cache",
     "stats",
     RUN_FILE,

@@ -4,21 +4,6 @@ use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The shortest and longest quiet period that ends a burst, such as cards that are registered one
-/// by one.
-const QUIET: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// The shortest and longest delay during a continuous stream of changes.
-const DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
-
-/// Returns the quiet period and the maximum delay after work that took `worked`. A stream of
-/// changes then keeps the waiter busy for about a tenth of the time.
-fn delays(worked: Duration) -> (Duration, Duration) {
-    (
-        (worked / 4).clamp(QUIET.0, QUIET.1),
-        worked.saturating_mul(9).clamp(DELAY.0, DELAY.1),
-    )
-}
-
 /// A count of changes that can be waited for.
 #[derive(Default)]
 pub struct Debouncer {
@@ -42,9 +27,9 @@ impl Debouncer {
         self.changed.notify_all();
     }
 
-    /// Set once [`Self::stop`] was called.
-    pub const fn stopped(&self) -> &AtomicBool {
-        &self.stopped
+    /// Whether [`Self::stop`] was called.
+    pub fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Relaxed)
     }
 
     /// Number of changes so far.
@@ -52,33 +37,26 @@ impl Debouncer {
         *self.changes.lock()
     }
 
-    /// Waits for a change after the first `seen`, then for a quiet period. Returns the new number of
-    /// changes, or `None` if stopped. `worked` is how long the previous changes took to process.
-    /// `is_urgent` is checked at each change, and ends the wait.
-    pub fn wait(&self, seen: u64, worked: Duration, is_urgent: impl Fn() -> bool) -> Option<u64> {
-        let (quiet_period, delay_max) = delays(worked);
-        let is_stopped = || self.stopped.load(Ordering::Relaxed);
+    /// Waits for a change after the first `seen`, then until `time_left` returns zero. That gets the
+    /// time since the last change, and is asked again at each. Returns the new number of changes, or
+    /// `None` if stopped.
+    pub fn wait(&self, seen: u64, mut time_left: impl FnMut(Duration) -> Duration) -> Option<u64> {
         let mut changes = self.changes.lock();
-        while *changes == seen && !is_stopped() {
+        while *changes == seen && !self.is_stopped() {
             self.changed.wait(&mut changes);
         }
-        let deadline = Instant::now() + delay_max;
-        loop {
-            if is_stopped() {
-                return None;
+        let (mut last, mut changed_at) = (*changes, Instant::now());
+        while !self.is_stopped() {
+            if *changes != last {
+                (last, changed_at) = (*changes, Instant::now());
             }
-            if is_urgent() {
-                return Some(*changes);
+            let left = time_left(changed_at.elapsed());
+            if left.is_zero() {
+                return Some(last);
             }
-            let before = *changes;
-            let quiet = self
-                .changed
-                .wait_for(&mut changes, quiet_period)
-                .timed_out();
-            if !is_stopped() && (quiet || *changes == before || Instant::now() >= deadline) {
-                return Some(*changes);
-            }
+            self.changed.wait_for(&mut changes, left);
         }
+        None
     }
 }
 
@@ -90,7 +68,8 @@ mod tests {
     /// Waits on another thread, so that a wait that never returns fails the test.
     fn wait(debouncer: &Arc<Debouncer>, seen: u64) -> impl FnOnce() -> Option<u64> + use<> {
         let (debouncer, (sender, receiver)) = (Arc::clone(debouncer), mpsc::channel());
-        std::thread::spawn(move || sender.send(debouncer.wait(seen, Duration::ZERO, || false)));
+        let time_left = |quiet| Duration::from_millis(10).saturating_sub(quiet);
+        std::thread::spawn(move || sender.send(debouncer.wait(seen, time_left)));
         move || receiver.recv_timeout(Duration::from_secs(120)).unwrap()
     }
 
@@ -105,18 +84,18 @@ mod tests {
     }
 
     #[test]
-    fn continuous_changes_still_wake_the_waiter() {
-        let debouncer = Arc::new(Debouncer::default());
-        let notifier = Arc::clone(&debouncer);
-        let notifier = std::thread::spawn(move || {
-            while !notifier.stopped().load(Ordering::Relaxed) {
-                notifier.notify();
-                std::thread::yield_now();
-            }
+    fn a_change_during_the_wait_asks_for_the_time_left_again() {
+        let (debouncer, (sender, receiver)) = (&Debouncer::default(), mpsc::channel());
+        debouncer.notify();
+        std::thread::scope(|scope| {
+            scope.spawn(move || receiver.recv().map(|()| debouncer.notify()));
+            let mut answers = [Duration::from_secs(120), Duration::ZERO].into_iter();
+            let time_left = |_| {
+                let _ = sender.send(());
+                answers.next().unwrap()
+            };
+            assert_eq!(debouncer.wait(0, time_left), Some(2));
         });
-        assert!(wait(&debouncer, 0)().is_some());
-        debouncer.stop();
-        notifier.join().unwrap();
     }
 
     #[test]
@@ -127,13 +106,5 @@ mod tests {
         assert_eq!(waiter(), None);
         debouncer.notify();
         assert_eq!(wait(&debouncer, 0)(), None);
-    }
-
-    #[test]
-    fn delays_grow_with_the_previous_work_within_limits() {
-        let ms = Duration::from_millis;
-        assert_eq!(delays(Duration::ZERO), (ms(50), ms(500)));
-        assert_eq!(delays(ms(2_000)), (ms(500), ms(18_000)));
-        assert_eq!(delays(Duration::MAX), (ms(1_000), ms(60_000)));
     }
 }

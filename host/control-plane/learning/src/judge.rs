@@ -29,9 +29,9 @@ impl<'a> RouterJudge<'a> {
     }
 
     fn check_not_stopped(&self) -> Result<(), String> {
-        match self.stop {
-            Some(stop) if stop.load(Ordering::Relaxed) => Err("the mesh is shutting down".into()),
-            _ => Ok(()),
+        match self.is_cancelled() {
+            true => Err("the training was cancelled".into()),
+            false => Ok(()),
         }
     }
 }
@@ -51,6 +51,10 @@ impl Judge for RouterJudge<'_> {
                 judged(&model, tables, question).map_err(|error| error.to_string())
             })
             .collect()
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed))
     }
 }
 

@@ -2,7 +2,8 @@
 //! feedback. [`Trainer`] supplies the current model to routing.
 //!
 //! [`training_set`] builds the input, [`retrain_policy`] chooses between an incremental update
-//! and a full training, and [`trainer`] runs both on a background thread.
+//! and a full training, and [`trainer`] runs both on a background thread, when `schedule` says so.
+//! [`StoredModel`] keeps the result for the next start.
 //!
 //! Design:
 //! - Training runs at low priority, unless an erasure waits for it. Exact-text feedback takes
@@ -21,8 +22,11 @@ pub mod negative_feedback;
 pub mod operator_examples;
 mod priority;
 pub mod retrain_policy;
+mod schedule;
 pub mod sentences;
+mod sources;
 mod status;
+mod stored_model;
 pub mod topics;
 pub mod trainer;
 pub mod training_set;
@@ -31,4 +35,5 @@ pub use feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
 pub use kgents_classifier_training::{Calibrated, Report, RouteReport, TierReport};
 pub use operator_examples::ExampleFile;
 pub use status::{State, TrainingStatus};
+pub use stored_model::StoredModel;
 pub use trainer::Trainer;

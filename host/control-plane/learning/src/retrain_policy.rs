@@ -71,9 +71,7 @@ impl std::fmt::Display for Regression {
 impl RetrainPolicy {
     /// Chooses how to apply a training set.
     pub fn strategy(&self, training_set: &TrainingSet) -> Strategy {
-        if self.training_set.as_ref() == Some(training_set)
-            || self.refused.as_ref() == Some(training_set)
-        {
+        if self.is_active(training_set) || self.is_refused(training_set) {
             return Strategy::Nothing;
         }
         match &self.training_set {
@@ -87,6 +85,11 @@ impl RetrainPolicy {
         self.training_set.as_ref() == Some(training_set)
     }
 
+    /// Whether a full training on this set was rejected.
+    pub fn is_refused(&self, training_set: &TrainingSet) -> bool {
+        self.refused.as_ref() == Some(training_set)
+    }
+
     /// Whether some lines were trained without a sentence vector although there is an encoder.
     pub const fn lacks_vectors(&self) -> bool {
         self.missing > 0
@@ -97,7 +100,7 @@ impl RetrainPolicy {
         self.is_active(training_set) && missing < self.missing
     }
 
-    /// Records how many lines of the coming training lack a sentence vector.
+    /// Records how many lines of the last training lack a sentence vector.
     pub const fn missing(&mut self, lines: usize) {
         self.missing = lines;
     }
@@ -150,6 +153,12 @@ impl RetrainPolicy {
     ) -> Option<Regression> {
         let gone = removed_lines(self.training_set.as_ref()?, training_set);
         find_regression(before, after, |key| !gone.contains_key(key))
+    }
+
+    /// Records that a stored model is active, whose lines all still exist. The next model is then
+    /// trained in full, and compared with it.
+    pub fn restored(&mut self) {
+        self.training_set = Some(TrainingSet::default());
     }
 
     /// Resets the policy because no model is active.
@@ -405,6 +414,16 @@ mod tests {
         assert_eq!(policy.find_regression(&by_words, &first, &one), None);
         policy.trained(one.clone());
         assert!(policy.find_regression(&by_words, &first, &one).is_some());
+    }
+
+    #[test]
+    fn the_first_model_is_compared_with_a_restored_one() {
+        let mut policy = RetrainPolicy::default();
+        policy.restored();
+        let one = training_set(&["a"]);
+        assert_eq!(policy.strategy(&one), Strategy::Train);
+        let (stored, first) = (report(&[("a", 500, 480)]), report(&[("a", 500, 300)]));
+        assert!(policy.find_regression(&stored, &first, &one).is_some());
     }
 
     #[test]

@@ -3,8 +3,10 @@
 //! One training runs at a time, at low priority unless a request waits for it. Changes are
 //! debounced, and the current model keeps serving during training. It is replaced atomically,
 //! and only by a model that is not worse. While the mesh has only its built-in agents, the first
-//! training waits until something reads the model.
+//! training waits until something reads the model, and no model is stored.
 
+mod restore;
+mod run;
 mod training;
 
 use super::debounce::Debouncer;
@@ -12,24 +14,23 @@ use super::feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
 use super::feedback_version::feedback_digest;
 use super::negative_feedback::rejections;
 use super::operator_examples::ExampleFile;
-use super::priority::Priority;
 use super::status::{State, TrainingStatus};
+use super::stored_model::{Header, StoredModel};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use kgents_classifier_training::{Progress, Report, Table};
+use kgents_classifier_training::{Progress, Report};
 use kgents_directory::Directory;
 use kgents_engine::Router;
 use kgents_registry::Registry;
 use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
+use kgents_storage_api::Documents;
 use kgents_types::{Failure, FeedbackDraft};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use training::Training;
 
-/// Trains in the background. Dropping it joins the thread, which stops at its next call to the
-/// router or the encoder.
+/// Trains in the background. Dropping it cancels a training in progress, and joins the thread.
 pub struct Trainer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -63,10 +64,18 @@ pub(super) struct Shared {
     is_deferred: AtomicBool,
     /// Whether something has read the model, which starts a deferred training.
     is_needed: AtomicBool,
+    /// Whether [`Trainer::begin`] was called.
+    has_begun: AtomicBool,
+    /// Ends the training in progress.
+    is_cancelled: AtomicBool,
+    /// `None` for a trainer without a thread.
+    stored: Option<StoredModel>,
+    /// Describes the model that was restored, until the training thread takes over.
+    restored: Mutex<Option<Header>>,
 }
 
 impl Trainer {
-    /// Starts the training thread. It idles until [`Trainer::begin`] or the first change.
+    /// Starts the training thread. It idles until [`Trainer::begin`], and stores its models in `documents`.
     ///
     /// # Errors
     /// When the thread cannot be spawned.
@@ -74,26 +83,43 @@ impl Trainer {
         registry: Arc<Registry>,
         feedback: Feedback,
         router: Router,
+        documents: &Documents,
     ) -> std::io::Result<Self> {
-        let mut trainer = Self::idle(registry, feedback, router);
+        let mut trainer = Self::new(registry, feedback, router, Some(StoredModel::of(documents)));
         let shared = Arc::clone(&trainer.shared);
         shared.is_deferred.store(true, Ordering::Relaxed);
         let thread = std::thread::Builder::new()
             .name("trainer".to_owned())
-            .spawn(move || run(&shared))?;
+            .spawn(move || run::run(&shared))?;
         trainer.thread = Some(thread);
         Ok(trainer)
     }
 
     /// Triggers the first training. Call it once all cards are registered, so that they are trained
-    /// together. Stored feedback overrides are active when it returns.
+    /// together. The stored model and feedback are active when it returns. Blocks.
     pub fn begin(&self) {
+        self.shared.restore();
+        self.shared.has_begun.store(true, Ordering::Release);
         self.shared.changed(&self.shared.example_files.lock());
+    }
+
+    /// Cancels a training in progress, and starts no other. The active model goes on serving.
+    pub fn stop(&self) {
+        self.shared.debouncer.stop();
     }
 
     /// Creates a trainer without a thread: it accepts feedback but never trains, so the search
     /// decides alone.
     pub fn idle(registry: Arc<Registry>, feedback: Feedback, router: Router) -> Self {
+        Self::new(registry, feedback, router, None)
+    }
+
+    fn new(
+        registry: Arc<Registry>,
+        feedback: Feedback,
+        router: Router,
+        stored: Option<StoredModel>,
+    ) -> Self {
         let debouncer = Arc::new(Debouncer::default());
         let notifier = Arc::clone(&debouncer);
         registry.on_change(Box::new(move || notifier.notify()));
@@ -114,6 +140,10 @@ impl Trainer {
             retrain_done: AtomicU64::new(0),
             is_deferred: AtomicBool::new(false),
             is_needed: AtomicBool::new(false),
+            has_begun: AtomicBool::new(false),
+            is_cancelled: AtomicBool::new(false),
+            stored,
+            restored: Mutex::default(),
         });
         Self {
             shared,
@@ -190,7 +220,7 @@ impl Trainer {
         Ok(given)
     }
 
-    /// Deletes feedback and schedules a training. Blocks.
+    /// Deletes feedback and a stored model that was trained on it, and schedules a training. Blocks.
     ///
     /// # Errors
     /// See [`Feedback::undo`].
@@ -198,10 +228,11 @@ impl Trainer {
         let example_files = self.shared.example_files.lock();
         let removed = self.shared.feedback.undo(id)?;
         self.shared.changed(&example_files);
-        Ok(removed)
+        drop(example_files);
+        self.shared.purge_stored().map(|()| removed)
     }
 
-    /// Erases an author's feedback and schedules a training. Blocks.
+    /// Erases an author's feedback, as [`Trainer::undo`] deletes one entry. Blocks.
     ///
     /// # Errors
     /// See [`Feedback::erase`].
@@ -215,7 +246,9 @@ impl Trainer {
         if count > 0 {
             self.shared.changed(&example_files);
         }
-        Ok(count)
+        drop(example_files);
+        // Also without a deletion, since this may repeat an erasure that failed here.
+        self.shared.purge_stored().map(|()| count)
     }
 
     /// Replaces the model with one trained from scratch, even if that is worse, because an
@@ -242,6 +275,10 @@ impl Trainer {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
+        if self.thread.is_some() && shared.retrain_done.load(Ordering::Acquire) < generation {
+            // Training has stopped.
+            shared.trained_model.store(None);
+        }
         true
     }
 
@@ -253,63 +290,11 @@ impl Trainer {
 
 impl Drop for Trainer {
     fn drop(&mut self) {
-        self.shared.debouncer.stop();
+        self.stop();
         if let Some(thread) = self.thread.take() {
             // A panic on the training thread has already been logged.
             let _ = thread.join();
         }
-    }
-}
-
-fn run(shared: &Shared) {
-    let table = match Table::shipped() {
-        Ok(table) => table,
-        Err(error) => {
-            tracing::error!(code = error.code(), %error, "cannot load the static encoder; training is disabled");
-            shared.is_deferred.store(false, Ordering::Relaxed);
-            return shared.set_state(State::Failed, Some(error.to_string()));
-        }
-    };
-    let mut training = Training::new(shared, table);
-    let (mut changes_seen, mut worked) = (0, Duration::ZERO);
-    let is_awaited = || {
-        shared.retrain_requested.load(Ordering::Acquire)
-            > shared.retrain_done.load(Ordering::Acquire)
-    };
-    while let Some(changes) = shared.debouncer.wait(changes_seen, worked, is_awaited) {
-        changes_seen = changes;
-        let began = Instant::now();
-        let requested = shared.retrain_requested.load(Ordering::Acquire);
-        let is_retrain = requested > shared.retrain_done.load(Ordering::Acquire);
-        let was_deferred = shared.is_deferred.load(Ordering::Relaxed);
-        let is_deferred = was_deferred && !is_retrain && shared.has_only_built_in_cards();
-        shared.is_deferred.store(is_deferred, Ordering::Relaxed);
-        if is_deferred && !shared.is_needed.load(Ordering::Relaxed) {
-            continue;
-        }
-        if is_retrain {
-            training.forget();
-        }
-        let priority = if is_retrain || is_deferred {
-            Priority::Normal
-        } else {
-            Priority::Low
-        };
-        match priority.run(|| training.learn()) {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => training.fail("training panicked", "learn-panicked"),
-            Err(error) => {
-                let problem = format!("cannot start the training thread: {error}");
-                training.fail(&problem, "learn-no-thread");
-            }
-        }
-        if is_retrain && shared.status.lock().state != State::Learnt {
-            shared.trained_model.store(None);
-        }
-        worked = began.elapsed();
-        shared.is_deferred.store(false, Ordering::Relaxed);
-        shared.retrain_done.store(requested, Ordering::Release);
-        shared.changes_seen.store(changes_seen, Ordering::Release);
     }
 }
 
@@ -328,6 +313,11 @@ impl Shared {
         let (directory, example_files, feedback) = self.inputs();
         let is_built_in = directory.agents().all(|agent| agent.is_builtin());
         is_built_in && example_files.is_empty() && feedback.is_empty()
+    }
+
+    /// Whether [`Trainer::retrain`] waits for a training.
+    fn is_awaited(&self) -> bool {
+        self.retrain_requested.load(Ordering::Acquire) > self.retrain_done.load(Ordering::Acquire)
     }
 
     /// Schedules the first training, if it was deferred.
@@ -372,7 +362,7 @@ impl Progress for Shared {
 }
 
 impl ModelSource for Trainer {
-    /// `None` until the first training ends, and while there are too many routes.
+    /// `None` until a model is restored or trained, and while there are too many routes.
     fn trained_model(&self) -> Option<Arc<TrainedModel>> {
         self.shared.need_model();
         self.shared.trained_model.load_full()

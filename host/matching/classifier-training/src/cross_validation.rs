@@ -169,7 +169,7 @@ pub(crate) fn run(
     observations: &mut Observations,
 ) -> Result<(), Error> {
     let subset = split.subset(encoded_set, fold);
-    let weights = Weights::from_scratch(table, encoded_set, &subset);
+    let weights = Weights::from_scratch(table, encoded_set, &subset, judge)?;
     let (tables, tuned) = weights.tables(encoded_set, &subset, bare_calibrations());
     let held_out = split.held_out(fold);
     let known = |at: usize| {

@@ -85,7 +85,7 @@ impl Model {
         }
         let difference = Difference::between(&self.encoded_set, &encoded_set);
         let subset = Subset::all(&encoded_set);
-        let weights = self.retrain(&encoded_set, &subset, &difference);
+        let weights = self.retrain(&encoded_set, &subset, &difference, judge)?;
         let calibrations = Calibrations {
             words: self.classifier.tables.words_calibration.clone(),
             sentences: match &self.classifier.tables.sentences {
@@ -134,7 +134,8 @@ impl Model {
         encoded_set: &EncodedSet,
         subset: &Subset,
         difference: &Difference,
-    ) -> Weights {
+        judge: &dyn Judge,
+    ) -> Result<Weights, Error> {
         let mut weights = self.weights.clone();
         let initial_rows = difference.initial_rows(
             |line| Some(self.classifier.tuned.vector(encoded_set.bags.get(line)?)),
@@ -149,7 +150,7 @@ impl Model {
         let seed = 1 + self.classifier.report.changes as u64;
         let (lines, changed) = difference.training_lines(encoded_set, seed, REPLAY_LINES);
         if changed == 0 {
-            return weights;
+            return Ok(weights);
         }
         let weight = |at: usize| {
             let line = encoded_set.training_set.lines.get(at);
@@ -163,10 +164,10 @@ impl Model {
             head: RATE,
             seed: 1,
         };
-        weights.train_words(encoded_set, subset, &lines, weight, schedule);
+        weights.train_words(encoded_set, subset, &lines, weight, schedule, judge)?;
         let (lines, _) = difference.training_lines(encoded_set, seed, REPLAY_SENTENCE_LINES);
-        weights.train_sentence_head(encoded_set, subset, &lines, weight, EPOCHS);
-        weights
+        weights.train_sentence_head(encoded_set, subset, &lines, weight, EPOCHS, judge)?;
+        Ok(weights)
     }
 }
 

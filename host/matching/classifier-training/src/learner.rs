@@ -1,11 +1,13 @@
 //! Trains on a subset of the lines and routes, and builds the router's tables.
 
+use kgents_classifier::Error;
 use kgents_classifier::Table;
 use kgents_classifier::Tuned;
 use kgents_classifier::tables::{self, Calibration, Examples, Tables, WORDS_DIMENSIONS};
 
 use crate::encoded_set::EncodedSet;
 use crate::head::{Head, Targets};
+use crate::ports::{Judge, check_not_cancelled};
 use crate::sentence_head::{self, Sentence};
 use crate::tuning::{self, Sample, Schedule, Tuning};
 
@@ -96,7 +98,8 @@ impl Weights {
         table: &Table,
         encoded_set: &EncodedSet,
         subset: &Subset,
-    ) -> Weights {
+        judge: &dyn Judge,
+    ) -> Result<Weights, Error> {
         let mut weights = Weights {
             tuning: Tuning::new(table, subset.routes.len()),
             sentences: encoded_set
@@ -117,9 +120,9 @@ impl Weights {
                 .get(at)
                 .map_or(0.0, |line| line.weight)
         };
-        weights.train_words(encoded_set, subset, &subset.lines, counts, schedule);
-        weights.train_sentence_head(encoded_set, subset, &subset.lines, counts, EPOCHS);
-        weights
+        weights.train_words(encoded_set, subset, &subset.lines, counts, schedule, judge)?;
+        weights.train_sentence_head(encoded_set, subset, &subset.lines, counts, EPOCHS, judge)?;
+        Ok(weights)
     }
 
     /// Fine-tunes the static embeddings and their head on these lines.
@@ -130,7 +133,8 @@ impl Weights {
         lines: &[usize],
         weight: impl Fn(usize) -> f32,
         schedule: Schedule,
-    ) {
+        judge: &dyn Judge,
+    ) -> Result<(), Error> {
         let sample = |at: &usize| {
             Some(Sample {
                 bag: encoded_set.bags.get(*at)?,
@@ -139,7 +143,9 @@ impl Weights {
             })
         };
         let lines: Vec<Sample<'_>> = lines.iter().filter_map(sample).collect();
-        self.tuning.learn(&lines, schedule);
+        self.tuning
+            .learn(&lines, schedule, &|| judge.is_cancelled());
+        check_not_cancelled(judge)
     }
 
     /// Trains the sentence head, if there is one, on these lines.
@@ -150,9 +156,10 @@ impl Weights {
         lines: &[usize],
         weight: impl Fn(usize) -> f32,
         epochs: usize,
-    ) {
+        judge: &dyn Judge,
+    ) -> Result<(), Error> {
         let (Some(head), Some(embedded)) = (self.sentences.as_mut(), &encoded_set.sentences) else {
-            return;
+            return Ok(());
         };
         let sentence = |at: &usize| {
             Some(Sentence {
@@ -169,8 +176,10 @@ impl Weights {
             epochs,
             rate: sentence_head::RATE,
             seed: 1,
+            judge,
         };
         run.learn();
+        check_not_cancelled(judge)
     }
 
     /// Returns the router's tables and the tuned encoder that produces vectors for them.

@@ -8,7 +8,7 @@
 //! `encoded_set` tokenizes and embeds the training set. `learner` trains the embeddings
 //! (`tuning`) and the linear heads. `cross_validation` scores held-out lines, to which
 //! `calibration` and `similar` are fitted. `incremental` updates a model after a small
-//! change.
+//! change. [`pack`] serializes a classifier.
 //!
 //! Invariant: training is pure and deterministic. The same training set, table and sentence
 //! vectors give a bit-identical model on every processor.
@@ -32,6 +32,7 @@ mod learner;
 mod logistic;
 pub mod measures;
 mod model;
+mod packed;
 mod ports;
 mod random;
 mod sentence_head;
@@ -46,5 +47,6 @@ pub use kgents_classifier::{
     Tables, TierReport, Vectors, WORDS_DIMENSIONS, tables,
 };
 pub use model::Model;
+pub use packed::{pack, unpack};
 pub use ports::{Judge, Progress, RouterScores, Sentences};
 pub use training_set::{LINES_MAX, Line, ROUTES_MAX, Route, TrainingSet};

@@ -42,7 +42,7 @@ impl Model {
     /// # Errors
     /// [`Error::TooLarge`], [`Error::UnknownRoute`] and [`Error::Weight`] for an invalid training
     /// set, [`Error::Sentences`] for vectors of the wrong length, and [`Error::Judge`] when the
-    /// router fails.
+    /// router fails or the training is cancelled.
     pub fn train(
         training_set: TrainingSet,
         table: Arc<Table>,
@@ -60,7 +60,7 @@ impl Model {
             progress.at(fold + 1, parts);
         }
         let subset = Subset::all(&encoded_set);
-        let weights = Weights::from_scratch(&table, &encoded_set, &subset);
+        let weights = Weights::from_scratch(&table, &encoded_set, &subset, judge)?;
         let (tables, tuned) =
             weights.tables(&encoded_set, &subset, cross_validation::bare_calibrations());
         let mut model = Model {

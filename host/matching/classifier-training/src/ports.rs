@@ -1,5 +1,6 @@
 //! The trainer's dependencies: a sentence encoder, the router and a progress callback.
 
+use kgents_classifier::Error;
 use kgents_classifier::tables::{Features, LISTED_MAX, Tables, Vectors};
 
 /// A sentence encoder: the quality tier.
@@ -52,6 +53,22 @@ pub trait Judge {
         tables: &Tables,
         questions: &[Vectors],
     ) -> Result<Vec<Option<RouterScores>>, String>;
+
+    /// Whether to abandon the training, which then fails. Asked before each line is trained on, so
+    /// it must be cheap. Once true, it must stay so.
+    fn is_cancelled(&self) -> bool {
+        false
+    }
+}
+
+/// Fails if the training was cancelled, since its weights are then incomplete.
+pub(crate) fn check_not_cancelled(judge: &dyn Judge) -> Result<(), Error> {
+    match judge.is_cancelled() {
+        true => Err(Error::Judge {
+            problem: "the training was cancelled".to_owned(),
+        }),
+        false => Ok(()),
+    }
 }
 
 /// Receives training progress.

@@ -4,6 +4,7 @@ use kgents_classifier::simd::{self, Kernel};
 use kgents_classifier::tables::Examples;
 
 use crate::head::{Head, Step, Targets, subtract_targets};
+use crate::ports::Judge;
 use crate::random::Random;
 
 /// Initial learning rate; it decays linearly to zero.
@@ -32,6 +33,8 @@ pub(crate) struct Epochs<'a> {
     pub(crate) epochs: usize,
     pub(crate) rate: f32,
     pub(crate) seed: u64,
+    /// Ends the run early if it is cancelled.
+    pub(crate) judge: &'a dyn Judge,
 }
 
 impl Epochs<'_> {
@@ -55,6 +58,9 @@ impl Kernel for Epochs<'_> {
         for _ in 0..self.epochs {
             random.shuffle(&mut order);
             for line in order.iter().filter_map(|at| self.lines.get(*at)) {
+                if self.judge.is_cancelled() {
+                    return;
+                }
                 let rate = self.rate * (1.0 - taken / steps);
                 taken += 1.0;
                 let from = line.at * dimensions;

@@ -74,7 +74,8 @@ impl TrainingSet {
     }
 
     /// Returns the SHA-256 of all fields, each prefixed with its length.
-    pub(crate) fn digest(&self) -> [u8; 32] {
+    #[must_use]
+    pub fn digest(&self) -> [u8; 32] {
         let mut hash = Sha256::new();
         let mut field = |bytes: &[u8]| {
             hash.update((bytes.len() as u64).to_le_bytes());

@@ -69,12 +69,18 @@ impl Tuning {
         }
     }
 
-    /// Trains on the lines, shuffling them for each epoch.
-    pub(crate) fn learn(&mut self, lines: &[Sample<'_>], schedule: Schedule) {
+    /// Trains on the lines, shuffling them for each epoch. Ends early once `is_cancelled`.
+    pub(crate) fn learn(
+        &mut self,
+        lines: &[Sample<'_>],
+        schedule: Schedule,
+        is_cancelled: &dyn Fn() -> bool,
+    ) {
         simd::run(Epochs {
             tuning: self,
             lines,
             schedule,
+            is_cancelled,
         });
     }
 
@@ -94,6 +100,7 @@ struct Epochs<'a> {
     tuning: &'a mut Tuning,
     lines: &'a [Sample<'a>],
     schedule: Schedule,
+    is_cancelled: &'a dyn Fn() -> bool,
 }
 
 /// Buffers reused for every line.
@@ -117,6 +124,9 @@ impl Kernel for Epochs<'_> {
         for _ in 0..self.schedule.epochs {
             random.shuffle(&mut order);
             for line in order.iter().filter_map(|at| self.lines.get(*at)) {
+                if (self.is_cancelled)() {
+                    return;
+                }
                 let left = 1.0 - taken / steps;
                 taken += 1.0;
                 scratch.kept.clear();
@@ -210,7 +220,7 @@ mod tests {
             head: RATE,
             seed,
         };
-        tuning.learn(&lines, schedule);
+        tuning.learn(&lines, schedule, &|| false);
         tuning
     }
 

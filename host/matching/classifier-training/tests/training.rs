@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use judge::BruteForce;
 use kgents_classifier_training::{
     Calibrated, Error, Judge, Line, Model, Progress, Route, RouterScores, Sentences, Table, Tables,
-    TrainingSet, Vectors,
+    TrainingSet, Vectors, pack, unpack,
 };
 
 /// Topics with disjoint vocabularies.
@@ -458,6 +458,83 @@ fn a_judge_or_encoder_that_fails_is_named() {
     let model = train(Some(&Odd(None)), &BruteForce).unwrap();
     assert!(model.tables().sentences.is_none());
     assert_eq!(model.report().encoder, None);
+}
+
+/// A judge that cancels once it has been asked a number of times, and counts those.
+struct Cancelling {
+    after: usize,
+    asked: AtomicUsize,
+}
+
+impl Judge for Cancelling {
+    fn judge(
+        &self,
+        tables: &Tables,
+        questions: &[Vectors],
+    ) -> Result<Vec<Option<RouterScores>>, String> {
+        BruteForce.judge(tables, questions)
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.asked.fetch_add(1, Ordering::Relaxed) >= self.after
+    }
+}
+
+#[test]
+fn a_cancelled_training_ends_at_the_next_line_and_gives_no_model() {
+    let encoder = Odd(Some(16));
+    let train = |judge: &dyn Judge| {
+        let table = Table::shipped().unwrap();
+        Model::train(training_set(2), table, Some(&encoder), judge, &())
+    };
+    let model = train(&BruteForce).unwrap();
+    let change = |judge: &dyn Judge| model.change(training_set(3), Some(&encoder), judge);
+    let cancelling = |after| Cancelling {
+        after,
+        asked: AtomicUsize::new(0),
+    };
+    for work in [
+        &train as &dyn Fn(&dyn Judge) -> Result<Model, Error>,
+        &change,
+    ] {
+        let never = cancelling(usize::MAX);
+        work(&never).unwrap();
+        // In the static embeddings, and in the last sentence head.
+        for after in [3, never.asked.into_inner() - 3] {
+            let judge = cancelling(after);
+            let error = work(&judge).unwrap_err();
+            assert!(error.to_string().contains("cancelled"), "{error}");
+            assert_eq!(judge.asked.into_inner(), after + 2);
+        }
+    }
+}
+
+#[test]
+fn a_packed_classifier_is_small_and_unpacks_to_the_same_bits() {
+    let (table, encoder) = (Table::shipped().unwrap(), Odd(Some(16)));
+    let model = Model::train(
+        training_set(4),
+        Arc::clone(&table),
+        Some(&encoder),
+        &BruteForce,
+        &(),
+    );
+    let model = model.unwrap();
+    let (before, bytes) = (model.classifier(), pack(model.classifier()).unwrap());
+    assert!(
+        bytes.len() * 10 < before.tuned.steps.len(),
+        "{}",
+        bytes.len()
+    );
+    let after = unpack(&bytes, Arc::clone(&table)).unwrap();
+    assert!(after.tuned == before.tuned && after.tables == before.tables);
+    assert_eq!(after.report, before.report);
+
+    assert!(unpack(&bytes[..bytes.len() / 2], Arc::clone(&table)).is_err());
+    let mut other_table = bytes;
+    other_table[0] ^= 1;
+    let error = unpack(&other_table, table).unwrap_err();
+    assert_eq!(error.to_string(), "it has another static encoder");
 }
 
 #[test]

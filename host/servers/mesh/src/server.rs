@@ -139,7 +139,7 @@ impl Mesh {
                     .begin(lease.epoch(), &layers.reflex_loader)
             })?;
         }
-        layers.nucleus.trainer.begin();
+        block_in_place(|| layers.nucleus.trainer.begin());
 
         backups::record_restore(&layers, &state, &run.trust_domain).await?;
         let gateway_key = match options.gateway_only {
@@ -316,10 +316,10 @@ impl Mesh {
 
     /// Like [`Self::stop`], but aborts the calls in flight as soon as `abort` resolves.
     ///
-    /// The data folder stays locked until the mesh is dropped. Dropping it waits for a training
-    /// run that is in progress.
+    /// The data folder stays locked until the mesh is dropped.
     pub async fn stop_or_abort(&mut self, abort: impl Future<Output = ()>) {
         tracing::info!("stopping");
+        self.nucleus.trainer.stop();
         let _ = std::fs::remove_file(self.data_dir.join(RUN_FILE));
         let mut abort = pin!(abort.fuse());
         let mut until = Instant::now() + self.drain_timeout;

@@ -148,7 +148,7 @@ impl Nucleus {
     ) -> Result<Self, Error> {
         let (settings, state) = State::open(settings, deciders, &clock)?;
         let api_keys = state.api_keys(&settings)?;
-        let trainer = Arc::new(state.trainer(deciders)?);
+        let trainer = Arc::new(state.trainer(deciders, &settings)?);
         let decisions = state.decisions(&settings.decisions)?;
         let history = history(&settings, &clock, metrics);
         let mut routing = Routing::new(pipeline::Parts {

@@ -145,10 +145,15 @@ impl State {
         Arc::clone(&self.store)
     }
 
-    pub(super) fn trainer(&self, deciders: &Deciders) -> Result<Trainer, Error> {
+    pub(super) fn trainer(
+        &self,
+        deciders: &Deciders,
+        settings: &Settings,
+    ) -> Result<Trainer, Error> {
         let feedback = Feedback::open(Arc::clone(&self.store))?;
         let (registry, router) = (Arc::clone(&self.registry), deciders.router.clone());
-        Trainer::start(registry, feedback, router).map_err(Error::Trainer)
+        Trainer::start(registry, feedback, router, &settings.state.documents())
+            .map_err(Error::Trainer)
     }
 
     /// Creates the route cache, and invalidates it whenever the registry changes.

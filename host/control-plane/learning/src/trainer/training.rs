@@ -1,39 +1,42 @@
 //! One round of the trainer's loop: builds the training set, updates or retrains the model, and
 //! activates the result if it is good enough.
 
+mod incremental;
+
 use super::Shared;
-use crate::difference::added;
-use crate::judge::{RouterJudge, judged};
+use crate::judge::RouterJudge;
 use crate::operator_examples::Unknown;
-use crate::retrain_policy::{RetrainPolicy, Strategy, preserves_accuracy};
+use crate::retrain_policy::{RetrainPolicy, Strategy};
 use crate::sentences::Stored;
+use crate::sources::{Digest, Sources};
 use crate::status::State;
+use crate::stored_model::Header;
 use crate::training_set::{BuiltTrainingSet, build_training_set};
-use kgents_classifier_training::{Error, Model, ROUTES_MAX, Sentences, Table, TrainingSet};
+use incremental::Updated;
+use kgents_classifier_training::{
+    Classifier, Error, Model, ROUTES_MAX, Sentences, Table, TrainingSet,
+};
 use kgents_directory::Directory;
-use kgents_engine::LoadModelError;
 use kgents_routing::model::TrainedModel;
 use kgents_routing::model::load;
-use std::collections::HashSet;
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// The confidence that an updated model needs for an added line: the default `thresholds.accept`.
-const ADDED_CONFIDENCE_MIN: f32 = 0.8;
-/// The confidence from which a removed line counts as taken by another agent.
-const TAKEN_CONFIDENCE_MIN: f32 = 0.5;
-/// Maximum number of changed lines to check, sampled evenly.
-const SAMPLE_MAX: usize = 50;
-/// One in this many may fail the check, since some lines are descriptions rather than questions.
-const ONE_IN: usize = 5;
+/// Counts the skills of all agents.
+pub(super) fn count_routes(directory: &Directory) -> usize {
+    directory
+        .agents()
+        .map(|agent| agent.card.skills.len())
+        .sum()
+}
 
-/// Whether `holds(agent, text)` is true for nearly all of a sample of `lines`.
-fn nearly_all(lines: &[(&str, &str)], holds: impl Fn(&str, &str) -> bool) -> bool {
-    let every = lines.len().div_ceil(SAMPLE_MAX).max(1);
-    let sample = lines.iter().step_by(every);
-    let missed = sample.clone().filter(|(agent, text)| !holds(agent, text));
-    missed.count() * ONE_IN <= sample.count()
+/// Includes the release, since another may train differently.
+fn digest(training_set: &TrainingSet) -> Digest {
+    let hash = Sha256::new_with_prefix(env!("CARGO_PKG_VERSION"));
+    hash.chain_update(training_set.digest()).finalize().into()
 }
 
 /// The state of the training thread.
@@ -43,16 +46,18 @@ pub(super) struct Training<'a> {
     policy: RetrainPolicy,
     /// The warnings that have already been logged.
     warned: HashSet<Unknown>,
+    /// The sequence number of the last model.
     number: u64,
     /// The model in use with its training state, which an incremental update continues from.
     current: Option<Arc<Model>>,
-}
-
-/// The result of an incremental update.
-struct Updated {
-    model: Arc<TrainedModel>,
-    /// Whether it routes the changed examples well, so that no full training is needed.
-    is_enough: bool,
+    /// Describes the active model while that is a restored one of another training set.
+    restored: Option<Header>,
+    /// The inputs of this round.
+    sources: Sources,
+    /// The digest of this round's training set; `None` if some lines have no sentence vector.
+    digest: Option<Digest>,
+    /// The feedback that the active model was trained on, since its last full training.
+    traces: BTreeSet<Digest>,
 }
 
 impl<'a> Training<'a> {
@@ -64,46 +69,85 @@ impl<'a> Training<'a> {
             warned: HashSet::new(),
             number: 0,
             current: None,
+            restored: None,
+            sources: Sources::default(),
+            digest: None,
+            traces: BTreeSet::new(),
         }
     }
 
-    /// Brings the model up to date with the current inputs.
-    pub(super) fn learn(&mut self) {
+    /// Brings the model up to date with the current inputs. Returns false if it was cancelled.
+    pub(super) fn learn(&mut self) -> bool {
         let shared = self.shared;
         let (directory, files, feedback) = shared.inputs();
         let rejections = shared.rejections.load_full();
-        let routes: usize = directory
-            .agents()
-            .map(|agent| agent.card.skills.len())
-            .sum();
+        self.take_over_restored();
+        let routes = count_routes(&directory);
         if routes > ROUTES_MAX {
             self.too_large(&Error::TooLarge {
                 what: "routes",
                 found: routes,
                 max: ROUTES_MAX,
             });
-            return;
+            return true;
         }
         let BuiltTrainingSet {
             training_set,
             unknown,
         } = build_training_set(&directory, &files, &feedback, &rejections);
         self.warn_unknown(unknown);
+        self.sources = Sources::of(&directory, &files, &feedback);
+        self.digest = Some(digest(&training_set));
         if training_set.routes.is_empty() {
-            return self.drop_model();
+            self.drop_model();
+            return true;
         }
+        if let Some(restored) = self.restored.take() {
+            if restored.training_set == self.digest {
+                self.policy.trained(training_set.clone());
+            } else if restored.sources.misfit(&self.sources).is_some() {
+                self.policy.reset();
+            } else {
+                self.restored = Some(restored);
+            }
+        }
+        self.update(&directory, training_set)
+    }
+
+    /// Continues from the model that the start has restored, if any.
+    fn take_over_restored(&mut self) {
+        if let Some(restored) = self.shared.restored.lock().take() {
+            self.policy.restored();
+            self.traces.clone_from(&restored.sources.feedback);
+            (self.number, self.restored) = (1, Some(restored));
+        }
+    }
+
+    /// Trains on the set, as far as that is needed. Returns false if it was cancelled.
+    fn update(&mut self, directory: &Directory, training_set: TrainingSet) -> bool {
+        let shared = self.shared;
         let mut strategy = self.policy.strategy(&training_set);
+        if strategy == Strategy::Nothing
+            && self.has_traces()
+            && !self.policy.is_refused(&training_set)
+        {
+            strategy = Strategy::Train;
+        }
         if strategy == Strategy::Nothing && !self.policy.lacks_vectors() {
-            return self.unchanged(&directory, &training_set);
+            self.unchanged(directory, &training_set);
+            return true;
+        }
+        if strategy != Strategy::Nothing {
+            shared.status.lock().state = State::Learning;
         }
         let embedder = shared.registry.embedder();
-        let sentences = Stored::of(embedder, shared.debouncer.stopped());
+        let sentences = Stored::of(embedder, &shared.is_cancelled);
         if strategy == Strategy::Train
             && shared.trained_model.load().is_none()
             && let Some(sentences) = &sentences
             && sentences.needs_encoding(&training_set, Model::background(&self.table))
         {
-            self.train_without_encoder(&directory, &training_set);
+            self.train_without_encoder(directory, &training_set);
         }
         let missing = match &sentences {
             Some(sentences) => sentences.prepare(&training_set),
@@ -111,50 +155,80 @@ impl<'a> Training<'a> {
             None if embedder.is_configured() => training_set.lines.len(),
             None => 0,
         };
+        if self.is_cancelled() {
+            return false;
+        }
+        self.digest = self.digest.filter(|_| missing == 0);
         if strategy == Strategy::Nothing {
             if !self.policy.gains_vectors(&training_set, missing) {
-                return self.unchanged(&directory, &training_set);
+                self.unchanged(directory, &training_set);
+                return true;
             }
             strategy = Strategy::Train;
+            shared.status.lock().state = State::Learning;
         }
-        shared.status.lock().state = State::Learning;
-        self.policy.missing(missing);
         let sentences = sentences.as_ref().map(|stored| stored as &dyn Sentences);
         let updated = match strategy {
             Strategy::Change => self.change(&training_set, sentences),
             _ => None,
         };
-        let mark_current = |model: &TrainedModel| {
-            model.revision.store(directory.revision, Ordering::Relaxed);
-        };
-        if let Some(Updated {
-            model,
-            is_enough: true,
-        }) = &updated
-        {
-            mark_current(model);
-            if !self.policy.is_due(&training_set) {
-                shared.set_state(State::Learnt, None);
-                return;
+        let is_enough = updated.as_ref().is_some_and(|updated| updated.is_enough);
+        let mark_current = || {
+            if let Some(Updated { model, .. }) = &updated {
+                model.revision.store(directory.revision, Ordering::Relaxed);
             }
+        };
+        if is_enough {
+            mark_current();
         }
-        self.train(&directory, training_set, sentences);
+        if is_enough && !self.policy.is_due(&training_set) && !self.has_traces() {
+            shared.set_state(State::Learnt, None);
+        } else if !self.train(directory, training_set, sentences) {
+            return false;
+        }
         // The update stays active if the full training was rejected.
-        if let Some(updated) = &updated {
-            mark_current(&updated.model);
+        mark_current();
+        self.policy.missing(missing);
+        true
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.shared.is_cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Whether the active model keeps traces of deleted feedback. It cannot be stored then, and only
+    /// a full training removes them.
+    fn has_traces(&self) -> bool {
+        !self.traces.is_subset(&self.sources.feedback)
+    }
+
+    /// Stores a model of this round's inputs.
+    fn store(&self, classifier: &Classifier, base: &str) {
+        if self.shared.has_only_built_in_cards() {
+            return self.shared.clear_stored();
         }
+        let mut sources = self.sources.clone();
+        sources.feedback.clone_from(&self.traces);
+        let header = Header {
+            sources,
+            training_set: self.digest,
+            base: base.to_owned(),
+        };
+        self.shared.store(header, classifier);
     }
 
     /// Drops the training state, so that the next round trains in full and replaces the model.
     pub(super) fn forget(&mut self) {
+        self.take_over_restored();
         self.policy.reset();
-        self.current = None;
+        (self.current, self.restored) = (None, None);
     }
 
     /// Drops the model because there are no routes.
     fn drop_model(&mut self) {
         self.forget();
         self.shared.trained_model.store(None);
+        self.shared.clear_stored();
         self.shared.set_state(State::Waiting, None);
     }
 
@@ -167,78 +241,15 @@ impl<'a> Training<'a> {
             trained_model
                 .revision
                 .store(directory.revision, Ordering::Relaxed);
+            self.store(&trained_model.model, &trained_model.base);
         }
         self.shared.set_state(State::Learnt, None);
-    }
-
-    /// Updates the model incrementally; `None` if that fails or loses accuracy. The new model
-    /// keeps the old one's revision, so routing does not yet rely on it for the changed cards.
-    fn change(
-        &mut self,
-        training_set: &TrainingSet,
-        sentences: Option<&dyn Sentences>,
-    ) -> Option<Updated> {
-        let old = self.shared.trained_model.load_full()?;
-        let current = self.current.clone()?;
-        let began = Instant::now();
-        let judge = RouterJudge::until(&self.shared.router, self.shared.debouncer.stopped());
-        match current.change(training_set.clone(), sentences, &judge) {
-            Ok(model) if preserves_accuracy(model.report()) => {
-                let report = model.report().clone();
-                let base = Arc::clone(&old.base);
-                let revision = old.revision.load(Ordering::Relaxed);
-                let model = self.activate(revision, model, base, began)?;
-                self.policy.changed(training_set.clone(), &report);
-                let is_enough = self.is_enough(current.training_set(), training_set, sentences);
-                Some(Updated { model, is_enough })
-            }
-            Ok(model) => {
-                let lost = model.report().lost;
-                tracing::info!(lost, "incremental update lost accuracy; retraining in full");
-                None
-            }
-            Err(error) => {
-                let code = error.code();
-                tracing::info!(code, %error, "incremental update failed; retraining in full");
-                None
-            }
-        }
-    }
-
-    /// Whether the active incremental update makes a full training unnecessary. It does not if added
-    /// lines are not confidently routed to their agent. Nor if another agent would take the removed
-    /// lines, since that agent was trained to avoid them.
-    fn is_enough(
-        &self,
-        before: &TrainingSet,
-        now: &TrainingSet,
-        sentences: Option<&dyn Sentences>,
-    ) -> bool {
-        let Some(trained_model) = self.shared.trained_model.load_full() else {
-            return false;
-        };
-        let tables = &trained_model.model.tables;
-        let routed_to = |text: &str, threshold: f32| {
-            let sentence = sentences.and_then(|sentences| sentences.encode(text));
-            let question = trained_model.model.vectors(text, sentence);
-            let judged = judged(&trained_model.router, tables, &question)
-                .ok()
-                .flatten()?;
-            let route = tables.routes.get(judged.route as usize)?;
-            (judged.confidence >= threshold).then_some(route.agent.as_str())
-        };
-        nearly_all(&added(before, now), |agent, text| {
-            routed_to(text, ADDED_CONFIDENCE_MIN) == Some(agent)
-        }) && nearly_all(&added(now, before), |agent, text| {
-            routed_to(text, TAKEN_CONFIDENCE_MIN).is_none_or(|to| to == agent)
-        })
     }
 
     /// Activates an interim model with only the static encoder, so that a slow sentence encoder
     /// does not leave the mesh without a classifier.
     fn train_without_encoder(&mut self, directory: &Directory, training_set: &TrainingSet) {
         let began = Instant::now();
-        self.shared.status.lock().state = State::Learning;
         // The full training that follows reports any error.
         if let Ok(model) = self.train_with(training_set, None) {
             let base = model.report().version.as_str().into();
@@ -246,12 +257,13 @@ impl<'a> Training<'a> {
         }
     }
 
+    /// Trains in full. Returns false if that was cancelled.
     fn train(
         &mut self,
         directory: &Directory,
         training_set: TrainingSet,
         sentences: Option<&dyn Sentences>,
-    ) {
+    ) -> bool {
         let began = Instant::now();
         let model = match self.train_with(&training_set, sentences) {
             // The sentence vectors are unusable; fall back to the static encoder.
@@ -263,11 +275,15 @@ impl<'a> Training<'a> {
         };
         let model = match model {
             Ok(model) => model,
-            Err(error @ Error::TooLarge { .. }) => return self.too_large(&error),
-            Err(_) if self.shared.debouncer.stopped().load(Ordering::Relaxed) => return,
+            Err(error @ Error::TooLarge { .. }) => {
+                self.too_large(&error);
+                return true;
+            }
+            Err(_) if self.is_cancelled() => return false,
             Err(error) => {
                 self.fail(&error.to_string(), error.code());
-                return self.policy.refused(training_set);
+                self.policy.refused(training_set);
+                return true;
             }
         };
         let old = self.shared.trained_model.load_full();
@@ -278,7 +294,8 @@ impl<'a> Training<'a> {
         if let Some(worse) = worse {
             tracing::warn!("{worse}");
             self.shared.set_state(State::Kept, Some(worse.to_string()));
-            return self.policy.refused(training_set);
+            self.policy.refused(training_set);
+            return true;
         }
         let base = model.report().version.as_str().into();
         if self
@@ -290,6 +307,7 @@ impl<'a> Training<'a> {
         } else {
             self.policy.refused(training_set);
         }
+        true
     }
 
     fn train_with(
@@ -297,12 +315,12 @@ impl<'a> Training<'a> {
         training_set: &TrainingSet,
         sentences: Option<&dyn Sentences>,
     ) -> Result<Model, Error> {
-        let judge = RouterJudge::until(&self.shared.router, self.shared.debouncer.stopped());
+        let judge = RouterJudge::until(&self.shared.router, &self.shared.is_cancelled);
         let table = Arc::clone(&self.table);
         Model::train(training_set.clone(), table, sentences, &judge, self.shared)
     }
 
-    /// Replaces the model atomically; `None` if the decider refuses it.
+    /// Stores the model, and then replaces the active one atomically; `None` if the decider refuses it.
     fn activate(
         &mut self,
         revision: u64,
@@ -313,7 +331,7 @@ impl<'a> Training<'a> {
         let router = match load(&self.shared.router, model.tables()) {
             Ok(router) => router,
             Err(error) => {
-                self.not_loaded(&error);
+                self.fail(&error.to_string(), error.code());
                 return None;
             }
         };
@@ -328,7 +346,16 @@ impl<'a> Training<'a> {
             took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
             "routing model activated"
         );
+        if report.changes == 0 {
+            self.traces.clear();
+        }
+        self.traces.extend(&self.sources.feedback);
+        // A start refuses a model that lacks the encoder, such as the interim one.
+        if report.encoder.as_deref() == self.shared.registry.embedder().name() {
+            self.store(model.classifier(), &base);
+        }
         let classifier = Arc::clone(model.classifier());
+        self.restored = None;
         self.current = Some(Arc::new(model));
         let trained_model =
             TrainedModel::new(classifier, router, (self.number, revision), base, took);
@@ -337,10 +364,6 @@ impl<'a> Training<'a> {
             .trained_model
             .store(Some(Arc::clone(&trained_model)));
         Some(trained_model)
-    }
-
-    fn not_loaded(&self, error: &LoadModelError) {
-        self.fail(&error.to_string(), error.code());
     }
 
     /// Logs a failed training, and records it in the status.
@@ -357,6 +380,7 @@ impl<'a> Training<'a> {
         }
         self.forget();
         self.shared.trained_model.store(None);
+        self.shared.clear_stored();
         self.shared
             .set_state(State::TooLarge, Some(error.to_string()));
     }

@@ -63,7 +63,8 @@ impl Fixture {
             encoder.is_stalled.store(true, Ordering::Relaxed);
         }
         let feedback = Feedback::open(store).unwrap();
-        let trainer = Trainer::start(Arc::clone(&registry), feedback, ROUTER.clone()).unwrap();
+        let (router, documents) = (ROUTER.clone(), dir.path().into());
+        let trainer = Trainer::start(Arc::clone(&registry), feedback, router, &documents).unwrap();
         trainer.begin();
         Self { registry, trainer }
     }

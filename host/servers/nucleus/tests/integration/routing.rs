@@ -112,7 +112,8 @@ fn world_of(
     let fallback = fallback.map(str::to_owned);
     let catalog = Arc::new(LocalCatalog::new(Arc::clone(&registry), tasks, fallback));
     let feedback = Feedback::open(store).unwrap();
-    let trainer = Trainer::start(Arc::clone(&registry), feedback, DECIDERS.router.clone());
+    let (router, documents) = (DECIDERS.router.clone(), dir.path().into());
+    let trainer = Trainer::start(Arc::clone(&registry), feedback, router, &documents);
     let trainer = Arc::new(trainer.unwrap());
     trainer.begin();
     let table = Table::shipped().unwrap();
