@@ -94,10 +94,10 @@ pub enum RouterCommand {
         after_help = "Examples:\n  kgents router replay --since 1d --with candidate.yaml\n  kgents schema candidate"
     )]
     Replay(ReplayArgs),
-    /// Erase a caller's question text from the routing history
+    /// Erase a caller's question text from the routing history and from feedback
     ///
-    /// Destroys the key that encrypts the text. CALLER is a SPIFFE ID, or its path in this
-    /// mesh, such as /users/ada.
+    /// Destroys the key that encrypts the history's text, and deletes the caller's feedback.
+    /// CALLER is a SPIFFE ID, or its path in this mesh, such as /users/ada.
     #[command(after_help = "Examples:\n  kgents router forget /users/ada")]
     Forget(ForgetArgs),
 }

@@ -4,6 +4,7 @@
 mod eval;
 mod feedback;
 mod fit;
+mod forget;
 mod lint;
 mod model;
 mod replay;
@@ -52,7 +53,7 @@ pub async fn run(command: RouterCommand, context: &Context) -> Result<Exit, Fail
         RouterCommand::Feedback(args) => feedback::run(&args, context).await,
         RouterCommand::Teach(args) => teach::run(&args, context).await,
         RouterCommand::Replay(args) => replay::run(&args, context).await,
-        RouterCommand::Forget(args) => replay::forget(&args, context),
+        RouterCommand::Forget(args) => forget::run(&args, context).await,
     }
 }
 

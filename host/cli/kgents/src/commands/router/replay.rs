@@ -1,5 +1,4 @@
-//! `kgents router replay` reruns past decisions under a candidate configuration. `kgents router
-//! forget` erases a caller's question text from history.
+//! `kgents router replay` reruns past decisions under a candidate configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,7 +8,6 @@ use kgents_authorization::PolicyStore;
 use kgents_codecs::Card;
 use kgents_evaluation::replay::{Replay, ReplayOverrides, Rerouter, Rights, Span, replay, rights};
 use kgents_evaluation::{Error, Plan, Tier, TrainingInput, Trial};
-use kgents_history::Secrets;
 use kgents_learning::Feedback;
 use kgents_nucleus::HISTORY;
 use kgents_ports::Policy;
@@ -17,7 +15,7 @@ use kgents_records::store::Store;
 use kgents_registry::{Embedder, Registry};
 
 use super::{Progress, count, encoder, failed, from_running_mesh};
-use crate::cli::{ForgetArgs, ReplayArgs};
+use crate::cli::ReplayArgs;
 use crate::clock;
 use crate::commands::{Context, failure_of, no_history};
 use crate::config::candidate::{self, Read};
@@ -76,36 +74,6 @@ pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> 
     } else {
         Exit::Done
     })
-}
-
-/// Erases a caller's question text from the history.
-pub fn forget(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> {
-    let caller = if args.caller.contains("://") {
-        args.caller.clone()
-    } else {
-        let trust_domain = config(context)?.mesh.trust_domain;
-        // A bare name is a user name, as in `kgents token`.
-        let prefix = if args.caller.starts_with('/') {
-            ""
-        } else {
-            "/users/"
-        };
-        format!("spiffe://{}{prefix}{}", trust_domain.get(), args.caller)
-    };
-    let history = context.data_dir.join(HISTORY);
-    let erased = Secrets::of(&history).destroy(&caller).map_err(|error| {
-        let message = format!("cannot destroy the key of `{caller}`: {error}");
-        Failure::new(Exit::Failed, "HISTORY", message)
-    })?;
-    let result = serde_json::json!({ "caller": caller, "erased": erased });
-    context.output.show(&result, |_| {
-        let caller = safe(&caller);
-        match erased {
-            true => format!("erased the question text of {caller}"),
-            false => format!("no question text is stored for {caller}"),
-        }
-    });
-    Ok(Exit::Done)
 }
 
 /// The current state of the mesh whose history is replayed.
@@ -246,7 +214,7 @@ fn policies(files: &[PolicyFile], config: &Config) -> Result<Arc<dyn Policy>, Fa
 }
 
 /// Loads the configuration of the running or last mesh, or else of the current folder.
-fn config(context: &Context) -> Result<Config, Failure> {
+pub(super) fn config(context: &Context) -> Result<Config, Failure> {
     let mesh_dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) => run.mesh_dir,
         Found::Stopped | Found::Unreadable(_) => None,
