@@ -22,8 +22,8 @@ permit (principal in Group::"everyone", action in [Action::"use", Action::"ask"]
 const AGENTS_MIN: usize = 20;
 const QUESTIONS: usize = 200;
 const CHANGES: usize = 5;
-/// Longer than the trainer waits for more changes.
-const SETTLE: Duration = Duration::from_millis(1200);
+/// Longer than the trainer waits for more changes, and then takes to build its training set.
+const SETTLE: Duration = Duration::from_millis(2000);
 /// How long to wait for embeddings and training.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -96,41 +96,63 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
 }
 
 impl Fleet {
-    /// Registers a twentieth by the API, up to half from files, and the rest by the API.
+    /// Registers a twentieth and then up to half by the API, one at a time, and the rest from files.
+    /// The second row includes the first, so that it shows how the cost grows with the cards.
     fn register_all(&mut self, agents: usize) -> Result<Table> {
         let mut table = Table::new(
             "Registering cards with four examples, until they are embedded and trained on",
-            &["from", "agents after", "took s", "CPU ms/card", "peak MiB"],
+            &[
+                "from",
+                "cards",
+                "took s",
+                "CPU s",
+                "CPU ms/card",
+                "peak MiB",
+            ],
         );
         let (few, half) = (agents / 20, agents / 2);
         self.settle()?;
-        for (is_folder, numbers) in [(false, 0..few), (true, few..half), (false, half..agents)] {
-            let (began, mut before) = (Instant::now(), process::cpu(self.mesh.pid()));
-            if is_folder {
-                self.restart(numbers.clone())?;
-                before = Some(Duration::ZERO);
-            } else {
-                numbers
-                    .clone()
-                    .try_for_each(|number| self.register(number, ""))?;
+        let (began, before) = (Instant::now(), process::cpu(self.mesh.pid()));
+        for (pauses, numbers) in [(1, 0..few), (2, few..half)] {
+            let cards = numbers.end;
+            for number in numbers {
+                self.register(number, "")?;
             }
             self.settle()?;
-            let took = began.elapsed().saturating_sub(SETTLE);
-            let cpu = self.cpu_seconds_since(before);
-            let each = |cpu: f64| Cell::Number(cpu * 1e3 / numbers.len() as f64, 1);
-            table.row([
-                Cell::text(if is_folder {
-                    "files, at a start"
-                } else {
-                    "API"
-                }),
-                Cell::Number(numbers.end as f64, 0),
-                Cell::Number(took.as_secs_f64(), 1),
-                cpu.map_or(Cell::Missing, each),
-                self.peak_memory(),
-            ]);
+            let took = began.elapsed().saturating_sub(SETTLE * pauses);
+            table.row(self.cost("API", cards, took, before));
         }
+        let began = Instant::now();
+        self.restart(half..agents)?;
+        self.settle()?;
+        let took = began.elapsed().saturating_sub(SETTLE);
+        table.row(self.cost(
+            "files, at a start",
+            agents - half,
+            took,
+            Some(Duration::ZERO),
+        ));
         Ok(table)
+    }
+
+    fn cost(
+        &self,
+        from: &str,
+        cards: usize,
+        took: Duration,
+        cpu_before: Option<Duration>,
+    ) -> [Cell; 6] {
+        let cpu = self.cpu_seconds_since(cpu_before);
+        [
+            Cell::text(from),
+            Cell::Number(cards as f64, 0),
+            Cell::Number(took.as_secs_f64(), 1),
+            cpu.map_or(Cell::Missing, |cpu| Cell::Number(cpu, 1)),
+            cpu.map_or(Cell::Missing, |cpu| {
+                Cell::Number(cpu * 1e3 / cards as f64, 1)
+            }),
+            self.peak_memory(),
+        ]
     }
 
     fn register(&self, number: usize, note: &str) -> Result<()> {

@@ -3,6 +3,7 @@
 
 mod conversations;
 mod overlap;
+mod restarts;
 mod texts;
 mod tool_search;
 

@@ -1,7 +1,7 @@
 //! Background training with the real router decider. The last good model serves until the next is
 //! ready.
 
-use kgents_classifier_training::RANKED_MAX;
+use kgents_classifier_training::{Model, RANKED_MAX, ROUTES_MAX, Table};
 use kgents_codecs::Card;
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
@@ -537,4 +537,115 @@ fn dropping_the_trainer_during_training_releases_the_store() {
     fixture.register_four();
     drop(fixture);
     Fixture::open(&dir).settled();
+}
+
+const SOUP: [&str; 3] = [
+    "a recipe for tomato soup",
+    "how long do I boil an egg",
+    "what can I cook with rice",
+];
+
+/// The number of files of the stored model.
+fn stored_parts(dir: &tempfile::TempDir) -> usize {
+    std::fs::read_dir(dir.path().join("classifier")).map_or(0, Iterator::count)
+}
+
+/// Trains on the four agents, and stops.
+fn trained_folder() -> (tempfile::TempDir, Arc<TrainedModel>) {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::open(&dir);
+    fixture.register_four();
+    let trained = fixture.settled();
+    drop(fixture);
+    (dir, trained)
+}
+
+fn is_restored(trained: &TrainedModel) -> bool {
+    trained.took.is_zero()
+}
+
+#[test]
+fn a_start_continues_with_the_updated_model_and_trains_only_after_a_change() {
+    let (dir, first) = trained_folder();
+    let fixture = Fixture::open(&dir);
+    assert_eq!(fixture.settled().model.report, first.model.report);
+    fixture.put("kitchen", &SOUP);
+    assert!(!is_restored(&fixture.settled()));
+    fixture.put("nothing", &[]);
+    let before = fixture.settled();
+    assert_eq!(before.model.report.changes, 1);
+    drop(fixture);
+
+    let fixture = Fixture::open(&dir);
+    let after = fixture.trainer.trained_model().unwrap();
+    for (_, query) in QUERIES {
+        assert_eq!(classify(&after, query), classify(&before, query));
+    }
+    assert_eq!(after.base, before.base);
+    assert!(after.covers(fixture.registry.directory().revision));
+    assert!(Arc::ptr_eq(&fixture.settled(), &after));
+}
+
+#[test]
+fn a_stored_model_serves_beside_a_new_card_but_not_with_a_changed_one_or_another_encoder() {
+    for (encoder, entries, fits) in [
+        (None, vec![entry("kitchen", &SOUP)], true),
+        (None, vec![entry("music", &SOUP)], false),
+        (Some(Arc::new(Stalling::default())), Vec::new(), false),
+    ] {
+        let (dir, before) = trained_folder();
+        let fixture = Fixture::open_with(&dir, encoder.clone(), entries);
+        let first = fixture.trainer.trained_model();
+        let restored = first.as_deref().filter(|model| is_restored(model));
+        assert!(fits && first.is_some() || !fits && restored.is_none());
+        if let Some(restored) = restored {
+            let directory = fixture.registry.directory();
+            assert!(restored.knows(directory.agent("music").unwrap()));
+            assert!(!restored.covers(directory.revision));
+        }
+        if let Some(encoder) = encoder {
+            encoder.is_stalled.store(false, Ordering::Relaxed);
+        }
+        assert_ne!(fixture.settled().base, before.base);
+    }
+}
+
+#[test]
+fn undone_feedback_leaves_no_trace_in_the_stored_model() {
+    let (dir, before) = trained_folder();
+    let fixture = Fixture::open(&dir);
+    let context = FeedbackContext {
+        id: "f1",
+        who: "ada",
+        now_ms: 1,
+    };
+    let draft = r#"{"decision": "d", "verdict": "right", "agent": "travel", "text": "book a flight to the Alps"}"#;
+    let draft = serde_json::from_str(draft).unwrap();
+    fixture.trainer.give(&context, draft).unwrap();
+    assert_ne!(fixture.settled().base, before.base);
+    fixture.trainer.undo("f1").unwrap();
+    fixture.settle();
+    assert_ne!(stored_parts(&dir), 0);
+    drop(fixture);
+    let after = Fixture::open(&dir).trainer.trained_model().unwrap();
+    assert!(is_restored(&after));
+    assert!(after.model.tuned == before.model.tuned && after.model.tables == before.model.tables);
+}
+
+#[test]
+fn a_training_is_cancelled_once_there_are_too_many_routes() {
+    let dir = tempfile::tempdir().unwrap();
+    let encoder = Some(Arc::new(Stalling::default()));
+    let songs = ["play some jazz", "skip to the next song", "turn it up"];
+    let entries = vec![entry("kitchen", &SOUP), entry("music", &songs)];
+    let fixture = Fixture::open_with(&dir, encoder, entries);
+    // The training that follows the interim model embeds the generic requests.
+    until(|| fixture.trainer.trained_model().is_some());
+    let many = (0..ROUTES_MAX).map(|n| entry(&format!("many{n}"), &[]));
+    fixture.registry.put(many.collect()).unwrap();
+    fixture.settle();
+    assert_eq!(fixture.trainer.training_status().state, State::TooLarge);
+    let table = Table::shipped().unwrap();
+    assert!((fixture.registry.embedder()).has_unembedded(Model::background(&table)));
+    assert_eq!(stored_parts(&dir), 0);
 }
