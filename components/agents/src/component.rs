@@ -1,7 +1,7 @@
 //! WebAssembly exports.
 
 use crate::answers;
-use crate::bindings::answering::{self, Budget, Evidence, Facts, History, Lookup, Step};
+use crate::bindings::answering::{self, Budget, Candidate, Evidence, Facts, History, Lookup, Step};
 use crate::bindings::explaining::{self, Explanation, Request, Surroundings};
 use crate::bindings::{self, conversing, governing};
 use crate::operation::{Message, Operation, Outcome, Reply, Unclear};
@@ -39,6 +39,10 @@ impl answering::Guest for Component {
 
     fn separate_budgets(budgets: Vec<Budget>) -> Vec<String> {
         answers::separate_budgets(&budgets)
+    }
+
+    fn list_matches(candidates: Vec<Candidate>) -> Reply {
+        answers::list_matches(candidates)
     }
 
     fn narrate(history: History) -> String {

@@ -141,7 +141,7 @@ const LEADS: [&[&str]; 20] = [
 /// [`Unclear`] if the message is empty.
 pub fn operation(text: &str) -> Result<Operation, Unclear> {
     let question = text.trim();
-    let find = || Ok(Operation::Find(task(question).to_owned()));
+    let find = || Ok(Operation::Find(question.to_owned()));
     if question.len() > TEXT_BYTES_MAX {
         return find();
     }
@@ -174,15 +174,6 @@ pub fn operation(text: &str) -> Result<Operation, Unclear> {
     match described(words) {
         Some(agent) => Ok(Operation::Describe(agent)),
         None => find(),
-    }
-}
-
-/// Strips "who handles", which would match every card that says "Handles …".
-fn task(question: &str) -> &str {
-    const OPENING: &str = "who handles ";
-    match question.split_at_checked(OPENING.len()) {
-        Some((opening, task)) if opening.eq_ignore_ascii_case(OPENING) => task,
-        _ => question,
     }
 }
 

@@ -26,7 +26,9 @@ pub fn phrase(outcome: &Outcome) -> Reply {
             figures("settle", account).number("tokens", *charged),
         ),
         Outcome::TopConsumers(consumers) => top_consumers(consumers),
-        Outcome::Found(listings) => found(listings),
+        Outcome::Found(listings) => {
+            found(&listings.iter().map(|one| (one, None)).collect::<Vec<_>>())
+        }
         Outcome::Agents(listings) => agents(listings),
         Outcome::Described(listing) => (
             described(listing),
@@ -160,52 +162,30 @@ fn top_consumers(consumers: &[Consumer]) -> (String, Object) {
     (text, data)
 }
 
-/// Keeps the agents that fit a task, if it is likely that one of them does. The router also lists
-/// near misses, however far off they are.
-fn fitting(listings: &[Listing]) -> Vec<&Listing> {
-    const CONFIDENCE_MIN: f32 = 0.2;
-    const TOGETHER_MIN: f32 = 0.6;
-    let confidence = |listing: &Listing| listing.confidence.unwrap_or(1.0);
-    let mut fitting: Vec<&Listing> = listings.iter().collect();
-    fitting.retain(|listing| confidence(listing) >= CONFIDENCE_MIN);
-    if fitting
-        .iter()
-        .map(|listing| confidence(listing))
-        .sum::<f32>()
-        < TOGETHER_MIN
-    {
-        fitting.clear();
-    }
-    fitting
-}
-
-fn found(listings: &[Listing]) -> (String, Object) {
-    let listings = fitting(listings);
-    let text = match listings.as_slice() {
+/// Formats the agents that fit a task, best first, each with its cluster if that is known.
+pub(crate) fn found(listings: &[(&Listing, Option<&str>)]) -> (String, Object) {
+    let text = match listings {
         [] => String::from(
             "Nobody you may call does this. Ask for the list of agents, or say it in other words.",
         ),
-        [only] => format!("{} can do this: {}", named(only), about(only)),
-        [best, ..] => {
-            let lines = numbered(
-                listings
-                    .iter()
-                    .map(|listing| format!("{}: {}", named(listing), about(listing))),
-            );
+        [(only, cluster)] => format!("{} can do this: {}", named(only, *cluster), about(only)),
+        [(best, _), ..] => {
+            let lines = listings
+                .iter()
+                .map(|(one, cluster)| format!("{}: {}", named(one, *cluster), about(one)));
             format!(
-                "{} agents could do this, {} best:{lines}",
+                "{} agents could do this, {} best:{}",
                 listings.len(),
-                best.name
+                best.name,
+                numbered(lines)
             )
         }
     };
-    (
-        text,
-        operation("find").raw(
-            "agents",
-            &list(listings.iter().map(|listing| listed(listing).finish())),
-        ),
-    )
+    let objects = listings.iter().map(|(one, cluster)| match cluster {
+        Some(cluster) => listed(one).text("cluster", cluster).finish(),
+        None => listed(one).finish(),
+    });
+    (text, operation("find").raw("agents", &list(objects)))
 }
 
 fn agents(listings: &[Listing]) -> (String, Object) {
@@ -215,7 +195,7 @@ fn agents(listings: &[Listing]) -> (String, Object) {
             let lines = numbered(
                 listings
                     .iter()
-                    .map(|listing| format!("{}: {}", named(listing), about(listing))),
+                    .map(|listing| format!("{}: {}", named(listing, None), about(listing))),
             );
             format!(
                 "There {} here:{lines}",
@@ -243,12 +223,13 @@ fn described(listing: &Listing) -> String {
     format!("{}: {} {health}", listing.name, about(listing))
 }
 
-/// Formats the agent's name, its match confidence, and its health if degraded, failed or paused.
-fn named(listing: &Listing) -> String {
+/// Formats the agent's name, its confidence and cluster, and its health if degraded, failed or paused.
+fn named(listing: &Listing, cluster: Option<&str>) -> String {
     let mut notes = Vec::new();
     if let Some(share) = listing.confidence.and_then(tenthousandths) {
         notes.push(percent(share, 10_000));
     }
+    notes.extend(cluster.map(|cluster| format!("cluster {cluster}")));
     if matches!(listing.health.as_str(), "degraded" | "failed" | "paused") {
         notes.push(listing.health.clone());
     }

@@ -3,7 +3,7 @@
 //! All agents are scored together, so both sides are on one scale. An agent that does the same work
 //! as the best one has the same confidence, and wins if it is the local one.
 
-use crate::builtin::{self, LIBRARY, is_builtin};
+use crate::builtin::is_builtin;
 use crate::question::{Alternative, Decision, Method, Question, alternatives, probability};
 use crate::reason::percent;
 
@@ -58,26 +58,16 @@ pub fn localize(
         .cluster
         .as_deref()
         .is_some_and(|own| own != cluster);
-    let is_lookup = is_lookup(&question.text, &decision);
-    // The alternatives of a lookup share what its own confidence leaves.
-    let scale = if is_lookup {
-        1.0 - decision.confidence
-    } else {
-        1.0
-    };
     let other_side = decision.alternatives.iter().find(|other| {
         (other.cluster == cluster) == is_remote
             && !is_builtin(&other.agent)
-            && other.confidence >= question.accept * scale
+            && other.confidence >= question.accept
     });
     let other_side = other_side
         .filter(|_| !is_pinned && !decision.fallback)
         .map(|other| {
-            let (agent, confidence) = (&other.agent, probability(other.confidence / scale));
-            let reason = match is_lookup {
-                true => format!("`{agent}` matches with {} confidence", percent(confidence)),
-                false => format!("{}; `{agent}` does the same work", decision.reason),
-            };
+            let (agent, confidence) = (&other.agent, probability(other.confidence));
+            let reason = format!("{}; `{agent}` does the same work", decision.reason);
             Decision {
                 agent: Some(agent.clone()),
                 cluster: Some(other.cluster.clone()),
@@ -115,11 +105,6 @@ pub fn localize(
     })
 }
 
-/// Whether `l-gent` was chosen for "who handles X?".
-fn is_lookup(text: &str, decision: &Decision) -> bool {
-    decision.agent.as_deref() == Some(LIBRARY) && builtin::asks_who_can(text)
-}
-
 /// The final decision; `None` if it needs `sides.remote`.
 #[must_use]
 pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
@@ -131,7 +116,11 @@ pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
             why,
         })
     };
-    let local_confidence = local_score(sides);
+    let local_confidence = probability(if local.fallback {
+        0.0
+    } else {
+        local.confidence
+    });
     if matches!(
         local.method,
         Method::Exact | Method::Rule | Method::Conversation
@@ -178,23 +167,6 @@ pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
         decision,
         is_remote,
         why,
-    })
-}
-
-/// Returns the probability that this cluster has the right agent. For "who handles X?" the router
-/// chooses `l-gent`, which says nothing about that, so the best other agent's share of the
-/// remaining probability is used.
-fn local_score(Sides { text, local, .. }: &Sides) -> f32 {
-    let is_lookup = is_lookup(text, local);
-    let best_other = local
-        .alternatives
-        .iter()
-        .find(|other| !is_builtin(&other.agent) && Some(&other.cluster) == local.cluster.as_ref());
-    probability(match best_other {
-        _ if local.fallback => 0.0,
-        _ if !is_lookup => local.confidence,
-        Some(other) => other.confidence / (1.0 - local.confidence),
-        None => 0.0,
     })
 }
 
@@ -299,27 +271,5 @@ mod tests {
         assert_eq!(winner(&failed(None, false)), None);
         assert_eq!(winner(&failed(Some(0.9), true)).unwrap(), "a--eu");
         assert_eq!(winner(&failed(Some(0.9), false)).unwrap(), "b");
-    }
-
-    #[test]
-    fn who_handles_a_task_is_remote_only_if_no_local_agent_does() {
-        let lookup = |local_share: f32| {
-            let other = Alternative {
-                agent: "b".to_owned(),
-                cluster: "us".to_owned(),
-                confidence: local_share * 0.05,
-            };
-            let local = Decision {
-                alternatives: vec![other],
-                ..decision(LIBRARY, "us", 0.95)
-            };
-            Sides {
-                text: "Who handles GDPR compliance?".to_owned(),
-                local,
-                ..sides(0.0, Some(0.95))
-            }
-        };
-        assert_eq!(winner(&lookup(0.1)).unwrap(), "a--eu");
-        assert_eq!(winner(&lookup(0.9)).unwrap(), LIBRARY);
     }
 }

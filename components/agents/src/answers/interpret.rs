@@ -2,7 +2,7 @@
 //! Each function fails with the evidence that it lacks, so the host gathers only what is needed.
 
 use super::text::Words;
-use super::{guides, keywords, state, totals, trail};
+use super::{guides, keywords, matches, state, totals, trail};
 use crate::bindings::answering::{EventOutcome, EventQuery, Evidence, Lookup, Need, Source, Step};
 use crate::inquiry::{Inquiry, inquire};
 use crate::operation::{CONSUMERS_DEFAULT, Message, Operation};
@@ -29,9 +29,14 @@ pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
     if agent == "echo" || !is_inquiry && message.data.is_some() {
         return parsed;
     }
+    let words = Words::of(&message.text);
+    if matches!(parsed, Step::Run(Operation::Find(_))) && words.asks_who_can() {
+        let task = matches::task(message.text.trim());
+        return Step::Run(Operation::Find(task.to_owned()));
+    }
     let question = Question {
         agent,
-        words: Words::of(&message.text),
+        words,
         parsed: &parsed,
         evidence,
     };
@@ -95,11 +100,10 @@ impl Question<'_> {
         self.skill()?.map_or(Ok(None), |skill| self.look_up(skill))
     }
 
-    /// Whether the message asks for a change or a search, whatever keywords it has.
+    /// Whether the message asks for a change, whatever keywords it has.
     fn is_command(&self) -> bool {
         match self.parsed {
             Step::Run(Operation::Allocate(_) | Operation::Settle(_)) => true,
-            Step::Run(Operation::Find(_)) => self.words.asks_who_can(),
             Step::Unclear(_) => self.words.is_command(),
             _ => false,
         }
@@ -120,7 +124,7 @@ impl Question<'_> {
             Step::Run(Operation::Describe(name)) => {
                 words.starts_with("describe") || self.agents()?.contains(name)
             }
-            Step::Run(Operation::Find(_)) => words.asks_who_can(),
+            Step::Run(Operation::Find(_)) => false,
             Step::Run(Operation::ListAgents) => !words.starts_with("is are") || words.has("there"),
             Step::Inquire(Inquiry::Activity(_)) => words.has("do done doing") && !words.has("i we"),
             Step::Inquire(Inquiry::Permission(permission)) => {

@@ -5,6 +5,7 @@ mod guides;
 mod history;
 mod interpret;
 mod keywords;
+mod matches;
 mod state;
 mod text;
 mod totals;
@@ -12,6 +13,7 @@ mod trail;
 
 pub use history::narrate;
 pub use interpret::interpret;
+pub use matches::list_matches;
 pub use totals::separate_budgets;
 
 use crate::bindings::answering::{Facts, Lookup, Reply};

@@ -11,7 +11,7 @@ const NAME_CHARS_MAX: usize = 80;
 /// The words of a question in lower case, without "the". A name is one word.
 pub(super) struct Words(Vec<String>);
 
-fn is_in(list: &str, word: &str) -> bool {
+pub(super) fn is_in(list: &str, word: &str) -> bool {
     list.split(' ').any(|entry| entry == word)
 }
 
@@ -54,10 +54,13 @@ impl Words {
 
     /// Whether the question searches for an agent: "who can", "an agent for".
     pub fn asks_who_can(&self) -> bool {
-        self.pairs().any(|(first, second)| {
-            is_in("who agent agents anyone someone", first)
-                && is_in("can could that who for handles knows", second)
-        })
+        const SUBJECT: &str = "who agent agents anyone anybody someone somebody";
+        const VERB: &str =
+            "can could that who for handles handle knows deals deal covers takes looks";
+        let is_opening = |(first, second)| is_in(SUBJECT, first) && is_in(VERB, second);
+        self.pairs().any(is_opening)
+            || self.has("who") && self.has("able ask talk speak contact here else")
+            || self.has(SUBJECT) && self.has("responsible charge")
     }
 
     /// Whether the sentence uses `name` as an account's: "of NAME", "NAME team". A name that is no

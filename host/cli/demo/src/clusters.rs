@@ -80,8 +80,12 @@ pub async fn run(
 
     let mut step = reporter.begin("A question finds an agent in another cluster");
     let outcome = us
-        .show(reporter, &mut step, &["route", QUESTION], "federated")
+        .show(reporter, &mut step, &["ask", QUESTION], "cluster eu")
         .await;
+    let outcome = outcome.and(
+        us.show(reporter, &mut step, &["route", REQUEST], "federated")
+            .await,
+    );
     let outcome = outcome.and(
         us.show(reporter, &mut step, &["ask", REQUEST], "article 7")
             .await,

@@ -96,8 +96,8 @@ pub mod health {
 /// Records of the decider behind the built-in agents (`wit/agents`).
 pub mod agents {
     pub use super::bindings::agents::exports::kgents::agents::answering::{
-        Approval, Budget, Entry, Event, EventOutcome, EventQuery, Events, Evidence, Facts, Health,
-        History, Lookup, Need, Policies, Source, Spending, Step, Toolset,
+        Approval, Budget, Candidate, Entry, Event, EventOutcome, EventQuery, Events, Evidence,
+        Facts, Health, History, Lookup, Need, Policies, Source, Spending, Step, Toolset,
     };
     pub use super::bindings::agents::exports::kgents::agents::conversing::{
         Account, Amount, Consumer, Listing, Message, Operation, Outcome, Reply, Unclear,

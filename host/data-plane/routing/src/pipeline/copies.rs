@@ -38,7 +38,7 @@ impl Routing {
     }
 
     /// Returns the eligible agents with the same texts as `agent`, the preferred one first.
-    fn eligible_copies<'a>(
+    pub(super) fn eligible_copies<'a>(
         &self,
         state: &'a RoutingState,
         agent: &'a Arc<Agent>,

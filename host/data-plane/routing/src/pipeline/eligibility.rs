@@ -189,7 +189,7 @@ impl Routing {
                 && input.without.as_ref() != Some(&agent.name)
                 && match self.usable_successor(input, agent)? {
                     Some(replacement) => !is_refuted(replacement),
-                    None => agent.status() != Status::Failed,
+                    None => input.is_lookup || agent.status() != Status::Failed,
                 };
         }
         Ok(eligible)

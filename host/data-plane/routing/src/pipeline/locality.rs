@@ -92,9 +92,8 @@ impl Routing {
             .agent
             .as_deref()
             .and_then(|name| directory.agent(name));
-        // A built-in agent may have been chosen to find one that is remote.
-        let may_be_remote = chosen.is_some_and(|agent| agent.is_remote() || agent.is_builtin());
-        if !directory.has_remote() || !(may_be_remote || state.input.explain) {
+        let is_remote = chosen.is_some_and(|agent| agent.is_remote());
+        if !directory.has_remote() || !(is_remote || state.input.explain) {
             return Ok(None);
         }
         let locality = router::Locality {
@@ -123,7 +122,7 @@ impl Routing {
         agents: &[&Arc<Agent>],
         eligible: &mut [bool],
     ) {
-        if !state.input.directory.has_remote() {
+        if !state.input.directory.has_remote() || state.input.is_lookup {
             return;
         }
         let mut best: HashMap<&str, &Agent> = HashMap::new();

@@ -18,6 +18,7 @@ pub mod history_record;
 mod history_writer;
 mod language;
 mod locality;
+mod lookup;
 mod outage;
 mod overlaps;
 mod port;
@@ -33,6 +34,7 @@ pub use eligibility::NEEDED;
 pub use explain::Explanation;
 pub use history_writer::HistoryConfig;
 pub use locality::Locality;
+pub use lookup::Scored;
 pub use redaction::NamedSkill;
 pub use routed::{Routed, ShownDecision, method_name};
 pub use state::RoutingState;
@@ -87,6 +89,8 @@ pub struct RoutingInput {
     event: String,
     /// An agent to exclude, to find out where the request would go without it.
     without: Option<String>,
+    /// Whether the agents are only to be listed. Failed ones and all remote twins are then eligible.
+    is_lookup: bool,
     /// Whether a training is pending, and the model lacks some of the directory's cards.
     is_model_stale: bool,
 }
@@ -187,6 +191,7 @@ impl Routing {
             accept: parts.accept,
             event: request.event.to_owned(),
             without: request.without.map(str::to_owned),
+            is_lookup: false,
             is_model_stale,
         };
         let mut state = RoutingState::new(input, trained, parts.model.rejections());

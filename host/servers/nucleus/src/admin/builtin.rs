@@ -5,12 +5,12 @@ use super::Admin;
 use super::questions::Question;
 use crate::builtin_agents::{OperationResult, ReplyTo, policy_request, reply_message, subject};
 use kgents_audit::DecisionOutcome;
-use kgents_engine::deciders::agents::{Operation, Step};
+use kgents_engine::deciders::agents::{Operation, Outcome, Step};
 use kgents_exchange::Done;
 use kgents_exchange::Interaction;
 use kgents_exchange::denied;
 use kgents_ports::principal::Principal;
-use kgents_ports::{RouteRequest, bug};
+use kgents_ports::{blocking, bug};
 use kgents_types::{Failure, FailureKind, Message};
 use std::sync::Arc;
 
@@ -45,6 +45,23 @@ impl Admin {
             Step::Need(_) => return Err(bug()),
         };
         Ok(Done::Once(reply))
+    }
+
+    /// Lists the agents that can do `task`.
+    async fn find(&self, question: Question<'_>, task: &str) -> Result<Done, Failure> {
+        let (routing, agents) = (&self.services.routing, &self.services.builtin_agents);
+        let (routing, text) = (Arc::clone(routing), task.to_owned());
+        let principal = question.principal.clone();
+        let scored = blocking(move || routing.look_up(&principal, &text)).await?;
+        let listings = scored.iter().map(|one| agents.listing(&one.agent));
+        let found = Outcome::Found(listings.collect());
+        match self.redact_listings(question.principal, found, Some(task))? {
+            Outcome::Found(visible) => {
+                let reply = agents.found(&scored, visible, question.reply_to)?;
+                Ok(Done::Once(reply))
+            }
+            _ => Err(bug()),
+        }
     }
 
     async fn run_plan(
@@ -89,21 +106,7 @@ impl Admin {
             }
         }
         if let Operation::Find(text) = operation {
-            let request = RouteRequest {
-                text,
-                // Otherwise a query that was routed to l-gent would find l-gent again.
-                without: Some("l-gent"),
-                ..RouteRequest::default()
-            };
-            let routed = Arc::clone(&self.services.routing)
-                .resolve(principal, &request)
-                .await?;
-            self.metrics.count_decision(routed.method());
-            let found = self.services.builtin_agents.found(&routed);
-            let found = self.redact_listings(principal, found, Some(text.as_str()))?;
-            return Ok(Done::Once(
-                self.services.builtin_agents.phrase(&found, reply_to)?,
-            ));
+            return self.find(question, text).await;
         }
         let outcome = || {
             interaction

@@ -10,18 +10,15 @@ use kgents_budget as ledger;
 use kgents_budget::{Entry, MESH_ACCOUNT};
 use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::agents::{
-    Account, Amount, Consumer, Listing, Operation, Outcome, Unclear,
+    Account, Amount, Candidate, Consumer, Listing, Operation, Outcome, Unclear,
 };
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Catalog, Policy, PolicyRequest, Resource};
 use kgents_records::journal::{Changed, Journal, Unchanged};
 use kgents_registry::health::Health;
-use kgents_routing::pipeline::Routed;
+use kgents_routing::pipeline::Scored;
 use kgents_types::{Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
-
-/// The maximum number of agents in a search result of l-gent.
-const FOUND_MAX: usize = 5;
 
 /// Runs the operations of the built-in agents.
 pub struct BuiltinAgents {
@@ -162,26 +159,31 @@ impl BuiltinAgents {
         }))
     }
 
-    /// Converts a routing decision to the result of `Find`.
-    pub fn found(&self, routed: &Routed) -> Outcome {
-        let directory = self.catalog.directory();
-        let chosen = routed
-            .agent
-            .iter()
-            .map(|agent| (agent, routed.decision.confidence));
-        let others = routed
-            .decision
-            .alternatives
-            .iter()
-            .filter_map(|alternative| {
-                Some((directory.agent(&alternative.agent)?, alternative.confidence))
-            });
-        let found = chosen
-            .chain(others)
-            .take(FOUND_MAX)
-            .map(|(agent, confidence)| self.listing(agent, Some(confidence)))
-            .collect();
-        Outcome::Found(found)
+    /// Formats the answer to `Find`. `listings` has the agents of `scored` that the caller may see,
+    /// in the same order. Fails with `Unavailable` if the decider fails.
+    pub fn found(
+        &self,
+        scored: &[Scored],
+        listings: Vec<Listing>,
+        reply_to: ReplyTo<'_>,
+    ) -> Result<Payload, Failure> {
+        let mut scored = scored.iter();
+        let candidates = listings.into_iter().filter_map(|listing| {
+            let one = scored.find(|one| one.agent.name == listing.name)?;
+            Some(Candidate {
+                listing,
+                cluster: one.agent.cluster.to_string(),
+                is_copy: one.is_copy,
+                routed: one.routed,
+                alone: one.alone,
+                cosine: one.cosine,
+                coverage: one.coverage,
+            })
+        });
+        let reply = self.agents.list_matches(&candidates.collect::<Vec<_>>());
+        let reply = reply.map_err(|error| failed(&error))?;
+        let data = serde_json::from_str(&reply.data).unwrap_or_default();
+        Ok(reply_message(reply_to, &reply.text, data))
     }
 
     /// Formats an outcome as an A2A message. Fails with `Unavailable` if the decider fails.
@@ -286,7 +288,7 @@ impl BuiltinAgents {
         let judged = self.policy.judge(principal, &[ask])?;
         let shown = judged.iter().any(|judgement| judgement.allowed);
         Ok(if shown {
-            Outcome::Described(self.listing(agent, None))
+            Outcome::Described(self.listing(agent))
         } else {
             hidden()
         })
@@ -294,10 +296,7 @@ impl BuiltinAgents {
 
     fn visible(&self, principal: &Principal) -> Result<Vec<Listing>, Failure> {
         let agents = self.visible_agents(principal)?;
-        Ok(agents
-            .iter()
-            .map(|agent| self.listing(agent, None))
-            .collect())
+        Ok(agents.iter().map(|agent| self.listing(agent)).collect())
     }
 
     /// Returns the agents that the caller may list.
@@ -330,7 +329,7 @@ impl BuiltinAgents {
         }
     }
 
-    fn listing(&self, agent: &Agent, confidence: Option<f32>) -> Listing {
+    pub(crate) fn listing(&self, agent: &Agent) -> Listing {
         Listing {
             name: agent.name.clone(),
             description: agent.card.description.clone(),
@@ -341,7 +340,7 @@ impl BuiltinAgents {
                 .map(|skill| skill.name.clone())
                 .collect(),
             health: self.health_of(agent).to_owned(),
-            confidence,
+            confidence: None,
         }
     }
 }

@@ -3,8 +3,8 @@
 use super::Handle;
 use super::agents::explaining::{Explanation, Request, Surroundings};
 use super::agents::{
-    Assessment, Budget, Change, Evidence, Facts, History, Inquiry, Lookup, Message, Operation,
-    Outcome, Reply, Step, Unclear,
+    Assessment, Budget, Candidate, Change, Evidence, Facts, History, Inquiry, Lookup, Message,
+    Operation, Outcome, Reply, Step, Unclear,
 };
 use super::bindings::agents::{Agents as World, AgentsPre as WorldPre};
 use crate::artifact::{Artifact, Origin};
@@ -90,6 +90,14 @@ impl Agents {
         self.0.pool.call(|store, guest| {
             let answering = guest.kgents_agents_answering();
             answering.call_separate_budgets(store, budgets)
+        })
+    }
+
+    /// Formats the answer to a search: the candidates that fit.
+    pub fn list_matches(&self, candidates: &[Candidate]) -> Result<Reply, Error> {
+        self.0.pool.call(|store, guest| {
+            let answering = guest.kgents_agents_answering();
+            answering.call_list_matches(store, candidates)
         })
     }
 
