@@ -1,8 +1,10 @@
-//! Keyword rules for the built-in agents.
+//! Recognizes the questions that are for the built-in agents.
 //!
-//! These agents are in every mesh and have examples, so a classifier prefers them to cards
-//! without examples. Their vocabulary is small and fixed, so keywords can rule them out. The
-//! rules are English, like the agents' own grammar.
+//! These agents are in every mesh and have examples, so a classifier gives them whatever sounds
+//! like one. Their vocabulary is small and fixed, and rules the other questions out. A few forms of
+//! question address them whatever the scores are. The rules are English, like the agents' grammar.
+
+pub(crate) mod vocabulary;
 
 /// The agent that lists and finds the others.
 pub const LIBRARY: &str = "l-gent";
@@ -21,42 +23,6 @@ const INQUIRY_CONFIDENCE: f32 = 0.95;
 const WORDS_MAX: usize = 64;
 
 // Word lists are separated by spaces, and phrase lists by commas.
-const BUDGET: &str = "token tokens bgent gent";
-const BUDGET_UNLESS_MONEY: &str = "budget budgets balance balances quota quotas allowance \
-    allocate allocated allocation settle consumer consumers spender spenders spends spent usage";
-const MONEY: &str = "bank checking savings credit debit card cash money dollar dollars euro \
-    euros usd eur crypto bitcoin wallet";
-const DIRECTORY: &str = "agent agents lgent gent registry mesh";
-const ECHO: &str = "echo repeat parrot ping connectivity";
-/// Topics of the agents' questions. These words also occur in requests for other agents.
-const SPENDING: &str = "spend spends spending spent spender spenders used usage consume consumed \
-    consumption budget budgets quota quotas limit cap";
-const COST: &str = "cost costs costing charged expensive";
-const OPERATIONS: &str = "health healthy unhealthy status up down broken failing failed working \
-    running ok okay fine good wrong alive online offline reachable responding problem problems \
-    issues outage outages alert alerts system tool tools server servers skills registered \
-    started";
-const ACTIVITY: &str = "happened happen happening going activity recent recently latest last \
-    lately events log logs trail history call calls called calling caller callers invoked uses \
-    used using accessed requests talked traffic";
-const ACCESS: &str = "fail failed stop stopped calling login denied deny denial denials blocked \
-    block rejected refused refuse forbidden forbid 401 403 unauthorized allowed allow permitted \
-    permit permission permissions access call restrict let grant policy policies rule rules \
-    approval approvals approve approved pending waiting held review sign key keys token \
-    credentials authenticate";
-/// With one of these, a topic is about the mesh, whatever else the text names.
-const MESH: &str = "agent agents mesh kgents mcp cedar api";
-/// The next word names the thing that a request is about.
-const DETERMINER: &str = "a an the my our your which on at in";
-/// The word before one of these is a name.
-const PART: &str = "server servers tool tools account team group";
-/// Words that may follow a determiner in a question about the mesh, besides the topics.
-const MESH_THING: &str = "request requests message messages question query user users client \
-    clients app script service services system cluster account team teams group function \
-    functions command error errors queue list reason token tokens rest moment day week month hour \
-    past few most biggest top total current daily monthly new newest previous open whole overall \
-    own first specific certain particular remaining bearer lot way one ones of is are was were it \
-    all anything me hold here there right";
 const AGENT: &str = "agent agents";
 const POLITE: &str = "hi hello hey ok okay so please pls thanks";
 const HELP: &str = "help,help me,i need help,i need some help,can you help,can you help me,\
@@ -69,13 +35,19 @@ const ABILITY_SUBJECT: &str = "you your mesh available";
 const ABILITY_OPENER: &str = "what which how list show tell";
 const ABILITY_FILLER: &str = "a about all are can could does else for have here i is kind kinds \
     me of questions s sort tasks the things this to us with";
-const WHO_CAN: &str = "who can,who could,who here can,who else can,who is able to,\
-    who s able to,who knows how to,who handles,who here handles,is there anyone who can,\
-    is there anybody who can,is there someone who can,is there somebody who can,\
-    is anyone able to,find someone who can,find me someone who can";
-/// After "who can", these ask about a permission or a fact, and not for an agent.
+/// A lookup has one of these subjects, then one of these verbs, and then a task.
+const WHO: &str = "who,who here,who else,which agent,which agents,what agent,what agents,\
+    is anyone,does anyone,is there anyone who,is there anybody who,is there someone who,\
+    is there somebody who,find someone who,find me someone who,is there an agent that,\
+    is there an agent who,find an agent that,find me an agent that";
+const HANDLES: &str = "can,could,is able to,s able to,able to,knows how to,knows about,handles,\
+    handle,covers,deals with,deal with,takes care of,looks after,is responsible for,\
+    s responsible for,are responsible for,is in charge of,s in charge of,do i ask about,\
+    should i ask about,can i ask about,do i talk to about,should i talk to about,\
+    can i talk to about,do i contact about,should i contact about";
+/// In place of the task, these ask about a permission, a fact or the caller's own case.
 const NOT_A_TASK: &str = "i we you be see view access vote apply attend join use get have \
-    become claim qualify benefit win beat participate";
+    become claim qualify benefit win beat participate approve authorize sign my this that it";
 const LEAD_IN: &str = "tell me,show me,do you know,can you tell me,i want to know";
 const WHICH_AGENT: &str = "which,what,which of the,which of your,is there an,is there any,\
     are there,are there any,do you have an,do you have any,do we have an,do we have any,find an,\
@@ -88,58 +60,22 @@ pub fn is_builtin(agent: &str) -> bool {
     matches!(agent, "b-gent" | LIBRARY | "echo" | "n-gent" | "t-gent")
 }
 
-/// Whether `agent` is built in and the text has none of its keywords.
+/// Whether `agent` is built in, and the text is no question about its part of the mesh. `is_agent`
+/// tells whether a word is an agent's name.
 #[must_use]
-pub fn is_off_topic(agent: &str, text: &str) -> bool {
-    if !is_builtin(agent) {
-        return false;
-    }
-    let words = words(text);
-    let has = |list| words.iter().any(|word| is_in(list, word));
-    let asks_about = |topic| has(topic) && (has(MESH) || !names_other_thing(&words));
-    let is_on_topic = match agent {
-        "echo" => has(ECHO) || has("back") && has("say send") || has("test") && has("connection"),
-        "n-gent" => {
-            has("task") && has("happened")
-                || has("what") && has("did") && has("do") && has("agent user")
-                || asks_about(ACTIVITY)
-        }
-        "t-gent" => {
-            has("may allowed permitted") && has("agent user") && has("call invoke")
-                || asks_about(ACCESS)
-        }
-        LIBRARY => {
-            has(DIRECTORY)
-                || has("describe") && words.len() <= 3
-                || discovery(text).is_some()
-                || asks_about(OPERATIONS)
-        }
-        _ => {
-            // Token accounts belong to teams, so "my balance" is about money.
-            let is_money = has(MONEY) || text.contains(['$', '€']);
-            let is_personal = has("i my") && !has("team");
-            let is_usage = has(BUDGET_UNLESS_MONEY) && !is_personal
-                || asks_about(SPENDING)
-                || asks_about(COST) && has("i my agent agents");
-            has(BUDGET) || is_usage && !is_money
-        }
-    };
-    !is_on_topic
+pub fn is_off_topic(agent: &str, text: &str, is_agent: &dyn Fn(&str) -> bool) -> bool {
+    is_builtin(agent)
+        && addressee(text).is_none_or(|(addressee, _)| addressee != agent)
+        && !vocabulary::fits(agent, text, is_agent)
 }
 
-/// Whether the text names a thing that a mesh does not have, as in "my loan" or "on groceries".
-fn names_other_thing(words: &[&str]) -> bool {
-    let lists = [
-        DETERMINER, MESH_THING, SPENDING, OPERATIONS, ACTIVITY, ACCESS,
-    ];
-    let mut rests = (0..words.len()).filter_map(|start| words.get(start..));
-    rests.any(|rest| match rest {
-        [determiner, thing, rest @ ..] if is_in(DETERMINER, determiner) => {
-            !lists.iter().any(|list| is_in(list, thing))
-                && !rest.first().is_some_and(|word| is_in(PART, word))
-        }
-        _ => false,
-    })
+/// Whether a question that fits a built-in agent can only be meant for it. "how many tokens have I
+/// used?" can, while "how much have I spent?" and "who can fix it?" could be for a user's agent.
+#[must_use]
+pub fn is_explicit(text: &str) -> bool {
+    let refers_back = words(text).iter().any(|word| is_in("it them", word));
+    let is_addressed = addressee(text).is_some_and(|(_, confidence)| confidence > HELP_CONFIDENCE);
+    vocabulary::names_mesh(text) || is_addressed && !refers_back
 }
 
 /// Returns the built-in agent that the text addresses by its form alone, with a probability.
@@ -177,7 +113,20 @@ fn inquiry_agent(text: &str) -> Option<&'static str> {
 /// for any other request.
 fn discovery(text: &str) -> Option<f32> {
     let all = words(text);
-    let mut words = all.as_slice();
+    let words = without_courtesies(&all);
+    if after(HELP, words).any(<[_]>::is_empty) || asks_for_abilities(words) {
+        return Some(HELP_CONFIDENCE);
+    }
+    (is_lookup(words) || asks_for_agents(words, text)).then_some(DIRECTORY_CONFIDENCE)
+}
+
+/// Whether the text asks who can do a task.
+#[must_use]
+pub fn asks_who_can(text: &str) -> bool {
+    is_lookup(without_courtesies(&words(text)))
+}
+
+fn without_courtesies<'a>(mut words: &'a [&'a str]) -> &'a [&'a str] {
     while let [first, rest @ ..] = words
         && is_in(POLITE, first)
     {
@@ -188,19 +137,18 @@ fn discovery(text: &str) -> Option<f32> {
     {
         words = rest;
     }
-    if after(HELP, words).any(<[_]>::is_empty) || asks_for_abilities(words) {
-        return Some(HELP_CONFIDENCE);
-    }
-    let words = after(LEAD_IN, words).next().unwrap_or(words);
-    asks_for_agents(words).then_some(DIRECTORY_CONFIDENCE)
+    words
 }
 
-/// Whether the text asks who can do a task.
-#[must_use]
-pub fn asks_who_can(text: &str) -> bool {
-    let words = words(text);
-    let mut rests = (0..words.len()).filter_map(|start| words.get(start..));
-    discovery(text).is_some() && rests.any(|rest| after(WHO_CAN, rest).next().is_some())
+/// Strips "tell me" and the like.
+fn without_lead_in<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
+    after(LEAD_IN, words).next().unwrap_or(words)
+}
+
+/// "who can translate German?", "which agent is in charge of invoices?"
+fn is_lookup(words: &[&str]) -> bool {
+    let mut tasks = after(WHO, without_lead_in(words)).flat_map(|rest| after(HANDLES, rest));
+    tasks.any(|task| task.first().is_some_and(|word| !is_in(NOT_A_TASK, word)))
 }
 
 /// "what can you do?", "list your skills": no word names a task.
@@ -216,12 +164,20 @@ fn asks_for_abilities(words: &[&str]) -> bool {
         && words.iter().all(is_generic)
 }
 
-/// "who can translate German?", "is there an agent for invoices?"
-fn asks_for_agents(words: &[&str]) -> bool {
-    let is_task = |rest: &[&str]| rest.first().is_some_and(|word| !is_in(NOT_A_TASK, word));
-    let is_agent = |rest: &[&str]| rest.first().is_some_and(|word| is_in(AGENT, word));
-    let is_statement = after("the agent", words).next().is_some();
-    after(WHO_CAN, words).any(is_task) || after(WHICH_AGENT, words).any(is_agent) && !is_statement
+/// "list the agents", "is there an agent for invoices?", but not "which agent sold my house?"
+fn asks_for_agents(words: &[&str], text: &str) -> bool {
+    let words = without_lead_in(words);
+    let opens_task = |word: &str| {
+        is_in("for that to", word) || word.ends_with('s') && !is_in("is was has", word)
+    };
+    let is_about_agents = |rest: &[&str]| match rest {
+        [agent, rest @ ..] if is_in(AGENT, agent) => {
+            rest.first().is_some_and(|word| opens_task(word))
+                || vocabulary::fits(LIBRARY, text, &|_| false)
+        }
+        _ => false,
+    };
+    after(WHICH_AGENT, words).any(is_about_agents) && after("the agent", words).next().is_none()
 }
 
 /// Yields the rest of `words` after each phrase that is a prefix of them.
@@ -272,6 +228,11 @@ mod tests {
             ("who is the president?", None),
             ("find me a real estate agent", None),
             ("the agent crashed on startup", None),
+            ("Who's in charge of payroll?", Some(DIRECTORY_CONFIDENCE)),
+            ("who do I ask about GDPR?", Some(DIRECTORY_CONFIDENCE)),
+            ("who handles my claim?", None),
+            ("who can approve overtime?", None),
+            ("which agent sold my house?", None),
         ] {
             assert_eq!(discovery(text), expected, "{text}");
         }
@@ -299,7 +260,8 @@ mod tests {
     }
 
     #[test]
-    fn a_built_in_agent_needs_one_of_its_keywords() {
+    fn a_built_in_agent_takes_only_its_own_words_and_names() {
+        let is_agent = |word: &str| is_in("files planner weather", word);
         for (agent, text, expected) in [
             ("echo", "translate 'good night' into Korean", true),
             ("echo", "Repeat after me: good night", false),
@@ -321,9 +283,24 @@ mod tests {
             ("l-gent", "describe the plot of this film", true),
             ("l-gent", "describe planner", false),
             ("l-gent", "what does b-gent do?", false),
+            ("l-gent", "is the mail server down?", true),
+            ("l-gent", "is weather ok?", false),
+            ("l-gent", "is the weather ok?", true),
+            ("l-gent", "do travel agents charge fees?", true),
+            ("b-gent", "how many loyalty tokens do I have?", true),
+            ("b-gent", "give the support team 2k tokens", false),
+            ("b-gent", "top 5 consumers", false),
+            ("b-gent", "how much does it cost?", true),
+            ("t-gent", "why was the budget request denied?", true),
+            ("t-gent", "may user eve use planner?", false),
+            ("echo", "repeat my last order", true),
             ("planner", "anything at all", false),
         ] {
-            assert_eq!(is_off_topic(agent, text), expected, "{agent}: {text}");
+            assert_eq!(
+                is_off_topic(agent, text, &is_agent),
+                expected,
+                "{agent}: {text}"
+            );
         }
     }
 }

@@ -4,7 +4,7 @@
 //! take probability from every other agent. So these questions are matched by vocabulary: all their
 //! words belong to one topic, except for the names. A task has other words, and never matches.
 
-use crate::builtin::{LIBRARY, is_in};
+use crate::builtin::{LIBRARY, is_in, vocabulary::tokens};
 
 /// A longer text is no such question.
 const WORDS_MAX: usize = 16;
@@ -165,10 +165,7 @@ pub struct MeshQuestion {
 
 /// Recognizes a question about the mesh. `is_agent` tells whether a word is an agent's name.
 pub fn recognize(text: &str, is_agent: &dyn Fn(&str) -> bool) -> Option<MeshQuestion> {
-    let words = text.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
-    let words = words.map(|word| word.trim_matches('.'));
-    let words = words.filter(|word| !word.is_empty());
-    let words: Vec<&str> = words.take(WORDS_MAX + 1).collect();
+    let words = tokens(text);
     if words.len() > WORDS_MAX {
         return None;
     }

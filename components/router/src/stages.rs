@@ -6,7 +6,6 @@ mod near_misses;
 use crate::builtin::{self, LIBRARY, is_builtin};
 use crate::classify::{Classed, Classified};
 use crate::context::Context;
-use crate::features::has_vectors;
 use crate::question::{
     Alternative, Candidate, Decision, Evidence, Found, Method, Named, NearMisses, Question,
     Remembered, Rung, Similar, alternatives, distinct_agents, probability,
@@ -14,10 +13,6 @@ use crate::question::{
 use crate::reason;
 use crate::search::{Judgement, judge, judge_among};
 use crate::sort::ordered;
-
-/// Static-encoder cosine from which a request counts as a paraphrase of an example. Operators
-/// can teach a built-in agent requests that have none of its keywords.
-const PARAPHRASE_MIN: f32 = 0.85;
 
 /// Static-encoder cosine from which a request counts as the example itself.
 const SAME_MIN: f32 = 0.98;
@@ -51,10 +46,21 @@ impl Stages<'_> {
     /// Runs the stages in order.
     #[must_use]
     pub fn run(&self) -> StageOutcome {
+        match self.run_as_new_request() {
+            StageOutcome::Chose(decision) if self.is_follow_up(&decision) => {
+                StageOutcome::Missed(NearMisses::default())
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn run_as_new_request(&self) -> StageOutcome {
         let Some(cache) = &self.evidence.cache else {
             return StageOutcome::Need(Rung::Cache);
         };
-        if let Some(decision) = cache.as_ref().and_then(|found| self.accept_cached(found)) {
+        // Only the later stages know the agents' names, which can show that a message is no follow-up.
+        let cached = cache.as_ref().and_then(|found| self.accept_cached(found));
+        if let Some(decision) = cached.filter(|decision| !self.is_follow_up(decision)) {
             return StageOutcome::Chose(decision);
         }
         let Some(similar) = &self.evidence.similar else {
@@ -127,7 +133,7 @@ impl Stages<'_> {
     }
 
     /// Whether the search may overrule the classifier's choice: for a question about the agents,
-    /// and when a built-in agent won against a card without examples.
+    /// and when a built-in agent won a question that could be for a user's agent.
     fn needs_search(&self, chosen: &Decision) -> bool {
         let Some(all) = self.classified() else {
             return false;
@@ -140,7 +146,7 @@ impl Stages<'_> {
                 agent != LIBRARY && builtin::asks_who_can(&self.question.text)
             }
             Some((LIBRARY, _)) => true,
-            _ => is_builtin(agent) && all.agents.iter().any(is_thin),
+            _ => is_builtin(agent) && (!self.is_explicit() || all.agents.iter().any(is_thin)),
         };
         is_contested && all.features.plain_best < SAME_MIN
     }
@@ -186,37 +192,10 @@ impl Stages<'_> {
         })
     }
 
-    /// Whether a built-in agent is left out because the request has none of its keywords.
-    fn is_off_topic(&self, agent: &str) -> bool {
-        let has_conversation = || {
-            let mut holder = self.evidence.conversation.iter().flatten();
-            holder.any(|holder| holder.agent == agent)
-        };
-        let is_paraphrase = |all: &Classified| {
-            let is_best = all.agents.first().is_some_and(|best| best.agent == agent);
-            is_best && all.features.plain_best >= PARAPHRASE_MIN
-        };
-        builtin::is_off_topic(agent, &self.question.text)
-            && self.namesakes.is_empty()
-            && !has_conversation()
-            && !self.classified().is_some_and(is_paraphrase)
-    }
-
     /// Whether the classifier's best agent is off topic, which invalidates its probabilities.
     fn is_void(&self, all: &Classified) -> bool {
         let best = all.agents.first();
         best.is_some_and(|best| self.is_off_topic(&best.agent))
-    }
-
-    /// The candidates without the built-in agents that are off topic. Without vectors they stay
-    /// as rivals: in a small mesh only their texts show that words like "a" and "to" are common.
-    fn on_topic(&self, found: &Found) -> Found {
-        let mut kept = found.clone();
-        if has_vectors(found) {
-            kept.candidates
-                .retain(|candidate| !self.is_off_topic(&candidate.agent));
-        }
-        kept
     }
 
     fn classified(&self) -> Option<&Classified> {
@@ -259,7 +238,7 @@ impl Stages<'_> {
             found.probability >= found.probability_min && found.cosine >= found.cosine_min;
         let is_accepted = is_safe
             && self.may_choose(&found.agent, &found.cluster)
-            && !builtin::is_off_topic(&found.agent, &self.question.text)
+            && !builtin::is_off_topic(&found.agent, &self.question.text, &|_| false)
             && confidence >= self.question.accept;
         is_accepted.then(|| {
             self.decision(Decision {
@@ -350,13 +329,16 @@ impl Stages<'_> {
 
     /// Whether the classifier's result is final for an agent that the search found. It is if both this
     /// agent and the classifier's best eligible one were trained on examples. Letting the search
-    /// overrule it lowers accuracy on CLINC150 from .944 to .926.
+    /// overrule it lowers accuracy on CLINC150 from .944 to .926. It is not where built-in agents
+    /// took probability that they may have no claim to.
     fn is_classifier_final(&self, found: &Found, agent: &str, cluster: &str) -> bool {
-        let classified = self.evidence.classifier.iter().flatten();
-        let is_best_trained = classified
-            .flat_map(|all| self.classes(all))
-            .next()
-            .is_some_and(|best| best.is_taught);
+        let classes = self
+            .classified()
+            .map_or_else(Vec::new, |all| self.classes(all));
+        let is_best_trained = classes.first().is_some_and(|best| best.is_taught);
+        if !is_builtin(agent) && self.is_distorted(&classes) {
+            return false;
+        }
         let is_taught = |candidate: &Candidate| {
             candidate.is_taught && candidate.agent == agent && candidate.cluster == cluster
         };

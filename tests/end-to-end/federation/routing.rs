@@ -30,11 +30,7 @@ fn until_routed(mesh: &Mesh, arguments: &[&str], agent: &str) -> Value {
 fn a_query_is_routed_locally_to_another_cluster_or_to_a_twin_on_failure() {
     let ([us, eu, apac], remote) = (federation(["us", "eu", "apac"]), Agent::start());
     add_gdpr_agent(&eu, "compliance-gent", &url(&remote));
-    let route = until_routed(
-        &us,
-        &["--explain", "Who handles GDPR compliance?"],
-        "compliance-gent--eu",
-    );
+    let route = until_routed(&us, &["--explain", QUESTION], "compliance-gent--eu");
     assert_eq!(
         (&route["method"], &route["cluster"]),
         (&"federated".into(), &"eu".into())

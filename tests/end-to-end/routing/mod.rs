@@ -1,7 +1,9 @@
 //! Routing by meaning in a mesh of office agents: conversations, agents that overlap, pasted text,
 //! other languages and tool search.
 
+mod builtin;
 mod conversations;
+mod lookup;
 mod overlap;
 mod restarts;
 mod texts;

@@ -1,9 +1,12 @@
-//! Decides when a question about the mesh overrules the classifier and the search.
+//! Keeps the built-in agents to questions about the mesh, and decides when such a question overrules
+//! the classifier and the search.
 
 use super::{SAME_MIN, StageOutcome, Stages};
-use crate::builtin::is_builtin;
+use crate::builtin::{self, is_builtin, vocabulary};
+use crate::classify::{Classed, Classified};
+use crate::features::has_vectors;
 use crate::mesh_question::recognize;
-use crate::question::{Decision, Found};
+use crate::question::{Candidate, Decision, Found};
 
 /// Probability that a question about a named agent is for a built-in one. Assumed, not measured.
 const NAMED_CONFIDENCE: f32 = 0.95;
@@ -12,7 +15,72 @@ const NAMED_CONFIDENCE: f32 = 0.95;
 /// [`LEAVE_MIN`](crate::conversation::LEAVE_MIN), so "any errors?" can be a follow-up.
 const UNNAMED_CONFIDENCE: f32 = 0.89;
 
+/// Static-encoder cosine from which a request counts as a paraphrase of an example.
+const PARAPHRASE_MIN: f32 = 0.85;
+
+/// The built-in agents' summed confidence from which they distort the classifier's result.
+const DISTORTION_MIN: f32 = 0.05;
+
+/// Coverage from which a card has more of a request than words like "a" and "to".
+const COVERAGE_MIN: f32 = 0.35;
+
 impl Stages<'_> {
+    /// Whether a built-in agent is left out because the request is not about its part of the mesh.
+    /// Operators can teach it requests in other words. A paraphrase that has one of its own words is
+    /// of an example on its card, and proves nothing.
+    pub(super) fn is_off_topic(&self, agent: &str) -> bool {
+        let text = &self.question.text;
+        let is_taught = |all: &Classified| {
+            let cosine_min = match vocabulary::shares_word(agent, text) {
+                true => SAME_MIN,
+                false => PARAPHRASE_MIN,
+            };
+            let is_best = all.agents.first().is_some_and(|best| best.agent == agent);
+            is_best && all.features.plain_best >= cosine_min
+        };
+        builtin::is_off_topic(agent, text, &|word| self.cluster_of(word).is_some())
+            && self.namesakes.is_empty()
+            && !self.classified().is_some_and(is_taught)
+    }
+
+    /// Whether the request says that it is about the mesh, or asks about an agent by name.
+    pub(super) fn is_explicit(&self) -> bool {
+        let text = &self.question.text;
+        let is_agent = |word: &str| self.cluster_of(word).is_some();
+        builtin::is_explicit(text)
+            || recognize(text, &is_agent).is_some_and(|asked| asked.names_agent)
+    }
+
+    /// Whether a built-in agent was chosen for a message that may continue the conversation with a
+    /// user's agent, such as "how much have I spent?".
+    pub(super) fn is_follow_up(&self, decision: &Decision) -> bool {
+        let mut holder = self.evidence.conversation.iter().flatten();
+        holder.any(|holder| !is_builtin(&holder.agent))
+            && decision.agent.as_deref().is_some_and(is_builtin)
+            && self.namesakes.is_empty()
+            && !self.is_explicit()
+    }
+
+    /// Whether built-in agents have a share of the classifier's result for a request that does not
+    /// say that it is about the mesh.
+    pub(super) fn is_distorted(&self, classes: &[&Classed]) -> bool {
+        let builtins = classes.iter().filter(|one| is_builtin(&one.agent));
+        let has_no_claim = |one: &&&Classed| !self.is_explicit() || self.is_off_topic(&one.agent);
+        let shares = builtins.filter(has_no_claim).map(|one| one.confidence);
+        shares.sum::<f32>() >= DISTORTION_MIN
+    }
+
+    /// The candidates without the built-in agents that are off topic. Without vectors they stay as
+    /// rivals of weak matches: in a small mesh only their texts show which words are common.
+    pub(super) fn on_topic(&self, found: &Found) -> Found {
+        let is_match = |one: &Candidate| !is_builtin(&one.agent) && one.coverage >= COVERAGE_MIN;
+        let mut kept = found.clone();
+        if has_vectors(found) || found.candidates.iter().any(is_match) {
+            kept.candidates.retain(|one| !self.is_off_topic(&one.agent));
+        }
+        kept
+    }
+
     /// Whether the text is a question about the mesh, provided that its names are agents'.
     pub(super) fn may_be_about_mesh(&self) -> bool {
         self.namesakes.is_empty() && recognize(&self.question.text, &|_| true).is_some()
@@ -25,7 +93,7 @@ impl Stages<'_> {
         found: &Found,
         outcome: &StageOutcome,
     ) -> Option<Decision> {
-        let is_agent = |word: &str| self.cluster_of(word, found).is_some();
+        let is_agent = |word: &str| self.cluster_of(word).is_some();
         let asked = recognize(&self.question.text, &is_agent)?;
         if let StageOutcome::Chose(decision) = outcome {
             let chosen = decision.agent.as_deref()?;
@@ -42,14 +110,15 @@ impl Stages<'_> {
             true => NAMED_CONFIDENCE,
             false => UNNAMED_CONFIDENCE,
         };
-        let cluster = self.cluster_of(asked.agent, found)?;
+        let cluster = self.cluster_of(asked.agent)?;
         (confidence >= self.question.accept)
             .then(|| self.builtin_decision(asked.agent, cluster, confidence, found))
     }
 
     /// Returns the cluster of an agent that the search or the classifier lists.
-    fn cluster_of<'a>(&'a self, agent: &str, found: &'a Found) -> Option<&'a str> {
-        let searched = found.candidates.iter().map(|c| (&c.agent, &c.cluster));
+    fn cluster_of(&self, agent: &str) -> Option<&str> {
+        let found = self.evidence.search.iter().flat_map(|all| &all.candidates);
+        let searched = found.map(|c| (&c.agent, &c.cluster));
         let classed = self.classified().into_iter().flat_map(|all| &all.agents);
         let listed = searched.chain(classed.map(|c| (&c.agent, &c.cluster)));
         let copies = listed.filter(|(name, _)| name.eq_ignore_ascii_case(agent));

@@ -113,8 +113,17 @@ fn a_paraphrase_of_a_taught_example_needs_no_keyword() {
 }
 
 #[test]
+fn a_paraphrase_of_a_built_in_example_about_another_thing_goes_to_the_users_agent() {
+    let mut evidence = classified("t-gent", 0.9, &[("t-gent", 0.7), ("thin", 0.5)]);
+    check("why was my claim denied?", &evidence, Some("thin"));
+    check("why was my call denied?", &evidence, Some("t-gent"));
+    evidence.search.as_mut().unwrap().candidates.truncate(1);
+    check("why was my claim denied?", &evidence, None);
+}
+
+#[test]
 fn the_search_can_overrule_a_built_in_agent_for_a_thin_card() {
-    let text = "what is the balance of the gift voucher?";
+    let text = "how much of the budget is left?";
     let thin_fits = classified("b-gent", 0.7, &[("b-gent", 0.3), ("thin", 0.6)]);
     check(text, &thin_fits, Some("thin"));
     let thin_does_not = classified("b-gent", 0.7, &[("b-gent", 0.3), ("thin", 0.1)]);
