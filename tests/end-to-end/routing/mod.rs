@@ -6,6 +6,7 @@ mod conversations;
 mod lookup;
 mod overlap;
 mod restarts;
+mod teaching;
 mod texts;
 mod tool_search;
 

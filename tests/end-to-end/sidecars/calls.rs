@@ -131,6 +131,23 @@ fn a_question_is_routed_as_the_nucleus_routes_it() {
 }
 
 #[test]
+fn a_sidecar_routes_by_a_taught_example_until_it_is_removed() {
+    let pair = Pair::start("");
+    let until_routed_to = |agent: Option<&str>| {
+        until("the sidecar's examples", || {
+            let answer = pair.planner.client().say("/", "feed my quokka in April");
+            (answer.header("kgents-agent") == agent).then_some(())
+        });
+    };
+    until_routed_to(None);
+    let example = "feed my quokka in March";
+    pair.mesh.json(&["router", "teach", "parrot", example]);
+    until_routed_to(Some("parrot"));
+    std::fs::remove_file(pair.mesh.dir().join("routing/taught-parrot.yaml")).unwrap();
+    until_routed_to(None);
+}
+
+#[test]
 fn streams_pass_and_a_task_is_its_callers_on_every_replica() {
     let pair = Pair::start("");
     let client = pair.planner.client();

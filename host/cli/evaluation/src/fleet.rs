@@ -8,8 +8,11 @@ use std::time::Duration;
 
 use kgents_codecs::{BuiltinAgentInfo, Card, Skill, builtin_card};
 use kgents_directory::{Directory, all_texts};
+use kgents_learning::search_examples::SearchExamples;
+use kgents_learning::{ExampleFile, FeedbackEntry};
 use kgents_records::store::Store;
 use kgents_registry::{Embedder, Encode, Registry, Step as Caught};
+use kgents_routing::model::Overrides;
 
 use crate::error::Error;
 use crate::lines::{Described, Labelled};
@@ -68,6 +71,24 @@ impl Fleet {
             directory: registry.directory(),
             registry: Arc::new(registry),
         })
+    }
+
+    /// Gives the search the examples from files and feedback, as a mesh does.
+    pub(crate) fn teach(
+        &mut self,
+        files: &[ExampleFile],
+        feedback: &[FeedbackEntry],
+        rejections: &Overrides,
+        progress: &dyn ProgressSink,
+    ) -> Result<(), Error> {
+        let apply = || SearchExamples::default().apply(&self.registry, files, feedback, rejections);
+        apply()?;
+        if self.registry.waiting() > 0 {
+            catch_up(&self.registry, progress, thread::sleep)?;
+            apply()?;
+        }
+        self.directory = self.registry.directory();
+        Ok(())
     }
 
     /// All agents.

@@ -3,7 +3,8 @@
 //!
 //! [`training_set`] builds the input, [`retrain_policy`] chooses between an incremental update
 //! and a full training, and [`trainer`] runs both on a background thread, when `schedule` says so.
-//! [`StoredModel`] keeps the result for the next start.
+//! [`StoredModel`] keeps the result for the next start. [`search_examples`] gives the same examples
+//! to the search.
 //!
 //! Design:
 //! - Training runs at low priority, unless an erasure waits for it. Exact-text feedback takes
@@ -23,6 +24,7 @@ pub mod operator_examples;
 mod priority;
 pub mod retrain_policy;
 mod schedule;
+pub mod search_examples;
 pub mod sentences;
 mod sources;
 mod status;

@@ -14,6 +14,7 @@ use super::feedback::{Decided, Feedback, FeedbackContext, FeedbackEntry};
 use super::feedback_version::feedback_digest;
 use super::negative_feedback::rejections;
 use super::operator_examples::ExampleFile;
+use super::search_examples::SearchExamples;
 use super::status::{State, TrainingStatus};
 use super::stored_model::{Header, StoredModel};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     example_files: Mutex<Arc<[ExampleFile]>>,
     pub(super) trained_model: ArcSwapOption<TrainedModel>,
     pub(super) rejections: ArcSwap<Overrides>,
+    search_examples: SearchExamples,
     /// The directory revision that the overrides were built for; `u64::MAX` at first.
     overrides_revision: AtomicU64,
     pub(super) status: Mutex<TrainingStatus>,
@@ -131,6 +133,7 @@ impl Trainer {
             example_files: Mutex::new(Arc::new([])),
             trained_model: ArcSwapOption::empty(),
             rejections: ArcSwap::default(),
+            search_examples: SearchExamples::default(),
             overrides_revision: AtomicU64::new(u64::MAX),
             status: Mutex::default(),
             inputs_digest: ArcSwap::default(),
@@ -181,7 +184,7 @@ impl Trainer {
         Some(self.trained_model()?.model.report.clone())
     }
 
-    /// Replaces the operators' example files.
+    /// Replaces the operators' example files. Blocks.
     pub fn set_example_files(&self, files: Vec<ExampleFile>) {
         let mut example_files = self.shared.example_files.lock();
         if **example_files != *files {
@@ -328,7 +331,7 @@ impl Shared {
         }
     }
 
-    /// Applies changed files or feedback to the overrides at once, and schedules a training.
+    /// Applies changed files or feedback to the overrides and the search at once, and schedules a training.
     fn changed(&self, example_files: &[ExampleFile]) {
         self.given_changes.fetch_add(1, Ordering::AcqRel);
         // Notify first, so that a reader of the new digest also sees that a training is pending.
@@ -336,13 +339,18 @@ impl Shared {
         self.refresh_overrides(&self.registry.directory(), example_files);
     }
 
-    /// Rebuilds the overrides and their digest. The caller holds the `example_files` lock.
+    /// Rebuilds the overrides, their digest and the search's examples. The caller holds the
+    /// `example_files` lock.
     fn refresh_overrides(&self, directory: &Directory, example_files: &[ExampleFile]) {
         let given = self.feedback.all();
         self.inputs_digest
             .store(Arc::new(feedback_digest(example_files, &given)));
-        let rejections = rejections(directory, example_files, &given);
-        self.rejections.store(Arc::new(rejections));
+        let rejections = Arc::new(rejections(directory, example_files, &given));
+        self.rejections.store(Arc::clone(&rejections));
+        let search = &self.search_examples;
+        if let Err(failure) = search.apply(&self.registry, example_files, &given, &rejections) {
+            tracing::error!(%failure, "cannot update the search's examples");
+        }
         self.overrides_revision
             .store(directory.revision, Ordering::Relaxed);
     }

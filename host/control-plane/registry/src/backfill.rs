@@ -4,8 +4,7 @@
 
 use super::Registry;
 use super::embed::{BACKGROUND_TIMEOUT, LOCAL_BATCH};
-use kgents_directory::Embeddings;
-use kgents_directory::{Agent, all_texts};
+use kgents_directory::{Agent, Embeddings};
 use kgents_ports::clock::Clock;
 use kgents_search::AgentKey;
 use parking_lot::Mutex;
@@ -105,7 +104,8 @@ impl Registry {
     pub fn refused_by_encoder(&self) -> Vec<String> {
         let directory = self.directory();
         let agents = directory.agents();
-        let refused = agents.filter(|agent| self.embedder.has_refused(all_texts(&agent.card)));
+        let refused =
+            agents.filter(|agent| self.embedder.has_refused(self.texts(agent).into_iter()));
         refused.map(|agent| agent.name.clone()).collect()
     }
 
@@ -165,8 +165,7 @@ impl Registry {
         let agents = names.iter().filter_map(|name| directory.agent(name));
         let agents: Vec<Arc<Agent>> = agents.cloned().collect();
         let succeeded = self.embed_batch(&agents);
-        let texts = |agent: &Agent| all_texts(&agent.card).collect::<Vec<_>>();
-        let is_ready = |agent: &&Arc<Agent>| self.embedder.cached(&texts(agent)).is_some();
+        let is_ready = |agent: &&Arc<Agent>| self.embedder.cached(&self.texts(agent)).is_some();
         let ready: Vec<&str> = agents
             .iter()
             .filter(is_ready)
@@ -193,7 +192,7 @@ impl Registry {
         let mut batch: Vec<String> = Vec::new();
         let mut first_agent: Option<&Arc<Agent>> = None;
         for agent in agents {
-            let texts: Vec<String> = all_texts(&agent.card).collect();
+            let texts = self.texts(agent);
             let unknown = self.embedder.unknown(&texts);
             if !unknown.is_empty() {
                 first_agent.get_or_insert(agent);

@@ -5,7 +5,7 @@ use super::encode::{Encode, EncodeError, Remote};
 use crate::metrics::EncoderMetrics;
 use kgents_directory::{Embeddings, QueryEmbedding};
 use kgents_encoder::{Embedding, Quantized, Whitening};
-use kgents_records::store::Store;
+use kgents_records::store::{self, Store};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -116,6 +116,18 @@ impl Embedder {
     pub fn embed(&self, texts: &[String]) -> Vec<Quantized> {
         self.prepare(texts, Duration::MAX);
         self.cached(texts).unwrap_or_default()
+    }
+
+    /// Deletes the cached vectors of these texts. Blocks.
+    ///
+    /// # Errors
+    /// When the cache cannot be written.
+    pub fn forget<'a>(&self, texts: impl Iterator<Item = &'a str>) -> Result<(), store::Error> {
+        let Some(name) = self.name() else {
+            return Ok(());
+        };
+        let digests: Vec<Digest> = texts.map(|text| digest(name, text)).collect();
+        self.store.remove_vectors(&digests)
     }
 
     /// Whether any of these texts still needs to be embedded.

@@ -18,6 +18,7 @@ pub mod cards;
 mod embed;
 mod encode;
 pub mod endpoint;
+mod examples;
 pub mod health;
 pub mod metrics;
 mod names;
@@ -44,6 +45,7 @@ use kgents_records::store::Store;
 use kgents_types::{Failure, FailureKind, Payload};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +85,8 @@ pub struct Registry {
     listed: Mutex<Vec<String>>,
     pauses: Mutex<pauses::Pauses>,
     names: names::Names,
+    /// The texts from files and feedback that need vectors, by agent.
+    example_texts: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 /// A callback for directory changes. It must not block or change the registry.
@@ -158,6 +162,7 @@ impl Registry {
             listeners: Mutex::default(),
             listed: Mutex::default(),
             pauses: Mutex::default(),
+            example_texts: Mutex::default(),
         })
     }
 

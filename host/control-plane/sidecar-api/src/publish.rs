@@ -6,7 +6,7 @@ use crate::services::Services;
 use crate::statements::Statement;
 use bytes::Bytes;
 use kgents_authorization::{PolicySources, PolicyStore};
-use kgents_directory::{Agent, Embeddings as _, Status, all_texts};
+use kgents_directory::{Agent, Embeddings as _, Example, Status, all_texts};
 use kgents_engine::LoadError;
 use kgents_engine::reflexes::CallKind;
 use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState};
@@ -60,7 +60,8 @@ pub(crate) struct AgentEntry {
     /// The key of `item`.
     pub key: String,
     pub item: Bytes,
-    /// Whether the item can be reused until the card changes.
+    examples: Arc<[Example]>,
+    /// Whether the item can be reused until the card or the examples change.
     is_final: bool,
 }
 
@@ -181,12 +182,14 @@ impl Published {
         if self.next.whitening != whitening {
             self.next.whitening = whitening;
         }
-        let entry = |agent: &Arc<Agent>| match self.next.agents.get_key_value(&*agent.name) {
-            Some((name, known)) => (Arc::clone(name), agent_entry(services, agent, Some(known))),
-            None => (
-                agent.name.as_str().into(),
-                agent_entry(services, agent, None),
-            ),
+        let entry = |agent: &Arc<Agent>| {
+            let (name, known) = self.next.agents.get_key_value(&*agent.name).unzip();
+            let name = name.map_or_else(|| agent.name.as_str().into(), Arc::clone);
+            let examples = directory.taught().get(&agent.name).cloned();
+            (
+                name,
+                agent_entry(services, agent, examples.unwrap_or_default(), known),
+            )
         };
         self.next.agents = Arc::new(directory.agents().map(entry).collect());
         let mut namespaces = BTreeMap::<String, Vec<Arc<str>>>::new();
@@ -248,9 +251,11 @@ impl Published {
 fn agent_entry(
     services: &Services,
     agent: &Arc<Agent>,
+    examples: Arc<[Example]>,
     known: Option<&Arc<AgentEntry>>,
 ) -> Arc<AgentEntry> {
-    let known = known.filter(|known| known.agent.number() == agent.number());
+    let known =
+        known.filter(|known| known.agent.number() == agent.number() && known.examples == examples);
     // The registry publishes a new directory when the agent gets its vectors.
     let is_waiting = || !agent.card.is_server() && services.registry.is_waiting(&agent.name);
     if let Some(known) = known.filter(|known| known.is_final || is_waiting()) {
@@ -263,13 +268,14 @@ fn agent_entry(
     let vectors: Vec<Option<Vec<u8>>> = all_texts(&agent.card).map(vector).collect();
     let is_final = vectors.iter().all(Option::is_some) && !agent.card.is_server();
     let offer = services.upstream.offer(agent);
-    let item = json(&AgentItem::of(agent, vectors.into_iter(), offer));
+    let item = json(&AgentItem::of(agent, vectors.into_iter(), offer).with_examples(&examples));
     let known = known.filter(|known| known.item == item).cloned();
     known.unwrap_or_else(|| {
         Arc::new(AgentEntry {
             agent: Arc::clone(agent),
             key: format!("{}{}", items::AGENT, agent.name),
             item,
+            examples,
             is_final,
         })
     })

@@ -4,7 +4,12 @@
 //! an agent changes no score.
 
 use crate::agent::Agent;
-use kgents_search::Availability;
+use crate::embeddings::Embeddings;
+use crate::taught::{self, Taught};
+use crate::texts;
+use kgents_codecs::card::Skill;
+use kgents_search::{AgentDoc, Availability, SkillDoc};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 impl Agent {
@@ -29,6 +34,59 @@ impl Copies {
 
     pub(crate) fn agents(&self) -> &[Arc<Agent>] {
         &self.0
+    }
+
+    /// Splits copies into those that share an index document. The copies of a namespace that has
+    /// taught examples get their own, so that a tenant cannot teach a neighbour's copy.
+    pub(crate) fn by_document(copies: &[Arc<Agent>], taught: &Taught) -> Vec<Arc<Self>> {
+        let teaching = copies.iter().filter(|one| taught.contains_key(&one.name));
+        let teaching: HashSet<_> = teaching.map(|one| one.origin.namespace()).collect();
+        let mut parts: BTreeMap<_, Vec<Arc<Agent>>> = BTreeMap::new();
+        for agent in copies {
+            let part = teaching.get(&agent.origin.namespace());
+            parts.entry(part).or_default().push(Arc::clone(agent));
+        }
+        parts.into_values().map(Self).map(Arc::new).collect()
+    }
+
+    /// Builds the index document, and returns whether any embedding of the card is missing. If so,
+    /// the document gets no embeddings, since a partial set would skew its score.
+    pub(crate) fn document(
+        self: &Arc<Self>,
+        taught: &Taught,
+        embedder: &dyn Embeddings,
+    ) -> Option<(AgentDoc, bool)> {
+        let agent = self.0.first()?;
+        let mut is_waiting = false;
+        let mut skill = |skill: &Skill| {
+            let vectors = embedder.cached(&texts::embedded(&agent.card, skill));
+            is_waiting |= vectors.is_none();
+            SkillDoc {
+                name: skill.name.clone(),
+                vectors: vectors.unwrap_or_default(),
+                text: texts::lexical(&agent.card, skill),
+            }
+        };
+        let mut skills: Vec<SkillDoc> = agent.card.skills.iter().map(&mut skill).collect();
+        let examples: Vec<_> = taught::of(taught, &self.0).collect();
+        let whitening = embedder.whitening();
+        for (position, skill) in skills.iter_mut().enumerate() {
+            if is_waiting {
+                skill.vectors.clear();
+            }
+            let own = examples.iter().filter(|(at, _)| *at == position);
+            taught::add(skill, own.map(|(_, example)| *example));
+            if let Some(whitening) = &whitening {
+                skill.vectors = whitening.skill(&skill.vectors);
+            }
+        }
+        let availability = Arc::clone(self);
+        let document = AgentDoc {
+            agent: agent.name.as_str().into(),
+            availability,
+            skills,
+        };
+        Some((document, is_waiting))
     }
 }
 

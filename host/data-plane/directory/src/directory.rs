@@ -1,30 +1,26 @@
 //! The directory: an immutable snapshot of all agents at one revision, with the indexes derived
 //! from their cards.
 
+mod tools;
+
+pub use tools::ToolText;
+
 use crate::agent::Agent;
 use crate::content::Content;
 use crate::copies::Copies;
 use crate::embeddings::Embeddings;
 use crate::exact_names::{ExactName, Via, exact_names_of, short_examples};
 use crate::sorted::{Sorted, Text};
-use crate::texts;
+use crate::taught::{self, Taught};
 use kgents_codecs::card::Skill;
-use kgents_encoder::Whitening;
-use kgents_search::{AgentDoc, AgentKey, Availability, Candidate, Hit, Index, SkillDoc};
+use kgents_encoder::{Embedding, Whitening};
+use kgents_search::{AgentKey, Availability, Hit, Index};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An agent, and which of its names matched.
 type Named = (Arc<Agent>, Via);
-
-/// A tool for [`Directory::relevance`].
-#[derive(Clone, Copy, Debug)]
-pub struct ToolText<'a> {
-    /// Its name, description and parameters.
-    pub text: &'a str,
-    /// Its agent's name and its skill id; `None` if it is on no card.
-    pub skill: Option<(&'a str, &'a str)>,
-}
 
 /// A directory after a change.
 pub struct Changed {
@@ -44,8 +40,9 @@ pub struct Directory {
     /// Examples on cards that are as short as names.
     examples: Sorted<ExactName, ()>,
     copies: Sorted<Content, Arc<Copies>>,
-    /// Has one document for each group of copies, under the name of its first agent.
+    /// Has one document for each part of [`Copies::by_document`], under the name of its first agent.
     index: Index,
+    taught: Arc<Taught>,
     /// The number of agents in other clusters.
     remote: usize,
     /// Applied to the vectors in the index, and to each query.
@@ -70,6 +67,49 @@ impl Directory {
         revision: u64,
         remove: &[&str],
         add: Vec<Arc<Agent>>,
+        embedder: &dyn Embeddings,
+    ) -> Result<Changed, kgents_search::Error> {
+        let mut taught = Arc::clone(&self.taught);
+        for name in remove
+            .iter()
+            .filter(|name| self.taught.contains_key(**name))
+        {
+            Arc::make_mut(&mut taught).remove(*name);
+        }
+        self.rebuilt(revision, remove, add, taught, embedder)
+    }
+
+    /// Returns a new directory with these examples in place of the earlier ones; `None` if they are
+    /// the same. Examples of unknown agents are dropped. Fails like [`Self::build`].
+    pub fn teach(
+        &self,
+        revision: u64,
+        mut taught: Taught,
+        embedder: &dyn Embeddings,
+    ) -> Result<Option<Changed>, kgents_search::Error> {
+        taught.retain(|name, examples| !examples.is_empty() && self.agent(name).is_some());
+        let names = taught.keys().chain(self.taught.keys());
+        let changed = names.filter(|name| taught.get(*name) != self.taught.get(*name));
+        let agents: Vec<_> = changed
+            .filter_map(|name| self.agent(name))
+            .cloned()
+            .collect();
+        (!agents.is_empty())
+            .then(|| self.rebuilt(revision, &[], agents, Arc::new(taught), embedder))
+            .transpose()
+    }
+
+    /// The examples from files and feedback that the search has.
+    pub fn taught(&self) -> &Taught {
+        &self.taught
+    }
+
+    fn rebuilt(
+        &self,
+        revision: u64,
+        remove: &[&str],
+        add: Vec<Arc<Agent>>,
+        taught: Arc<Taught>,
         embedder: &dyn Embeddings,
     ) -> Result<Changed, kgents_search::Error> {
         let mut agents: BTreeMap<AgentKey, Option<Arc<Agent>>> = remove
@@ -100,17 +140,16 @@ impl Directory {
         let groups = self.regroup(&agents);
         let (mut unindexed, mut documents, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
         for (content, group) in &groups {
-            let old = self.group(content).first();
-            unindexed.extend(old.map(|first| AgentKey::from(first.name.as_str())));
-            let Some((document, is_waiting)) =
-                group.as_ref().and_then(|group| document(group, embedder))
-            else {
-                continue;
-            };
-            documents.push(document);
-            let members = group.iter().flat_map(|group| group.agents());
-            let names = members.map(|agent| AgentKey::from(agent.name.as_str()));
-            waiting.extend(names.filter(|_| is_waiting));
+            let key = |agent: &Arc<Agent>| AgentKey::from(agent.name.as_str());
+            let old = Copies::by_document(self.group(content), &self.taught);
+            unindexed.extend(old.iter().filter_map(|part| part.agents().first()).map(key));
+            let copies = group.as_ref().map_or(&[][..], |group| group.agents());
+            for part in Copies::by_document(copies, &taught) {
+                if let Some((document, is_waiting)) = part.document(&taught, embedder) {
+                    documents.push(document);
+                    waiting.extend(part.agents().iter().filter(|_| is_waiting).map(key));
+                }
+            }
         }
         let agents = agents
             .into_iter()
@@ -118,6 +157,7 @@ impl Directory {
         let directory = Self {
             revision,
             remote,
+            taught,
             index: self.index.change(&unindexed, documents)?,
             copies: self.copies.changed(groups),
             whitening: embedder.whitening(),
@@ -170,17 +210,60 @@ impl Directory {
         }
     }
 
+    /// Returns the copies that share an agent's index document, including itself.
+    fn sharing<'a>(&'a self, agent: &'a Arc<Agent>) -> Cow<'a, [Arc<Agent>]> {
+        let copies = self.copies(agent);
+        if copies.len() < 2 || self.taught.is_empty() {
+            return copies.into();
+        }
+        let mut parts = Copies::by_document(copies, &self.taught).into_iter();
+        let own = parts.find(|part| part.agents().iter().any(|one| one.name == agent.name));
+        own.map_or(copies.into(), |part| part.agents().to_vec().into())
+    }
+
+    fn whitened<'a>(&self, query: &'a Embedding) -> Cow<'a, Embedding> {
+        match &self.whitening {
+            Some(whitening) => Cow::Owned(whitening.request(query)),
+            None => Cow::Borrowed(query),
+        }
+    }
+
     /// Returns the key of an agent's document in the index, and the position of one of its skills.
     fn indexed(&self, agent: &str, is_skill: impl Fn(&Skill) -> bool) -> Option<(&str, usize)> {
         let agent = self.agent(agent)?;
         let position = agent.card.skills.iter().position(is_skill)?;
-        Some((&self.copies(agent).first()?.name, position))
+        let first = self.agent(&self.sharing(agent).first()?.name)?;
+        Some((&first.name, position))
     }
 
     /// Returns the vector of the text of a hit's skill, if it is embedded.
     pub fn skill_vector(&self, hit: &Hit) -> Option<&kgents_encoder::Quantized> {
         let skill = self.indexed(&hit.agent, |skill| skill.name == hit.skill)?;
         self.index.vectors(skill)?.first()
+    }
+
+    /// Whether the search may choose a hit's agent even if the classifier was trained on it. That
+    /// holds if only taught examples trained it, and they are few or the query is about the card's
+    /// own text. So a second example takes no request from an agent.
+    pub fn is_left_to_search(
+        &self,
+        agent: &Arc<Agent>,
+        hit: &Hit,
+        query: Option<&Embedding>,
+    ) -> bool {
+        let copies = self.copies(agent).iter();
+        let examples = copies.filter_map(|copy| self.taught.get(&copy.name));
+        let count: usize = examples.map(|examples| examples.len()).sum();
+        let mut skills = agent.card.skills.iter();
+        let is_own_topic = || {
+            let vectors = query.zip(self.skill_vector(hit));
+            vectors.is_none_or(|(query, skill)| {
+                self.whitened(query).quantised().cosine(skill) >= taught::OWN_TOPIC_MIN
+            })
+        };
+        count > 0
+            && skills.all(|skill| skill.examples.len() < 2)
+            && (count < taught::CLASSIFIED_FROM || is_own_topic())
     }
 
     /// One agent by name.
@@ -230,43 +313,23 @@ impl Directory {
         query: Option<&kgents_encoder::Embedding>,
         limit: usize,
     ) -> Vec<(&Arc<Agent>, Hit)> {
-        let whitened = self.whitening.as_ref().zip(query);
-        let whitened = whitened.map(|(whitening, query)| whitening.request(query));
-        let hits = self.index.search(text, whitened.as_ref().or(query), limit);
+        let query = query.map(|query| self.whitened(query));
+        let hits = self.index.search(text, query.as_deref(), limit);
         let mut found = Vec::with_capacity(hits.len());
         for hit in hits {
-            match self.agent(&hit.agent).map(|first| self.copies(first)) {
-                Some([agent]) => found.push((agent, hit)),
+            let Some(first) = self.agent(&hit.agent) else {
+                continue;
+            };
+            match &*self.sharing(first) {
+                [_] => found.push((first, hit)),
                 copies => {
-                    let available = copies
-                        .into_iter()
-                        .flatten()
-                        .filter(|agent| agent.is_available());
+                    let available = copies.iter().filter(|agent| agent.is_available());
+                    let available = available.filter_map(|agent| self.agent(&agent.name));
                     found.extend(available.map(|agent| (agent, hit.clone())));
                 }
             }
         }
         found
-    }
-
-    /// Scores each tool against a query. See [`Index::relevance`].
-    pub fn relevance(
-        &self,
-        text: &str,
-        query: Option<&kgents_encoder::Embedding>,
-        tools: &[ToolText<'_>],
-    ) -> Vec<f32> {
-        let candidates = tools.iter().map(|tool| Candidate {
-            text: tool.text,
-            skill: tool
-                .skill
-                .and_then(|(agent, id)| self.indexed(agent, |skill| skill.id == id)),
-        });
-        let candidates: Vec<Candidate<'_>> = candidates.collect();
-        let whitened = self.whitening.as_ref().zip(query);
-        let whitened = whitened.map(|(whitening, query)| whitening.request(query));
-        self.index
-            .relevance(text, whitened.as_ref().or(query), &candidates)
     }
 
     /// The id of the agent's skill that matches a text best; `None` if none matches at all.
@@ -291,36 +354,4 @@ fn of_text<'a, V: Clone>(
     let from = all.from(move |(known, _)| known.borrowed() < text);
     let same = from.take_while(move |((known, _), _)| known.borrowed() == text);
     same.map(|((_, agent), value)| (agent, value))
-}
-
-/// Builds a group's index document, and returns whether any embedding is missing. If so, the
-/// document gets no embeddings, since a partial set would skew its score.
-fn document(group: &Arc<Copies>, embedder: &dyn Embeddings) -> Option<(AgentDoc, bool)> {
-    let agent = group.agents().first()?;
-    let mut is_waiting = false;
-    let mut skill = |skill: &Skill| {
-        let vectors = embedder.cached(&texts::embedded(&agent.card, skill));
-        is_waiting |= vectors.is_none();
-        SkillDoc {
-            name: skill.name.clone(),
-            vectors: vectors.unwrap_or_default(),
-            text: texts::lexical(&agent.card, skill),
-        }
-    };
-    let mut skills: Vec<SkillDoc> = agent.card.skills.iter().map(&mut skill).collect();
-    if is_waiting {
-        skills.iter_mut().for_each(|skill| skill.vectors.clear());
-    }
-    if let Some(whitening) = embedder.whitening() {
-        for skill in &mut skills {
-            skill.vectors = whitening.skill(&skill.vectors);
-        }
-    }
-    let availability = Arc::clone(group);
-    let document = AgentDoc {
-        agent: agent.name.as_str().into(),
-        availability,
-        skills,
-    };
-    Some((document, is_waiting))
 }

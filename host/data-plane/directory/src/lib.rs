@@ -13,6 +13,7 @@ mod renewal;
 mod signature;
 mod sorted;
 mod successor;
+mod taught;
 mod texts;
 
 pub use agent::{
@@ -22,7 +23,9 @@ pub use directory::{Changed, Directory, ToolText};
 pub use embeddings::{Embeddings, KeywordsOnly, QueryEmbedding, reads_only_english};
 pub use exact_names::Via;
 pub use kgents_classifier::language::{Readability, readability};
+pub use kgents_encoder::Quantized;
 pub use renewal::{Freshness, RefetchResult, Renewal};
 pub use signature::{MESH, Signature, SignatureStatus};
 pub use successor::{CHAIN_MAX, succession, successor, without_successor};
+pub use taught::{Example, Taught};
 pub use texts::all_texts;

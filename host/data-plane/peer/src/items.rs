@@ -7,7 +7,7 @@ use kgents_card_signing::{Algorithm, Form, Verified};
 use kgents_classifier::Tables;
 use kgents_codecs::card::CallSettings;
 use kgents_codecs::{Card, Interface};
-use kgents_directory::{Agent, Origin, SignatureStatus};
+use kgents_directory::{Agent, Example, Origin, Quantized, SignatureStatus};
 use kgents_engine::reflexes::Precompiled;
 use kgents_types::{Failure, Payload};
 use serde::{Deserialize, Serialize};
@@ -113,6 +113,9 @@ pub struct AgentItem {
     pub offer: Option<Payload>,
     #[serde(default, skip_serializing_if = "CallSettings::is_default")]
     call_settings: CallSettings,
+    /// The skill id, words and base64 vector of each taught example.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    examples: Vec<(String, String, Option<String>)>,
 }
 
 impl AgentItem {
@@ -159,7 +162,37 @@ impl AgentItem {
             vectors: vectors.map(|one| Some(STANDARD.encode(one?))).collect(),
             offer,
             call_settings: agent.card.call_settings.clone(),
+            examples: Vec::new(),
         }
+    }
+
+    /// Adds the agent's taught examples, without callers' words. Only sidecars may get them.
+    #[must_use]
+    pub fn with_examples(mut self, examples: &[Example]) -> Self {
+        let item = |example: &Example| {
+            let text = if example.is_private {
+                ""
+            } else {
+                &example.text
+            };
+            let vector = example.vector.as_ref().map(Quantized::to_bytes);
+            let vector = vector.map(|bytes| STANDARD.encode(bytes));
+            (example.skill.clone(), text.to_owned(), vector)
+        };
+        self.examples = examples.iter().map(item).collect();
+        self
+    }
+
+    /// The agent's taught examples.
+    pub fn examples(&self) -> Arc<[Example]> {
+        let decode = |text: &String| Quantized::from_bytes(&STANDARD.decode(text).ok()?).ok();
+        let example = |(skill, text, vector): &(String, String, Option<String>)| Example {
+            skill: skill.clone(),
+            text: text.clone(),
+            is_private: false,
+            vector: vector.as_ref().and_then(decode),
+        };
+        self.examples.iter().map(example).collect()
     }
 
     /// The stored form of its vectors.
@@ -242,4 +275,36 @@ pub struct ReflexItem {
     pub from: Option<String>,
     /// `None` if only the nucleus can run it.
     pub code: Option<Precompiled>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sidecar_gets_the_vector_of_a_callers_example_but_not_its_words() {
+        let card = serde_json::json!({
+            "name": "tax", "description": "Files tax returns.", "version": "1", "skills": [],
+            "supportedInterfaces": [{ "url": NOWHERE, "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }],
+        });
+        let card = Card::parse(Payload::of(&card)).unwrap();
+        let origin = (Origin::Own, SignatureStatus::Own);
+        let agent = Agent::new("tax".into(), card, origin, 0, &"local".into());
+        let mut values = [0; 384];
+        values[0] = 64;
+        let scale = 1.0 / 64.0;
+        let example = |text: &str, is_private| Example {
+            skill: "file".into(),
+            text: text.into(),
+            is_private,
+            vector: Some(Quantized { values, scale }),
+        };
+        let examples = [example("of a file", false), example("of a caller", true)];
+        let item = AgentItem::of(&agent, std::iter::empty(), None).with_examples(&examples);
+        let sent = serde_json::to_string(&item).unwrap();
+        assert!(!sent.contains("of a caller"), "{sent}");
+        let received: AgentItem = serde_json::from_str(&sent).unwrap();
+        let expected = [example("of a file", false), example("", false)];
+        assert_eq!(*received.examples(), expected);
+    }
 }

@@ -143,9 +143,10 @@ impl Trial {
         let encoder = plan.encoder.filter(|_| !is_static);
         let encoder = encoder.map(|encoder| Arc::new(Timed::new(encoder)));
         let encodes = encoder.clone().map(|timed| timed as Arc<dyn Encode>);
-        let fleet = Fleet::open(plan.agents, encodes, progress)?;
+        let mut fleet = Fleet::open(plan.agents, encodes, progress)?;
         let input = &plan.training_input;
         let refuted = rejections(fleet.directory(), &input.files, &input.feedback);
+        fleet.teach(&input.files, &input.feedback, &refuted, progress)?;
         let (mut trained, mut training_error) = (None, None);
         if plan.tier != Tier::Search {
             match learn(

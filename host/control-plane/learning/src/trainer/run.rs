@@ -48,6 +48,8 @@ fn train_until_stopped(shared: &Shared, mut training: Training<'_>) {
             Outcome::Skipped => {}
             Outcome::Done => {
                 worked = began.elapsed();
+                let is_last = shared.debouncer.changes() == changes;
+                (shared.search_examples).delete_withdrawn(&shared.registry, is_last);
                 shared.changes_seen.store(changes, Ordering::Release);
             }
         }

@@ -165,6 +165,25 @@ impl Store {
         })
     }
 
+    /// Deletes cached embeddings. They may stay in unused pages until [`Store::clear_vectors`].
+    pub fn remove_vectors(&self, digests: &[[u8; 32]]) -> Result<(), Error> {
+        let mut cache = self.vectors.cache.lock();
+        for digest in digests {
+            cache.pending.remove(digest);
+        }
+        with_database(&mut cache.file, &self.vectors.path, |db| {
+            let write = db.begin_write()?;
+            {
+                let mut table = write.open_table(VECTORS)?;
+                for digest in digests {
+                    table.remove(digest.as_slice())?;
+                }
+            }
+            write.commit()?;
+            Ok(())
+        })
+    }
+
     /// Caches embeddings by content digest. Writes are batched, so a crash may lose the last few.
     /// Those that cannot be written are kept in memory only.
     pub fn put_vectors(&self, vectors: &[([u8; 32], Vec<u8>)]) {

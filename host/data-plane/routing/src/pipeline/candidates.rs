@@ -168,13 +168,16 @@ impl Routing {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),
             coverage: self.coverage(agent, &hit),
-            skill: hit.skill,
-            lexical: hit.lexical,
-            vector: hit.vector,
             is_taught: trained.is_some_and(|trained| {
                 let mut copies = input.directory.copies(agent).iter();
                 copies.any(|copy| trained.is_taught(copy))
+                    && !input
+                        .directory
+                        .is_left_to_search(agent, &hit, query.as_ref())
             }),
+            skill: hit.skill,
+            lexical: hit.lexical,
+            vector: hit.vector,
         };
         let candidates = found.into_iter().map(candidate).collect();
         state.context.overlaps = overlaps;

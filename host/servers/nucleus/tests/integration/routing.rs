@@ -1,5 +1,6 @@
 //! Routing with the real router and policy deciders.
 
+mod teaching;
 mod tenants;
 
 use kgents_authorization::PolicyStore;

@@ -183,6 +183,7 @@ impl Agents {
             whitening: state.whitening.clone(),
         };
         let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut taught = before.taught().clone();
         for (name, value) in changes.below(items::AGENT) {
             let item: Option<AgentItem> = parse(value).context("cannot read an agent")?;
             let agent = item.as_ref().and_then(|item| {
@@ -199,6 +200,7 @@ impl Agents {
                 .by_text
                 .extend(all_texts(&agent.card).zip(item.vectors()));
             state.revisions.insert(name.to_owned(), item.revision);
+            taught.insert(name.to_owned(), item.examples());
             self.offers
                 .write()
                 .extend(item.offer.map(|offer| (name.to_owned(), offer)));
@@ -208,7 +210,9 @@ impl Agents {
             return Ok(false);
         }
         let changed = before.changed(before.revision + 1, &removed, added, &vectors)?;
-        self.directory.store(Arc::new(changed.directory));
+        let taught = (changed.directory).teach(before.revision + 1, taught, &vectors)?;
+        self.directory
+            .store(Arc::new(taught.unwrap_or(changed).directory));
         Ok(true)
     }
 
