@@ -283,6 +283,7 @@ async fn provider(calls: Arc<AtomicUsize>) -> Provider {
     Provider {
         name: "p".into(),
         url,
+        region: None,
         is_anthropic: false,
         models: vec!["m".into()],
         key_file: None,
