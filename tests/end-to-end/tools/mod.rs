@@ -13,6 +13,7 @@ mod paths;
 mod pins;
 mod policies;
 mod server;
+mod skill_schemas;
 mod waiting;
 
 use kgents_tests::http::Request;

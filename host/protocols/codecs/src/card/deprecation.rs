@@ -5,12 +5,10 @@ use kgents_types::json::clip;
 use kgents_types::{Failure, is_label};
 
 use crate::card::fields::{Fields, LINES, ONE_LINE, refused};
-use crate::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX};
+use crate::card::{DESCRIPTION_CHARS_MAX, EXTENSIONS_MAX, NAME_CHARS_MAX};
 
 /// URI of the extension, in `capabilities.extensions`.
 pub const DEPRECATED_URI: &str = "https://kgents.dev/ext/deprecated/v1";
-/// The maximum number of extensions per agent.
-const EXTENSIONS_MAX: usize = 128;
 
 /// A card's deprecation notice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,6 +8,7 @@ mod credentials;
 pub mod declarations;
 pub mod deprecation;
 mod fields;
+mod input_schemas;
 pub mod interface;
 pub(crate) mod legacy;
 pub(crate) mod repair;
@@ -30,6 +31,7 @@ use crate::card::interface::{Interface, interfaces, mesh_interfaces};
 
 pub use call_settings::CallSettings;
 pub use credentials::may_be_credential;
+pub use input_schemas::InputSchemas;
 pub use resource::LABELS_MAX;
 
 /// The size limit of a card.
@@ -44,6 +46,8 @@ pub const INTERFACES_MAX: usize = 16;
 pub const SKILLS_MAX: usize = 256;
 /// The maximum number of tags, and of examples, per skill.
 pub const TAGS_MAX: usize = 128;
+/// The maximum number of extensions per agent.
+const EXTENSIONS_MAX: usize = 128;
 
 /// The fields that the mesh reads or replaces. Duplicates and lookalikes of them are rejected.
 const MEMBERS: &[&str] = &[
@@ -104,6 +108,8 @@ pub struct Card {
     pub interfaces: Vec<Interface>,
     /// The agent's skills.
     pub skills: Vec<Skill>,
+    /// The schemas of the skills that declare their input.
+    pub input_schemas: InputSchemas,
     /// Whether it streams.
     pub streaming: bool,
     /// Whether it sends push notifications.
@@ -203,6 +209,7 @@ impl Card {
             None => None,
         };
         let deprecated = capabilities.as_ref().map(deprecation::read).transpose()?;
+        let input_schemas = capabilities.as_ref().map(input_schemas::read).transpose()?;
         let has_legacy_extended = legacy::has_extended(fields)?;
         let capabilities = Capabilities::of(capabilities, has_legacy_extended)?;
         let (skills, rewritten) = skills(fields)?;
@@ -212,6 +219,7 @@ impl Card {
             version: fields.text("version", NAME_CHARS_MAX, ONE_LINE)?,
             interfaces,
             skills,
+            input_schemas: input_schemas.unwrap_or_default(),
             streaming: capabilities.streaming,
             pushes: capabilities.pushes,
             has_extended: capabilities.has_extended,

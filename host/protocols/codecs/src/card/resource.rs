@@ -5,10 +5,10 @@ use kgents_types::resources::{AgentCard, Capability, Spec, SpecSkill};
 use kgents_types::{Binding, Failure, Payload, is_label};
 
 use crate::card::builtin::{self, CardTemplate, InterfaceTemplate};
-use crate::card::credentials;
 use crate::card::fields::{LINES, ONE_LINE, check_text, refused};
 use crate::card::interface::{NO_ENDPOINT, STDIO_SCHEME};
 use crate::card::{Card, DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX, Skill};
+use crate::card::{credentials, input_schemas};
 
 /// The placeholder version of an MCP server that the mesh starts. The real one is negotiated then.
 const MCP_VERSION: &str = "2026-07-28";
@@ -53,6 +53,12 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
         skills: &skills(&resource.spec),
         streaming: resource.spec.streaming,
     });
+    // A server's tools have their own schemas, which a policy may hide.
+    let first = resource.spec.interfaces.first();
+    let card = match first.is_some_and(|it| it.binding != Binding::Mcp) {
+        true => input_schemas::add(card, &resource.spec),
+        false => card,
+    };
     let card = Card::parse(card).map_err(with_resource_names)?;
     card.with_resource(raw, resource)
 }

@@ -16,6 +16,7 @@ mod resource_watch;
 mod resources;
 mod rights;
 mod servers;
+mod skill_schema;
 mod skills;
 mod tasks;
 mod tool_search;

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use crate::catalog::Offer;
+use crate::object::Raw;
 
 /// The response to [`kgents_types::Operation::Rights`]. Anything not listed is forbidden or hidden.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -52,6 +53,9 @@ pub struct Skill {
     pub description: String,
     /// Example requests.
     pub examples: Vec<String>,
+    /// The JSON Schema of its input. Unparsed, so that one agent's cannot fail the whole response.
+    #[serde(default)]
+    pub input_schema: Option<Raw>,
 }
 
 impl Rights {

@@ -5,9 +5,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::Exchange;
 use super::a2a_content::AgentMessage;
 use super::rights::{Agent, Rights, Skill};
+use super::{Exchange, skill_schema};
 use crate::object::{Object, Raw};
 
 /// Separates the agent name from the skill id.
@@ -47,13 +47,27 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
             description.push_str("\nFor example: ");
             description.push_str(example);
         }
-        Object::of(&json!({
+        let tool = json!({
             "name": name(&agent.name, &skill.id),
             "title": skill.name,
             "description": description,
             "inputSchema": super::tools::schema::<SkillArguments>(),
             "annotations": { "openWorldHint": true },
-        }))
+        });
+        let typed = skill.input_schema.as_ref().and_then(|schema| {
+            let (agent, skill) = (&agent.name, &skill.id);
+            let typed = skill_schema::with_data_schema(tool.clone(), schema);
+            let warn = |why: &String| {
+                tracing::warn!(
+                    agent,
+                    skill,
+                    why,
+                    "listing a skill without its input schema"
+                );
+            };
+            typed.inspect_err(warn).ok()
+        });
+        typed.unwrap_or_else(|| Object::of(&tool))
     })
 }
 

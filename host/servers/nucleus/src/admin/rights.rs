@@ -119,6 +119,7 @@ impl Admin {
                 "name": skill.name,
                 "description": skill.description,
                 "examples": skill.examples,
+                "input_schema": agent.card.input_schemas.get(&skill.id),
             })
         };
         let visible = self.visible_skills(principal, agent)?;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use http::{HeaderMap, StatusCode};
 use kgents_codecs::Card;
 use kgents_types::resources::{
-    AgentCard, ApiVersion, AuthorizationCode, CredentialList, Credentials, Kind, Metadata, Spec,
-    SpecInterface, SpecSkill,
+    AgentCard, ApiVersion, AuthorizationCode, Capability, CredentialList, Credentials, Kind,
+    Metadata, Spec, SpecInterface, SpecSkill,
 };
 use kgents_types::{Binding, Payload};
 use kgents_upstream::dial::{InternalHttpClient, secret_file, stored_header};
@@ -194,6 +194,12 @@ pub fn resource(
         tags: skill.tags,
         examples: skill.examples,
     });
+    let capabilities = card.input_schemas.iter().map(|(id, schema)| Capability {
+        name: id.clone(),
+        description: String::new(),
+        input_schema: Some(schema.clone()),
+        output_schema: None,
+    });
     Ok(AgentCard {
         api_version: ApiVersion::V1,
         kind: Kind::AgentCard,
@@ -206,6 +212,7 @@ pub fn resource(
             version: card.version.clone(),
             interfaces: interfaces.collect(),
             skills: skills.collect(),
+            capabilities: capabilities.collect(),
             streaming: card.streaming,
             labels: card
                 .labels
