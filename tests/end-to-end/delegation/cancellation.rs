@@ -1,11 +1,13 @@
 //! Cancelling a task with all that it has begun, and stopping one's own request.
 
+use kgents_tests::http::message;
 use kgents_tests::relay::{Relay, outcome};
 use kgents_tests::{Client, Mesh, until};
 use serde_json::json;
 
 use super::budgets::with_model;
 use super::sidecars::pods;
+use super::tasks::send_with;
 use super::{say, setup};
 use crate::federation;
 
@@ -114,6 +116,90 @@ fn a_cancellation_reaches_a_task_that_another_cluster_has_begun() {
     assert_eq!(clerk.tasks(), ["WORKING"]);
     cancel(&west.client(), "planner", &root);
     until_tasks(&clerk, &["CANCELED"]);
+}
+
+const HELD: &str = r#"@id("held") @approval("money")
+permit (principal is Agent, action == Action::"invoke", resource == Agent::"payments");"#;
+
+/// Sends a message that is held, and returns its approval's id.
+fn hold(client: &Client, text: &str) -> String {
+    let task = say(client, "payments", text);
+    task.strip_prefix("kgents-").unwrap().to_owned()
+}
+
+fn status(mesh: &Mesh, id: &str) -> String {
+    let approval = mesh.client().get(&format!("/v1/approvals/{id}")).json();
+    approval["status"].as_str().unwrap().to_owned()
+}
+
+/// `interrupt` runs between the requests for approval and the cancellation.
+fn check_withdrawal(mesh: &mut Mesh, [planner, worker]: [&Relay; 2], interrupt: fn(&mut Mesh)) {
+    let [root, _, _] = ["ada", "bob", "ada"].map(|it| say(&mesh.client_of(it), "planner", "task"));
+    let acting = |index| planner.client(&planner.baggage(index));
+    say(&acting(0), "worker", "task");
+    let below = hold(&worker.client(&worker.baggage(0)), "below");
+    let [approved, joined] = ["approved", "joined"].map(|text| hold(&acting(0), text));
+    mesh.cli(&["approvals", "approve", &approved]).ended(0);
+    let of_bob = hold(&acting(1), "below");
+    assert_eq!(hold(&acting(2), "joined"), joined);
+
+    let mut reference = message("on");
+    reference["message"]["referenceTaskIds"] = json!([format!("kgents-{joined}")]);
+    let refer = |index| outcome(&acting(index).rpc("/agents/worker", "SendMessage", &reference));
+    assert_eq!([refer(0), refer(1)], ["on", "TASK_NOT_FOUND"]);
+
+    interrupt(mesh);
+    cancel(&mesh.client_of("ada"), "planner", &root);
+    say(&mesh.client_of("ada"), "planner", "call payments approved");
+    until("the withdrawals", || {
+        let statuses = [&below, &approved].map(|id| status(mesh, id));
+        (statuses == ["cancelled"; 2]).then_some(())
+    });
+    assert_eq!(
+        [&of_bob, &joined].map(|id| status(mesh, id)),
+        ["pending"; 2]
+    );
+}
+
+#[test]
+fn cancelling_a_task_withdraws_its_approvals_and_those_below_it() {
+    let mut setup = setup("", HELD);
+    setup.listen = Some(kgents_tests::process::free_address());
+    let mut mesh = Mesh::with(setup);
+    let [planner, worker, payments] =
+        ["planner", "worker", "payments"].map(|name| Relay::join(&mesh, name));
+    check_withdrawal(&mut mesh, [&planner, &worker], |mesh| {
+        mesh.kill();
+        mesh.up();
+    });
+    assert!(payments.messages().is_empty());
+}
+
+#[test]
+fn a_cancellation_withdraws_the_approvals_of_agents_behind_sidecars() {
+    let mut mesh = Mesh::with(setup("", HELD));
+    let agents = pods(&mesh, ["planner", "worker", "payments"]);
+    check_withdrawal(&mut mesh, [&agents[0].0, &agents[1].0], |_| {});
+    assert!(agents[2].0.messages().is_empty());
+}
+
+#[test]
+fn cancelling_a_task_withdraws_the_approval_of_a_later_message_to_it() {
+    let mesh = Mesh::with(setup("", HELD));
+    let [planner, _payments] = ["planner", "payments"].map(|name| Relay::join(&mesh, name));
+    let client = planner.client("");
+    let first = hold(&client, "task");
+    mesh.cli(&["approvals", "approve", &first]).ended(0);
+    until("the task", || {
+        let id = json!({ "id": format!("kgents-{first}") });
+        let read = client.rpc("/agents/payments", "GetTask", &id).json();
+        (read["result"]["id"] == "task-0").then_some(())
+    });
+    let held = outcome(&send_with(&client, "payments", "on", ("taskId", "task-0")));
+    cancel(&client, "payments", "task-0");
+    until("the withdrawal", || {
+        (status(&mesh, held.strip_prefix("kgents-").unwrap()) == "cancelled").then_some(())
+    });
 }
 
 #[test]

@@ -305,6 +305,7 @@ impl Known {
                 reason: change.summary,
                 arguments: None,
                 diff: Some(change.diff),
+                ancestors: Vec::new(),
                 message: None,
             };
             let approval = match approvals.request(new, now_ms) {
@@ -372,6 +373,7 @@ mod tests {
             reason: String::new(),
             arguments: None,
             diff: None,
+            ancestors: Vec::new(),
             message: None,
         };
         let waiting = approvals.request(waiting, 0).unwrap().approval;

@@ -52,6 +52,8 @@ pub struct NewApproval {
     pub arguments: Option<Payload>,
     /// As in [`Approval`].
     pub diff: Option<String>,
+    /// The names under which the calls that led to it can be cancelled.
+    pub ancestors: Vec<String>,
     /// The A2A message, whose caller waits in a task.
     pub message: Option<Call>,
 }
@@ -89,6 +91,9 @@ struct Record {
     /// The key that it was requested with. `key` changes with each round of input.
     first_key: String,
     group: String,
+    /// Those of its latest request.
+    #[serde(default)]
+    ancestors: Vec<String>,
     message: Option<HeldMessage>,
     is_announced: bool,
     updated_ms: u64,
@@ -233,6 +238,8 @@ impl Approvals {
             return self.save(record).map(|()| ticket);
         };
         record.requests += 1;
+        let has_moved = record.ancestors != new.ancestors;
+        record.ancestors = new.ancestors;
         let ticket = record.ticket(now_ms);
         // The same tool call may come first over MCP, and then as a message.
         if message.is_some()
@@ -240,6 +247,8 @@ impl Approvals {
             && record.approval.status == Status::Pending
         {
             self.save(Record { message, ..record })?;
+        } else if has_moved && record.is_open(now_ms) {
+            self.save(record)?;
         } else if record.approval.kind == Kind::Call {
             self.publish(record);
         }
@@ -312,6 +321,7 @@ impl Approvals {
             first_key: new.key.clone(),
             key: new.key,
             group: new.group,
+            ancestors: new.ancestors,
             message,
             is_announced: false,
             updated_ms: now_ms,
@@ -344,6 +354,29 @@ impl Approvals {
             })
         })
         .map(|changed| changed.is_some())
+    }
+
+    /// Withdraws the unused approvals whose request or one of whose ancestors has ended.
+    ///
+    /// # Errors
+    /// `Unavailable` if one cannot be stored.
+    pub fn withdraw(&self, has_ended: impl Fn(&str) -> bool, now_ms: u64) -> Result<(), Failure> {
+        let reason = |record: &Record| {
+            let chain = record.approval.chain.as_ref();
+            if chain.is_some_and(|chain| has_ended(&chain.request)) {
+                return Some("its request was stopped");
+            }
+            let is_cancelled = record.ancestors.iter().any(|name| has_ended(name));
+            is_cancelled.then_some("its task was cancelled")
+        };
+        let ended: Vec<_> = (self.records.read().iter())
+            .filter(|(_, record)| record.is_open(now_ms))
+            .filter_map(|(id, record)| Some((id.clone(), reason(record)?.to_owned())))
+            .collect();
+        for (id, comment) in ended {
+            self.decide(&id, Status::Cancelled, None, Some(comment), now_ms)?;
+        }
+        Ok(())
     }
 
     /// Uses an approval up. Returns false if it is not approved any more.
@@ -529,6 +562,7 @@ mod tests {
             reason: String::new(),
             arguments: Some(Payload::of(&"a secret")),
             diff: None,
+            ancestors: Vec::new(),
             message: None,
         };
         Ok(approvals.request(new, now_ms)?.approval)

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use kgents_approvals::Status;
 use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_types::{Failure, FailureKind, Operation, Payload, ResultMetadata, TaskCall};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use kgents_ports::affinity::Affinity;
-use kgents_ports::delegation::{End, Hop, OpenCall, Token, UserToken, is_cancellation};
+use kgents_ports::delegation::{End, Hop, OpenCall, Token, UserToken};
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext};
 
@@ -56,8 +55,7 @@ impl Exchange {
             if round == 0 {
                 calls.expire(self.clock.now_ms(), self.delegation.settings.age_ms_max);
             }
-            let mut stops = calls.stopped();
-            stops.retain(|name, _| !is_cancellation(name));
+            let stops = calls.stopped();
             if !stops.is_empty() && (round == 0 || stops != known_stops) {
                 self.withdraw_approvals(stops.clone()).await;
             }
@@ -80,25 +78,18 @@ impl Exchange {
         }
     }
 
-    /// Withdraws the unused approvals of stopped requests, which a later identical call could use.
+    /// Withdraws the unused approvals of stopped requests and cancelled tasks.
     async fn withdraw_approvals(&self, stops: BTreeMap<String, u64>) {
         let Some(approvals) = self.control.approvals() else {
             return;
         };
         let now_ms = self.clock.now_ms();
-        let withdrawing = blocking(move || {
-            for approval in approvals.list(now_ms) {
-                if (approval.chain).is_some_and(|chain| stops.contains_key(&chain.request)) {
-                    let comment = Some("its request was stopped".to_owned());
-                    approvals.decide(&approval.id, Status::Cancelled, None, comment, now_ms)?;
-                }
-            }
-            Ok(())
-        });
+        let withdrawing =
+            blocking(move || approvals.withdraw(|name| stops.contains_key(name), now_ms));
         if let Err(failure) = withdrawing.await {
             tracing::warn!(
                 failure.message,
-                "cannot withdraw a stopped request's approval; retrying"
+                "cannot withdraw an approval of a stopped request or a cancelled task; retrying"
             );
         }
     }

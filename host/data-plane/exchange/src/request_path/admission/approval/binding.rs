@@ -1,6 +1,7 @@
 //! What an approval is bound to, and what is stored of a held call's chain.
 
-use crate::request_path::AuditContext;
+use crate::request_path::arrival::follow_up::task_of;
+use crate::request_path::{AuditContext, Interaction};
 use kgents_approvals::{Chain, definition_digest};
 use kgents_directory::Agent;
 use kgents_types::{Call, Message, Operation};
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::tools::Tool;
-use kgents_ports::delegation::Token;
+use kgents_ports::delegation::{Token, cancellation_key};
 use kgents_ports::ownership::{caller, on_behalf_of};
 use kgents_ports::principal::Principal;
 
@@ -38,6 +39,17 @@ pub(crate) fn chain(context: &AuditContext, principal: &Principal) -> Option<Cha
         via: principal.chain()?.via.iter().map(caller).collect(),
         request: context.trace.hop.as_ref()?.request.to_string(),
     })
+}
+
+/// The names of the cancellations that withdraw the approval: those of the calls that led to this
+/// one, and that of the task which it continues.
+pub(crate) fn ancestors(interaction: &Interaction, agent: &Agent, call: &Call) -> Vec<String> {
+    let calls = &interaction.exchange.delegation.calls;
+    let continued = task_of(call).and_then(|task| calls.of_task(&agent.name, task));
+    let hop = interaction.context.trace.hop.iter();
+    (hop.flat_map(|hop| hop.ancestors.clone()))
+        .chain(continued.map(|it| cancellation_key(&agent.name, &it.hop.event)))
+        .collect()
 }
 
 /// The message to store. It has no token: it is sent with the chain of the call that reads its task.

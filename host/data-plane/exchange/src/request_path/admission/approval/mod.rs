@@ -97,7 +97,13 @@ impl Exchange {
         })?;
         let (new, digest, state) = describe(interaction, principal, agent, &call, tool)?;
         let (store, now_ms) = (Arc::clone(&approvals), self.clock.now_ms());
-        let ticket = blocking(move || store.request(new, now_ms)).await?;
+        let calls = Arc::clone(&self.delegation.calls);
+        let ticket = blocking(move || {
+            // The periodic withdrawal may not have run since the last stop or cancellation.
+            store.withdraw(|name| calls.is_stopped(name), now_ms)?;
+            store.request(new, now_ms)
+        })
+        .await?;
         let id = ticket.approval.id.clone();
         interaction.context.action.approval = Some(id.clone());
         match ticket.approval.status {
@@ -212,6 +218,7 @@ fn describe(
         reason: decision.approval.as_deref().unwrap_or_default().to_owned(),
         arguments: Some(Payload::trusted(arguments.into())),
         diff: None,
+        ancestors: binding::ancestors(interaction, agent, call),
         message,
     };
     Ok((new, digest, state))
