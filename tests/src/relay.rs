@@ -4,6 +4,7 @@
 //! |------------------|----------------------------------------------------------------------|
 //! | `call NAME REST` | sends `REST` to that agent, and answers with its answer              |
 //! | `alone NAME REST`| the same, without `baggage`                                          |
+//! | `lead ID NAME`   | sends that agent a message with the `contextId` `ID`, and answers in it |
 //! | `bounce NAME`    | sends `bounce` and its own name to that agent                        |
 //! | `fan N NAME`     | the same N times at once, with `fan N` and its own name              |
 //! | `model NAME`     | asks that model for up to 10 tokens                                  |
@@ -171,6 +172,9 @@ impl State {
         }
         let parts = [json!({"text": self.run(words, baggage)})];
         let mut message = json!({"messageId": "m", "role": "ROLE_AGENT", "parts": parts});
+        if let ["lead", context, _] = words {
+            message["contextId"] = json!(context);
+        }
         if let Some(tokens) = tokens {
             message["metadata"] = json!({"usage": {"totalTokens": tokens}});
         }
@@ -184,6 +188,12 @@ impl State {
         match words {
             ["call", name, rest @ ..] => send(baggage, name, &rest.join(" ")),
             ["alone", name, rest @ ..] => send("", name, &rest.join(" ")),
+            ["lead", context, name] => {
+                let mut params = crate::http::message("on");
+                params["message"]["contextId"] = json!(context);
+                let path = format!("/agents/{name}");
+                outcome(&self.client(baggage).rpc(&path, "SendMessage", &params))
+            }
             ["bounce", name] => send(baggage, name, &format!("bounce {}", self.name)),
             ["fan", count, name] => thread::scope(|scope| {
                 let text = || format!("fan {count} {}", self.name);

@@ -13,18 +13,15 @@ from contextlib import asynccontextmanager
 
 import httpx
 import httpx2
-import uvicorn
 from a2a import helpers
 from a2a.client import ClientConfig, ClientFactory
 from a2a.server.agent_execution import AgentExecutor
-from a2a.server.request_handlers import DefaultRequestHandler
-from a2a.server.routes import create_agent_card_routes, create_jsonrpc_routes
-from a2a.server.tasks import InMemoryTaskStore, TaskUpdater
+from a2a.server.tasks import TaskUpdater
 from a2a.types import a2a_pb2 as a2a
 from mcp import Client, MCPError
 from mcp.client.streamable_http import streamable_http_client
 from openai import AsyncOpenAI
-from starlette.applications import Starlette
+from serving import serve
 
 URL, TOKEN = os.environ["MESH_URL"], os.environ["MESH_TOKEN"]
 HTTP_OPTIONS = {"headers": {"Authorization": f"Bearer {TOKEN}"}, "timeout": 100}
@@ -79,21 +76,9 @@ class Executor(AgentExecutor):
 
 
 async def main(name, address):
-    card = a2a.AgentCard(
-        name=name,
-        description="Handles refunds.",
-        version="1.0.0",
-        supported_interfaces=[a2a.AgentInterface(url=f"http://{address}/", protocol_binding="JSONRPC", protocol_version="1.0")],
-        capabilities=a2a.AgentCapabilities(streaming=True),
-        default_input_modes=["text/plain"],
-        default_output_modes=["text/plain"],
-        skills=[a2a.AgentSkill(id="refund", name="Refund", description="Refunds an order.", tags=["orders"])],
-    )
+    skill = a2a.AgentSkill(id="refund", name="Refund", description="Refunds an order.", tags=["orders"])
     async with {"planner": planner, "clerk": clerk}[name]() as act:
-        handler = DefaultRequestHandler(agent_executor=Executor(act), task_store=InMemoryTaskStore(), agent_card=card)
-        app = Starlette(routes=[*create_agent_card_routes(card), *create_jsonrpc_routes(handler, "/")])
-        host, port = address.split(":")
-        await uvicorn.Server(uvicorn.Config(app, host=host, port=int(port), log_level="warning")).serve()
+        await serve(name, address, skill, Executor(act))
 
 
 asyncio.run(main(*sys.argv[1:]))

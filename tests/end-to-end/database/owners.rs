@@ -43,8 +43,10 @@ fn owners() -> Vec<TaskOwner> {
         agent: "a".into(),
         has_asked: false,
     };
-    let tasks = (0..600).map(|id| task(&id.to_string(), ADA, None));
+    let tasks = (3..600).map(|id| task(&format!("{id:032}"), ADA, None));
+    let short = ["0", "1", "2"].map(|id| task(id, ADA, None));
     tasks
+        .chain(short)
         .chain([
             task("reused", ADA, Some(u64::MAX)),
             task("response", "inference/user/ada", None),
@@ -99,12 +101,13 @@ fn check(tables: &Arc<dyn Tables>) {
     store.change_push(&webhook, None).unwrap();
     let left = sweep(160, None);
     assert!(
-        left.len() == 5 && !left.concat().contains("user/"),
+        left.len() == 13 && !left.concat().contains("user/"),
         "{left:?}"
     );
     assert_eq!(sweep(9000, None), left);
 
     assert_eq!(tasks.records(ADA, "1").unwrap(), []);
+    assert!(tasks.records(ANY_CALLER, "1").unwrap()[0].is_tombstone());
     let chat = &tasks.records("context/a", "chat").unwrap()[0];
     assert!(chat.belongs_to(ADA) && !chat.belongs_to("user/eve") && chat.on_behalf_of.is_some());
     assert!(tasks.records(ANY_CALLER, "response").unwrap()[0].is_tombstone());
@@ -114,5 +117,5 @@ fn check(tables: &Arc<dyn Tables>) {
     assert!(tasks.records("user/eve", "reused").unwrap()[0].is_ambiguous);
 
     let left = [9001, 9031, 9032, 9033].map(|day| sweep(day, Some(DAY)).len());
-    assert_eq!((left[0], left[3]), (5, 0));
+    assert_eq!((left[0], left[3]), (13, 0));
 }

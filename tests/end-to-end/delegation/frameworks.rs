@@ -1,20 +1,29 @@
 //! Agents on the official Python SDKs, with OpenTelemetry's instrumentation and no code for chains.
 
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Barrier;
 use std::{fs, thread};
 
+use kgents_tests::http::message;
 use kgents_tests::process::{Killed, free_address};
 use kgents_tests::python::python;
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Answer, Mesh, root, until};
+use kgents_tests::{Answer, Client, Mesh, root, until};
 use serde_json::{Value, json};
 
 use super::setup;
 
 const FOLDER: &str = "tests/clients/delegation";
+
+/// The interpreter with the SDKs; `None` if the test must be skipped.
+fn environment() -> Option<PathBuf> {
+    let python = python(&root().join(FOLDER).join("requirements.txt"));
+    python
+        .inspect_err(|why| println!("skipped: opentelemetry: {why}"))
+        .ok()
+}
 
 /// A provider that echoes prompts, two at a time. So no request passes an agent before the other
 /// request has reached it.
@@ -41,13 +50,14 @@ fn serve(mut command: Command, log: &Path) -> (Killed, String) {
     (server, format!("http://{address}"))
 }
 
-/// Starts and registers an agent of `agents.py`.
-fn agent(mesh: &Mesh, python: &Path, name: &str) -> Killed {
+/// Starts and registers an agent of this script.
+fn agent(mesh: &Mesh, python: &Path, (script, name): (&str, &str)) -> Killed {
     let mut command = Command::new(python.with_file_name("opentelemetry-instrument"));
     command
         .arg(python)
-        .arg(root().join(FOLDER).join("agents.py"))
+        .arg(root().join(FOLDER).join(script))
         .arg(name)
+        .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("MESH_URL", mesh.url())
         .env("MESH_TOKEN", mesh.token(&["--agent", name]))
         .env("OTEL_TRACES_EXPORTER", "none")
@@ -79,12 +89,8 @@ fn text(answer: &Answer) -> String {
 #[test]
 #[ignore = "slow"]
 fn real_agents_call_a_tool_only_for_the_permitted_one_of_two_concurrent_users() {
-    let python = match python(&root().join(FOLDER).join("requirements.txt")) {
-        Ok(python) => python,
-        Err(why) => {
-            println!("skipped: opentelemetry: {why}");
-            return;
-        }
+    let Some(python) = environment() else {
+        return;
     };
     let provider = provider();
     let providers = json!({"mock": {"url": provider.url, "models": ["small"]}});
@@ -95,7 +101,7 @@ fn real_agents_call_a_tool_only_for_the_permitted_one_of_two_concurrent_users() 
     let (_payments, url) = serve(command, &refunds);
     mesh.cli(&["agents", "add", "--mcp", &format!("{url}/mcp")])
         .ended(0);
-    let _agents = ["clerk", "planner"].map(|name| agent(&mesh, &python, name));
+    let _agents = ["clerk", "planner"].map(|name| agent(&mesh, &python, ("agents.py", name)));
 
     let [ada, bob] = thread::scope(|scope| {
         let requests = ["ada", "bob"].map(|user| {
@@ -123,5 +129,70 @@ fn real_agents_call_a_tool_only_for_the_permitted_one_of_two_concurrent_users() 
             last.as_str(),
         ];
         assert_eq!(outline(&tree, ""), expected, "{tree}");
+    }
+}
+
+fn send(client: &Client, agent: &str, text: &str, fields: &Value) -> Answer {
+    let mut params = message(text);
+    for (name, value) in fields.as_object().unwrap() {
+        params["message"][name] = value.clone();
+    }
+    client.rpc(&format!("/agents/{agent}"), "SendMessage", &params)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_real_orchestrator_passes_a_conversation_and_a_task_between_workers_for_two_users() {
+    let Some(python) = environment() else {
+        return;
+    };
+    let mesh = Mesh::with(setup("delegation: {enforce: true}", ""));
+    let _agents =
+        ["flights", "hotels", "planner"].map(|name| agent(&mesh, &python, ("team.py", name)));
+    let users = ["ada", "bob"].map(|user| (user, mesh.client_of(user)));
+    let plan = |city: &str, fields: [Value; 2]| {
+        thread::scope(|scope| {
+            let requests = [0, 1].map(|index| {
+                let ((user, client), fields) = (&users[index], &fields[index]);
+                scope.spawn(move || send(client, "planner", &format!("{user}-{city}"), fields))
+            });
+            requests.map(|request| request.join().unwrap())
+        })
+    };
+
+    // ada names her conversation, and the planner's SDK generates bob's.
+    let trips = plan("rome", [json!({"contextId": "trip"}), json!({})]);
+    let tasks = (trips.each_ref()).map(|trip| trip.json()["result"]["task"].clone());
+    for (index, (user, client)) in users.iter().enumerate() {
+        let (task, others) = (&tasks[index], &tasks[1 - index]);
+        let (id, context) = (&task["id"], &task["contextId"]);
+        let planned: Value = serde_json::from_str(&text(&trips[index])).unwrap();
+        let history = json!([format!("{user}-rome")]);
+        let seen =
+            |references| json!({"context": context, "references": references, "history": history});
+        assert_eq!(planned["flights"], seen(json!([])));
+        assert_eq!(planned["hotels"], seen(json!([planned["flight"]])));
+
+        let fields = json!({"contextId": context, "referenceTaskIds": [id]});
+        let seen: Value =
+            serde_json::from_str(&text(&send(client, "hotels", "late", &fields))).unwrap();
+        assert_eq!(seen["references"], json!([id]));
+        assert_eq!(seen["history"], json!([history[0], "late"]));
+        let refusals = [
+            json!({"contextId": others["contextId"]}),
+            json!({"referenceTaskIds": [others["id"]]}),
+        ];
+        let refusals = refusals.map(|it| send(client, "hotels", "spy", &it).refusal().reason);
+        assert_eq!(refusals, ["INVALID_PARAMS", "TASK_NOT_FOUND"]);
+    }
+
+    let trips = plan(
+        "oslo",
+        tasks.map(|task| json!({"contextId": task["contextId"]})),
+    );
+    for ((user, _), trip) in users.iter().zip(&trips) {
+        let planned: Value = serde_json::from_str(&text(trip)).unwrap();
+        let expected = json!([format!("{user}-rome"), "late", format!("{user}-oslo")]);
+        assert_eq!(planned["hotels"]["history"], expected);
     }
 }

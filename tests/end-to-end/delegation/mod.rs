@@ -14,6 +14,7 @@ pub mod sessions;
 pub mod sidecars;
 mod standbys;
 mod tasks;
+mod teamwork;
 
 use kgents_tests::relay::outcome;
 use kgents_tests::{Answer, Client, Mesh, Setup};

@@ -11,6 +11,7 @@ use kgents_tests::{Agent, Client, Mesh, Postgres, Setup, until};
 use serde_json::json;
 
 use super::budgets::used;
+use super::teamwork::{NAMES, Team};
 use super::{event, say, setup};
 use crate::database::standbys::interactions;
 use crate::governance::{assert_has, budget};
@@ -52,6 +53,25 @@ fn user(leader: &Mesh, name: &str, standby: &Mesh) -> Client {
 /// Has `agent` call `payments` with the chain of its message number `index`.
 fn pay(agent: &Relay, index: usize) -> String {
     say(&agent.client(&agent.baggage(index)), "payments", "paid")
+}
+
+#[test]
+#[ignore = "slow"]
+fn references_and_conversations_are_shared_across_replicas() {
+    let Some(database) = Postgres::start() else {
+        return;
+    };
+    let [leader, standby] = &replicas::<2>(&database, "");
+    let [planner, _flights, _hotels, helper] = NAMES.map(|name| join(leader, name, standby));
+    let _payments = Relay::join(leader, "payments");
+    let team = Team {
+        users: ["ada", "bob", "eve"].map(|name| user(leader, name, standby)),
+        planner: &planner,
+        helper: &helper,
+        hotels: "hotels",
+    };
+    team.check_references();
+    team.check_conversations();
 }
 
 #[test]

@@ -65,6 +65,7 @@ impl Federation {
             .map(|one| Caller {
                 svid: one.svid().to_owned(),
                 data_class: one.data_class().map(str::to_owned),
+                conversation: one.conversation().map(str::to_owned),
             });
         let share = trace.token.zip(hop.account.as_ref());
         let cap = share.map(|(ticket, account)| self.reserve_share(member, ticket, account));
@@ -109,6 +110,7 @@ impl Federation {
         }
         for caller in &chain.callers {
             let visitor = self.visitor(member, &caller.svid)?;
+            let visitor = visitor.in_conversation(caller.conversation.as_deref());
             let classes = caller.data_class.iter();
             (hop.callers).push(classes.fold(visitor, |it, class| it.declaring(class)));
         }
@@ -221,6 +223,7 @@ mod tests {
             let caller = Caller {
                 svid: String::new(),
                 data_class: Some("secret".to_owned()),
+                conversation: None,
             };
             caller.keep_class(&hop, &mut headers);
             assert_eq!(

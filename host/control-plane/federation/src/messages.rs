@@ -193,6 +193,9 @@ pub(crate) struct Chain {
 pub(crate) struct Caller {
     pub svid: String,
     pub data_class: Option<String>,
+    /// The `contextId` of the request, if this caller has begun it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversation: Option<String>,
 }
 
 /// A cluster's final usage of its share of a request's cap.

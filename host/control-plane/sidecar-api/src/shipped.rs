@@ -250,7 +250,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Returns the task owners in an event, if they belong to its caller at the sidecar's agent.
+    /// Returns the task owners in an event, if they belong to its caller at the sidecar's agent. A
+    /// conversation may be the original caller's.
     fn owners(
         &self,
         event: &AgentAuditEvent,
@@ -262,13 +263,18 @@ impl Sender<'_> {
         let (spec, agent) = (&event.spec, self.who.agent_name());
         let caller_name = identity::principal(&spec.agent.svid, self.who.trust_domain());
         let caller_name = caller_name.as_ref().map(caller).ok_or(CLAIMS)?;
+        let home = self.who.trust_domain();
+        let origin = (event.metadata.chain.as_ref()).and_then(|it| it.on_behalf_of.as_ref());
+        let origin = origin.map(|it| {
+            let origin = Principal::parse(&it.svid, home);
+            caller(&origin.unwrap_or_else(|_| Principal::anonymous(home)))
+        });
         let is_callers = |owner: &TaskOwner| {
-            let holder = if owner.is_task() {
-                &owner.caller
-            } else {
-                &owner.agent
+            let is_held = match owner.is_task() {
+                true => owner.caller == caller_name,
+                false => owner.agent == caller_name || Some(&owner.agent) == origin.as_ref(),
             };
-            is_served_by(owner, agent) && *holder == caller_name && owner.task.len() <= ID_BYTES_MAX
+            is_served_by(owner, agent) && is_held && owner.task.len() <= ID_BYTES_MAX
         };
         if spec.action.target != agent
             || owners.len() > OWNERS_MAX

@@ -4,7 +4,8 @@
 //! nucleus's statement names the callers itself. So the holder of an identity can continue only a
 //! chain that was sent to it, and cannot add, drop or change a caller.
 //!
-//! Statements name no event, so a signature and its verification are reused for a minute.
+//! Statements name no event, so a signature and its verification are reused for a minute in one
+//! conversation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,6 +56,9 @@ pub struct SentHop {
     /// As in [`Hop`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
+    /// As in [`Hop`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_references: bool,
     /// The [`Link`]s, oldest first. A [`Payload`] would be parsed again each time that it is sent.
     proof: Vec<Box<RawValue>>,
 }
@@ -74,6 +78,9 @@ struct Statement {
     callers: Vec<Principal>,
     /// The class that the signer declared, or else one that no earlier statement has.
     data_class: Option<String>,
+    /// The `contextId` of the request, if the signer has begun it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conversation: Option<String>,
     /// The SPIFFE ID that is called.
     callee: String,
     is_enforced: bool,
@@ -109,6 +116,7 @@ impl SentHop {
             tickets: hop.tickets.clone(),
             cluster_tickets: hop.cluster_tickets.clone(),
             ancestors: hop.ancestors.clone(),
+            has_own_references: hop.has_own_references,
             proof: Vec::new(),
         }
     }
@@ -136,6 +144,7 @@ impl SentHop {
             tickets: self.tickets,
             cluster_tickets: self.cluster_tickets,
             ancestors: self.ancestors,
+            has_own_references: self.has_own_references,
             proof: self.proof.into_iter().map(payload_of).collect(),
             ..Hop::default()
         })
@@ -158,7 +167,8 @@ impl Prover {
         let previous = earlier.last().map(|link| digest_of(link.as_bytes()));
         let mut key = Vec::with_capacity(KEY_BYTES_MAX);
         let keys = hop.callers.iter();
-        let keys = keys.flat_map(|it| [it.policy_key(), it.api_key().unwrap_or_default()]);
+        let keys = keys.flat_map(|it| [Some(it.policy_key()), it.api_key(), it.conversation()]);
+        let keys = keys.map(Option::unwrap_or_default);
         for part in keys.chain([callee, previous.as_deref().unwrap_or_default()]) {
             key.extend_from_slice(part.as_bytes());
             key.push(0xfe + u8::from(hop.is_enforced));
@@ -180,6 +190,7 @@ impl Prover {
                     data_class: (hop.callers.last()?.data_class())
                         .or_else(|| self.unproven_class(hop))
                         .map(str::to_owned),
+                    conversation: hop.callers.last()?.conversation().map(str::to_owned),
                     callee: callee.to_owned(),
                     is_enforced: hop.is_enforced,
                     signed_ms: now_ms,
@@ -271,6 +282,7 @@ impl Prover {
         }
         let home = trust_domain_of(&self.credentials.certificate.id);
         let agent = principal(id, home).ok_or(Invalid::Unproven)?;
+        let agent = agent.in_conversation(statement.conversation.as_deref());
         match &statement.data_class {
             Some(class) if !kgents_types::is_label(class) => Err(Invalid::Unproven),
             class => Ok(vec![

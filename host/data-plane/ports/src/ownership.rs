@@ -24,7 +24,7 @@ const EXPIRED: &str = "expired/";
 pub const MCP_SESSION: &str = "mcp-session/";
 /// The prefix of the caller in the record of state that a model provider stores.
 pub const INFERENCE: &str = "inference/";
-/// A task id of this length, such as a UUID, is taken to be unique among an agent's replicas.
+/// A task id of this length, such as a UUID, is taken to be unique among agents and replicas.
 const UNIQUE_ID_BYTES_MIN: usize = 32;
 
 /// An ownership record for a task or conversation.
@@ -39,6 +39,12 @@ pub struct TaskOwner {
     /// The original caller that `caller` acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
+    /// The request that began a conversation, if an agent chose its id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
+    /// Whether agents began this conversation for its owner. Their own records no longer count.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_taken_over: bool,
     /// The data class of the task's request, which also applies to later messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_class: Option<String>,
@@ -101,6 +107,8 @@ impl TaskOwner {
             task,
             caller,
             on_behalf_of: None,
+            request: None,
+            is_taken_over: false,
             data_class: None,
             needs_nucleus: false,
             replica: None,
@@ -132,6 +140,11 @@ impl TaskOwner {
         self.stands_for(self.owner(), caller)
     }
 
+    /// Whether `origin` has begun it, alone or through an agent.
+    pub fn is_for(&self, origin: &str) -> bool {
+        self.stands_for(self.on_behalf_of.as_deref().unwrap_or(self.owner()), origin)
+    }
+
     /// Whether this is the result of [`Self::tombstone`].
     pub fn is_tombstone(&self) -> bool {
         self.owner().starts_with(EXPIRED)
@@ -142,9 +155,9 @@ impl TaskOwner {
     pub fn tombstone(&self) -> Option<Self> {
         let owner = self.pseudonym(self.owner());
         let (is_needed, agent, caller) = if self.is_task() {
-            // Nobody can use a task without an owner. But another replica may reuse its id, and a
-            // provider's id without an owner passes in fields that the mesh does not know.
-            let may_repeat = self.replica.is_some() && self.task.len() < UNIQUE_ID_BYTES_MIN;
+            // Nobody can use a task without an owner. But another replica or agent may give its id to
+            // another caller, and a provider's id passes in fields that the mesh does not know.
+            let may_repeat = self.task.len() < UNIQUE_ID_BYTES_MIN;
             let is_needed = may_repeat || self.is_ambiguous || self.caller.starts_with(INFERENCE);
             (is_needed, self.agent.clone(), owner)
         } else {
@@ -156,6 +169,7 @@ impl TaskOwner {
             on_behalf_of: self.on_behalf_of.as_ref().map(|name| self.pseudonym(name)),
             replica: self.replica,
             is_ambiguous: self.is_ambiguous,
+            is_taken_over: self.is_taken_over,
             ..Self::new(agent, self.task.clone(), caller)
         })
     }
@@ -187,6 +201,9 @@ impl TaskOwner {
             self.is_ambiguous |= earlier.is_ambiguous;
             self.data_class = self.data_class.or_else(|| earlier.data_class.clone());
             self.needs_nucleus |= earlier.needs_nucleus;
+            // INVARIANT: also `None` stays, so no later request can pass for the conversation's first.
+            self.request.clone_from(&earlier.request);
+            self.is_taken_over |= earlier.is_taken_over;
             self.on_behalf_of = self.on_behalf_of.or_else(|| earlier.on_behalf_of.clone());
         } else if self.displaces(earlier) {
             let is_elsewhere = earlier.replica.is_some() && earlier.replica != self.replica;
@@ -277,6 +294,12 @@ pub fn caller(principal: &Principal) -> String {
 /// The original caller's key, if `principal` calls on behalf of one.
 pub fn on_behalf_of(principal: &Principal) -> Option<String> {
     principal.chain().map(|chain| caller(&chain.origin))
+}
+
+/// The original caller's key, if `principal` calls on behalf of one whose request has this `contextId`.
+pub fn shared_with(principal: &Principal, context: &str) -> Option<String> {
+    let origin = &principal.chain()?.origin;
+    (origin.conversation() == Some(context)).then(|| caller(origin))
 }
 
 /// Returns the key of a client's MCP session, prefixed by the caller so that callers never share

@@ -7,7 +7,7 @@ use kgents_encoder::Embedding;
 use kgents_peer::items::Settings;
 use kgents_peer::messages::{self, HolderRequest, OwnersRequest};
 use kgents_ports::Catalog;
-use kgents_ports::ownership::{Owned, TaskOwner, holders_of, owned_by};
+use kgents_ports::ownership::{ANY_CALLER, Owned, TaskOwner, holders_of, owned_by};
 use kgents_types::Failure;
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
@@ -51,7 +51,7 @@ impl ReplicaCatalog {
         let remembered = self.memory.owners.lock();
         let owners = remembered.get(task).into_iter().flatten();
         owners
-            .filter(|owner| owner.caller == caller)
+            .filter(|owner| owner.caller == caller || (caller == ANY_CALLER && owner.is_task()))
             .cloned()
             .collect()
     }
@@ -59,7 +59,8 @@ impl ReplicaCatalog {
     /// Gets the records of one id from the nucleus, and remembers them.
     fn fetch(&self, caller: &str, task: &str, need: Need) -> Result<Vec<TaskOwner>, Failure> {
         let owners = self.ask(caller, Some(task), need)?;
-        for owner in &owners {
+        // The answer for any caller names no owner.
+        for owner in owners.iter().filter(|_| caller != ANY_CALLER) {
             self.remember(owner);
         }
         Ok(owners)

@@ -11,7 +11,7 @@ use kgents_ports::clock::{Clock as _, SystemClock};
 use kgents_ports::delegation::{CallGuard, Callee, End, Flags, Hop, PROOF_TTL_MS, Token};
 use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::trace::TraceContext;
-use kgents_types::{Call, Target};
+use kgents_types::{Call, Operation, Target};
 use std::sync::Arc;
 
 use crate::inbound::Inbound;
@@ -30,7 +30,11 @@ pub fn needs_nucleus(
     let (Some(hop), delegation) = (&context.trace.hop, &exchange.delegation) else {
         return false;
     };
-    if hop.account.is_some() || context.presented.needs_nucleus {
+    // Only the nucleus knows the tasks of the earlier callers.
+    let refers_to_others = !hop.has_own_references
+        && matches!(&call.operation, Operation::SendMessage(it) | Operation::StreamMessage(it)
+            if !it.reference_task_ids.is_empty());
+    if hop.account.is_some() || context.presented.needs_nucleus || (is_up && refers_to_others) {
         return true;
     }
     if context.presented.parent.is_none() {

@@ -37,6 +37,9 @@ pub struct Hop {
     /// The `traceparent` that its agent gets. The agent's calls continue it unless they have their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traceparent: Option<String>,
+    /// Whether the caller's sidecar has found that its agent owns every task in `referenceTaskIds`.
+    #[serde(skip)]
+    pub has_own_references: bool,
     /// Why the earlier callers of a call from another cluster were dropped.
     #[serde(skip)]
     pub invalid: Option<Invalid>,

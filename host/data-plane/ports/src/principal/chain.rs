@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kgents_directory::Agent;
+use kgents_types::validate::ID_BYTES_MAX;
 use sha2::{Digest as _, Sha256};
 
 use super::{Facts, Principal, PrincipalKind};
@@ -76,6 +77,23 @@ impl Principal {
             subject: None,
             ..Facts::clone(&self.0)
         }))
+    }
+
+    /// The same caller, in a request with this `contextId`. An id that is too long is ignored.
+    #[must_use]
+    pub fn in_conversation(self, context: Option<&str>) -> Self {
+        let Some(context) = context.filter(|it| it.len() <= ID_BYTES_MAX) else {
+            return self;
+        };
+        Self(Arc::new(Facts {
+            conversation: Some(context.to_owned()),
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The `contextId` of the request that this caller has begun.
+    pub fn conversation(&self) -> Option<&str> {
+        self.0.conversation.as_deref()
     }
 
     /// [`Self::data_class`], and the other classes that this caller has declared or inherited.

@@ -84,6 +84,9 @@ struct Facts {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     other_data_classes: Vec<String>,
     subject: Option<String>,
+    /// The `contextId` of the request that this caller has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    conversation: Option<String>,
     api_key: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_oauth_token: bool,
@@ -179,6 +182,7 @@ impl Principal {
             data_class: None,
             other_data_classes: Vec::new(),
             subject: None,
+            conversation: None,
             api_key: None,
             has_oauth_token: false,
             policy_key: None,
@@ -200,6 +204,7 @@ impl Principal {
             data_class: None,
             other_data_classes: Vec::new(),
             subject: None,
+            conversation: None,
             api_key: None,
             has_oauth_token: false,
             policy_key: None,

@@ -4,7 +4,7 @@
 use super::target::message_of;
 use crate::request_path::{Exchange, Interaction};
 use kgents_directory::{Agent, Status};
-use kgents_ports::ownership::{caller, conversations_with};
+use kgents_ports::ownership::{caller, conversations_with, shared_with};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource, Verdict};
 use kgents_types::{Call, Failure, Operation, Target};
@@ -34,6 +34,12 @@ impl Exchange {
         let Some(message) = message_of(call) else {
             return Ok(None);
         };
+        for task in &message.reference_task_ids {
+            let owners = self.catalog.owners(&own, task)?;
+            if owners.contains(named) || owners.contains(&agent.name) {
+                return Ok((!owners.contains(named)).then_some(agent));
+            }
+        }
         if let Some(context) = &message.context_id {
             let owners = |agent| self.catalog.records(&conversations_with(agent), context);
             if !owners(named)?.is_empty() {
@@ -41,7 +47,10 @@ impl Exchange {
             }
             let owners = owners(&agent.name)?;
             if !owners.is_empty() {
-                return Ok(owners.iter().any(|it| it.belongs_to(&own)).then_some(agent));
+                let origin = shared_with(principal, context).unwrap_or_else(|| own.clone());
+                let mut owners = owners.iter();
+                let is_own = owners.any(|it| it.belongs_to(&own) || it.is_for(&origin));
+                return Ok(is_own.then_some(agent));
             }
         }
         // Concurrent first messages of one conversation must get the same agent.
@@ -59,11 +68,11 @@ impl Exchange {
     }
 }
 
-/// The task that a call continues, reads or refers to.
+/// The task that a call continues or reads.
 fn task_of(call: &Call) -> Option<&String> {
     match &call.operation {
         Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-            (message.task_id.as_ref()).or_else(|| message.reference_task_ids.first())
+            message.task_id.as_ref()
         }
         Operation::GetTask(task)
         | Operation::CancelTask(task)

@@ -9,6 +9,7 @@ pub(crate) mod approval;
 mod budget;
 pub(crate) mod canary;
 pub(crate) mod chain;
+mod conversation;
 pub(crate) mod exemptions;
 pub(crate) mod items;
 mod owner;
@@ -129,7 +130,7 @@ impl Exchange {
         }
         target::note_deprecation(interaction, call, agent);
         if case.needs(Step::TaskOwner) {
-            self.check_tasks(principal, the_agent()?, call)?;
+            self.check_tasks(interaction, principal, the_agent()?, call)?;
         }
         if let Some(server) = agent.filter(|agent| !agent.card.credentials.is_empty()) {
             let connected = self.upstream.check_connection(server, &call.operation, &interaction.context.trace);

@@ -1,18 +1,19 @@
-//! Checks that the tasks and the conversation that a call names are its caller's.
+//! Checks that the tasks that a call names are its caller's.
 
 use super::target::message_of;
 use crate::request_path::tasks::not_found;
 use crate::request_path::{Exchange, Interaction};
 use kgents_directory::Agent;
-use kgents_ports::ownership::{caller, conversations_with};
+use kgents_ports::ownership::{ANY_CALLER, TaskOwner, caller};
 use kgents_ports::principal::Principal;
-use kgents_types::{Call, Failure, FailureKind, Operation};
+use kgents_types::{Call, Failure, FailureKind, Operation, approval_of_task};
 use std::sync::Arc;
 
 impl Exchange {
-    /// Fails unless every task that the call continues or refers to is the caller's.
+    /// Fails unless the caller owns the task that the call continues, and may refer to the others.
     pub(super) fn check_tasks(
         &self,
+        interaction: &Interaction,
         principal: &Principal,
         agent: &Agent,
         call: &Call,
@@ -21,47 +22,72 @@ impl Exchange {
         if let Operation::Mcp(request) = &call.operation {
             return request.tasks().iter().try_for_each(check);
         }
-        let message = message_of(call).into_iter();
-        message
-            .flat_map(|it| it.task_id.iter().chain(&it.reference_task_ids))
-            .try_for_each(check)
+        let Some(message) = message_of(call) else {
+            return Ok(());
+        };
+        message.task_id.iter().try_for_each(check)?;
+        let is_vouched =
+            interaction.context.presented.has_own_references || principal.home_cluster().is_some();
+        let mut references = message.reference_task_ids.iter();
+        references.try_for_each(|task| self.check_reference(principal, agent, task, is_vouched))
     }
 
-    /// Claims a message's conversation, so that no other caller can take it while the agent answers.
-    pub(super) fn claim_conversation(
+    /// Accepts the caller's task at any agent, and one that an earlier caller has begun for the same
+    /// original caller. With `is_vouched`, the caller's sidecar or cluster has checked that, and may
+    /// know tasks that this process does not.
+    fn check_reference(
         &self,
-        interaction: &mut Interaction,
         principal: &Principal,
         agent: &Agent,
-        call: &Call,
+        task: &str,
+        is_vouched: bool,
     ) -> Result<(), Failure> {
-        if let Some(context) = message_of(call).and_then(|message| message.context_id.as_ref()) {
-            self.check_conversation(principal, agent, context)?;
-            interaction.own_conversation(context);
+        let (directory, origin) = (self.catalog.directory(), caller(principal.origin()));
+        let mut tasks = self.catalog.records(&caller(principal), task)?;
+        let is_vouched = is_vouched && tasks.is_empty();
+        tasks.retain(|it| {
+            it.is_visible_to(principal, Some(agent))
+                && it.is_visible_to(principal, directory.agent(&it.agent).map(Arc::as_ref))
+        });
+        let has_target = |tasks: &[TaskOwner]| tasks.iter().any(|it| it.agent == agent.name);
+        if let Some(chain) = principal.chain().filter(|_| !has_target(&tasks)) {
+            for earlier in chain.via.iter().rev().skip(1).chain([&chain.origin]) {
+                let records = self.catalog.records(&caller(earlier), task)?;
+                tasks.extend(records.into_iter().filter(|it| it.is_for(&origin)));
+            }
         }
-        Ok(())
-    }
-
-    /// Fails if another caller owns the conversation. The agent sees the mesh as one client, so it
-    /// could leak that caller's messages. Any caller may take an unowned conversation.
-    fn check_conversation(
-        &self,
-        principal: &Principal,
-        agent: &Agent,
-        context: &str,
-    ) -> Result<(), Failure> {
-        let key = conversations_with(&agent.name);
-        let (owners, own) = (self.catalog.records(&key, context)?, caller(principal));
-        // A caller that has returned to an expired conversation has a record and a tombstone.
-        let mut records = owners.iter().filter(|it| it.belongs_to(&own)).peekable();
-        let is_own =
-            records.peek().is_some() && records.all(|it| it.is_visible_to(principal, Some(agent)));
-        if owners.is_empty() || is_own {
+        if has_target(&tasks) {
             return Ok(());
         }
-        let message = format!("conversation `{context}` not found");
-        Err(Failure::new(FailureKind::InvalidParams, message)
-            .hint("omit `contextId` to start a new one"))
+        let is_elsewhere = !tasks.is_empty() || is_vouched || self.waits_in(principal, task);
+        // The agent would take the id for its own task, if it has one.
+        match is_elsewhere && !has_target(&self.catalog.records(ANY_CALLER, task)?) {
+            true => Ok(()),
+            false => Err(not_found(task)),
+        }
+    }
+
+    /// Whether this is a task of the mesh, in which a message of the caller has waited for approval.
+    fn waits_in(&self, principal: &Principal, task: &str) -> bool {
+        let ticket = approval_of_task(task)
+            .and_then(|id| self.control.approvals()?.ticket(id, self.clock.now_ms()));
+        ticket.is_some_and(|ticket| {
+            let (approval, origin) = (ticket.approval, caller(principal.origin()));
+            approval.on_behalf_of().unwrap_or(&approval.caller) == origin
+                && (approval.caller == origin || approval.caller == caller(principal))
+        })
+    }
+
+    /// Whether a message refers to tasks, and the caller has begun them all for this original caller.
+    pub(crate) fn has_own_references(&self, principal: &Principal, call: &Call) -> bool {
+        let tasks = message_of(call).map_or(&[][..], |it| &it.reference_task_ids);
+        let is_own = |record: &TaskOwner| {
+            (principal.chain()).is_none_or(|chain| record.is_for(&caller(&chain.origin)))
+        };
+        // If the records cannot be read, the nucleus or admission reports that.
+        let records = |task: &String| self.catalog.records(&caller(principal), task);
+        !tasks.is_empty()
+            && (tasks.iter().map(records)).all(|it| it.is_ok_and(|it| it.iter().any(is_own)))
     }
 
     /// The one agent on which the caller owns this task.

@@ -38,6 +38,10 @@ pub struct Presented {
     pub needs_nucleus: bool,
     /// Whether the call is the original caller's next message to the task of an open request.
     pub is_follow_up: bool,
+    /// The `contextId` of the request whose task the original caller continues.
+    pub conversation: Option<String>,
+    /// What the caller's sidecar has sent as [`Hop::has_own_references`].
+    pub has_own_references: bool,
 }
 
 impl Exchange {
@@ -59,6 +63,8 @@ impl Exchange {
             let token = credential.token.as_deref();
             hop.user_token = token.map(|token| UserToken(token.into()));
         }
+        let sent = credential.peer.as_ref().and_then(|it| it.hop.as_ref());
+        presented.has_own_references = matches!(sent, Some(Ok(sent)) if sent.has_own_references);
         self.continue_task(principal, call, &mut hop, &mut presented);
         (hop, presented)
     }

@@ -54,6 +54,8 @@ impl Exchange {
         inherited.data_classes.extend(declared.data_classes);
         inherited.subject = declared.subject.or(inherited.subject.take());
         let is_origin = hop.callers.is_empty() && earlier.hop.callers.len() == 1;
+        let conversation = current.origin().and_then(Principal::conversation);
+        presented.conversation = conversation.filter(|_| is_origin).map(str::to_owned);
         if !is_origin
             || self.delegation.role == Role::Outbound
             || principal.home_cluster().is_some()

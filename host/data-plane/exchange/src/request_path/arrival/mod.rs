@@ -14,7 +14,7 @@ use crate::request_path::{
 };
 use kgents_codecs::Address;
 use kgents_codecs::ingress::names_right_path;
-use kgents_ports::delegation::Hop;
+use kgents_ports::delegation::{Hop, Role};
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation};
@@ -152,8 +152,12 @@ impl Exchange {
         let (mut hop, mut presented) = self.find_chain(&principal, &credential, call).await;
         let (caller, declaring) = self.inherit(principal, call, &mut presented);
         let call = declaring.as_deref().unwrap_or(call);
+        let caller =
+            self.find_conversation(caller, call, &mut hop, presented.conversation.as_deref());
         let constrained = self.constrain(&mut hop, &caller, call);
         let principal = self.acting(caller.clone(), &hop);
+        hop.has_own_references =
+            self.delegation.role == Role::Outbound && self.has_own_references(&principal, call);
         let mut interaction = self.begin(&principal, call, &hop);
         (
             interaction.context.lineage,

@@ -24,7 +24,7 @@ impl Exchange {
     }
 
     /// Returns an operation's replica affinity: that of its task, else of its conversation, else of
-    /// a task that it refers to.
+    /// the first task of this agent that it refers to.
     pub(crate) fn affinity(
         &self,
         principal: &Principal,
@@ -38,7 +38,10 @@ impl Exchange {
         let mut affinity = Affinity::default();
         let key = conversation
             .filter(|_| !self.upstream.replicas(agent, operation).is_empty())
-            .and_then(|id| TaskOwner::of_conversation(&agent.name, id, caller(principal)));
+            .and_then(|id| {
+                let owner = self.conversation_owner(principal, &agent.name, id).ok()?;
+                TaskOwner::of_conversation(&agent.name, id, owner)
+            });
         if let Some(key) = key {
             affinity.home = self.catalog.locate(&key).and_then(|record| record.replica);
             // The hash key sends concurrent first requests to the same replica.
@@ -48,8 +51,11 @@ impl Exchange {
             Operation::SendMessage(message) | Operation::StreamMessage(message)
                 if affinity.home.is_none() =>
             {
-                let referenced = message.reference_task_ids.first();
-                referenced.map_or(affinity, |task| self.task_affinity(principal, agent, task))
+                let tasks = message.reference_task_ids.iter();
+                let callers = [principal, principal.origin()];
+                (tasks.flat_map(|task| callers.map(|it| self.task_affinity(it, agent, task))))
+                    .find(|referenced| referenced.home.is_some())
+                    .unwrap_or(affinity)
             }
             _ => affinity,
         }

@@ -6,7 +6,7 @@ use kgents_ports::ownership::{Holder, TaskOwner, caller, on_behalf_of};
 use kgents_types::{Payload, ResultMetadata};
 
 impl Interaction {
-    /// Records the owner of an id of provider-side state. It becomes durable with the outcome.
+    /// Records an owner of a conversation or of provider-side state. It becomes durable with the outcome.
     pub fn record_state_owner(&mut self, owner: TaskOwner) {
         if self.exchange.catalog.own(&owner) {
             owner.insert_into(&mut self.conversations);
@@ -37,22 +37,34 @@ impl Interaction {
         }
     }
 
-    /// Records the caller as an owner of the conversation `context`, which must be unowned or
-    /// come from the agent.
+    /// Records an owner of the conversation `context`, which the call has claimed or the agent has named.
     pub fn own_conversation(&mut self, context: &str) {
-        if let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) {
-            let owner = TaskOwner::of_conversation(agent, context, caller(principal));
-            let owner = owner.map(|owner| TaskOwner {
-                replica: self.replica,
-                on_behalf_of: self.begun_for(),
-                ..owner
-            });
-            if let Some(owner) = owner
-                && self.exchange.catalog.own(&owner)
-            {
-                owner.insert_into(&mut self.conversations);
-            }
+        let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) else {
+            return;
+        };
+        match self.exchange.conversation_owner(principal, agent, context) {
+            Ok(owner) => self.own_conversation_as(owner, context),
+            Err(failure) => tracing::warn!(failure.message, "cannot record a conversation's owner"),
         }
+    }
+
+    /// Records `owner`, the caller or the original caller, as an owner of the conversation `context`.
+    pub(crate) fn own_conversation_as(&mut self, owner: String, context: &str) {
+        let on_behalf_of = self.begun_for().filter(|origin| *origin != owner);
+        let agent = self.context.agent.as_ref();
+        if let Some(record) = agent.and_then(|it| TaskOwner::of_conversation(it, context, owner)) {
+            self.record_state_owner(TaskOwner {
+                replica: self.replica,
+                request: on_behalf_of.as_ref().and_then(|_| self.request_name()),
+                on_behalf_of,
+                ..record
+            });
+        }
+    }
+
+    /// The event of the request's first call.
+    fn request_name(&self) -> Option<String> {
+        Some(self.context.trace.hop.as_ref()?.request.to_string())
     }
 
     /// The original caller of a delegated message or tool call. A read changes no record's caller.
@@ -110,7 +122,11 @@ impl Interaction {
             agent: agent.to_string(),
             has_asked,
         };
-        self.holder = TaskOwner::of_holder(caller(principal), context, holder);
+        let is_generated =
+            principal.chain().is_none() && self.context.conversation.as_ref() != Some(context);
+        let request = is_generated.then(|| self.request_name()).flatten();
+        let record = TaskOwner::of_holder(caller(principal), context, holder);
+        self.holder = record.map(|record| TaskOwner { request, ..record });
         self.has_context |= facts.context_id.is_some();
         if let Some(record) = &self.holder
             && self.exchange.catalog.own(record)
