@@ -145,7 +145,8 @@ fn an_agent_that_an_earlier_replica_left_at_the_primary_is_served_until_it_is_re
     );
     for (name, agent) in [("parrot", &own), ("parrot--us", &earlier)] {
         answered(eu.client().say(&format!("/agents/{name}"), name));
-        assert_eq!(agent.last_seen().text(), name);
+        let sent = format!(r#""text":"{name}""#);
+        assert!(agent.last_seen().text().contains(&sent));
     }
     eu.cli(&["agents", "remove", "parrot--us"]).ended(0);
     assert!(agent_of(&us, "parrot").is_none());
