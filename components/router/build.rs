@@ -1,11 +1,12 @@
-//! Turns the calibration files into Rust constants, so that the guest needs no JSON parser. A weight
+//! Turns the files of weights into Rust constants, so that the guest needs no JSON parser. A weight
 //! that is missing, misspelt or not finite fails the build: the generated literals must match the
-//! structs in `src/calibration.rs` field by field.
+//! structs in `src/calibration.rs` and `src/conversation/scores.rs` field by field.
 
 #[path = "../stack_size.rs"]
 mod stack_size;
 
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// Each constant, with its file and its key there.
@@ -17,11 +18,16 @@ const TIERS: [(&str, &str, &str); 3] = [
 
 fn main() -> Result<(), String> {
     stack_size::main();
+    write_out("calibration.rs", &tiers()?)?;
+    write_out("conversation.rs", &conversation()?)?;
+    write_out("new_request.rs", &new_request()?)
+}
+
+fn tiers() -> Result<String, String> {
     let mut rust = String::new();
     for (constant, source, key) in TIERS {
-        println!("cargo::rerun-if-changed={source}");
-        let text = std::fs::read_to_string(source).map_err(|e| format!("{source}: {e}"))?;
-        let root: Value = serde_json::from_str(&text).map_err(|e| format!("{source}: {e}"))?;
+        let root: Value =
+            serde_json::from_str(&read(source)?).map_err(|e| format!("{source}: {e}"))?;
         let tier = object(&root, key).map_err(|e| format!("{source}: {e}"))?;
         let literal = |name, key| literal(name, tier, key).map_err(|e| format!("{source}: {e}"));
         let ranking = literal("Ranking", "ranking")?;
@@ -36,9 +42,49 @@ fn main() -> Result<(), String> {
         )
         .map_err(|e| e.to_string())?;
     }
+    Ok(rust)
+}
+
+fn conversation() -> Result<String, String> {
+    let source = "conversation/weights.json";
+    let root: Map<String, Value> =
+        serde_json::from_str(&read(source)?).map_err(|e| format!("{source}: {e}"))?;
+    let literal = |key| literal("Weights", &root, key).map_err(|e| format!("{source}: {e}"));
+    let (encoder, lexical) = (literal("encoder")?, literal("lexical")?);
+    Ok(format!(
+        "#[allow(clippy::approx_constant, reason = \"fitted\")] static ENCODER: Weights = {encoder};\n\
+         #[allow(clippy::approx_constant, reason = \"fitted\")] static LEXICAL: Weights = {lexical};\n"
+    ))
+}
+
+/// The terms and their weights, sorted for a binary search.
+fn new_request() -> Result<String, String> {
+    let source = "conversation/new-request.tsv";
+    let text = read(source)?;
+    let mut terms = BTreeMap::new();
+    for line in text.lines() {
+        let parsed = line.split_once('\t').and_then(|(term, weight)| {
+            Some((term, weight.parse::<f32>().ok().filter(|n| n.is_finite())?))
+        });
+        let (term, weight) =
+            parsed.ok_or_else(|| format!("{source}: `{line}` is not a term and a weight"))?;
+        terms.insert(term, weight);
+    }
+    let terms: Vec<_> = terms.into_iter().collect();
+    Ok(format!(
+        "#[allow(clippy::approx_constant, reason = \"fitted\")] static TERMS: &[(&str, f32)] = &{terms:?};\n"
+    ))
+}
+
+fn read(source: &str) -> Result<String, String> {
+    println!("cargo::rerun-if-changed={source}");
+    std::fs::read_to_string(source).map_err(|e| format!("{source}: {e}"))
+}
+
+fn write_out(file: &str, rust: &str) -> Result<(), String> {
     let out = std::env::var("OUT_DIR").map_err(|e| format!("OUT_DIR: {e}"))?;
-    std::fs::write(std::path::Path::new(&out).join("calibration.rs"), rust)
-        .map_err(|e| format!("writing the constants: {e}"))
+    std::fs::write(std::path::Path::new(&out).join(file), rust)
+        .map_err(|e| format!("writing {file}: {e}"))
 }
 
 fn object<'a>(value: &'a Value, key: &str) -> Result<&'a Map<String, Value>, String> {

@@ -31,7 +31,7 @@ fn declared(name: &str) -> (Resolve, WorldId) {
     let (package, _) = resolve.push_dir(root().join("wit").join(name)).unwrap();
     let name = match name {
         "policy" => "policy-with-tools",
-        "router" => "steering-router",
+        "router" => "conversing-router",
         "health" => "health-with-outcomes",
         name => name,
     };

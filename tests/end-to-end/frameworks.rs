@@ -156,7 +156,8 @@ fn the_python_peers_pass_the_linter() {
     let Some(python) = environment("peers/requirements-tools.txt") else {
         return;
     };
-    let mut ruff = Command::new(python);
+    let fitting = root().join("components/router/conversation");
+    let mut ruff = Command::new(&python);
     let linted = ruff
         .args(["-m", "ruff", "check", "--no-cache"])
         .args(
@@ -166,6 +167,7 @@ fn the_python_peers_pass_the_linter() {
         .arg(root().join("tests/clients/delegation"))
         .arg(root().join("tests/clients/models"))
         .arg(root().join("host/wasm/reflex-compiler/examples"))
+        .arg(&fitting)
         .output()
         .unwrap();
     assert!(
@@ -173,4 +175,14 @@ fn the_python_peers_pass_the_linter() {
         "{}",
         String::from_utf8_lossy(&linted.stdout)
     );
+    let mut mypy = Command::new(python);
+    mypy.args([
+        "-m",
+        "mypy",
+        "--strict",
+        "--ignore-missing-imports",
+        "--cache-dir=/dev/null",
+    ]);
+    let checked = mypy.arg(fitting).output().unwrap();
+    assert!(checked.status.success(), "{checked:?}");
 }

@@ -2,6 +2,8 @@
 //! `calibration-multilingual.json` hold them with their provenance and metrics, and `build.rs`
 //! generates the constants from these files.
 
+use crate::question::Found;
+
 /// How scores are fused into one score to rank by: a weighted sum of the cosine,
 /// the coverage, and the BM25 score as a share of the best BM25 score.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -64,6 +66,14 @@ pub fn tier_of(encoder: &str) -> &'static Tier {
         true => &MULTILINGUAL,
         false => &ENCODER,
     }
+}
+
+/// Whether the search has the cosines of an installed encoder. An endpoint's have another range.
+#[must_use]
+pub fn has_calibrated_cosines(found: &Found) -> bool {
+    let is_installed = |encoder: &str| !encoder.starts_with(ENDPOINT_NAME);
+    found.encoder.as_deref().is_some_and(is_installed)
+        && found.candidates.iter().any(|one| one.vector.is_some())
 }
 
 /// Returns the cosine from which two skills do the same work. An installed encoder's cosines are

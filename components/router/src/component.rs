@@ -7,12 +7,13 @@
 
 mod classifier;
 mod contextual;
+mod conversing;
 mod steering;
 
 use crate::{locality, question as pure};
 use exports::kgents::router::routing as wit;
 
-wit_bindgen::generate!({ world: "steering-router", path: "../../wit/router" });
+wit_bindgen::generate!({ world: "conversing-router", path: "../../wit/router" });
 
 /// Implements `From` between two records with the same fields.
 macro_rules! same {

@@ -1,181 +1,170 @@
-//! The conversation stage: a message stays with the current agent, unless another agent is
-//! accepted for it and the message is likely to change the subject.
+//! The conversation stage: scores all agents by the message and by the earlier turns, and moves the
+//! conversation if another agent is more likely than the current one.
+
+mod memory;
+mod new_request;
+mod scores;
+
+pub use memory::{Affinity, Memory, Turn};
+pub use new_request::new_request;
 
 use crate::builtin::is_builtin;
 use crate::calibration::logistic;
 use crate::confidence::log_odds;
-use crate::features::has_vectors;
 use crate::question::{
-    Alternative, Decision, Found, Holder, Method, NearMisses, Rung, Step, alternatives, probability,
+    Alternative, Decision, Found, Holder, Method, NearMisses, Rung, Step, alternatives,
 };
 use crate::reason;
 use crate::search::CONFIDENCE_MAX;
 use crate::stages::Stages;
+use scores::{Scores, confidence_in};
 
-/// Probability of a new subject from which the conversation moves to the other agent. It is below
-/// a half, because a caller can easily return, but cannot leave if this is too high.
+/// Probability from which the conversation moves to an agent that a stage accepted. It is below a
+/// half, because a caller can easily return, but cannot leave if this is too high.
 pub const SWITCH_MIN: f32 = 0.33;
 
 /// Confidence at which a built-in agent takes over a conversation. Keyword rules choose these
 /// agents, so their scores in the search say little.
 pub const LEAVE_MIN: f32 = 0.9;
 
-// The log-odds of a new subject are a logistic regression on the fields of `Turn`. See
-// docs/internals/routing.md for the data.
-const INTERCEPT: f32 = -10.67;
-const PER_CONFIDENCE_LOG_ODDS: f32 = 0.6;
-const PER_LEAD: f32 = 4.45;
-const AFTER_QUESTION: f32 = -1.2;
-const PER_LOG_BYTES: f32 = 2.11;
+/// The threshold at which the model was fitted. There an agent that no stage accepted takes over
+/// from a probability of a half. A higher threshold raises that by as many log-odds.
+const FITTED_ACCEPT: f32 = 0.8;
 
-/// Length from which a message is no more likely to be a complete request.
-const SENTENCE_BYTES_MAX: usize = 100;
-
-/// The data has hardly any shorter requests, but callers can be terse. So unless it answers a
-/// question, a message counts as twice its length, up to this.
-const TERSE_BYTES: usize = 30;
-
-/// The lead that an agent with examples has at least. The classifier has accepted it against the
-/// current agent, which the search may not see. Assumed: the data has no examples.
-const TAUGHT_LEAD_MIN: f32 = 0.3;
-
-/// Length from which a message after the agent's question is probably the text that the agent
-/// asked for, and what that adds to the log-odds. Assumed: the data has no pasted text.
-const PASTED_BYTES: usize = 200;
-const PASTED_ANSWER: f32 = -3.0;
-
-/// Weights of the coverage in an agent's score, with and without a cosine. The second is assumed,
-/// so that both kinds of score have about the same range.
-const COVERAGE_BESIDE_COSINE: f32 = 0.35;
-const COVERAGE_ALONE: f32 = 0.7;
-
-/// A message for which an agent other than the current one is the best match.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Turn {
-    /// The confidence in that agent if the message were a new request, 0.0 to 1.0.
-    pub confidence: f32,
-    /// That agent's score in the search, minus the current agent's.
-    pub lead: f32,
-    /// Whether the current agent has just asked the caller for something.
-    pub has_asked: bool,
-    /// The message's length.
-    pub text_bytes: usize,
+/// A message in a conversation.
+pub struct Conversation<'a> {
+    /// The message and its evidence.
+    pub stages: &'a Stages<'a>,
+    /// The agent that last answered, if any.
+    pub holder: Option<&'a Holder>,
+    /// The host's turn. Without it, the conversation has no memory.
+    pub turn: Option<&'a Turn>,
 }
 
-impl Turn {
-    /// Probability, 0.0 to 1.0, that the message changes the subject to the other agent's.
+impl Conversation<'_> {
+    /// Decides whether the agent that a stage accepted takes over.
     #[must_use]
-    pub fn new_subject(self) -> f32 {
-        let confidence = probability(self.confidence).min(CONFIDENCE_MAX);
-        let length = self.text_bytes.clamp(1, SENTENCE_BYTES_MAX);
-        let length = match self.has_asked {
-            true => length,
-            false => length.max(TERSE_BYTES.min(2 * length)),
+    pub fn after_match(&self, decision: Decision) -> Step {
+        let (Some(holder), Some(agent), Some(cluster)) =
+            (self.holder, &decision.agent, &decision.cluster)
+        else {
+            return Step::Decided(decision);
         };
-        let asked = match self.has_asked {
-            true if self.text_bytes >= PASTED_BYTES => AFTER_QUESTION + PASTED_ANSWER,
-            true => AFTER_QUESTION,
-            false => 0.0,
+        let best = Alternative {
+            agent: agent.clone(),
+            cluster: cluster.clone(),
+            confidence: decision.confidence,
         };
-        logistic(
-            INTERCEPT
-                + PER_CONFIDENCE_LOG_ODDS * log_odds(confidence)
-                + PER_LEAD * self.lead
-                + PER_LOG_BYTES * libm::logf(length as f32)
-                + asked,
-        )
-    }
-}
-
-/// Decides whether the agent that a stage accepted takes over the conversation.
-#[must_use]
-pub fn apply(stages: &Stages<'_>, holder: &Holder, decision: Decision) -> Step {
-    let (Some(agent), Some(cluster)) = (&decision.agent, &decision.cluster) else {
-        return Step::Decided(decision);
-    };
-    let best = Alternative {
-        agent: agent.clone(),
-        cluster: cluster.clone(),
-        confidence: decision.confidence,
-    };
-    let mut all = vec![best.clone()];
-    all.extend(decision.alternatives.iter().cloned());
-    // The current agent is the best, or does the same work well enough.
-    let own = confidence_in(holder, &all);
-    if own >= stages.question.accept {
-        let reason = reason::conversation_matches(holder, own);
-        return Step::Decided(stay(holder, own, all, decision.in_scope, reason));
-    }
-    let (new_subject, needed) = if is_builtin(agent) {
-        (best.confidence, LEAVE_MIN)
-    } else {
-        let Some(found) = &stages.evidence.search else {
-            return Step::Need(Rung::Search);
+        let mut all = vec![best.clone()];
+        all.extend(decision.alternatives.iter().cloned());
+        // The current agent is the best, or does the same work well enough.
+        let own = confidence_in(&holder.agent, &all);
+        if own >= self.stages.question.accept {
+            let reason = reason::conversation_matches(holder, own);
+            return Step::Decided(choose(holder, own, all, decision.in_scope, reason));
+        }
+        let (moves, needed) = if is_builtin(agent) {
+            (best.confidence, LEAVE_MIN)
+        } else {
+            let Some(found) = &self.stages.evidence.search else {
+                return Step::Need(Rung::Search);
+            };
+            let turn = self.turn();
+            let moving = self.scores(&turn, found, &all).moving_to(agent);
+            (logistic(moving), SWITCH_MIN)
         };
-        (new_subject(stages, holder, &best, found), SWITCH_MIN)
-    };
-    if new_subject >= needed {
-        let reason = reason::conversation_left(&decision.reason, holder);
-        return Step::Decided(Decision { reason, ..decision });
+        if moves >= needed {
+            let reason = reason::conversation_left(&decision.reason, holder);
+            return Step::Decided(Decision { reason, ..decision });
+        }
+        let reason = reason::same_subject(holder, &best, moves, needed);
+        let confidence = own.max(1.0 - moves);
+        Step::Decided(choose(holder, confidence, all, decision.in_scope, reason))
     }
-    let reason = reason::same_subject(holder, &best, new_subject, needed);
-    let confidence = own.max(1.0 - new_subject);
-    Step::Decided(stay(holder, confidence, all, decision.in_scope, reason))
-}
 
-/// Continues the conversation when no stage accepted an agent.
-#[must_use]
-pub fn resume(stages: &Stages<'_>, holder: &Holder, near: NearMisses) -> Decision {
-    let rival = near.misses.iter().find(|miss| miss.agent != holder.agent);
-    let reason = reason::conversation_continues(holder, rival);
-    let contest = rival.zip(stages.evidence.search.as_ref());
-    let new_subject = contest.map_or(0.0, |(rival, found)| {
-        new_subject(stages, holder, rival, found).min(rival.confidence)
-    });
-    let confidence = confidence_in(holder, &near.misses).max(1.0 - new_subject);
-    stay(holder, confidence, near.misses, near.in_scope, reason)
-}
+    /// Decides a message for which no stage accepted an agent. Returns `None` if no agent has
+    /// answered yet, and the earlier turns do not settle it either.
+    #[must_use]
+    pub fn after_miss(&self, near: &NearMisses) -> Option<Decision> {
+        let (misses, in_scope) = (near.misses.clone(), near.in_scope);
+        // Without an agent to stay with, the caller can choose among close ones.
+        let may_move = self.holder.is_some() || near.ambiguous.is_empty();
+        let rival = self.rival(&near.misses).filter(|_| may_move);
+        let stricter = log_odds(self.stages.question.accept) - log_odds(FITTED_ACCEPT);
+        if let Some((rival, moving)) = rival
+            .as_ref()
+            .filter(|(_, odds)| *odds >= stricter.max(0.0))
+        {
+            let confidence = logistic(*moving);
+            let reason = reason::conversation_moves(rival, confidence, self.holder);
+            return Some(choose(rival, confidence, misses, in_scope, reason));
+        }
+        let holder = self.holder?;
+        let closest = near.misses.iter().find(|miss| miss.agent != holder.agent);
+        let reason = reason::conversation_continues(holder, closest);
+        let moves = rival.map_or(0.0, |(_, moving)| logistic(moving));
+        let confidence = confidence_in(&holder.agent, &misses).max(1.0 - moves);
+        Some(choose(holder, confidence, misses, in_scope, reason))
+    }
 
-fn new_subject(stages: &Stages<'_>, holder: &Holder, rival: &Alternative, found: &Found) -> f32 {
-    let mut classified = stages
-        .evidence
-        .classifier
-        .iter()
-        .flatten()
-        .flat_map(|all| &all.agents);
-    let is_taught = classified.any(|one| one.is_taught && one.agent == rival.agent)
-        || found
+    /// Returns the best other agent of the caller's cluster, and the log-odds of moving to it.
+    fn rival(&self, misses: &[Alternative]) -> Option<(Holder, f32)> {
+        let has_memory = self.turn.is_some_and(|turn| turn.memory.is_some());
+        let found = self.stages.evidence.search.as_ref();
+        let found = found.filter(|_| self.holder.is_some() || has_memory)?;
+        let turn = self.turn();
+        let scores = self.scores(&turn, found, misses);
+        let searched = found
             .candidates
             .iter()
-            .any(|one| one.is_taught && one.agent == rival.agent);
-    let lead = score(found, &rival.agent) - score(found, &holder.agent);
-    Turn {
-        confidence: rival.confidence,
-        lead: if is_taught {
-            lead.max(TAUGHT_LEAD_MIN)
-        } else {
-            lead
-        },
-        has_asked: stages.context.has_asked,
-        text_bytes: stages.question.text.len(),
+            .map(|one| (&one.agent, &one.cluster));
+        let listed = searched.chain(misses.iter().map(|one| (&one.agent, &one.cluster)));
+        let rivals = listed.filter(|(agent, cluster)| {
+            **cluster == turn.cluster
+                && scores.current != Some(agent.as_str())
+                && !is_builtin(agent)
+                && self.stages.may_choose(agent, cluster)
+        });
+        let scored = rivals.map(|(agent, _)| (scores.logit(agent), agent));
+        let (_, agent) = scored.max_by(|a, b| a.0.total_cmp(&b.0).then_with(|| b.1.cmp(a.1)))?;
+        let rival = Holder {
+            agent: agent.clone(),
+            cluster: turn.cluster.clone(),
+        };
+        Some((rival, scores.moving_to(agent)))
     }
-    .new_subject()
+
+    fn turn(&self) -> Turn {
+        self.turn.cloned().unwrap_or_else(|| Turn {
+            new_request: new_request(&self.stages.question.text),
+            memory: None,
+            cluster: self
+                .holder
+                .map(|holder| holder.cluster.clone())
+                .unwrap_or_default(),
+        })
+    }
+
+    fn scores<'a>(
+        &'a self,
+        turn: &'a Turn,
+        found: &'a Found,
+        confidences: &'a [Alternative],
+    ) -> Scores<'a> {
+        Scores {
+            turn,
+            found,
+            confidences,
+            current: self.holder.map(|holder| holder.agent.as_str()),
+            has_asked: self.stages.context.has_asked,
+            text_bytes: self.stages.question.text.len(),
+        }
+    }
 }
 
-/// Returns an agent's score in the search; 0.0 if it is not listed.
-fn score(found: &Found, agent: &str) -> f32 {
-    let has_vectors = has_vectors(found);
-    let listed = found.candidates.iter().filter(|one| one.agent == agent);
-    let scores = listed.map(|one| match one.vector.filter(|_| has_vectors) {
-        Some(cosine) => probability(cosine) + COVERAGE_BESIDE_COSINE * probability(one.coverage),
-        None => COVERAGE_ALONE * probability(one.coverage),
-    });
-    scores.fold(0.0, f32::max)
-}
-
-/// Builds the decision for the current agent.
-fn stay(
-    holder: &Holder,
+/// Builds a decision of this stage.
+fn choose(
+    chosen: &Holder,
     confidence: f32,
     all: Vec<Alternative>,
     in_scope: f32,
@@ -183,19 +172,13 @@ fn stay(
 ) -> Decision {
     let confidence = confidence.min(CONFIDENCE_MAX);
     Decision {
-        agent: Some(holder.agent.clone()),
-        cluster: Some(holder.cluster.clone()),
+        agent: Some(chosen.agent.clone()),
+        cluster: Some(chosen.cluster.clone()),
         method: Method::Conversation,
         confidence,
         in_scope: in_scope.max(confidence),
         fallback: false,
         reason,
-        alternatives: alternatives(all, Some((&holder.agent, &holder.cluster))),
+        alternatives: alternatives(all, Some((&chosen.agent, &chosen.cluster))),
     }
-}
-
-/// Returns the confidence in the current agent if the message were a new request.
-fn confidence_in(holder: &Holder, all: &[Alternative]) -> f32 {
-    let own = all.iter().filter(|one| one.agent == holder.agent);
-    own.map(|one| one.confidence).fold(0.0, f32::max)
 }

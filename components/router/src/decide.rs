@@ -1,13 +1,12 @@
 //! The routing cascade: exact, rule, conversation, cache, similar, classifier, search,
 //! fallback. Each stage (a rung, in the API) decides or defers to the next; missing evidence is
-//! requested from the host. A conversation is resolved last: its agent keeps it unless the
-//! later stages accept another agent.
+//! requested from the host. A conversation is resolved last, from the results of the later stages.
 
 use crate::context::{Context, Outcome};
-use crate::conversation;
+use crate::conversation::{Conversation, Turn};
 use crate::exact::{self, Exact};
 use crate::question::{
-    Alternative, Decision, Evidence, Method, NearMisses, Question, Ruled, Rung, Step,
+    Alternative, Decision, Evidence, Holder, Method, NearMisses, Question, Ruled, Rung, Step,
     distinct_agents,
 };
 use crate::reason;
@@ -19,16 +18,27 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
     decide_in_context(question, evidence, &Context::default()).step
 }
 
+/// [`decide_turn`] without a memory of the conversation.
+#[must_use]
+pub fn decide_in_context(question: &Question, evidence: &Evidence, context: &Context) -> Outcome {
+    decide_turn(question, evidence, context, None)
+}
+
 /// Returns a decision, or the stage whose evidence is still needed. Never fails: invalid input ends
 /// in a visible fallback. An unknown `target` is never routed to another agent.
 #[must_use]
-pub fn decide_in_context(question: &Question, evidence: &Evidence, context: &Context) -> Outcome {
+pub fn decide_turn(
+    question: &Question,
+    evidence: &Evidence,
+    context: &Context,
+    turn: Option<&Turn>,
+) -> Outcome {
     if !(0.0..=1.0).contains(&question.accept) {
         let safe = Question {
             accept: threshold(question.accept),
             ..question.clone()
         };
-        return decide_in_context(&safe, evidence, context);
+        return decide_turn(&safe, evidence, context, turn);
     }
     // Without text or a target, only a rule, the conversation or the fallback can decide.
     let is_empty = question.text.trim().is_empty() && question.target.is_none();
@@ -67,21 +77,32 @@ pub fn decide_in_context(question: &Question, evidence: &Evidence, context: &Con
     } else {
         stages.run()
     };
+    conclude(&stages, outcome, holder.as_ref(), turn)
+}
+
+/// Applies the conversation and the fallback to the result of the other stages.
+fn conclude(
+    stages: &Stages<'_>,
+    outcome: StageOutcome,
+    holder: Option<&Holder>,
+    turn: Option<&Turn>,
+) -> Outcome {
     // Naming an agent leaves a conversation with any other agent.
-    let holder = holder.as_ref();
     let holder = holder.filter(|holder| stages.may_choose(&holder.agent, &holder.cluster));
-    match (outcome, holder) {
-        (StageOutcome::Need(rung), _) => Step::Need(rung).into(),
-        (StageOutcome::Chose(decision), None) => Step::Decided(decision).into(),
-        (StageOutcome::Chose(decision), Some(holder)) => {
-            conversation::apply(&stages, holder, decision).into()
-        }
-        (StageOutcome::Missed(near), Some(holder)) => {
-            Step::Decided(conversation::resume(&stages, holder, near)).into()
-        }
-        (StageOutcome::Missed(near), None) => Outcome {
-            ambiguous: near.ambiguous.iter().map(|one| one.agent.clone()).collect(),
-            step: fall_back(&stages, near),
+    let conversation = Conversation {
+        stages,
+        holder,
+        turn,
+    };
+    match outcome {
+        StageOutcome::Need(rung) => Step::Need(rung).into(),
+        StageOutcome::Chose(decision) => conversation.after_match(decision).into(),
+        StageOutcome::Missed(near) => match conversation.after_miss(&near) {
+            Some(decision) => Step::Decided(decision).into(),
+            None => Outcome {
+                ambiguous: near.ambiguous.iter().map(|one| one.agent.clone()).collect(),
+                step: fall_back(stages, near),
+            },
         },
     }
 }

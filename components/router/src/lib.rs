@@ -52,4 +52,4 @@ mod top_k;
 #[cfg(target_family = "wasm")]
 mod component;
 
-pub use decide::{decide, decide_in_context};
+pub use decide::{decide, decide_in_context, decide_turn};

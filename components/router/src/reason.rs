@@ -111,6 +111,17 @@ pub fn conversation_continues(holder: &Holder, rival: Option<&Alternative>) -> S
     }
 }
 
+/// Explains that the message and the earlier turns together choose an agent that no stage accepted.
+pub fn conversation_moves(chosen: &Holder, confidence: f32, holder: Option<&Holder>) -> String {
+    let (agent, confidence) = (&chosen.agent, percent(confidence));
+    let reason =
+        format!("`{agent}` is {confidence} likely, given this message and the earlier ones");
+    match holder {
+        Some(holder) => conversation_left(&reason, holder),
+        None => reason,
+    }
+}
+
 /// Appends to `reason` that the request leaves its conversation.
 pub fn conversation_left(reason: &str, holder: &Holder) -> String {
     let agent = &holder.agent;

@@ -3,7 +3,7 @@
 use kgents_tests::{Mesh, Setup, Sidecar, until};
 use serde_json::json;
 
-use super::{Agents, OFFICE, office, turn};
+use super::{Agents, Card, OFFICE, office, turn, with_encoder};
 use crate::sidecars;
 
 #[test]
@@ -27,6 +27,80 @@ fn a_conversation_keeps_its_agent_until_another_is_asked_for() {
         assert_eq!(turn(&client, "c1", text), agent, "{text}");
     }
     assert_eq!(turn(&mesh.client_of("eve"), "c1", "yes"), "nobody");
+}
+
+/// Cards without examples, whose names say more than their descriptions.
+const TOWN: [Card; 4] = [
+    ("restaurant", "Good places for a night out.", &[]),
+    ("hotel", "Stays and reservations.", &[]),
+    ("taxi", "Cheap rides across the city.", &[]),
+    ("train", "Rail journeys.", &[]),
+];
+
+#[test]
+#[ignore = "slow"]
+fn conversations_follow_their_subjects_apart_and_replay_exactly() {
+    let agents = Agents::start();
+    let Some(mesh) = with_encoder(agents.with(Setup::default(), &TOWN)) else {
+        return;
+    };
+    let (ada, eve) = (mesh.client(), mesh.client_of("eve"));
+    let turns = [
+        (
+            &ada,
+            "I am looking for a cheap restaurant in the center of the city",
+            "restaurant",
+        ),
+        (&eve, "I need a train to Ely", "train"),
+        (&ada, "What is the phone number?", "restaurant"),
+        (&eve, "It should leave after 10:15", "train"),
+        (
+            &ada,
+            "I also need somewhere to stay, with free parking",
+            "hotel",
+        ),
+        (&ada, "Yes, for 3 nights from Tuesday", "hotel"),
+        (&eve, "How much does it cost?", "train"),
+        (&ada, "Who won the world cup in 1974?", "hotel"),
+        (
+            &ada,
+            "Finally, can you get me a cab to the station?",
+            "taxi",
+        ),
+    ];
+    for (client, text, agent) in turns {
+        let context = if std::ptr::eq(client, &ada) {
+            "hers"
+        } else {
+            "theirs"
+        };
+        let predicted = client.post(
+            "/v1/route",
+            &json!({ "text": text, "contextId": context, "explain": true }),
+        );
+        assert_eq!(
+            predicted.json()["agent"],
+            agent,
+            "{text}: {}",
+            predicted.json()["reason"]
+        );
+        assert_eq!(turn(client, context, text), agent, "{text}");
+    }
+    // The history has no text, and still decides each turn as the mesh did.
+    let candidate = mesh.scratch().join("same.yaml");
+    std::fs::write(&candidate, "thresholds: {accept: 0.8}\n").unwrap();
+    let replay = until("the turns to be in the history", || {
+        let with = candidate.to_str().unwrap();
+        let ran = mesh.cli(&[
+            "router", "replay", "--since", "1h", "--with", with, "--output", "json",
+        ]);
+        let replay: serde_json::Value = serde_json::from_str(&ran.stdout).unwrap();
+        (replay["questions"].as_u64()? >= 2 * turns.len() as u64).then_some(replay)
+    });
+    assert!(
+        replay["replayed"].as_u64() > Some(0) && replay["differ"] == 0,
+        "{replay}"
+    );
 }
 
 #[test]

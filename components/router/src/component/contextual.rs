@@ -11,12 +11,7 @@ impl wit::Guest for Router {
         evidence: wit::Evidence,
         context: wit::Context,
     ) -> wit::Outcome {
-        let context = Context {
-            has_asked: context.has_asked,
-            is_unreadable: context.is_unreadable,
-            overlaps: all(context.overlaps),
-        };
-        crate::decide_in_context(&question.into(), &evidence.into(), &context).into()
+        crate::decide_in_context(&question.into(), &evidence.into(), &context.into()).into()
     }
 
     fn excerpts(text: String) -> Vec<String> {
@@ -38,6 +33,16 @@ impl wit::Guest for Router {
         locality: wit::Locality,
     ) -> wit::Located {
         locality::localize(&question.into(), decision.into(), &cluster, locality.into()).into()
+    }
+}
+
+impl From<wit::Context> for Context {
+    fn from(context: wit::Context) -> Self {
+        Self {
+            has_asked: context.has_asked,
+            is_unreadable: context.is_unreadable,
+            overlaps: all(context.overlaps),
+        }
     }
 }
 

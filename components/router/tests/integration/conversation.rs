@@ -2,9 +2,9 @@
 
 use crate::stages::{ask, classed, classified, found, holder, nothing, remembered};
 use kgents_router::context::Context;
-use kgents_router::conversation::Turn;
-use kgents_router::question::{Decision, Evidence, Method, Rung, Step};
-use kgents_router::{decide, decide_in_context};
+use kgents_router::conversation::{Memory, Turn, new_request};
+use kgents_router::question::{Candidate, Decision, Evidence, Found, Method, Question, Rung, Step};
+use kgents_router::{decide, decide_in_context, decide_turn};
 
 /// Decides in a conversation with `books`.
 fn continued(text: &str, evidence: Evidence, has_asked: bool) -> Decision {
@@ -129,29 +129,132 @@ fn a_cached_decision_leaves_only_if_the_search_agrees() {
     }
 }
 
-#[test]
-fn more_evidence_for_the_other_agent_never_makes_a_new_subject_less_likely() {
-    let turn = Turn {
-        confidence: 0.9,
-        lead: 0.2,
-        has_asked: true,
-        text_bytes: 40,
+/// The search's result with an encoder, from each agent's cosine.
+fn cosines(agents: &[(&str, f32)]) -> Found {
+    let candidate = |(agent, cosine): &(&str, f32)| Candidate {
+        agent: (*agent).into(),
+        cluster: if agent.ends_with("--eu") {
+            "eu"
+        } else {
+            "home"
+        }
+        .into(),
+        skill: "s".into(),
+        lexical: 0.0,
+        coverage: 0.0,
+        vector: Some(*cosine),
+        is_taught: false,
     };
-    for stronger in [
-        Turn {
-            confidence: 1.0,
-            ..turn
-        },
-        Turn { lead: 0.4, ..turn },
-        Turn {
-            has_asked: false,
-            ..turn
-        },
-        Turn {
-            text_bytes: 80,
-            ..turn
-        },
-    ] {
-        assert!(stronger.new_subject() > turn.new_subject(), "{stronger:?}");
+    Found {
+        candidates: agents.iter().map(candidate).collect(),
+        encoder: Some("all-minilm-l6-v2/int8".into()),
     }
+}
+
+fn turn(text: &str, memory: Option<Memory>) -> Turn {
+    Turn {
+        new_request: new_request(text),
+        memory,
+        cluster: "home".into(),
+    }
+}
+
+/// Plays turns, each with its cosines, and returns their agents. `-` is a refusal.
+fn play(first: Option<&str>, accept: f32, turns: &[(&str, &[(&str, f32)])]) -> String {
+    let (mut current, mut memory) = (first.map(str::to_owned), None);
+    let mut agents = Vec::new();
+    for (text, scores) in turns {
+        let (turn, found) = (turn(text, memory), cosines(scores));
+        memory = Some(turn.remember(current.as_deref(), &found));
+        let evidence = Evidence {
+            conversation: current.as_deref().map_or(Some(None), holder),
+            search: Some(found),
+            ..nothing()
+        };
+        let question = Question {
+            accept,
+            ..ask(text)
+        };
+        let outcome = decide_turn(&question, &evidence, &Context::default(), Some(&turn));
+        let Step::Decided(decision) = outcome.step else {
+            panic!("{outcome:?}")
+        };
+        current = decision.agent;
+        agents.push(current.clone().unwrap_or("-".into()));
+    }
+    agents.join(" ")
+}
+
+const NEW: &str = "I also need to find somewhere to stay, can you help me with that?";
+
+#[test]
+fn a_new_request_moves_to_an_agent_that_no_stage_accepts() {
+    // Two agents are close, so neither is accepted.
+    let close = [("hotels", 0.5), ("homes", 0.495), ("flights", 0.05)];
+    assert_eq!(play(None, 0.8, &[(NEW, &close)]), "-");
+    assert_eq!(play(Some("flights"), 0.8, &[(NEW, &close)]), "hotels");
+    assert_eq!(
+        play(Some("flights"), 0.8, &[("yes, that one", &close)]),
+        "flights"
+    );
+    assert_eq!(play(Some("flights"), 0.99, &[(NEW, &close)]), "flights");
+    let unrelated = [("hotels", 0.15), ("homes", 0.1), ("flights", 0.05)];
+    assert_eq!(play(Some("flights"), 0.8, &[(NEW, &unrelated)]), "flights");
+}
+
+#[test]
+fn an_agent_that_no_stage_accepts_is_never_remote_or_built_in() {
+    for other in ["hotels--eu", "b-gent"] {
+        let close = [(other, 0.5), ("homes--eu", 0.495), ("flights", 0.05)];
+        assert_eq!(play(Some("flights"), 0.8, &[(NEW, &close)]), "flights");
+    }
+}
+
+#[test]
+fn earlier_turns_correct_a_wrong_choice_and_a_refusal() {
+    let hint = [("restaurants", 0.36), ("events", 0.1), ("homes", 0.29)];
+    let turns = [("in the centre, please", &hint[..]); 6];
+    let agents = play(Some("events"), 0.8, &turns);
+    assert!(
+        agents.starts_with("events") && agents.ends_with("restaurants"),
+        "{agents}"
+    );
+    let agents = play(None, 0.8, &turns);
+    assert!(
+        agents.starts_with('-') && agents.ends_with("restaurants"),
+        "{agents}"
+    );
+    let unrelated = [("restaurants", 0.15), ("events", 0.1)];
+    assert_eq!(
+        play(None, 0.8, &[("a lawyer, please", &unrelated[..]); 3]),
+        "- - -"
+    );
+}
+
+#[test]
+fn a_new_request_displaces_the_memory_and_a_follow_up_adds_to_it() {
+    let (before, now) = (cosines(&[("flights", 0.6)]), cosines(&[("hotels", 0.4)]));
+    let memory = turn(NEW, None).remember(None, &before);
+    for (text, best) in [(NEW, "hotels"), ("yes please", "flights")] {
+        let after = turn(text, Some(memory.clone())).remember(Some("flights"), &now);
+        assert_eq!(after.agents[0].agent, best, "{after:?}");
+    }
+    let names: Vec<String> = (0..64).map(|n| format!("agent-{n}")).collect();
+    let many: Vec<_> = names.iter().map(|name| (name.as_str(), f32::NAN)).collect();
+    let after = turn(NEW, Some(memory)).remember(None, &cosines(&many));
+    assert_eq!(after.agents.len(), 8);
+    assert!(after.agents.iter().all(|one| one.score.is_finite()));
+}
+
+#[test]
+fn the_estimate_of_a_new_request_is_the_one_that_was_fitted() {
+    let weights: serde_json::Value =
+        serde_json::from_str(include_str!("../../conversation/weights.json")).unwrap();
+    let samples = weights["samples"].as_object().unwrap();
+    assert!(!samples.is_empty());
+    for (text, expected) in samples {
+        let difference = f64::from(new_request(text)) - expected.as_f64().unwrap();
+        assert!(difference.abs() < 0.002, "{text}: {difference}");
+    }
+    assert!(new_request(NEW) > 0.0 && new_request("Yes, that is right.") < -3.0);
 }

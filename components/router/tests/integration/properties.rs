@@ -279,7 +279,7 @@ proptest! {
     }
 
     #[test]
-    fn a_conversation_never_ends_and_switches_only_to_an_accepted_agent(
+    fn a_conversation_never_ends_and_leaves_its_cluster_only_for_an_accepted_agent(
         question in question(), evidence in evidence(),
     ) {
         let evidence = Evidence { exact: Some(vec![]), rule: Some(None), ..full(evidence) };
@@ -289,11 +289,12 @@ proptest! {
         }
         let decision = decided(&question, &evidence)?;
         prop_assert!(!decision.fallback);
-        if decision.agent != Some(holder.agent) {
+        if decision.method != Method::Conversation {
+            prop_assert!(decision.agent != Some(holder.agent));
             prop_assert!(decision.confidence >= probability(question.accept));
-            prop_assert!(decision.method != Method::Conversation);
         } else {
-            prop_assert_eq!(decision.method, Method::Conversation);
+            prop_assert!(decision.agent == Some(holder.agent) || decision.confidence >= 0.5);
+            prop_assert_eq!(decision.cluster, Some(holder.cluster));
             prop_assert!(decision.confidence < 1.0);
         }
     }

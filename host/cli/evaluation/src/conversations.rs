@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use kgents_engine::deciders::router::Decision;
+use kgents_engine::deciders::router::{Decision, Memory};
 use kgents_types::{Payload, ResultMetadata};
 use serde::Serialize;
 use serde_json::json;
@@ -45,6 +45,7 @@ struct Played<'a> {
     last: &'a Labelled,
     holder: Option<String>,
     has_asked: bool,
+    memory: Option<Memory>,
 }
 
 /// Plays the turns of any number of conversations, which may be interleaved.
@@ -66,10 +67,11 @@ impl<'a> Player<'a> {
         line: &'a Labelled,
     ) -> Result<(Decision, Times), Error> {
         let before = self.conversations.remove(id);
-        let (decision, times) = trial.decide_turn(Question {
+        let (decision, times, memory) = trial.decide_turn(Question {
             text: &line.query,
             holder: before.as_ref().and_then(|played| played.holder.as_deref()),
             has_asked: before.as_ref().is_some_and(|played| played.has_asked),
+            memory: before.as_ref().and_then(|played| played.memory.as_ref()),
             rule: None,
         })?;
         let is_right = match &decision.agent {
@@ -100,6 +102,7 @@ impl<'a> Player<'a> {
                 .clone()
                 .or(before.and_then(|played| played.holder)),
             has_asked: is_right && line.reply.as_deref().is_some_and(asks),
+            memory,
         };
         self.conversations.insert(id, played);
         Ok((decision, times))

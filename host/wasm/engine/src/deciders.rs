@@ -40,6 +40,9 @@ pub mod router {
     pub use super::bindings::router::exports::kgents::router::contextual::{
         Context, Outcome, Overlap,
     };
+    pub use super::bindings::router::exports::kgents::router::conversing::{
+        Affinity, Memory, Turn,
+    };
     pub use super::bindings::router::exports::kgents::router::routing::{
         Alternative, Among, Calibration, Candidate, Classed, Classified, Decision, Evidence,
         Examples, Features, Found, Head, Holder, Locality, Located, Logistic, Method, Named,

@@ -53,7 +53,7 @@ pub(super) fn decide(
         Some(context) => {
             settings
                 .router
-                .decide_in_context(&question, &evidence, context)?
+                .decide_turn(&question, &evidence, context, record.turn.as_ref())?
                 .step
         }
         None => settings.router.decide(&question, &evidence)?,

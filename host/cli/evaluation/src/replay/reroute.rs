@@ -36,6 +36,7 @@ impl Rerouter {
             text,
             holder: pending.holder.as_deref(),
             has_asked: pending.has_asked,
+            memory: pending.memory.as_ref(),
             rule: rule.map(|rule| Rule {
                 name: &rule.rule,
                 agent: &rule.agent,

@@ -80,6 +80,7 @@ fn question() -> RouteRecord {
         has_words: true,
         text_bytes: None,
         context: None,
+        turn: None,
         accept: 0.8,
         led: RouteOutcome {
             agent: Some("a".to_owned()),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kgents_classifier_training::{Model, Table};
 use kgents_codecs::Card;
 use kgents_engine::Router;
-use kgents_engine::deciders::router::Decision;
+use kgents_engine::deciders::router::{Decision, Memory};
 use kgents_learning::negative_feedback::rejections;
 use kgents_learning::{ExampleFile, Feedback, FeedbackEntry, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
@@ -117,6 +117,8 @@ pub struct Question<'a> {
     pub holder: Option<&'a str>,
     /// Whether that agent has just asked the caller for something.
     pub has_asked: bool,
+    /// What the router remembers of the conversation.
+    pub memory: Option<&'a Memory>,
     /// The rule that matched, if any.
     pub rule: Option<Rule<'a>>,
 }
@@ -320,22 +322,30 @@ impl Trial {
         self.decide_at(&mut self.start_question(principal, question), accept)
     }
 
-    /// Decides a question in a conversation at the default threshold, without a route cache.
+    /// Decides a question in a conversation at the default threshold, without a route cache. Also
+    /// returns the memory for the next turn.
     ///
     /// # Errors
     /// As for [`Trial::decide_in`].
-    pub fn decide_turn(&self, question: Question<'_>) -> Result<(Decision, Times), Error> {
+    pub fn decide_turn(
+        &self,
+        question: Question<'_>,
+    ) -> Result<(Decision, Times, Option<Memory>), Error> {
         let (began, encoded) = (Instant::now(), self.encoded());
-        let decision = self.decide_for(&self.principal, question, ACCEPT)?;
+        let mut state = self.start_question(&self.principal, question);
+        let decision = self.decide_at(&mut state, ACCEPT)?;
+        let memory = self
+            .routing
+            .memory_after(&state, decision.agent.as_deref())?;
         let times = Times {
             whole: began.elapsed(),
             encode: self.encoded().saturating_sub(encoded),
         };
-        Ok((decision, times))
+        Ok((decision, times, memory))
     }
 
     fn start_question(&self, principal: &Principal, question: Question<'_>) -> RoutingState {
-        // Any context id will do; use the agent's name.
+        // Any context id will do: the agent's name, or one that no agent has.
         let record = question.holder.and_then(|agent| {
             let holder = Holder {
                 agent: agent.to_owned(),
@@ -348,11 +358,13 @@ impl Trial {
         }
         let request = RouteRequest {
             text: question.text,
-            context: question.holder,
+            context: Some(question.holder.unwrap_or(" ")),
             rule: question.rule,
             ..RouteRequest::default()
         };
-        self.routing.ask(principal, &request)
+        let mut state = self.routing.ask(principal, &request);
+        state.set_memory(question.memory.cloned());
+        state
     }
 
     /// Starts a request, to decide it at several thresholds.

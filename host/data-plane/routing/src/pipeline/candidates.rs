@@ -1,6 +1,7 @@
 //! Collects candidates from the search and the classifier, as if the agents that the caller may
 //! not use did not exist.
 
+use super::mention::Mentions;
 use super::overlaps::overlaps;
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
@@ -163,11 +164,15 @@ impl Routing {
         });
         let overlaps = overlaps(&input.directory, &found);
         found.extend(self.missing_library(state, &found, query.is_some())?);
-        let trained = state.trained.as_ref();
+        let (trained, mentions) = (state.trained.as_ref(), Mentions::of(&input.text));
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),
-            coverage: self.coverage(agent, &hit),
+            // The lexical search is calibrated without mentions, and keywords find built-in agents.
+            coverage: match hit.vector.is_some() && !agent.is_builtin() {
+                true => mentions.raise(self.coverage(agent, &hit), &agent.card.name),
+                false => self.coverage(agent, &hit),
+            },
             is_taught: trained.is_some_and(|trained| {
                 let mut copies = input.directory.copies(agent).iter();
                 copies.any(|copy| trained.is_taught(copy))

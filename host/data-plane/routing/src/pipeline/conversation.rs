@@ -2,6 +2,7 @@
 //! successor, predecessors and copies as the same agent.
 
 use super::candidates::is_same_responder;
+use super::memories::ConversationKey;
 use super::{Routing, RoutingInput, RoutingState};
 use kgents_engine::deciders::router::{Decision, Evidence, Holder};
 use kgents_ports::ownership;
@@ -11,6 +12,14 @@ use kgents_types::validate::ID_BYTES_MAX;
 
 /// The `degraded` note of a request whose conversation could not be looked up.
 pub(super) const UNREADABLE: &str = "the conversation's agent could not be looked up";
+
+/// Returns the key of a request's conversation; `None` without a valid `contextId`.
+pub(super) fn key(principal: &Principal, context: Option<&str>) -> Option<ConversationKey> {
+    let is_valid =
+        |context: &&str| context.len() <= ID_BYTES_MAX && !context.contains(char::is_control);
+    let context = context.filter(is_valid)?;
+    Some((ownership::caller(principal), context.to_owned()))
+}
 
 impl RoutingInput {
     /// The name of the agent that last answered in the request's conversation.
@@ -23,16 +32,10 @@ impl Routing {
     /// Looks up the agent that last answered the caller in a conversation.
     pub(super) fn holder(
         &self,
-        principal: &Principal,
-        context: Option<&str>,
+        conversation: Option<&ConversationKey>,
     ) -> Result<Option<ownership::Holder>, Failure> {
-        match context
-            .filter(|context| context.len() <= ID_BYTES_MAX && !context.contains(char::is_control))
-        {
-            Some(context) => self
-                .parts
-                .catalog
-                .holder(&ownership::caller(principal), context),
+        match conversation {
+            Some((caller, context)) => self.parts.catalog.holder(caller, context),
             None => Ok(None),
         }
     }

@@ -75,7 +75,8 @@ impl Routing {
         text: String,
     ) -> Result<(Decision, RoutingState), Failure> {
         let mut input = state.input.clone();
-        (input.text, input.holder, input.explain) = (text, None, false);
+        (input.text, input.explain) = (text, false);
+        (input.has_context, input.holder) = (false, None);
         let mut alone =
             RoutingState::new(input, state.trained.clone(), Arc::clone(&state.overrides));
         (alone.may_block, alone.is_request_found) = (true, true);

@@ -5,7 +5,7 @@
 use super::eligibility::SkippedAgent;
 use super::routed::method_name;
 use super::state::STAGES;
-use super::{Routing, RoutingState, undecided};
+use super::{Routing, RoutingState, router_failed, undecided};
 use kgents_engine::deciders::router::{
     Candidate, Decision, Evidence, Method, Question, Rung, Step,
 };
@@ -151,7 +151,12 @@ impl Routing {
             Rung::Search => evidence.search.clone_from(&all.search),
             Rung::Fallback => evidence.fallback.clone_from(&all.fallback),
         }
-        let decision = self.decision(question, &evidence, state)?;
+        let turn = state.turn.as_ref().filter(|_| rung == Rung::Conversation);
+        let outcome = self
+            .parts
+            .router
+            .decide_turn(question, &evidence, &state.context, turn);
+        let decision = decision_of(outcome.map_err(router_failed)?.step)?;
         let by_name = decision.method == Method::Exact;
         let is_this_stage = (rung == Rung::Exact) == by_name;
         let mut decided = match rung {
@@ -272,8 +277,10 @@ impl Routing {
         let (mut question, mut confidence) = (question.clone(), first.confidence);
         for _ in STAGES {
             question.accept = confidence.next_up();
-            let (next, _) =
-                self.responder(self.decision(&question, &state.evidence, state)?, state)?;
+            let (next, _) = self.responder(
+                decision_of(self.step_in_conversation(&question, state)?)?,
+                state,
+            )?;
             if next.agent != first.agent || next.confidence <= confidence {
                 break;
             }
@@ -288,10 +295,14 @@ impl Routing {
         evidence: &Evidence,
         state: &RoutingState,
     ) -> Result<Decision, Failure> {
-        match self.step(question, evidence, &state.context)? {
-            Step::Decided(decision) => Ok(decision),
-            Step::Need(_) => Err(undecided()),
-        }
+        decision_of(self.step(question, evidence, &state.context)?)
+    }
+}
+
+fn decision_of(step: Step) -> Result<Decision, Failure> {
+    match step {
+        Step::Decided(decision) => Ok(decision),
+        Step::Need(_) => Err(undecided()),
     }
 }
 

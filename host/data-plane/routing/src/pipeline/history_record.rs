@@ -2,7 +2,7 @@
 //! replayed under other settings. The text is recorded only if the operator enables that, and
 //! is then encrypted with the caller's key.
 
-use kgents_engine::deciders::router::{Classified, Context, Evidence, Found};
+use kgents_engine::deciders::router::{Classified, Context, Evidence, Found, Turn};
 use kgents_history::{Record, Sealed};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -22,6 +22,9 @@ pub struct RouteRecord {
     /// The routing context of the decision. `None` in the records of earlier releases.
     #[serde(default)]
     pub context: Option<Context>,
+    /// The request as a turn of its conversation, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<Turn>,
     /// The threshold, 0.0 to 1.0.
     pub accept: f32,
     /// The outcome.

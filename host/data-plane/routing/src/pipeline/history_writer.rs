@@ -117,7 +117,7 @@ impl Routing {
     ) -> Result<Option<RouteRecord>, Failure> {
         self.gather_missing(state)?;
         let question = self.question(state);
-        let Step::Decided(decision) = self.step(&question, &state.evidence, &state.context)? else {
+        let Step::Decided(decision) = self.step_in_conversation(&question, state)? else {
             return Ok(None);
         };
         let chosen = decision.agent.clone();
@@ -138,6 +138,7 @@ impl Routing {
             has_words: !input.text.is_empty(),
             text_bytes: Some(input.text.len().min(TEXT_BYTES_MAX)),
             context: Some(context),
+            turn: state.turn.clone(),
             accept: input.accept,
             led,
             successors: self.successors(state, &evidence, without.as_ref())?,

@@ -19,6 +19,8 @@ mod history_writer;
 mod language;
 mod locality;
 mod lookup;
+mod memories;
+mod mention;
 mod outage;
 mod overlaps;
 mod port;
@@ -45,7 +47,7 @@ use authz_cache::AuthzCaches;
 use embedding_cache::EmbeddingCache;
 use kgents_directory::{Agent, Directory, Via};
 use kgents_engine::Router;
-use kgents_engine::deciders::router::{Context, Decision, Evidence, Outcome, Question, Rung, Step};
+use kgents_engine::deciders::router::{Context, Decision, Evidence, Memory, Question, Rung, Step};
 use kgents_ports as ports;
 use kgents_ports::Policy;
 use kgents_ports::RouteRequest;
@@ -53,6 +55,7 @@ use kgents_ports::ownership::Holder;
 use kgents_ports::principal::Principal;
 use kgents_search::words::{clean_query, normalise};
 use kgents_types::{Failure, FailureKind};
+use memories::{ConversationKey, Memories};
 use smol_str::SmolStr;
 use state::{GatherResult, named, no_context, no_evidence};
 use std::sync::Arc;
@@ -76,6 +79,9 @@ pub struct RoutingInput {
     has_context: bool,
     /// The agent that last answered in that conversation.
     holder: Option<Holder>,
+    conversation: Option<ConversationKey>,
+    /// What the router remembers of that conversation.
+    memory: Option<Memory>,
     /// The name and target agent of a rule that matched the request.
     rule: Option<(String, String)>,
     explain: bool,
@@ -122,6 +128,7 @@ pub struct Routing {
     /// calls name their agent.
     named: quick_cache::sync::Cache<(u64, SmolStr), Arc<Decision>>,
     embeddings: EmbeddingCache,
+    memories: Memories,
     authz_caches: AuthzCaches,
     history: Option<HistoryConfig>,
     locality: Locality,
@@ -135,6 +142,7 @@ impl Routing {
             parts,
             named: quick_cache::sync::Cache::new(NAME_CACHE_ENTRIES),
             embeddings: EmbeddingCache::default(),
+            memories: Memories::default(),
             authz_caches: AuthzCaches::default(),
             history: None,
             locality: Locality::default(),
@@ -148,6 +156,7 @@ impl Routing {
     /// `Unavailable` when the shared cache cannot be cleared.
     pub fn clear_caches(&self) -> Result<(), Failure> {
         self.embeddings.clear();
+        self.memories.clear();
         self.parts.decisions.clear().map_err(|why| {
             let message = format!("cannot clear the shared route cache: {why}");
             Failure::new(FailureKind::Unavailable, message)
@@ -169,8 +178,14 @@ impl Routing {
             .map(|trained| trained.version(is_settled));
         let scope = self.scope(principal, &feedback_digest, version.as_deref());
         let text = clean_query(&excerpt::both_ends(request.text));
-        let holder = self.holder(principal, request.context);
+        let conversation = conversation::key(principal, request.context);
+        let holder = self.holder(conversation.as_ref());
         let degraded = holder.as_ref().err().map(|_| conversation::UNREADABLE);
+        let holder = holder.unwrap_or_default();
+        let agent = holder.as_ref().map(|holder| holder.agent.as_str());
+        let memory = conversation
+            .as_ref()
+            .and_then(|key| self.memories.of(key, agent));
         let key = Key::new(scope, &text).filter(|_| request.without.is_none());
         let known = key.as_ref().map(|key| key.text().to_owned());
         let lacks_cards = |trained: &TrainedModel| !trained.covers(directory.revision);
@@ -180,7 +195,9 @@ impl Routing {
             normalised: known.unwrap_or_else(|| normalise(&text)),
             text,
             has_context: request.context.is_some(),
-            holder: holder.unwrap_or_default(),
+            holder,
+            conversation,
+            memory,
             rule: request
                 .rule
                 .map(|rule| (rule.name.to_owned(), rule.agent.to_owned())),
@@ -354,7 +371,9 @@ impl Routing {
                 // A stage may have narrowed the text to the request.
                 question.text.clone_from(&state.input.text);
             }
-            let outcome = self.outcome(&question, &state.evidence, &state.context)?;
+            let (router, turn) = (&self.parts.router, state.turn.as_ref());
+            let outcome = router.decide_turn(&question, &state.evidence, &state.context, turn);
+            let outcome = outcome.map_err(router_failed)?;
             state.ambiguous = outcome.ambiguous;
             match outcome.step {
                 Step::Decided(decision) => return Ok(Some(decision)),
@@ -378,20 +397,22 @@ impl Routing {
         evidence: &Evidence,
         context: &Context,
     ) -> Result<Step, Failure> {
-        Ok(self.outcome(question, evidence, context)?.step)
-    }
-
-    fn outcome(
-        &self,
-        question: &Question,
-        evidence: &Evidence,
-        context: &Context,
-    ) -> Result<Outcome, Failure> {
         let outcome = self
             .parts
             .router
             .decide_in_context(question, evidence, context);
-        outcome.map_err(router_failed)
+        Ok(outcome.map_err(router_failed)?.step)
+    }
+
+    /// Decides with all of the state's evidence, including the conversation's memory.
+    fn step_in_conversation(
+        &self,
+        question: &Question,
+        state: &RoutingState,
+    ) -> Result<Step, Failure> {
+        let (router, turn) = (&self.parts.router, state.turn.as_ref());
+        let outcome = router.decide_turn(question, &state.evidence, &state.context, turn);
+        Ok(outcome.map_err(router_failed)?.step)
     }
 }
 

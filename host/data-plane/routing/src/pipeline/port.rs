@@ -68,6 +68,9 @@ impl Routing {
         purpose: Purpose,
     ) -> Result<Routed, Failure> {
         let steered = self.steer(&state, &routed, purpose)?;
+        if purpose == Purpose::Call {
+            self.remember(&state, steered.as_ref().unwrap_or(&routed))?;
+        }
         self.keep(state, &routed);
         Ok(steered.unwrap_or(routed))
     }

@@ -9,7 +9,7 @@ use crate::route_cache::{CacheHit, Flight, QuantizedVector};
 use kgents_directory::{Agent, Readability, Via};
 use kgents_encoder::Embedding;
 use kgents_engine::deciders::router::{
-    Classified, Context, Evidence, Named, Ruled, Rung, Similar, Vectors,
+    Classified, Context, Evidence, Named, Ruled, Rung, Similar, Turn, Vectors,
 };
 use kgents_types::Failure;
 use std::sync::{Arc, OnceLock};
@@ -31,6 +31,8 @@ pub struct RoutingState {
     pub(super) input: RoutingInput,
     pub(super) evidence: Evidence,
     pub(super) context: Context,
+    /// The request as a turn of its conversation, once the search has run.
+    pub(super) turn: Option<Turn>,
     /// The agents that the latest decision found the request ambiguous between.
     pub(super) ambiguous: Vec<String>,
     /// Whether [`Routing::find_request`] has run.
@@ -84,6 +86,7 @@ impl RoutingState {
             },
             input,
             evidence: no_evidence(),
+            turn: None,
             ambiguous: Vec::new(),
             is_request_found: false,
             whole: None,
@@ -165,7 +168,9 @@ impl Routing {
                 None => return Ok(GatherResult::Later),
             },
             Rung::Search => match self.search(state)? {
-                Some(found) => state.evidence.search = Some(found),
+                Some(found) => {
+                    (state.evidence.search, state.turn) = (Some(found), self.turn(state)?)
+                }
                 None => return Ok(GatherResult::Later),
             },
         }

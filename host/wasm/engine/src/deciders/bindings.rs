@@ -8,7 +8,7 @@
 pub(crate) mod router {
     wasmtime::component::bindgen!({
         path: "../../../wit/router",
-        world: "steering-router",
+        world: "conversing-router",
         additional_derives: [PartialEq, serde::Serialize, serde::Deserialize],
     });
 }

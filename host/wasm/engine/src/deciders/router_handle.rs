@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::remote::{Remote, RemoteClient};
 use super::router::{
-    Contender, Context, Decision, Evidence, Locality, Located, Outcome, Question, Steered, Step,
-    Tables,
+    Contender, Context, Decision, Evidence, Found, Locality, Located, Memory, Outcome, Question,
+    Steered, Step, Tables, Turn,
 };
 use super::router_model::{Factory, LoadModelError, RouterModel};
 use super::router_world::World;
@@ -139,6 +139,54 @@ impl Router {
             || Ok(Response::Decide(self.decide(question, evidence)?).into()),
             Ok,
         )
+    }
+
+    /// Returns the log-odds that a message is a new request. `None` if the router keeps no memory of
+    /// conversations.
+    pub fn new_request(&self, text: &str) -> Result<Option<f32>, Error> {
+        self.local.pool.call(|store, guest| {
+            let conversing = guest.conversing.as_ref();
+            conversing
+                .map(|guest| guest.call_new_request(store, text))
+                .transpose()
+        })
+    }
+
+    /// Like [`Router::decide_in_context`]. The later turn of a conversation is decided locally, with
+    /// its memory, if the router has that function.
+    pub fn decide_turn(
+        &self,
+        question: &Question,
+        evidence: &Evidence,
+        context: &Context,
+        turn: Option<&Turn>,
+    ) -> Result<Outcome, Error> {
+        let has_holder = matches!(evidence.conversation, Some(Some(_)));
+        let outcome = match turn.filter(|turn| has_holder || turn.memory.is_some()) {
+            None => None,
+            Some(turn) => self.local.pool.call(|store, guest| {
+                let conversing = guest.conversing.as_ref();
+                conversing
+                    .map(|guest| guest.call_decide_turn(store, question, evidence, context, turn))
+                    .transpose()
+            })?,
+        };
+        outcome.map_or_else(|| self.decide_in_context(question, evidence, context), Ok)
+    }
+
+    /// Returns a conversation's memory after a turn. `current` is its agent before that turn.
+    pub fn remember(
+        &self,
+        turn: &Turn,
+        current: Option<&str>,
+        found: &Found,
+    ) -> Result<Option<Memory>, Error> {
+        self.local.pool.call(|store, guest| {
+            let conversing = guest.conversing.as_ref();
+            conversing
+                .map(|guest| guest.call_remember(store, turn, current, found))
+                .transpose()
+        })
     }
 
     /// Returns the parts of a text that may be a request about the rest of it.

@@ -3,7 +3,7 @@
 use wasmtime::component::InstancePre;
 use wasmtime::{Result, Store};
 
-use super::bindings::router::exports::kgents::router::{contextual, routing, steering};
+use super::bindings::router::exports::kgents::router::{contextual, conversing, routing, steering};
 use crate::store::StoreData;
 
 /// A router instance.
@@ -11,6 +11,7 @@ pub(super) struct World {
     pub(super) routing: routing::Guest,
     pub(super) contextual: Option<contextual::Guest>,
     pub(super) steering: Option<steering::Guest>,
+    pub(super) conversing: Option<conversing::Guest>,
 }
 
 /// A router component whose exports have been looked up.
@@ -19,6 +20,7 @@ pub(super) struct WorldPre {
     routing: routing::GuestIndices,
     contextual: Option<contextual::GuestIndices>,
     steering: Option<steering::GuestIndices>,
+    conversing: Option<conversing::GuestIndices>,
 }
 
 impl WorldPre {
@@ -27,6 +29,7 @@ impl WorldPre {
             routing: routing::GuestIndices::new(&component)?,
             contextual: contextual::GuestIndices::new(&component).ok(),
             steering: steering::GuestIndices::new(&component).ok(),
+            conversing: conversing::GuestIndices::new(&component).ok(),
             component,
         })
     }
@@ -37,7 +40,10 @@ impl WorldPre {
         let contextual = contextual.map(|indices| indices.load(&mut *store, &instance));
         let steering = self.steering.as_ref();
         let steering = steering.map(|indices| indices.load(&mut *store, &instance));
+        let conversing = self.conversing.as_ref();
+        let conversing = conversing.map(|indices| indices.load(&mut *store, &instance));
         Ok(World {
+            conversing: conversing.transpose()?,
             steering: steering.transpose()?,
             contextual: contextual.transpose()?,
             routing: self.routing.load(store, &instance)?,

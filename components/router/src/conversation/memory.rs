@@ -1,0 +1,112 @@
+//! A conversation's memory: each agent's mean score over the turns since the subject last changed.
+
+use super::new_request::LOG_ODDS_MAX;
+use crate::calibration::{has_calibrated_cosines, logistic};
+use crate::question::{Candidate, Found, probability};
+use crate::sort::ordered;
+
+/// Agents beyond this many match too little to take over a conversation.
+const REMEMBERED_MAX: usize = 8;
+
+/// The usual score of the right agent, with and without cosines. It stands in for a missing memory.
+const ASSUMED_SCORE: f32 = 0.4;
+const ASSUMED_COVERAGE: f32 = 0.15;
+
+/// Weight of the coverage in a score that has a cosine, as in the search's ranking.
+const COVERAGE_BESIDE_COSINE: f32 = 0.35;
+
+/// How well an agent has matched the conversation's current subject.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Affinity {
+    /// The agent's name.
+    pub agent: String,
+    /// The weighted mean of its scores, 0.0 or more.
+    pub score: f32,
+}
+
+/// What a conversation has been about.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Memory {
+    /// At most eight, best first.
+    pub agents: Vec<Affinity>,
+    /// The number of turns behind the means.
+    pub weight: f32,
+}
+
+/// One message of a conversation.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Turn {
+    /// See [`new_request`](super::new_request()).
+    pub new_request: f32,
+    /// The memory after the turn before, if the host has it.
+    pub memory: Option<Memory>,
+    /// The caller's cluster.
+    pub cluster: String,
+}
+
+impl Turn {
+    /// Returns `new_request` within its range. NaN becomes 0.0.
+    pub(super) fn new_request_log_odds(&self) -> f32 {
+        match self.new_request.is_nan() {
+            true => 0.0,
+            false => self.new_request.clamp(-LOG_ODDS_MAX, LOG_ODDS_MAX),
+        }
+    }
+
+    /// Probability that the message continues the subject, judging by its words.
+    pub(super) fn continues(&self) -> f32 {
+        logistic(-self.new_request_log_odds())
+    }
+
+    /// Returns an agent's mean score before this turn. `current` is the conversation's agent.
+    pub(super) fn remembered(&self, agent: &str, current: Option<&str>, has_cosines: bool) -> f32 {
+        match &self.memory {
+            Some(memory) => {
+                let known = memory.agents.iter().find(|one| one.agent == agent);
+                known.map_or(0.0, |one| probability(one.score))
+            }
+            None if current != Some(agent) => 0.0,
+            None if has_cosines => ASSUMED_SCORE,
+            None => ASSUMED_COVERAGE,
+        }
+    }
+
+    /// Returns the memory after this turn. The earlier turns count as far as it continues them.
+    #[must_use]
+    pub fn remember(&self, current: Option<&str>, found: &Found) -> Memory {
+        let assumed = f32::from(current.is_some());
+        let before = self.memory.as_ref().map_or(assumed, |memory| memory.weight);
+        let kept = self.continues() * before.max(0.0);
+        let earlier = self.memory.iter().flat_map(|memory| &memory.agents);
+        let names = found.candidates.iter().map(|one| one.agent.as_str());
+        let names = names.chain(earlier.map(|one| one.agent.as_str()));
+        let mut names = ordered(names.chain(current), Ord::cmp);
+        names.dedup();
+        let has_cosines = has_calibrated_cosines(found);
+        let mean = |agent: &str| {
+            let listed = found.candidates.iter().filter(|one| one.agent == agent);
+            let now = listed
+                .map(|one| score(one, has_cosines))
+                .fold(0.0, f32::max);
+            Affinity {
+                agent: agent.to_owned(),
+                score: (kept * self.remembered(agent, current, has_cosines) + now) / (kept + 1.0),
+            }
+        };
+        let means = names.into_iter().map(mean);
+        let mut agents = ordered(means, |a, b| b.score.total_cmp(&a.score));
+        agents.truncate(REMEMBERED_MAX);
+        Memory {
+            agents,
+            weight: kept + 1.0,
+        }
+    }
+}
+
+fn score(candidate: &Candidate, has_cosines: bool) -> f32 {
+    let (cosine, coverage) = (candidate.vector.unwrap_or(0.0), candidate.coverage);
+    match has_cosines {
+        true => probability(cosine) + COVERAGE_BESIDE_COSINE * probability(coverage),
+        false => probability(coverage),
+    }
+}

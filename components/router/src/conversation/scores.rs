@@ -1,0 +1,101 @@
+//! Scores a turn's options with one conditional logit: each agent, and that no agent fits.
+//! `conversation/README.md` has the data and the fitting.
+
+use super::memory::Turn;
+use crate::calibration::has_calibrated_cosines;
+use crate::confidence::log_odds;
+use crate::question::{Alternative, Found, probability};
+use crate::search::CONFIDENCE_MAX;
+
+include!(concat!(env!("OUT_DIR"), "/conversation.rs"));
+
+/// Length from which a message after the agent's question is probably the text that the agent
+/// asked for, and what that adds to its logit. Assumed: the data has no pasted text.
+const PASTED_BYTES: usize = 200;
+const PASTED_ANSWER: f32 = 5.0;
+
+/// The weights of the terms of a logit.
+struct Weights {
+    cosine: f32,
+    coverage: f32,
+    /// Of the agent's confidence for the message as a new request.
+    confidence: f32,
+    /// Of the log-odds of that confidence, from zero up.
+    certainty: f32,
+    /// Of the agent's remembered score, as far as the message continues the subject.
+    memory: f32,
+    current: f32,
+    current_new_request: f32,
+    current_asked: f32,
+    nobody: f32,
+    nobody_new_request: f32,
+    /// Added while no agent has answered.
+    nobody_unrouted: f32,
+}
+
+/// The evidence about one turn.
+pub(super) struct Scores<'a> {
+    pub(super) turn: &'a Turn,
+    pub(super) found: &'a Found,
+    /// The confidences for the message as a new request.
+    pub(super) confidences: &'a [Alternative],
+    /// The conversation's agent.
+    pub(super) current: Option<&'a str>,
+    pub(super) has_asked: bool,
+    pub(super) text_bytes: usize,
+}
+
+impl Scores<'_> {
+    /// Returns the log-odds that the message is for `rival`, against staying with the current agent.
+    /// A message that no agent fits stays too.
+    pub(super) fn moving_to(&self, rival: &str) -> f32 {
+        let (weights, new_request) = (self.weights(), self.turn.new_request_log_odds());
+        let nobody = weights.nobody + weights.nobody_new_request * new_request;
+        let Some(current) = self.current else {
+            return self.logit(rival) - nobody - weights.nobody_unrouted;
+        };
+        let asked = match self.has_asked {
+            true if self.text_bytes >= PASTED_BYTES => weights.current_asked + PASTED_ANSWER,
+            true => weights.current_asked,
+            false => 0.0,
+        };
+        let bonus = weights.current + weights.current_new_request * new_request + asked;
+        let stays = libm::expf(self.logit(current) + bonus) + libm::expf(nobody);
+        self.logit(rival) - libm::logf(stays)
+    }
+
+    /// Returns the part of the logit that every agent has.
+    pub(super) fn logit(&self, agent: &str) -> f32 {
+        let weights = self.weights();
+        let listed = self
+            .found
+            .candidates
+            .iter()
+            .filter(|one| one.agent == agent);
+        let searched = listed.map(|one| {
+            weights.cosine * probability(one.vector.unwrap_or(0.0))
+                + weights.coverage * probability(one.coverage)
+        });
+        let confidence = confidence_in(agent, self.confidences);
+        let has_cosines = has_calibrated_cosines(self.found);
+        let remembered = self.turn.remembered(agent, self.current, has_cosines);
+        searched.fold(0.0, f32::max)
+            + weights.confidence * confidence
+            + weights.certainty * log_odds(confidence.clamp(0.5, CONFIDENCE_MAX))
+            + weights.memory * self.turn.continues() * remembered
+    }
+
+    fn weights(&self) -> &'static Weights {
+        match has_calibrated_cosines(self.found) {
+            true => &ENCODER,
+            false => &LEXICAL,
+        }
+    }
+}
+
+/// Returns an agent's highest confidence; 0.0 if it is not listed.
+pub(super) fn confidence_in(agent: &str, all: &[Alternative]) -> f32 {
+    let own = all.iter().filter(|one| one.agent == agent);
+    own.map(|one| probability(one.confidence))
+        .fold(0.0, f32::max)
+}
