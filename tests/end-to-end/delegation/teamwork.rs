@@ -116,10 +116,8 @@ impl<'a> Team<'a> {
 
         // The planner generates the id, and uses it before the user has it.
         assert_eq!(say(ada, "planner", &self.lead("new")), "on");
+        assert_eq!(self.talk(ada, "new"), "on");
         assert_eq!(self.talk(bob, "new"), NO_CONVERSATION);
-        until("the planner's conversation at the nucleus", || {
-            (self.talk(ada, "new") == "on").then_some(())
-        });
         assert_eq!(talk(ada, "planner", &self.lead("new"), "new"), "on");
 
         self.planner.finish();
@@ -173,6 +171,12 @@ fn a_generated_context_id_is_shared_only_if_it_is_new_to_the_user() {
     assert_eq!(team.talk(ada, "of-task-1"), "on");
     say(ada, "planner", "task");
     assert_eq!(team.talk(&acting(&planner), "of-task-1"), NO_CONVERSATION);
+
+    // Another user cannot take it over first, even after an answer with the same id.
+    assert_eq!(say(ada, "planner", &team.lead("new")), "on");
+    let bob = &team.users[1];
+    assert_eq!(say(bob, "helper", "lead new flights"), "on");
+    assert_eq!(team.talk(bob, "new"), NO_CONVERSATION);
 
     // A conversation that the planner has begun under another id stays its own.
     assert_eq!(team.talk(&for_ada, "private"), "on");

@@ -79,7 +79,13 @@ async fn a_task_is_unknown_to_other_callers_and_at_other_agents() {
     let world = World::new();
     begin(&world).await;
     for operation in operations() {
-        for (principal, target) in [("eve", "helper"), ("ada", "other")] {
+        for (principal, target) in [("eve", "helper"), ("eve", "other"), ("ada", "other")] {
+            let is_reference =
+                matches!(&operation, Operation::SendMessage(it) if it.task_id.is_none());
+            // Its owner may refer to it at any agent.
+            if is_reference && principal == "ada" {
+                continue;
+            }
             let failed = failure(world.ask_as(principal, target, operation.clone()).await);
             assert_eq!(failed.kind, FailureKind::TaskNotFound, "{operation:?}");
             let last = world.outcomes().pop().unwrap();

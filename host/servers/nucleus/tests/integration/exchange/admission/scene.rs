@@ -65,6 +65,8 @@ impl Scene {
         for agent in ["helper", "server"] {
             let owner = TaskOwner::of_conversation(agent, "theirs", "user/eve".to_owned());
             world.exchange.catalog.own(&owner.unwrap());
+            let task = TaskOwner::new(agent.into(), "theirs".into(), "user/eve".into());
+            world.exchange.catalog.own(&task);
         }
         let model_calls = Arc::default();
         let providers = vec![provider(Arc::clone(&model_calls)).await];
