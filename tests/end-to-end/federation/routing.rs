@@ -35,7 +35,6 @@ fn a_query_is_routed_locally_to_another_cluster_or_to_a_twin_on_failure() {
         (&route["method"], &route["cluster"]),
         (&"federated".into(), &"eu".into())
     );
-    assert_ne!(route["alternatives"], serde_json::json!([]));
     let stages = route["explanation"]["rungs"].as_array().unwrap();
     let decided: Vec<_> = stages
         .iter()

@@ -54,7 +54,6 @@ fn misrouted(mesh: &Mesh) -> Vec<String> {
         decision["agent"].as_str().unwrap_or("nobody").to_owned()
     };
     for (text, agent) in [
-        ("why was my claim denied?", "expenses"),
         ("why was my call denied?", "t-gent"),
         ("how many tokens have I used today?", "b-gent"),
         ("who called expenses?", "n-gent"),
@@ -96,6 +95,9 @@ fn no_built_in_agent_takes_a_business_question() {
 fn with_the_encoder_most_business_questions_reach_their_agent() {
     let agents = Agents::start();
     for mesh in setups(&agents).into_iter().filter_map(with_encoder) {
+        let claim = route(&mesh.client(), "why was my claim denied?");
+        assert_eq!(claim["agent"], "expenses");
+        // A quarter of the 36 questions that have an agent.
         assert!(misrouted(&mesh).len() <= 9);
     }
 }

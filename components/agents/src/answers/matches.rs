@@ -7,15 +7,17 @@ use crate::phrase;
 /// The router's agents fit from this confidence, if together they reach [`TOGETHER_MIN`]. It also
 /// reports near misses, however far off they are.
 const ROUTED_MIN: f32 = 0.2;
-const TOGETHER_MIN: f32 = 0.6;
+const TOGETHER_MIN: f32 = 0.7;
 
 /// Any other agent needs this confidence without rivals, and this share of the best similarity.
 /// The second keeps the agent for flights out of the list for hotel bookings.
 const ALONE_MIN: f32 = 0.8;
 const SHARE_OF_BEST_MIN: f32 = 0.7;
 
-/// The similarity that an agent needs if the router found none, as it does among many that tie.
-const SIMILARITY_MIN: f32 = 0.55;
+/// It also needs this similarity, or the higher one if the router found no agent, as among many that
+/// tie. A card on another subject reaches about 0.35.
+const SIMILARITY_MIN: f32 = 0.4;
+const SIMILARITY_UNROUTED_MIN: f32 = 0.55;
 
 /// Weight of the coverage beside the cosine, as in the router's ranking.
 const COVERAGE_WEIGHT: f32 = 0.35;
@@ -48,17 +50,18 @@ pub fn list_matches(candidates: Vec<Candidate>) -> Reply {
         .sum();
     let is_found = together >= TOGETHER_MIN;
     let best = candidates.iter().map(similarity).fold(0.0, f32::max);
-    let has_similar =
-        |one: &Candidate| is_routed(one) && similarity(one) >= SHARE_OF_BEST_MIN * best;
-    let similarity_min = match is_found && candidates.iter().any(has_similar) {
-        true => SHARE_OF_BEST_MIN * best,
-        false => SIMILARITY_MIN.max(SHARE_OF_BEST_MIN * best),
+    let similarity_min = match is_found {
+        true => SIMILARITY_MIN,
+        false => SIMILARITY_UNROUTED_MIN,
     };
+    let similarity_min = similarity_min.max(SHARE_OF_BEST_MIN * best);
+    let is_similar = |one: &Candidate| one.alone >= ALONE_MIN && similarity(one) >= similarity_min;
     let mut fitting = candidates;
-    fitting.retain(|one| {
-        is_found && is_routed(one) || one.alone >= ALONE_MIN && similarity(one) >= similarity_min
-    });
-    let confidence = |one: &Candidate| one.routed.max(one.alone);
+    fitting.retain(|one| is_found && is_routed(one) || is_similar(one));
+    let confidence = |one: &Candidate| match is_similar(one) {
+        true => one.routed.max(one.alone),
+        false => one.routed,
+    };
     let is_down = |one: &Candidate| matches!(one.listing.health.as_str(), "failed" | "paused");
     fitting.sort_by(|one, other| {
         (is_down(one).cmp(&is_down(other)))
@@ -131,7 +134,7 @@ mod tests {
 
     #[test]
     fn agents_that_fit_about_as_well_as_the_best_are_listed() {
-        let related = ("related", 0.01, 0.4);
+        let related = ("related", 0.01, 0.35);
         assert_eq!(listed(&[("a", 0.9, 1.0), ("b", 0.05, 0.9), related]), "a b");
         assert_eq!(listed(&[("a", 0.1, 0.9), ("b", 0.1, 1.0), related]), "b a");
         assert_eq!(listed(&[("taught", 0.9, 0.0), related]), "taught");

@@ -140,7 +140,9 @@ pub(super) fn fits(agent: &str, text: &str, is_agent: &dyn Fn(&str) -> bool) -> 
         }
         let has_kind = is_in(KIND, next) && (names_mesh || !is_in("my", previous));
         let is_noun = is_in(DETERMINER, previous) && !has_kind;
-        if is_agent(word) && (names_mesh || !is_noun) {
+        // An agent may be named after its subject, as in "spent on travel".
+        let is_subject = is_noun || is_in("on at in with", previous) && !has_kind;
+        if is_agent(word) && (names_mesh || !is_subject) {
             has_callee |= is_in("to call calling invoke use", previous);
         } else if is_noun || is_in(MESH, next) {
             // "travel agents" and "loyalty tokens" are not the mesh's.

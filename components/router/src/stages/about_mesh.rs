@@ -22,7 +22,7 @@ const PARAPHRASE_MIN: f32 = 0.85;
 const DISTORTION_MIN: f32 = 0.05;
 
 /// Coverage from which a card has more of a request than words like "a" and "to".
-const COVERAGE_MIN: f32 = 0.35;
+const COVERAGE_MIN: f32 = 0.3;
 
 impl Stages<'_> {
     /// Whether a built-in agent is left out because the request is not about its part of the mesh.

@@ -353,11 +353,11 @@ fn a_display_name_that_matches_another_agents_query_is_not_an_exact_match() {
 fn a_display_name_that_resembles_a_builtin_query_is_still_an_exact_match() {
     let world = world_of(kgents_nucleus::builtin_agents::cards().unwrap(), None, None);
     let mut photos = entry("photos", "Photos", "Stores photos");
-    photos.card.name = "Picture Finder Agent".into();
-    let before = world.decide("picture finder agent").decision;
+    photos.card.name = "Mesh Health Agent".into();
+    let before = world.decide("mesh health agent").decision;
     assert_eq!(before.agent.as_deref(), Some("l-gent"), "{before:?}");
     world.registry.put(vec![photos]).unwrap();
-    for text in ["Picture Finder Agent", "picture finder agent?"] {
+    for text in ["Mesh Health Agent", "mesh health agent?"] {
         let named = world.decide(text).decision;
         let actual = (named.agent.as_deref(), method_name(&named));
         assert_eq!(actual, (Some("photos"), "exact"), "{named:?}");
