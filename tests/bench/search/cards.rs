@@ -164,6 +164,7 @@ impl Cards {
         );
         SkillDoc {
             name,
+            taught: String::new(),
             text,
             vectors: vec![self.vector().quantised()],
         }

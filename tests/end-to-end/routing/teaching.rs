@@ -46,7 +46,11 @@ fn a_confirmed_request_applies_at_once_after_a_kill_and_in_eval_until_it_is_undo
     let data = mesh.scratch().join("data.jsonl");
     let line = json!({ "query": SIMILAR, "route": "time-off" });
     fs::write(&data, line.to_string()).unwrap();
-    let figures = mesh.json(&["router", "eval", "--data", data.to_str().unwrap()]);
+    // Here `--data` names the questions, so the environment names the mesh.
+    let mut eval = mesh.command();
+    eval.env("KGENTS_DATA", mesh.data());
+    eval.args(["router", "eval", "--output", "json", "--data"]);
+    let figures: Value = serde_json::from_slice(&eval.arg(data).output().unwrap().stdout).unwrap();
     assert_eq!(figures["accepted"]["coverage"], 1.0, "{figures}");
     assert_eq!(figures["accepted"]["precision"], 1.0, "{figures}");
 

@@ -91,10 +91,10 @@ fn tools_are_found_by_meaning_by_name_and_by_their_own_words() {
     found.sort_by(|one, other| other.cmp(one));
     assert_eq!(found, named);
 
-    let similar = "who is on call next weekend";
+    let similar = "feed the quokka next weekend";
     assert_ne!(find(similar).first().map(String::as_str), Some("a1"));
     let feedback = ["router", "feedback", "--right", "--agent", "kit"];
-    let tool = ["--skill", "a1", "--text", "who is on call tonight"];
+    let tool = ["--skill", "a1", "--text", "feed the quokka tonight"];
     mesh.json(&[feedback.as_slice(), &tool].concat());
     assert_eq!(find(similar)[0], "a1");
 }

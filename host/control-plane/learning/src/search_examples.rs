@@ -15,7 +15,7 @@ use kgents_encoder::Embedding;
 use kgents_registry::{Embedder, Registry};
 use kgents_routing::model::Overrides;
 use kgents_search::Hit;
-use kgents_search::words::{clip, normalise};
+use kgents_search::words::{clip, normalise, words};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -27,13 +27,17 @@ const OF_CALLER_MAX: usize = 20;
 const OF_SKILL_MAX: usize = 64;
 /// The words of a caller's example are indexed up to here. A pasted page would match any query.
 const INDEXED_BYTES_MAX: usize = 200;
+/// A caller's shorter example, such as "yes please", could be a follow-up in any conversation.
+const WORDS_MIN: usize = 3;
 /// The weight of word coverage beside the cosine, as in the router's ranking.
 const COVERAGE_WEIGHT: f32 = 0.35;
 /// An agent with a lower score has no claim to a request.
-const CLAIM_MIN: f32 = 0.2;
-/// The lead from which a request clearly belongs to another agent. On MetaTool, one in five
-/// misrouted requests has such a lead among 99 agents, and none among 12.
-const CLEAR_LEAD: f32 = 0.3;
+const CLAIM_MIN: f32 = 0.25;
+/// The lead from which a request clearly belongs to another agent. With it, that agent scores 0.4,
+/// at which the search of a small mesh begins to accept it.
+const CLEAR_LEAD: f32 = 0.15;
+/// The same between two tools. The tool search lists five, so a close one displaces no other.
+const CLEAR_LEAD_OF_TOOL: f32 = 0.3;
 /// The search limit for finding an example's skill and rival.
 const HITS: usize = 16;
 
@@ -44,6 +48,12 @@ struct Given<'a> {
     text: &'a str,
     /// `None` for a file.
     caller: Option<&'a str>,
+}
+
+impl Given<'_> {
+    fn is_tool(&self) -> bool {
+        self.skill.is_some() && self.agent.card.is_server()
+    }
 }
 
 /// An example with its skill, and the other agent that fits it best.
@@ -63,7 +73,8 @@ pub struct SearchExamples {
 
 impl SearchExamples {
     /// Gives the search these examples in place of its earlier ones. `feedback` is oldest first, and
-    /// `rejections` comes from the same inputs. Blocks for one search per example.
+    /// `rejections` comes from the same inputs. Blocks for one search per example. Returns whether
+    /// the directory got a new revision.
     ///
     /// # Errors
     /// `Refused` if an agent becomes too large for the index.
@@ -73,7 +84,7 @@ impl SearchExamples {
         files: &[ExampleFile],
         feedback: &[FeedbackEntry],
         rejections: &Overrides,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let before = registry.directory();
         let all = given(&before, files, feedback);
         {
@@ -168,7 +179,7 @@ fn given<'a>(
     all
 }
 
-/// Drops rejected and repeated examples, and the oldest beyond the limits. The examples that name no
+/// Drops rejected, repeated and short examples, and the oldest beyond the limits. The examples that name no
 /// skill count as those of one.
 fn bounded<'a>(mut all: Vec<Given<'a>>, rejections: &Overrides) -> Vec<Given<'a>> {
     let mut seen = HashSet::new();
@@ -182,6 +193,7 @@ fn bounded<'a>(mut all: Vec<Given<'a>>, rejections: &Overrides) -> Vec<Given<'a>
         let is_kept = (given.caller.is_none() || *by_author < OF_CALLER_MAX)
             && *by_all < OF_SKILL_MAX
             && !normal.is_empty()
+            && (given.caller.is_none() || given.is_tool() || words(&normal).count() >= WORDS_MIN)
             && !rejections.rejects(&normal, agent)
             && seen.insert((agent, given.caller, normal));
         *by_author += usize::from(is_kept);
@@ -213,6 +225,10 @@ fn place<'a>(given: &'a Given<'a>, known: &Directory, embedder: &Embedder) -> Op
     let leads = others.iter().map(|(other, hit)| (other, score(hit) - fit));
     let rival = leads.max_by(|(_, one), (_, other)| one.total_cmp(other));
     let rival = rival.filter(|(_, lead)| *lead > 0.0);
+    let clear_lead = |other: &Agent| match given.is_tool() && other.card.is_server() {
+        true => CLEAR_LEAD_OF_TOOL,
+        false => CLEAR_LEAD,
+    };
     let skills = &agent.card.skills;
     let nearest = || match own.first() {
         Some((_, hit)) => {
@@ -235,7 +251,7 @@ fn place<'a>(given: &'a Given<'a>, known: &Directory, embedder: &Embedder) -> Op
             is_private: given.caller.is_some(),
             vector,
         },
-        rival: rival.map(|(other, lead)| (other.name.clone(), lead >= CLEAR_LEAD)),
+        rival: rival.map(|(other, lead)| (other.name.clone(), lead >= clear_lead(other))),
     })
 }
 

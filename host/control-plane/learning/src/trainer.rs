@@ -348,11 +348,11 @@ impl Shared {
         let rejections = Arc::new(rejections(directory, example_files, &given));
         self.rejections.store(Arc::clone(&rejections));
         let search = &self.search_examples;
-        if let Err(failure) = search.apply(&self.registry, example_files, &given, &rejections) {
-            tracing::error!(%failure, "cannot update the search's examples");
-        }
-        self.overrides_revision
-            .store(directory.revision, Ordering::Relaxed);
+        let applied = search.apply(&self.registry, example_files, &given, &rejections);
+        let applied = applied.inspect_err(|error| tracing::error!(%error, "cannot index examples"));
+        // The revision that the examples have caused needs no refresh.
+        let revision = directory.revision + applied.map_or(0, u64::from);
+        self.overrides_revision.store(revision, Ordering::Relaxed);
     }
 
     pub(super) fn set_state(&self, state: State, problem: Option<String>) {

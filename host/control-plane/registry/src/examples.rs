@@ -29,19 +29,20 @@ impl Registry {
     }
 
     /// Replaces the examples in the search. If they differ, the directory gets a new revision, which
-    /// invalidates cached decisions.
+    /// invalidates cached decisions. Returns whether they did.
     ///
     /// # Errors
     /// `Refused` if an agent becomes too large for the index; nothing changes.
-    pub fn teach(&self, taught: Taught) -> Result<(), Failure> {
+    pub fn teach(&self, taught: Taught) -> Result<bool, Failure> {
         let _one_at_a_time = self.changing.lock();
         let old = self.directory();
         let changed = old.teach(old.revision + 1, taught, &self.embedder);
-        if let Some(changed) = changed.map_err(too_large)? {
-            self.waiting.changed(std::iter::empty(), changed.waiting);
-            self.replace(changed.directory);
-        }
-        Ok(())
+        let Some(changed) = changed.map_err(too_large)? else {
+            return Ok(false);
+        };
+        self.waiting.changed(std::iter::empty(), changed.waiting);
+        self.replace(changed.directory);
+        Ok(true)
     }
 
     /// Returns the texts that an agent needs vectors for: those of its card, and its examples.

@@ -63,6 +63,7 @@ impl Copies {
             is_waiting |= vectors.is_none();
             SkillDoc {
                 name: skill.name.clone(),
+                taught: String::new(),
                 vectors: vectors.unwrap_or_default(),
                 text: texts::lexical(&agent.card, skill),
             }

@@ -48,18 +48,10 @@ pub(crate) fn of<'a>(
 /// Adds examples to a skill whose vectors are not whitened yet. The skill keeps its own vectors, and
 /// each example gets one more, so no example lowers a cosine.
 pub(crate) fn add<'a>(skill: &mut SkillDoc, examples: impl Iterator<Item = &'a Example>) {
-    let mut words = String::new();
     for example in examples {
-        words.extend([". ", example.text.as_str()]);
+        skill.taught.extend([" ", example.text.as_str()]);
         if !skill.vectors.is_empty() {
             skill.vectors.extend(example.vector.clone());
         }
     }
-    if words.is_empty() {
-        return;
-    }
-    // BM25 favours short texts. Repeating the card's text keeps its words from being diluted.
-    let card = format!(". {}", skill.text);
-    skill.text.push_str(&words);
-    skill.text.push_str(&card.repeat(words.len() / card.len()));
 }

@@ -141,7 +141,7 @@ impl<'a> BlockBuilder<'a> {
         let mut names = Vec::with_capacity(doc.skills.len());
         for skill in doc.skills {
             self.first_rows.push(self.rows.len() as u32);
-            self.words.add(&skill.text);
+            self.words.add(&skill.text, &skill.taught);
             self.sketches.extend(skill.vectors.iter().map(Sketch::of));
             self.rows.extend(skill.vectors);
             names.push(skill.name);
@@ -331,6 +331,7 @@ mod tests {
     fn agent(key: &str, skills: usize) -> AgentDoc {
         let skill = |number| SkillDoc {
             name: format!("s{number}"),
+            taught: String::new(),
             text: format!("{key} does {number}"),
             vectors: Vec::new(),
         };

@@ -41,6 +41,9 @@ pub struct SkillDoc {
     /// The text for lexical search. Read up to
     /// [`crate::words::QUESTION_BYTES_MAX`].
     pub text: String,
+    /// More words, read as far. Each counts once, and none adds to the text's length, so they dilute
+    /// no other word's BM25.
+    pub taught: String,
     /// The vector of the text, then one for each example; empty without an encoder.
     pub vectors: Vec<Quantized>,
 }

@@ -244,6 +244,7 @@ mod tests {
     fn agent(number: usize) -> AgentDoc {
         let skill = |at| SkillDoc {
             name: format!("s{at}"),
+            taught: String::new(),
             text: format!("agent {number} reports {at}"),
             vectors: Vec::new(),
         };

@@ -237,11 +237,12 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    /// Adds a new text.
-    pub(crate) fn add(&mut self, text: &str) {
+    /// Adds a new text. See [`crate::SkillDoc::taught`].
+    pub(crate) fn add(&mut self, text: &str, taught: &str) {
         let start = self.entries.len();
         let mut length = 0u16;
-        for word in words(text) {
+        let own = words(text).map(|word| (word, true));
+        for (word, is_own) in own.chain(words(taught).map(|word| (word, false))) {
             let word = self.dictionary.intern(&word, Hash::of(&word));
             let at = word as usize;
             if at >= self.counts.len() {
@@ -253,8 +254,8 @@ impl Builder {
             if *count == 0 {
                 self.entries.push(Entry { word, count: 0 });
             }
-            *count = count.saturating_add(1);
-            length = length.saturating_add(1);
+            *count = count.saturating_add(is_own.into()).max(1);
+            length = length.saturating_add(is_own.into());
         }
         for entry in self.entries.iter_mut().skip(start) {
             if let Some(count) = self.counts.get_mut(entry.word as usize) {
@@ -346,7 +347,7 @@ mod tests {
 
     fn postings(texts: &[&str]) -> Postings {
         let mut builder = Builder::default();
-        texts.iter().for_each(|text| builder.add(text));
+        texts.iter().for_each(|text| builder.add(text, ""));
         builder.finish()
     }
 
@@ -382,7 +383,7 @@ mod tests {
         let mut known = forward_index.renumbered();
         let mut builder = Builder::default();
         builder.keep(&forward_index, 1, &mut known);
-        builder.add("five two");
+        builder.add("five two", "");
         builder.keep(&forward_index, 2, &mut known);
         let new = builder.finish();
         assert_eq!(

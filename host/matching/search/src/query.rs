@@ -219,6 +219,7 @@ mod tests {
             availability: Arc::new(true),
             skills: vec![SkillDoc {
                 name: String::new(),
+                taught: String::new(),
                 text: (*text).to_owned(),
                 vectors: Vec::new(),
             }],

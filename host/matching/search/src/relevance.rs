@@ -102,6 +102,7 @@ fn lexical(text: &str, candidates: &[Candidate<'_>]) -> (Vec<f32>, Option<usize>
             availability: Arc::new(true),
             skills: vec![SkillDoc {
                 name: String::new(),
+                taught: String::new(),
                 text: terms(candidate.text),
                 vectors: Vec::new(),
             }],
@@ -210,6 +211,7 @@ mod tests {
     fn each_tool_of_an_agent_is_scored_by_its_own_vector_or_else_by_words() {
         let skill = |at: usize| SkillDoc {
             name: String::new(),
+            taught: String::new(),
             text: String::new(),
             vectors: vec![axis(at).quantised()],
         };

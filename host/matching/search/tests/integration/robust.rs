@@ -7,6 +7,7 @@ use std::sync::Arc;
 fn skill(name: &str, text: &str) -> SkillDoc {
     SkillDoc {
         name: name.into(),
+        taught: String::new(),
         text: text.into(),
         vectors: Vec::new(),
     }

@@ -53,6 +53,7 @@ impl Numbers {
     pub fn agent(&mut self, name: &str, skills: usize) -> AgentDoc {
         let skills = (0..self.below(skills + 1)).map(|number| SkillDoc {
             name: format!("skill {number}"),
+            taught: String::new(),
             text: self.text(12),
             vectors: (0..self.below(4))
                 .map(|_| VECTORS[self.below(VECTORS.len())].quantised())

@@ -37,8 +37,14 @@ fn confirm(world: &World, caller: &str, agent: &str, text: &str) -> String {
 
 /// The agent that the default threshold accepts.
 fn accepted(world: &World, text: &str) -> Option<String> {
-    let decision = world.decide(text).decision;
-    decision.agent.filter(|_| decision.confidence >= 0.8)
+    world.settle();
+    let request = RouteRequest {
+        text,
+        ..RouteRequest::default()
+    };
+    let mut state = world.routing.ask(&user("ada"), &request);
+    let routed = world.routing.decide_at(&mut state, 0.8);
+    routed.unwrap().decision.agent
 }
 
 fn indexed(world: &World, agent: &str) -> Vec<String> {
@@ -73,12 +79,15 @@ fn a_withdrawn_example_leaves_the_search_the_cache_and_the_stored_vectors() {
     for way in ["undo", "erase", "file", "agent"] {
         let world = world_with(Some(Arc::new(Counting::default())), None);
         let is_stored = || !(world.registry.embedder()).has_unembedded(&[TAUGHT.to_owned()]);
+        let before = accepted(&world, SIMILAR);
+        assert_ne!(before.as_deref(), Some("tax"));
         let mut id = String::new();
         match way {
             "file" => (world.trainer).set_example_files(vec![file("tax", &[TAUGHT])]),
             _ => id = confirm(&world, "kim", "tax", TAUGHT),
         }
         assert_eq!(accepted(&world, SIMILAR).as_deref(), Some("tax"), "{way}");
+        world.decide(SIMILAR);
         assert_eq!(method_name(&world.decide(SIMILAR).decision), "cache");
         assert!(is_stored(), "{way}");
         let (kim, events) = (user("kim"), std::collections::HashSet::new());
@@ -89,7 +98,8 @@ fn a_withdrawn_example_leaves_the_search_the_cache_and_the_stored_vectors() {
             _ => assert!(world.registry.remove("tax").is_ok()),
         }
         assert!(indexed(&world, "tax").is_empty(), "{way}");
-        assert_eq!(accepted(&world, SIMILAR), None, "{way}");
+        assert_eq!(accepted(&world, SIMILAR), before, "{way}");
+        assert_ne!(method_name(&world.decide(SIMILAR).decision), "cache");
         assert!(!is_stored(), "{way}");
     }
 }
@@ -128,11 +138,11 @@ fn a_callers_flood_is_cut_and_evicts_no_other_example() {
     let world = world(None);
     confirm(&world, "kim", "tax", TAUGHT);
     for n in 0..70 {
-        confirm(&world, "mallory", "tax", &format!("junk{n}"));
+        confirm(&world, "mallory", "tax", &format!("some more junk{n}"));
     }
     let texts = indexed(&world, "tax");
     assert_eq!(texts.len(), 21);
-    assert_eq!(texts[..2], [TAUGHT, "junk50"]);
+    assert_eq!(texts[..2], [TAUGHT, "some more junk50"]);
 }
 
 #[test]
