@@ -99,7 +99,9 @@ pub fn manifests(workspace: &Workspace) -> Result<()> {
 fn values_schema(workspace: &Workspace) -> Result<()> {
     let mesh = output(Command::new(workspace.binary("kgents")).args(["schema", "mesh"]))?;
     let mut mesh: Value = serde_json::from_str(&mesh)?;
-    mesh.as_object_mut().map(|fields| fields.remove("$schema"));
+    if let Some(fields) = mesh.as_object_mut() {
+        fields.retain(|key, _| !key.starts_with('$'));
+    }
     let keys = mesh.get_mut("properties").and_then(Value::as_object_mut);
     let keys = keys.context("the schema of mesh.yaml has no properties")?;
     keys.retain(|key, _| !["listen", "admin", "kubernetes"].contains(&key.as_str()));

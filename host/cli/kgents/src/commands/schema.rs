@@ -34,7 +34,7 @@ pub fn completions(args: &CompletionsArgs, context: &Context) -> Result<Exit, Fa
 
 fn published(which: SchemaName) -> serde_json::Value {
     match which {
-        SchemaName::Mesh => schema_of::<MeshFile>(),
+        SchemaName::Mesh => mesh(),
         SchemaName::AgentCard => schema_of::<AgentCard>(),
         SchemaName::Budget => schema_of::<Budget>(),
         SchemaName::Policy => schema_of::<crate::config::resources::Policy>(),
@@ -45,6 +45,17 @@ fn published(which: SchemaName) -> serde_json::Value {
         SchemaName::Candidate => schema_of::<Candidate>(),
         SchemaName::Openapi => kgents_nucleus::admin::openapi::document(),
     }
+}
+
+/// The schema of mesh.yaml. A provider is also under `$defs`, where other schemas can refer to it.
+fn mesh() -> serde_json::Value {
+    let mut schema = schema_of::<MeshFile>();
+    let provider = schema.pointer("/properties/providers/additionalProperties");
+    let definitions = serde_json::json!({ "Provider": provider });
+    if let Some(fields) = schema.as_object_mut() {
+        fields.insert("$defs".to_owned(), definitions);
+    }
+    schema
 }
 
 #[cfg(test)]
