@@ -31,6 +31,9 @@ pub const LEAVE_MIN: f32 = 0.9;
 /// from a probability of a half. A higher threshold raises that by as many log-odds.
 const FITTED_ACCEPT: f32 = 0.8;
 
+/// The lead, in log-odds, with which earlier turns settle an ambiguous message: four to one.
+const LEAD_MIN: f32 = 1.4;
+
 /// A message in a conversation.
 pub struct Conversation<'a> {
     /// The message and its evidence.
@@ -57,8 +60,11 @@ impl Conversation<'_> {
         };
         let mut all = vec![best.clone()];
         all.extend(decision.alternatives.iter().cloned());
-        // The current agent is the best, or does the same work well enough.
-        let own = confidence_in(&holder.agent, &all);
+        // The current agent is the best, does the same work well enough, or shares the name that is asked for.
+        let own = match self.stages.namesakes.is_empty() {
+            true => confidence_in(&holder.agent, &all),
+            false => decision.confidence,
+        };
         if own >= self.stages.question.accept {
             let reason = reason::conversation_matches(holder, own);
             return Step::Decided(choose(holder, own, all, decision.in_scope, reason));
@@ -87,9 +93,7 @@ impl Conversation<'_> {
     #[must_use]
     pub fn after_miss(&self, near: &NearMisses) -> Option<Decision> {
         let (misses, in_scope) = (near.misses.clone(), near.in_scope);
-        // Without an agent to stay with, the caller can choose among close ones.
-        let may_move = self.holder.is_some() || near.ambiguous.is_empty();
-        let rival = self.rival(&near.misses).filter(|_| may_move);
+        let rival = self.rival(near);
         let stricter = log_odds(self.stages.question.accept) - log_odds(FITTED_ACCEPT);
         if let Some((rival, moving)) = rival
             .as_ref()
@@ -108,7 +112,8 @@ impl Conversation<'_> {
     }
 
     /// Returns the best other agent of the caller's cluster, and the log-odds of moving to it.
-    fn rival(&self, misses: &[Alternative]) -> Option<(Holder, f32)> {
+    fn rival(&self, near: &NearMisses) -> Option<(Holder, f32)> {
+        let misses = &near.misses;
         let has_memory = self.turn.is_some_and(|turn| turn.memory.is_some());
         let found = self.stages.evidence.search.as_ref();
         let found = found.filter(|_| self.holder.is_some() || has_memory)?;
@@ -126,7 +131,13 @@ impl Conversation<'_> {
                 && self.stages.may_choose(agent, cluster)
         });
         let scored = rivals.map(|(agent, _)| (scores.logit(agent), agent));
-        let (_, agent) = scored.max_by(|a, b| a.0.total_cmp(&b.0).then_with(|| b.1.cmp(a.1)))?;
+        let (best, agent) = scored.max_by(|a, b| a.0.total_cmp(&b.0).then_with(|| b.1.cmp(a.1)))?;
+        // Without an agent to stay with, the caller can choose among close ones.
+        let mut others = near.ambiguous.iter().filter(|other| other.agent != *agent);
+        if self.holder.is_none() && others.any(|other| best - scores.logit(&other.agent) < LEAD_MIN)
+        {
+            return None;
+        }
         let rival = Holder {
             agent: agent.clone(),
             cluster: turn.cluster.clone(),

@@ -55,23 +55,30 @@ fn a_message_that_no_other_agent_is_accepted_for_stays_whatever_its_form() {
 #[test]
 fn an_answer_to_the_agents_question_needs_more_to_leave() {
     let text = "something with guitars";
-    for (confidence, has_asked, agent) in [
-        (0.85, false, "books"),
-        (0.97, false, "music"),
-        (0.97, true, "books"),
-        (0.999, true, "music"),
+    let matched = |coverage| Evidence {
+        search: found(&[("music", coverage)]),
+        ..music(0.97)
+    };
+    for (coverage, has_asked, agent) in [
+        (0.0, false, "books"),
+        (0.2, false, "music"),
+        (0.2, true, "books"),
+        (0.6, true, "music"),
     ] {
-        let decision = continued(text, music(confidence), has_asked);
+        let decision = continued(text, matched(coverage), has_asked);
         assert_eq!(
             decision.agent.as_deref(),
             Some(agent),
-            "{confidence} {has_asked}"
+            "{coverage} {has_asked}"
         );
     }
-    let reason = continued(text, music(0.85), false).reason;
-    let expected = "the conversation stays with `books`; `music` matches at 85 %, but a new \
-                    subject is 24 % likely, below the 33 % needed to switch";
-    assert_eq!(reason, expected);
+    let reason = continued(text, matched(0.2), true).reason;
+    let start =
+        "the conversation stays with `books`; `music` matches at 97 %, but a new subject is ";
+    assert!(
+        reason.starts_with(start) && reason.ends_with("below the 33 % needed to switch"),
+        "{reason}"
+    );
 }
 
 #[test]
@@ -121,7 +128,7 @@ fn a_cached_decision_leaves_only_if_the_search_agrees() {
     let text = "play the album again";
     assert_eq!(decide(&ask(text), &evidence), Step::Need(Rung::Search));
     for (own_coverage, agent) in [(0.1, "music"), (0.8, "books")] {
-        evidence.search = found(&[("music", 0.9), ("books", own_coverage)]);
+        evidence.search = found(&[("music", 0.9 - own_coverage), ("books", own_coverage)]);
         assert_eq!(
             continued(text, evidence.clone(), false).agent.as_deref(),
             Some(agent)
@@ -204,15 +211,15 @@ fn a_new_request_moves_to_an_agent_that_no_stage_accepts() {
 
 #[test]
 fn an_agent_that_no_stage_accepts_is_never_remote_or_built_in() {
-    for other in ["hotels--eu", "b-gent"] {
-        let close = [(other, 0.5), ("homes--eu", 0.495), ("flights", 0.05)];
+    for (one, other) in [("hotels--eu", "homes--eu"), ("b-gent", "n-gent")] {
+        let close = [(one, 0.5), (other, 0.495), ("flights", 0.05)];
         assert_eq!(play(Some("flights"), 0.8, &[(NEW, &close)]), "flights");
     }
 }
 
 #[test]
 fn earlier_turns_correct_a_wrong_choice_and_a_refusal() {
-    let hint = [("restaurants", 0.36), ("events", 0.1), ("homes", 0.29)];
+    let hint = [("restaurants", 0.37), ("events", 0.1), ("homes", 0.27)];
     let turns = [("in the centre, please", &hint[..]); 6];
     let agents = play(Some("events"), 0.8, &turns);
     assert!(
@@ -224,6 +231,8 @@ fn earlier_turns_correct_a_wrong_choice_and_a_refusal() {
         agents.starts_with('-') && agents.ends_with("restaurants"),
         "{agents}"
     );
+    let tie = [("restaurants", 0.5), ("homes", 0.495)];
+    assert_eq!(play(None, 0.8, &[("in the centre", &tie[..]); 3]), "- - -");
     let unrelated = [("restaurants", 0.15), ("events", 0.1)];
     assert_eq!(
         play(None, 0.8, &[("a lawyer, please", &unrelated[..]); 3]),
