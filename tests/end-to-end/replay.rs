@@ -89,26 +89,6 @@ fn routed_agents(mesh: &Mesh) -> Vec<Value> {
     QUERIES.iter().map(route).collect()
 }
 
-/// A threshold that rejects only the least confident accepted query.
-fn threshold_above_weakest(mesh: &Mesh) -> String {
-    let client = mesh.client();
-    let confidence_of = |text: &&str| {
-        let route = client.post("/v1/route", &json!({"text": text})).json();
-        route["confidence"].as_f64().unwrap()
-    };
-    let mut confidences: Vec<f64> = QUERIES
-        .iter()
-        .map(confidence_of)
-        .filter(|value| *value > 0.0)
-        .collect();
-    confidences.sort_by(f64::total_cmp);
-    confidences.dedup();
-    format!(
-        "thresholds: {{accept: {:.4}}}\n",
-        f64::midpoint(confidences[0], confidences[1])
-    )
-}
-
 /// Replays history under `candidate`. Returns the changes as (before, after, count), and the
 /// full report.
 fn replayed(mesh: &Mesh, candidate: &str) -> (Vec<(Value, Value, u64)>, Value) {
@@ -164,8 +144,7 @@ fn a_replay_predicts_a_mesh_with_those_settings() {
     );
 
     // A second mesh, so that this one's history does not change.
-    let candidate = threshold_above_weakest(&mesh("thresholds: {accept: 0.5}\n"));
-    let candidate = candidate.as_str();
+    let candidate = "thresholds: {accept: 0.99}\n";
     let strict = routed_agents(&mesh(candidate));
     let expected = differences(&before, &strict);
     assert!(!expected.is_empty(), "{before:?} {strict:?}");

@@ -13,12 +13,12 @@ from scipy.optimize import minimize
 
 # The fields of `Weights` in src/conversation/scores.rs.
 TERMS = ["cosine", "coverage", "confidence", "certainty", "memory", "current", "current_new_request", "current_asked",
-         "nobody", "nobody_new_request", "nobody_unrouted"]
+         "nobody", "nobody_new_request", "nobody_opening", "nobody_refused"]
 NOBODY = ""
 
 # These repeat constants of the router.
 FITTED_ACCEPT, SWITCH_MIN, CONFIDENCE_MAX = 0.8, 0.33, 0.999
-COVERAGE_BESIDE_COSINE, ASSUMED_SCORE, ASSUMED_COVERAGE, REMEMBERED_MAX = 0.35, 0.4, 0.15, 8
+COVERAGE_BESIDE_COSINE, ASSUMED_SCORE, ASSUMED_COVERAGE, REMEMBERED_MAX = 0.35, 0.25, 0.15, 16
 
 # Abrupt conversations are made up, so they count less.
 SOURCE_WEIGHTS = {"dialogues": 1.0, "abrupt": 0.5}
@@ -53,8 +53,9 @@ class Conversation:
             capped, is_current = min(max(confidence, 0.5), CONFIDENCE_MAX), agent == self.agent
             remembered = self.memory.get(agent, 0.0) / (1 + math.exp(new_request))
             own = [cosine, coverage, confidence, math.log(capped / (1 - capped)), remembered]
-            rows.append([*own, is_current, is_current * new_request, is_current * self.has_asked, 0, 0, 0])
-        rows.append([0] * 8 + [1, new_request, self.agent == NOBODY])
+            rows.append([*own, is_current, is_current * new_request, is_current * self.has_asked, 0, 0, 0, 0])
+        is_opening = not self.memory_weight
+        rows.append([0] * 8 + [1, new_request, is_opening, self.agent == NOBODY and not is_opening])
         return [*agents, NOBODY], np.array(rows, float)
 
     def choose(self, agents: list[str], logits: np.ndarray, accepted: list[str]) -> str:
@@ -115,8 +116,8 @@ class Player:
         accepted = sorted((agent for agent in found if found[agent][2] >= FITTED_ACCEPT), key=lambda agent: -found[agent][2])
         if state.agent in accepted:
             return state.agent
-        if state.agent == NOBODY and (accepted or not state.memory_weight):
-            return accepted[0] if accepted else NOBODY
+        if state.agent == NOBODY and accepted:
+            return accepted[0]
         agents, rows = state.options(found, new_request)
         right = [agent for agent in agents if agent != NOBODY and topic(agent) == turn.topic]
         if state.agent in right or not right:

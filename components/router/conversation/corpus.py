@@ -17,9 +17,9 @@ CALIBRATION = Path(__file__).parent.parent / "calibration"
 REPLIES = {"yes", "no", "maybe", "thank_you", "goodbye", "greeting", "cancel", "repeat"}
 
 # The share of conversations that may need an agent which their mesh lacks.
-INCOMPLETE = 0.1
+INCOMPLETE = 0.05
 
-CONVERSATIONS_PER_MESH = 80
+CONVERSATIONS_PER_MESH = 100
 
 
 @dataclass(frozen=True)

@@ -89,7 +89,7 @@ impl Conversation<'_> {
     }
 
     /// Decides a message for which no stage accepted an agent. Returns `None` if no agent has
-    /// answered yet, and the earlier turns do not settle it either.
+    /// answered yet, and none is more likely than that no agent fits.
     #[must_use]
     pub fn after_miss(&self, near: &NearMisses) -> Option<Decision> {
         let (misses, in_scope) = (near.misses.clone(), near.in_scope);
@@ -114,9 +114,8 @@ impl Conversation<'_> {
     /// Returns the best other agent of the caller's cluster, and the log-odds of moving to it.
     fn rival(&self, near: &NearMisses) -> Option<(Holder, f32)> {
         let misses = &near.misses;
-        let has_memory = self.turn.is_some_and(|turn| turn.memory.is_some());
         let found = self.stages.evidence.search.as_ref();
-        let found = found.filter(|_| self.holder.is_some() || has_memory)?;
+        let found = found.filter(|_| self.holder.is_some() || self.turn.is_some())?;
         let turn = self.turn();
         let scores = self.scores(&turn, found, misses);
         let searched = found

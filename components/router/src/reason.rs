@@ -115,7 +115,7 @@ pub fn conversation_continues(holder: &Holder, rival: Option<&Alternative>) -> S
 pub fn conversation_moves(chosen: &Holder, confidence: f32, holder: Option<&Holder>) -> String {
     let (agent, confidence) = (&chosen.agent, percent(confidence));
     let reason =
-        format!("`{agent}` is {confidence} likely, given this message and the earlier ones");
+        format!("`{agent}` is the most likely agent for this conversation, at {confidence}");
     match holder {
         Some(holder) => conversation_left(&reason, holder),
         None => reason,

@@ -329,14 +329,15 @@ impl Stages<'_> {
 
     /// Whether the classifier's result is final for an agent that the search found. It is if both this
     /// agent and the classifier's best eligible one were trained on examples. Letting the search
-    /// overrule it lowers accuracy on CLINC150 from .944 to .926. It is not where built-in agents
-    /// took probability that they may have no claim to.
+    /// overrule it lowers accuracy on CLINC150 from .944 to .926. Where built-in agents took
+    /// probability that they may have no claim to, the search may confirm the best of the others.
     fn is_classifier_final(&self, found: &Found, agent: &str, cluster: &str) -> bool {
         let classes = self
             .classified()
             .map_or_else(Vec::new, |all| self.classes(all));
         let is_best_trained = classes.first().is_some_and(|best| best.is_taught);
-        if !is_builtin(agent) && self.is_distorted(&classes) {
+        let best_of_users = classes.iter().find(|one| !is_builtin(&one.agent));
+        if best_of_users.is_some_and(|best| best.agent == agent) && self.is_distorted(&classes) {
             return false;
         }
         let is_taught = |candidate: &Candidate| {

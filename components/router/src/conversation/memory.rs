@@ -6,10 +6,10 @@ use crate::question::{Candidate, Found, probability};
 use crate::sort::ordered;
 
 /// Agents beyond this many match too little to take over a conversation.
-const REMEMBERED_MAX: usize = 8;
+const REMEMBERED_MAX: usize = 16;
 
-/// The usual score of the right agent, with and without cosines. It stands in for a missing memory.
-const ASSUMED_SCORE: f32 = 0.4;
+/// The usual lead of the right agent, with and without cosines. It stands in for a missing memory.
+const ASSUMED_SCORE: f32 = 0.25;
 const ASSUMED_COVERAGE: f32 = 0.15;
 
 /// Weight of the coverage in a score that has a cosine, as in the search's ranking.
@@ -27,7 +27,7 @@ pub struct Affinity {
 /// What a conversation has been about.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Memory {
-    /// At most eight, best first.
+    /// At most 16, best first.
     pub agents: Vec<Affinity>,
     /// The number of turns behind the means.
     pub weight: f32,

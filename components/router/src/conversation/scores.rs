@@ -29,8 +29,10 @@ struct Weights {
     current_asked: f32,
     nobody: f32,
     nobody_new_request: f32,
-    /// Added while no agent has answered.
-    nobody_unrouted: f32,
+    /// Added for the first message.
+    nobody_opening: f32,
+    /// Added after messages that were all refused.
+    nobody_refused: f32,
 }
 
 /// The evidence about one turn.
@@ -52,7 +54,11 @@ impl Scores<'_> {
         let (weights, new_request) = (self.weights(), self.turn.new_request_log_odds());
         let nobody = weights.nobody + weights.nobody_new_request * new_request;
         let Some(current) = self.current else {
-            return self.logit(rival) - nobody - weights.nobody_unrouted;
+            let unrouted = match self.turn.memory {
+                Some(_) => weights.nobody_refused,
+                None => weights.nobody_opening,
+            };
+            return self.logit(rival) - nobody - unrouted;
         };
         let asked = match self.has_asked {
             true if self.text_bytes >= PASTED_BYTES => weights.current_asked + PASTED_ANSWER,

@@ -251,7 +251,7 @@ fn a_new_request_displaces_the_memory_and_a_follow_up_adds_to_it() {
     let names: Vec<String> = (0..64).map(|n| format!("agent-{n}")).collect();
     let many: Vec<_> = names.iter().map(|name| (name.as_str(), f32::NAN)).collect();
     let after = turn(NEW, Some(memory)).remember(None, &cosines(&many));
-    assert_eq!(after.agents.len(), 8);
+    assert_eq!(after.agents.len(), 16);
     assert!(after.agents.iter().all(|one| one.score.is_finite()));
 }
 

@@ -69,6 +69,7 @@ impl<'a> Player<'a> {
         let before = self.conversations.remove(id);
         let (decision, times, memory) = trial.decide_turn(Question {
             text: &line.query,
+            has_context: true,
             holder: before.as_ref().and_then(|played| played.holder.as_deref()),
             has_asked: before.as_ref().is_some_and(|played| played.has_asked),
             memory: before.as_ref().and_then(|played| played.memory.as_ref()),

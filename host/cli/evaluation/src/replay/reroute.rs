@@ -34,9 +34,10 @@ impl Rerouter {
         let rule = pending.rule.as_ref();
         let question = Question {
             text,
+            has_context: pending.turn.is_some(),
             holder: pending.holder.as_deref(),
             has_asked: pending.has_asked,
-            memory: pending.memory.as_ref(),
+            memory: pending.turn.as_ref().and_then(|turn| turn.memory.as_ref()),
             rule: rule.map(|rule| Rule {
                 name: &rule.rule,
                 agent: &rule.agent,

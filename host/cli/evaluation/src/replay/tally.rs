@@ -3,7 +3,7 @@
 use super::Span;
 use super::report::{Difference, Open, Replay, RouteOutcome, Undetermined};
 use kgents_audit::timestamp;
-use kgents_engine::deciders::router::{Memory, Ruled};
+use kgents_engine::deciders::router::{Ruled, Turn};
 use kgents_history::{Again, Id, Sealed};
 use kgents_routing::pipeline::history_record::RouteRecord;
 use std::collections::{BTreeMap, HashMap};
@@ -20,8 +20,8 @@ pub(super) struct PendingQuestion {
     pub(super) holder: Option<String>,
     /// Whether that agent had just asked the caller for something.
     pub(super) has_asked: bool,
-    /// What the router remembered of the conversation.
-    pub(super) memory: Option<Memory>,
+    /// The question as a turn of its conversation.
+    pub(super) turn: Option<Turn>,
     /// The rule that matched it.
     pub(super) rule: Option<Ruled>,
     pub(super) led: RouteOutcome,
@@ -252,7 +252,7 @@ fn pending(record: &RouteRecord, text: Sealed) -> PendingQuestion {
             .context
             .as_ref()
             .is_some_and(|context| context.has_asked),
-        memory: record.turn.as_ref().and_then(|turn| turn.memory.clone()),
+        turn: record.turn.clone(),
         rule: record.evidence.rule.clone().flatten(),
         led: led(record),
         text,

@@ -113,6 +113,8 @@ pub struct Trial {
 pub struct Question<'a> {
     /// The request text.
     pub text: &'a str,
+    /// Whether it belongs to a conversation.
+    pub has_context: bool,
     /// The conversation's current agent, if any.
     pub holder: Option<&'a str>,
     /// Whether that agent has just asked the caller for something.
@@ -358,7 +360,7 @@ impl Trial {
         }
         let request = RouteRequest {
             text: question.text,
-            context: Some(question.holder.unwrap_or(" ")),
+            context: question.holder.or(question.has_context.then_some(" ")),
             rule: question.rule,
             ..RouteRequest::default()
         };

@@ -1,7 +1,7 @@
 //! Collects candidates from the search and the classifier, as if the agents that the caller may
 //! not use did not exist.
 
-use super::mention::Mentions;
+use super::name_words::gains;
 use super::overlaps::overlaps;
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
@@ -164,15 +164,12 @@ impl Routing {
         });
         let overlaps = overlaps(&input.directory, &found);
         found.extend(self.missing_library(state, &found, query.is_some())?);
-        let (trained, mentions) = (state.trained.as_ref(), Mentions::of(&input.text));
+        let gains = name_gains(&input.text, &found);
+        let trained = state.trained.as_ref();
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),
-            // The lexical search is calibrated without mentions, and keywords find built-in agents.
-            coverage: match hit.vector.is_some() && !agent.is_builtin() {
-                true => mentions.raise(self.coverage(agent, &hit), &agent.card.name),
-                false => self.coverage(agent, &hit),
-            },
+            coverage: self.coverage(agent, &hit),
             is_taught: trained.is_some_and(|trained| {
                 let mut copies = input.directory.copies(agent).iter();
                 copies.any(|copy| trained.is_taught(copy))
@@ -184,7 +181,10 @@ impl Routing {
             lexical: hit.lexical,
             vector: hit.vector,
         };
-        let candidates = found.into_iter().map(candidate).collect();
+        let mut candidates: Vec<Candidate> = found.into_iter().map(candidate).collect();
+        for (candidate, gain) in candidates.iter_mut().zip(gains) {
+            candidate.coverage += gain * (1.0 - candidate.coverage);
+        }
         state.context.overlaps = overlaps;
         state.context.is_unreadable =
             query.is_none() && state.readability() == Readability::Foreign;
@@ -269,6 +269,18 @@ impl Routing {
         let eligible = self.eligible(state, &[library])?;
         Ok(eligible.contains(&true).then_some((library, hit)))
     }
+}
+
+/// See [`gains`]. The lexical search is calibrated without them, and keywords find built-in agents.
+fn name_gains(text: &str, found: &[(&Arc<Agent>, Hit)]) -> Vec<f32> {
+    let names =
+        found.iter().map(
+            |(agent, hit)| match hit.vector.is_some() && !agent.is_builtin() {
+                true => [agent.card.name.as_str(), hit.skill.as_str()],
+                false => ["", ""],
+            },
+        );
+    gains(text, &names.collect::<Vec<_>>())
 }
 
 /// Keeps the items whose flag in `eligible` is set.

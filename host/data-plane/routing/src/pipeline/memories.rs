@@ -5,7 +5,7 @@ use super::{Routed, Routing, RoutingState, router_failed};
 use kgents_engine::deciders::router::{Memory, Turn};
 use kgents_types::Failure;
 
-/// The number of conversations that are remembered. Each takes under 1 KB.
+/// The number of conversations that are remembered. Each takes about 1 KB.
 const CONVERSATIONS: usize = 16_384;
 
 /// A caller and a `contextId`.

@@ -20,7 +20,7 @@ mod language;
 mod locality;
 mod lookup;
 mod memories;
-mod mention;
+mod name_words;
 mod outage;
 mod overlaps;
 mod port;

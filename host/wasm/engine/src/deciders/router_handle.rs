@@ -152,8 +152,8 @@ impl Router {
         })
     }
 
-    /// Like [`Router::decide_in_context`]. The later turn of a conversation is decided locally, with
-    /// its memory, if the router has that function.
+    /// Like [`Router::decide_in_context`], for a turn of a conversation. If the router has that
+    /// function, it decides locally, unless the conversation has no agent and a stage accepts one.
     pub fn decide_turn(
         &self,
         question: &Question,
@@ -161,17 +161,23 @@ impl Router {
         context: &Context,
         turn: Option<&Turn>,
     ) -> Result<Outcome, Error> {
-        let has_holder = matches!(evidence.conversation, Some(Some(_)));
-        let outcome = match turn.filter(|turn| has_holder || turn.memory.is_some()) {
-            None => None,
-            Some(turn) => self.local.pool.call(|store, guest| {
-                let conversing = guest.conversing.as_ref();
-                conversing
-                    .map(|guest| guest.call_decide_turn(store, question, evidence, context, turn))
-                    .transpose()
-            })?,
+        let alone = || self.decide_in_context(question, evidence, context);
+        let Some(turn) = turn else {
+            return alone();
         };
-        outcome.map_or_else(|| self.decide_in_context(question, evidence, context), Ok)
+        if !matches!(evidence.conversation, Some(Some(_))) {
+            let outcome = alone()?;
+            if matches!(&outcome.step, Step::Decided(decision) if !decision.fallback) {
+                return Ok(outcome);
+            }
+        }
+        let outcome = self.local.pool.call(|store, guest| {
+            let conversing = guest.conversing.as_ref();
+            conversing
+                .map(|guest| guest.call_decide_turn(store, question, evidence, context, turn))
+                .transpose()
+        })?;
+        outcome.map_or_else(alone, Ok)
     }
 
     /// Returns a conversation's memory after a turn. `current` is its agent before that turn.
