@@ -116,8 +116,8 @@ class Player:
         accepted = sorted((agent for agent in found if found[agent][2] >= FITTED_ACCEPT), key=lambda agent: -found[agent][2])
         if state.agent in accepted:
             return state.agent
-        if state.agent == NOBODY and accepted:
-            return accepted[0]
+        if state.agent == NOBODY and (accepted or not self.has_encoder):
+            return accepted[0] if accepted else NOBODY
         agents, rows = state.options(found, new_request)
         right = [agent for agent in agents if agent != NOBODY and topic(agent) == turn.topic]
         if state.agent in right or not right:

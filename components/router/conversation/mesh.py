@@ -21,10 +21,10 @@ START_SECONDS_MAX = 600
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+def free_addresses() -> list[str]:
+    """Two different ones."""
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
+        return [f"127.0.0.1:{probe.getsockname()[1]}" for probe in (one, other)]
 
 
 def write_folder(folder: Path, cards: list[Card]) -> None:
@@ -72,7 +72,7 @@ def evidence(kgents: str, cards: list[Card], texts: set[str], has_encoder: bool)
         env = {**os.environ, "KGENTS_DATA": f"{root}/data", "KGENTS_LOG": "error"}
         if not has_encoder:
             env["XDG_CACHE_HOME"] = root
-        address, admin = free_address(), free_address()
+        address, admin = free_addresses()
         with subprocess.Popen([kgents, "up", f"{root}/mesh", "--listen", address, "--admin", admin], env=env, stdout=subprocess.DEVNULL) as process:
             try:
                 wait_until_trained(process, admin)

@@ -9,7 +9,7 @@ pub use memory::{Affinity, Memory, Turn};
 pub use new_request::new_request;
 
 use crate::builtin::is_builtin;
-use crate::calibration::logistic;
+use crate::calibration::{has_calibrated_cosines, logistic};
 use crate::confidence::log_odds;
 use crate::question::{
     Alternative, Decision, Found, Holder, Method, NearMisses, Rung, Step, alternatives,
@@ -115,7 +115,9 @@ impl Conversation<'_> {
     fn rival(&self, near: &NearMisses) -> Option<(Holder, f32)> {
         let misses = &near.misses;
         let found = self.stages.evidence.search.as_ref();
-        let found = found.filter(|_| self.holder.is_some() || self.turn.is_some())?;
+        // Without cosines, a word like "the" would be enough to begin a conversation.
+        let may_begin = |found| self.turn.is_some() && has_calibrated_cosines(found);
+        let found = found.filter(|found| self.holder.is_some() || may_begin(found))?;
         let turn = self.turn();
         let scores = self.scores(&turn, found, misses);
         let searched = found

@@ -226,11 +226,15 @@ fn earlier_turns_correct_a_wrong_choice_and_a_refusal() {
         agents.starts_with("events") && agents.ends_with("restaurants"),
         "{agents}"
     );
-    let agents = play(None, 0.8, &turns);
-    assert!(
-        agents.starts_with('-') && agents.ends_with("restaurants"),
-        "{agents}"
+    let first = (
+        "I am hungry",
+        &[("restaurants", 0.33), ("homes", 0.325)][..],
     );
+    let second = (
+        "Italian, please",
+        &[("restaurants", 0.3), ("homes", 0.05)][..],
+    );
+    assert_eq!(play(None, 0.8, &[first, second]), "- restaurants");
     let tie = [("restaurants", 0.5), ("homes", 0.495)];
     assert_eq!(play(None, 0.8, &[("in the centre", &tie[..]); 3]), "- - -");
     let unrelated = [("restaurants", 0.15), ("events", 0.1)];
