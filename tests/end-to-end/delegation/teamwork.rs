@@ -84,7 +84,9 @@ impl<'a> Team<'a> {
         for refused in [bob, &for_bob, &alone] {
             assert_eq!(self.refer(refused, &flight), NO_TASK);
         }
-        assert_eq!(self.refer(bob, &planned), NO_TASK);
+        for refused in [bob, &for_bob] {
+            assert_eq!(self.refer(refused, &planned), NO_TASK);
+        }
         assert_eq!(self.refer(ada, "unknown"), NO_TASK);
 
         assert_eq!(self.refer(eve, &of_eve), "on");
