@@ -147,7 +147,10 @@ pub(super) fn fits(agent: &str, text: &str, is_agent: &dyn Fn(&str) -> bool) -> 
         } else if is_noun || is_in(MESH, next) {
             // "travel agents" and "loyalty tokens" are not the mesh's.
             return false;
-        } else if !is_introduced(before) && !is_in(AFTER_NAME, next) {
+        } else if !is_introduced(before)
+            && !is_in(AFTER_NAME, next)
+            && !is_asked_about(previous, next)
+        {
             unknown += 1;
         }
     }
@@ -170,6 +173,11 @@ fn is_introduced(before: &[&str]) -> bool {
     let is_after_determiner = matches!(before, [.., word, _] if is_in(DETERMINER, word));
     let mut ends = (0..before.len()).filter_map(|start| before.get(start..));
     !is_after_determiner && ends.any(|end| after(BEFORE_NAME, end).any(<[_]>::is_empty))
+}
+
+/// Whether the word between these is a name, as in "did ada call" and "does marketing have".
+fn is_asked_about(previous: &str, next: &str) -> bool {
+    is_in("does did", previous) && is_in("have call", next)
 }
 
 fn is_echo_command(text: &str) -> bool {

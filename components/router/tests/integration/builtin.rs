@@ -122,6 +122,21 @@ fn a_paraphrase_of_a_built_in_example_about_another_thing_goes_to_the_users_agen
 }
 
 #[test]
+fn a_question_may_name_an_account() {
+    let evidence = classified("b-gent", 0.7, &[("b-gent", 0.5)]);
+    check(
+        "how much budget does marketing have left?",
+        &evidence,
+        Some("b-gent"),
+    );
+    check(
+        "how much budget does the wedding have left?",
+        &evidence,
+        None,
+    );
+}
+
+#[test]
 fn the_search_can_overrule_a_built_in_agent_for_a_thin_card() {
     let text = "how much of the budget is left?";
     let thin_fits = classified("b-gent", 0.7, &[("b-gent", 0.3), ("thin", 0.6)]);
