@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 import numpy as np
 from corpus import Scenario, Turn, topic
 from mesh import Evidence
-from new_request import log_odds
+from new_request import LOG_ODDS_MAX, log_odds
 from scipy.optimize import minimize
 
 # The fields of `Weights` in src/conversation/scores.rs.
-TERMS = ["cosine", "coverage", "confidence", "certainty", "memory", "current", "current_new_request", "current_asked",
+TERMS = ["score", "confidence", "certainty", "memory", "current", "current_new_request", "current_asked",
          "nobody", "nobody_new_request", "nobody_opening", "nobody_refused"]
 NOBODY = ""
 
@@ -45,6 +45,9 @@ class Conversation:
     memory: dict[str, float] = field(default_factory=dict)
     memory_weight: float = 0.0
 
+    def score(self, cosine: float, coverage: float) -> float:
+        return cosine + COVERAGE_BESIDE_COSINE * coverage if self.has_encoder else coverage
+
     def options(self, found: dict[str, list[float]], new_request: float) -> tuple[list[str], np.ndarray]:
         agents = sorted({*found, self.agent} - {NOBODY})
         rows = []
@@ -52,10 +55,11 @@ class Conversation:
             cosine, coverage, confidence = found.get(agent, [0.0, 0.0, 0.0])
             capped, is_current = min(max(confidence, 0.5), CONFIDENCE_MAX), agent == self.agent
             remembered = self.memory.get(agent, 0.0) / (1 + math.exp(new_request))
-            own = [cosine, coverage, confidence, math.log(capped / (1 - capped)), remembered]
+            score = (1 + new_request / LOG_ODDS_MAX) / 2 * self.score(cosine, coverage)
+            own = [score, confidence, math.log(capped / (1 - capped)), remembered]
             rows.append([*own, is_current, is_current * new_request, is_current * self.has_asked, 0, 0, 0, 0])
         is_opening = not self.memory_weight
-        rows.append([0] * 8 + [1, new_request, is_opening, self.agent == NOBODY and not is_opening])
+        rows.append([0] * 7 + [1, new_request, is_opening, self.agent == NOBODY and not is_opening])
         return [*agents, NOBODY], np.array(rows, float)
 
     def choose(self, agents: list[str], logits: np.ndarray, accepted: list[str]) -> str:
@@ -69,7 +73,7 @@ class Conversation:
 
     def remember(self, found: dict[str, list[float]], new_request: float) -> None:
         kept = self.memory_weight / (1 + math.exp(new_request))
-        scores = {agent: cosine + COVERAGE_BESIDE_COSINE * coverage if self.has_encoder else coverage for agent, (cosine, coverage, _) in found.items()}
+        scores = {agent: self.score(cosine, coverage) for agent, (cosine, coverage, _) in found.items()}
         means = {agent: (kept * self.memory.get(agent, 0.0) + scores.get(agent, 0.0)) / (kept + 1) for agent in {*scores, *self.memory}}
         self.memory = dict(sorted(means.items(), key=lambda item: (-item[1], item[0]))[:REMEMBERED_MAX])
         self.memory_weight = kept + 1

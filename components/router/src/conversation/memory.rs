@@ -103,7 +103,8 @@ impl Turn {
     }
 }
 
-fn score(candidate: &Candidate, has_cosines: bool) -> f32 {
+/// Returns a candidate's score for one message.
+pub(super) fn score(candidate: &Candidate, has_cosines: bool) -> f32 {
     let (cosine, coverage) = (candidate.vector.unwrap_or(0.0), candidate.coverage);
     match has_cosines {
         true => probability(cosine) + COVERAGE_BESIDE_COSINE * probability(coverage),

@@ -1,7 +1,8 @@
 //! Scores a turn's options with one conditional logit: each agent, and that no agent fits.
 //! `conversation/README.md` has the data and the fitting.
 
-use super::memory::Turn;
+use super::memory::{Turn, score};
+use super::new_request::LOG_ODDS_MAX;
 use crate::calibration::has_calibrated_cosines;
 use crate::confidence::log_odds;
 use crate::question::{Alternative, Found, probability};
@@ -16,8 +17,9 @@ const PASTED_ANSWER: f32 = 5.0;
 
 /// The weights of the terms of a logit.
 struct Weights {
-    cosine: f32,
-    coverage: f32,
+    /// Of the agent's score, as far as the message reads like a new request. A follow-up may name
+    /// another subject in passing: "the hotel was 300 euros".
+    score: f32,
     /// Of the agent's confidence for the message as a new request.
     confidence: f32,
     /// Of the log-odds of that confidence, from zero up.
@@ -72,20 +74,17 @@ impl Scores<'_> {
 
     /// Returns the part of the logit that every agent has.
     pub(super) fn logit(&self, agent: &str) -> f32 {
-        let weights = self.weights();
+        let (weights, has_cosines) = (self.weights(), has_calibrated_cosines(self.found));
+        let request_share = f32::midpoint(1.0, self.turn.new_request_log_odds() / LOG_ODDS_MAX);
         let listed = self
             .found
             .candidates
             .iter()
             .filter(|one| one.agent == agent);
-        let searched = listed.map(|one| {
-            weights.cosine * probability(one.vector.unwrap_or(0.0))
-                + weights.coverage * probability(one.coverage)
-        });
+        let searched = listed.map(|one| score(one, has_cosines));
         let confidence = confidence_in(agent, self.confidences);
-        let has_cosines = has_calibrated_cosines(self.found);
         let remembered = self.turn.remembered(agent, self.current, has_cosines);
-        searched.fold(0.0, f32::max)
+        weights.score * request_share * searched.fold(0.0, f32::max)
             + weights.confidence * confidence
             + weights.certainty * log_odds(confidence.clamp(0.5, CONFIDENCE_MAX))
             + weights.memory * self.turn.continues() * remembered

@@ -61,9 +61,9 @@ fn an_answer_to_the_agents_question_needs_more_to_leave() {
     };
     for (coverage, has_asked, agent) in [
         (0.0, false, "books"),
-        (0.2, false, "music"),
-        (0.2, true, "books"),
-        (0.6, true, "music"),
+        (0.3, false, "music"),
+        (0.3, true, "books"),
+        (0.8, true, "music"),
     ] {
         let decision = continued(text, matched(coverage), has_asked);
         assert_eq!(
@@ -72,7 +72,7 @@ fn an_answer_to_the_agents_question_needs_more_to_leave() {
             "{coverage} {has_asked}"
         );
     }
-    let reason = continued(text, matched(0.2), true).reason;
+    let reason = continued(text, matched(0.3), true).reason;
     let start =
         "the conversation stays with `books`; `music` matches at 97 %, but a new subject is ";
     assert!(
@@ -94,14 +94,14 @@ fn a_word_or_two_stays_even_if_it_is_another_agents_example() {
 #[test]
 fn text_that_is_pasted_at_the_agents_request_stays() {
     let paste = "The concert was loud and the band played for hours. ".repeat(6);
-    assert_eq!(
-        continued(&paste, music(0.97), true).agent.as_deref(),
-        Some("books")
-    );
-    assert_eq!(
-        continued(&paste, music(0.97), false).agent.as_deref(),
-        Some("music")
-    );
+    let evidence = Evidence {
+        search: found(&[("music", 0.5)]),
+        ..music(0.97)
+    };
+    for (has_asked, agent) in [(true, "books"), (false, "music")] {
+        let decision = continued(&paste, evidence.clone(), has_asked);
+        assert_eq!(decision.agent.as_deref(), Some(agent));
+    }
 }
 
 #[test]
