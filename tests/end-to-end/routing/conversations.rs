@@ -95,10 +95,10 @@ fn conversations_follow_their_subjects_apart_and_replay_exactly() {
             "router", "replay", "--since", "1h", "--with", with, "--output", "json",
         ]);
         let replay: serde_json::Value = serde_json::from_str(&ran.stdout).unwrap();
-        (replay["questions"].as_u64()? >= 2 * turns.len() as u64).then_some(replay)
+        (replay["questions"].as_u64()? == turns.len() as u64).then_some(replay)
     });
     assert!(
-        replay["replayed"].as_u64() > Some(0) && replay["differ"] == 0,
+        replay["replayed"] == turns.len() && replay["differ"] == 0,
         "{replay}"
     );
 }
