@@ -12,7 +12,7 @@ use crate::builtin::is_builtin;
 use crate::calibration::{has_calibrated_cosines, logistic};
 use crate::confidence::log_odds;
 use crate::question::{
-    Alternative, Decision, Found, Holder, Method, NearMisses, Rung, Step, alternatives,
+    Alternative, Candidate, Decision, Found, Holder, Method, NearMisses, Rung, Step, alternatives,
 };
 use crate::reason;
 use crate::search::CONFIDENCE_MAX;
@@ -133,10 +133,14 @@ impl Conversation<'_> {
         });
         let scored = rivals.map(|(agent, _)| (scores.logit(agent), agent));
         let (best, agent) = scored.max_by(|a, b| a.0.total_cmp(&b.0).then_with(|| b.1.cmp(a.1)))?;
-        // Without an agent to stay with, the caller can choose among close ones.
-        let mut others = near.ambiguous.iter().filter(|other| other.agent != *agent);
-        if self.holder.is_none() && others.any(|other| best - scores.logit(&other.agent) < LEAD_MIN)
-        {
+        // Without an agent to stay with, the classifier's refusal stands, and the caller can choose among close agents.
+        let is_taught = |one: &Candidate| one.is_taught && one.agent == *agent;
+        let is_close = |other: &Alternative| {
+            other.agent != *agent && best - scores.logit(&other.agent) < LEAD_MIN
+        };
+        let is_doubtful =
+            found.candidates.iter().any(is_taught) || near.ambiguous.iter().any(is_close);
+        if self.holder.is_none() && is_doubtful {
             return None;
         }
         let rival = Holder {

@@ -271,3 +271,25 @@ fn the_estimate_of_a_new_request_is_the_one_that_was_fitted() {
     }
     assert!(new_request(NEW) > 0.0 && new_request("Yes, that is right.") < -3.0);
 }
+
+#[test]
+fn a_first_message_that_the_classifier_refuses_begins_no_conversation() {
+    for (is_taught, agent) in [(false, Some("hotels")), (true, None)] {
+        let mut found = cosines(&[("hotels", 0.38), ("flights", 0.25)]);
+        found.candidates[0].is_taught = is_taught;
+        let evidence = Evidence {
+            search: Some(found),
+            ..nothing()
+        };
+        let outcome = decide_turn(
+            &ask(NEW),
+            &evidence,
+            &Context::default(),
+            Some(&turn(NEW, None)),
+        );
+        let Step::Decided(decision) = outcome.step else {
+            panic!("{outcome:?}")
+        };
+        assert_eq!(decision.agent.as_deref(), agent, "{}", decision.reason);
+    }
+}
