@@ -2,8 +2,6 @@
 //! `calibration-multilingual.json` hold them with their provenance and metrics, and `build.rs`
 //! generates the constants from these files.
 
-use crate::question::Found;
-
 /// How scores are fused into one score to rank by: a weighted sum of the cosine,
 /// the coverage, and the BM25 score as a share of the best BM25 score.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -68,12 +66,10 @@ pub fn tier_of(encoder: &str) -> &'static Tier {
     }
 }
 
-/// Whether the search has the cosines of an installed encoder. An endpoint's have another range.
+/// Whether the named encoder is an embeddings endpoint.
 #[must_use]
-pub fn has_calibrated_cosines(found: &Found) -> bool {
-    let is_installed = |encoder: &str| !encoder.starts_with(ENDPOINT_NAME);
-    found.encoder.as_deref().is_some_and(is_installed)
-        && found.candidates.iter().any(|one| one.vector.is_some())
+pub fn is_endpoint(encoder: &str) -> bool {
+    encoder.starts_with(ENDPOINT_NAME)
 }
 
 /// Returns the cosine from which two skills do the same work. An installed encoder's cosines are
@@ -81,7 +77,7 @@ pub fn has_calibrated_cosines(found: &Found) -> bool {
 /// endpoint's are not, so unrelated texts can come close to 0.8.
 #[must_use]
 pub fn equivalent_min(encoder: &str) -> f32 {
-    match encoder.starts_with(ENDPOINT_NAME) {
+    match is_endpoint(encoder) {
         true => 0.85,
         false => 0.55,
     }

@@ -9,8 +9,9 @@ pub use memory::{Affinity, Memory, Turn};
 pub use new_request::new_request;
 
 use crate::builtin::is_builtin;
-use crate::calibration::{has_calibrated_cosines, logistic};
+use crate::calibration::logistic;
 use crate::confidence::log_odds;
+use crate::features::has_calibrated_cosines;
 use crate::question::{
     Alternative, Candidate, Decision, Found, Holder, Method, NearMisses, Rung, Step, alternatives,
 };

@@ -1,7 +1,7 @@
 //! The features of the search stage's probability. Routing and calibration fitting share this
 //! implementation.
 
-use crate::calibration::{Ranking, Weights};
+use crate::calibration::{Ranking, Weights, is_endpoint};
 use crate::question::{Candidate, Found};
 use crate::sort::ordered;
 use crate::top_k::larger;
@@ -111,6 +111,12 @@ impl Weights {
 #[must_use]
 pub fn has_vectors(found: &Found) -> bool {
     found.encoder.is_some() && found.candidates.iter().any(|c| c.vector.is_some())
+}
+
+/// Whether the search has the cosines of an installed encoder. An endpoint's have another range.
+#[must_use]
+pub fn has_calibrated_cosines(found: &Found) -> bool {
+    has_vectors(found) && !found.encoder.as_deref().is_some_and(is_endpoint)
 }
 
 /// Sorts the candidates that have any score by fused score, ties by agent name, then cluster.

@@ -1,7 +1,8 @@
 //! A conversation's memory: each agent's mean score over the turns since the subject last changed.
 
 use super::new_request::LOG_ODDS_MAX;
-use crate::calibration::{has_calibrated_cosines, logistic};
+use crate::calibration::logistic;
+use crate::features::has_calibrated_cosines;
 use crate::question::{Candidate, Found, probability};
 use crate::sort::ordered;
 

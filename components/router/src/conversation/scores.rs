@@ -3,8 +3,8 @@
 
 use super::memory::{Turn, score};
 use super::new_request::LOG_ODDS_MAX;
-use crate::calibration::has_calibrated_cosines;
 use crate::confidence::log_odds;
+use crate::features::has_calibrated_cosines;
 use crate::question::{Alternative, Found, probability};
 use crate::search::CONFIDENCE_MAX;
 
