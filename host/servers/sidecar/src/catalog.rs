@@ -7,10 +7,11 @@ use kgents_encoder::Embedding;
 use kgents_peer::items::Settings;
 use kgents_peer::messages::{self, HolderRequest, OwnersRequest};
 use kgents_ports::Catalog;
-use kgents_ports::ownership::{ANY_CALLER, Owned, TaskOwner, holders_of, owned_by};
+use kgents_ports::ownership::{ANY_CALLER, Holder, Owned, TaskOwner, holders_of, owned_by};
 use kgents_types::Failure;
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Ids of tasks and conversations that are remembered; about 300 bytes each.
@@ -21,12 +22,33 @@ const NO_ENCODER: &str = "the nucleus gave no embedding";
 pub struct Memory {
     /// By the id of the task or conversation.
     owners: Mutex<Cache<String, Vec<TaskOwner>>>,
+    /// The conversations whose holder is being sent to the nucleus, each with the next one to send.
+    unsent: Mutex<HashMap<String, Option<Holder>>>,
+}
+
+impl Memory {
+    /// Queues a conversation's holder, in place of any that waits. Returns whether no task sends them yet.
+    fn queue_holder(&self, context: &str, holder: Holder) -> bool {
+        let mut unsent = self.unsent.lock();
+        unsent.insert(context.to_owned(), Some(holder)).is_none()
+    }
+
+    /// Takes the holder to send next. With `None`, the sending task must end.
+    fn next_holder(&self, context: &str) -> Option<Holder> {
+        let mut unsent = self.unsent.lock();
+        let next = unsent.get_mut(context)?.take();
+        if next.is_none() {
+            unsent.remove(context);
+        }
+        next
+    }
 }
 
 impl Default for Memory {
     fn default() -> Self {
         Self {
             owners: Mutex::new(Cache::new(IDS_MAX)),
+            unsent: Mutex::default(),
         }
     }
 }
@@ -78,20 +100,25 @@ impl ReplicaCatalog {
     }
 
     /// Sends the holder of a conversation to the nucleus in the background, for the next sidecar of
-    /// this caller. If that fails, only this one knows the holder.
+    /// this caller. If that fails, only this one knows the holder. One conversation's holders are sent
+    /// in turn, so that an earlier one cannot arrive last.
     fn publish_holder(&self, owner: &TaskOwner) {
         let (Ok(runtime), Some(holder)) = (tokio::runtime::Handle::try_current(), &owner.holder)
         else {
             return;
         };
-        let request = HolderRequest {
-            context: owner.task.clone(),
-            holder: (**holder).clone(),
-        };
-        let link = Arc::clone(&self.link);
+        if !self.memory.queue_holder(&owner.task, (**holder).clone()) {
+            return;
+        }
+        let (link, memory) = (Arc::clone(&self.link), Arc::clone(&self.memory));
+        let context = owner.task.clone();
         runtime.spawn(async move {
-            if let Err(failure) = link.post(messages::HOLDER, &request).await {
-                tracing::debug!(%failure.message, "cannot store a conversation's agent");
+            while let Some(holder) = memory.next_holder(&context) {
+                let context = context.clone();
+                let request = HolderRequest { context, holder };
+                if let Err(failure) = link.post(messages::HOLDER, &request).await {
+                    tracing::debug!(%failure.message, "cannot store a conversation's agent");
+                }
             }
         });
     }
@@ -188,5 +215,27 @@ impl Catalog for ReplicaCatalog {
             self.publish_holder(owner);
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_task_sends_a_conversations_holders_and_ends_with_the_latest() {
+        let holder = |agent: &str| Holder {
+            agent: agent.to_owned(),
+            has_asked: false,
+        };
+        let memory = Memory::default();
+        assert!(memory.queue_holder("c", holder("hotels")));
+        assert_eq!(memory.next_holder("c"), Some(holder("hotels")));
+        assert!(!memory.queue_holder("c", holder("trains")));
+        assert!(!memory.queue_holder("c", holder("flights")));
+        assert!(memory.queue_holder("other", holder("taxis")));
+        assert_eq!(memory.next_holder("c"), Some(holder("flights")));
+        assert_eq!(memory.next_holder("c"), None);
+        assert!(memory.queue_holder("c", holder("hotels")));
     }
 }
