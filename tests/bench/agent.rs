@@ -176,7 +176,8 @@ struct Completion<'a> {
     model: &'a str,
 }
 
-/// Responds with events as OpenAI writes them, all at once.
+/// Responds with events as OpenAI writes them, all at once. The answer repeats the first masked
+/// value of the request.
 fn completion(body: &[u8]) -> Response<Full<Bytes>> {
     let tokens = match serde_json::from_slice(body) {
         Ok(Completion { model: LONG_MODEL }) => LONG_TOKENS,
@@ -195,7 +196,13 @@ fn completion(body: &[u8]) -> Response<Full<Bytes>> {
         event(json!([choice]), Value::Null)
     };
     let usage = json!({ "prompt_tokens": body.len() / 4, "completion_tokens": tokens });
+    let masked = memchr::memmem::find(body, b"MASKED_").and_then(|at| {
+        let mut words = body.get(at..)?.split(|byte| *byte == b'@');
+        let content = String::from_utf8_lossy(words.next()?);
+        Some(choice(json!({ "content": content }), Value::Null))
+    });
     let events = [
+        masked.unwrap_or_default(),
         choice(json!({ "content": " token" }), Value::Null).repeat(tokens as usize),
         choice(json!({}), json!("stop")),
         event(json!([]), usage),

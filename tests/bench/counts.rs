@@ -6,24 +6,20 @@
 
 mod callgrind;
 mod perf;
-mod training;
-
-pub use training::train;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
-use kgents_tests::process::{Killed, is_installed};
-use serde_json::json;
+use anyhow::{Context as _, Result};
+use kgents_tests::process::is_installed;
 use tokio::runtime::Runtime;
 
+use crate::Settings;
 use crate::agent::{self, Agent};
 use crate::load::{Load, StopCondition, Target};
-use crate::mesh::{Mesh, MeshFolders};
+use crate::mesh::MeshFolders;
 use crate::sidecars::{CONNECTIONS, sidecar};
 use crate::table::{Cell, Table};
-use crate::{Settings, process};
+use crate::workload::{QUESTION, add_agents, add_provider, until_answered, until_idle};
 use callgrind::Callgrind;
 
 /// The rows, in the order that they are measured.
@@ -43,10 +39,6 @@ const CASES: [Case; 6] = [
         units: agent::LONG_TOKENS,
     },
 ];
-/// An example on the card of the agent that the routed call reaches.
-const QUESTION: &str = "Is this GDPR compliant?";
-/// The longest wait for a first response, or for background work to end.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One row of the table.
 #[derive(Clone, Copy)]
@@ -96,16 +88,6 @@ trait Counter {
         pids: &[u32],
         work: impl FnOnce() -> Result<()>,
     ) -> Result<Self::Counts>;
-
-    /// Ends a sidecar after its case. Dropping kills it.
-    fn stop_sidecar(&self, _sidecar: Killed) -> Result<()> {
-        Ok(())
-    }
-
-    /// Ends the mesh after the last case. Dropping kills it.
-    fn stop_mesh(&self, _mesh: Mesh) -> Result<()> {
-        Ok(())
-    }
 }
 
 /// Counts with each tool that is available, and names the others in a note.
@@ -189,8 +171,7 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
         target,
         &[caller.0.id(), callee.0.id()],
     )?];
-    counter.stop_sidecar(caller)?;
-    counter.stop_sidecar(callee)?;
+    drop((caller, callee));
 
     if !launcher.is_empty() {
         mesh = mesh.stop()?.up_with(&launcher)?;
@@ -214,39 +195,7 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
     ] {
         counts.push(count(case, target, &[mesh.pid()])?);
     }
-    counter.stop_mesh(mesh)?;
     Ok(counts)
-}
-
-fn add_provider(folders: &MeshFolders, agent: &Agent) -> Result<()> {
-    let file = folders.folder().join("mesh.yaml");
-    let models = [agent::SHORT_MODEL, agent::LONG_MODEL];
-    let provider = json!({ "url": format!("http://{}/v1", agent.authority), "models": models });
-    let settings = std::fs::read_to_string(&file)?;
-    let providers = json!({ "measured": provider });
-    Ok(std::fs::write(
-        file,
-        format!("{settings}\nproviders: {providers}\n"),
-    )?)
-}
-
-fn add_agents(mesh: &Mesh, agent: &Agent) -> Result<()> {
-    let card_of = |name| agent::card_of(name, &agent.authority, agent::MESSAGES);
-    for name in ["plain", agent::NAME] {
-        mesh.add(name, &card_of(name))?;
-    }
-    let mut card: serde_json::Map<_, _> = serde_json::from_str(&card_of("privacy"))?;
-    let skills = json!([{
-        "id": "gdpr", "name": "GDPR compliance", "description": "Checks GDPR compliance",
-        "tags": ["gdpr", "privacy"],
-        "examples": [QUESTION, "Do we need consent to store personal data?", "Review our privacy policy"],
-    }]);
-    card.insert("skills".to_owned(), skills);
-    mesh.add("privacy", &serde_json::to_string(&card)?)?;
-    mesh.add_mcp(
-        "tools",
-        &format!("http://{}{}", agent.authority, agent::MCP),
-    )
 }
 
 fn count_case<C: Counter>(
@@ -268,39 +217,4 @@ fn count_case<C: Counter>(
     };
     send(case.requests::<C>() / 2)?;
     counter.count(case.name, pids, || send(case.requests::<C>()))
-}
-
-/// Repeats a request until it succeeds: sidecars sync, and tools are listed, after the start.
-async fn until_answered(target: &Target) -> Result<()> {
-    let began = Instant::now();
-    loop {
-        let mut load = Load::open(target, 1).await?;
-        match load.run(StopCondition::Requests(1)).await {
-            Err(_) if began.elapsed() < TIMEOUT => {}
-            answered => return answered.map(drop),
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
-/// Waits for a second in which the processes use less than a fifth of a core.
-fn until_idle(pids: &[u32]) -> Result<()> {
-    let cpu = || {
-        let times = pids.iter().map(|pid| process::cpu(*pid));
-        times
-            .sum::<Option<Duration>>()
-            .context("a process has exited")
-    };
-    let began = Instant::now();
-    loop {
-        let before = cpu()?;
-        std::thread::sleep(Duration::from_secs(1));
-        if cpu()?.saturating_sub(before) < Duration::from_millis(200) {
-            return Ok(());
-        }
-        ensure!(
-            began.elapsed() < TIMEOUT,
-            "timed out waiting for background work to end"
-        );
-    }
 }

@@ -12,17 +12,6 @@ use crate::table::{Cell, Table};
 use crate::timing::{Times, microseconds};
 use crate::{Settings, process};
 
-/// The agent that responds with tasks, so that the mesh must record their owners.
-const TASKS: &str = "tasks";
-
-/// One row of the table.
-struct Case {
-    name: String,
-    connections: usize,
-    agent: &'static str,
-    path: &'static str,
-}
-
 /// The length and number of rounds.
 struct Plan {
     warm_up: Duration,
@@ -39,8 +28,12 @@ struct Side {
     agent: Option<Duration>,
 }
 
-/// Measures times, then counts. A quick run has no counts, and `--counts` no times.
+/// Measures times, then counts. A quick run has no counts, and `--counts` no times. `--against`
+/// only compares two binaries.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
+    if let Some(other) = &settings.against {
+        return Ok(vec![crate::paired::run(settings, other)?]);
+    }
     let mut tables = Vec::new();
     if !settings.counts {
         tables = times(settings)?;
@@ -69,9 +62,8 @@ fn times(settings: &Settings) -> Result<Vec<Table>> {
     let sync = bare_sync(&settings.work.join("bare"), plan.round)?;
     let agent = Agent::start()?;
     let mesh = MeshFolders::new(&settings.work)?.up()?;
-    for (name, path) in [(agent::NAME, agent::MESSAGES), (TASKS, agent::TASKS)] {
-        mesh.add(name, &agent::card_of(name, &agent.authority, path))?;
-    }
+    let card = agent::card_of(agent::NAME, &agent.authority, agent::MESSAGES);
+    mesh.add(agent::NAME, &card)?;
     let mut table = Table::new(
         "One hop compared with a direct call to the same agent",
         &[
@@ -91,9 +83,9 @@ fn times(settings: &Settings) -> Result<Vec<Table>> {
         .enable_all()
         .build()?;
     let token = mesh.token()?;
-    for case in cases() {
-        let (direct, hop) = runtime.block_on(compare(&case, &plan, &agent, &mesh, &token))?;
-        table.row(cells(&case, direct, hop));
+    for connections in [1, 32, 256] {
+        let (direct, hop) = runtime.block_on(compare(connections, &plan, &agent, &mesh, &token))?;
+        table.row(cells(connections, direct, hop));
     }
     mesh.stop()?;
     table.note(format!(
@@ -107,37 +99,21 @@ fn times(settings: &Settings) -> Result<Vec<Table>> {
         .collect())
 }
 
-fn cases() -> Vec<Case> {
-    let messages = [1, 32, 256].map(|connections| Case {
-        name: connections.to_string(),
-        connections,
-        agent: agent::NAME,
-        path: agent::MESSAGES,
-    });
-    let tasks = Case {
-        name: "32, each a new task".to_owned(),
-        connections: 32,
-        agent: TASKS,
-        path: agent::TASKS,
-    };
-    messages.into_iter().chain([tasks]).collect()
-}
-
 async fn compare(
-    case: &Case,
+    connections: usize,
     plan: &Plan,
     agent: &Agent,
     mesh: &Mesh,
     token: &str,
 ) -> Result<(Side, Side)> {
-    let path = format!("/agents/{}", case.agent);
+    let path = format!("/agents/{}", agent::NAME);
     let targets = [
-        Target::message(&agent.authority, case.path, None),
+        Target::message(&agent.authority, agent::MESSAGES, None),
         Target::message(&mesh.authority, &path, Some(token)),
     ];
     let [direct, hop] = &targets;
-    let mut direct = Load::open(direct, case.connections).await?;
-    let mut hop = Load::open(hop, case.connections).await?;
+    let mut direct = Load::open(direct, connections).await?;
+    let mut hop = Load::open(hop, connections).await?;
     let mut sides = (Side::default(), Side::default());
     for load in [&mut direct, &mut hop] {
         load.run(StopCondition::Time(plan.warm_up)).await?;
@@ -188,14 +164,14 @@ impl Side {
     }
 }
 
-fn cells(case: &Case, direct: Side, hop: Side) -> Vec<Cell> {
+fn cells(connections: usize, direct: Side, hop: Side) -> Vec<Cell> {
     let ratio = hop.rate() / direct.rate();
     let rates = (direct.rate(), hop.rate());
     let mesh = hop.per_request(hop.mesh);
     let agent = direct.per_request(direct.agent);
     let (direct, hop) = (Times::of(direct.nanoseconds), Times::of(hop.nanoseconds));
     vec![
-        Cell::text(case.name.as_str()),
+        Cell::text(connections.to_string()),
         Cell::Number(rates.0, 0),
         microseconds(direct.median(), 0),
         microseconds(direct.quantile(0.99), 0),

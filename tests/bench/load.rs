@@ -1,6 +1,7 @@
 //! Closed-loop load generator on keep-alive connections. It implements minimal HTTP/1.1,
 //! because it shares the CPU with the mesh, and checks every response.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -28,12 +29,18 @@ pub struct Target {
     request: Arc<[u8]>,
     /// Text that every response body must contain.
     answer: &'static str,
+    /// The offset of [`SERIAL`] in the request.
+    serial_at: Option<usize>,
 }
+
+/// Text in a request that is replaced by a new number of the same length each time.
+pub const SERIAL: &str = "##########";
 
 /// A JSON-RPC request with a text message.
 pub const MESSAGE: &str = r#"{"jsonrpc":"2.0","id":"5d3a","method":"SendMessage","params":{"message":{"messageId":"0b6f6b1e-3c1e-4b0e-8f43-9d8a3f8d2a11","role":"ROLE_USER","parts":[{"text":"how many tokens does the translation team have left?"}]}}}"#;
 const ANSWERED: &str = r#""result":"#;
 const A2A_VERSION: &str = "A2A-Version: 1.0\r\n";
+const PASSWORD: &str = "made-up-1";
 const MCP_VERSION: &str = "2026-07-28";
 
 fn bearer(token: Option<&str>) -> String {
@@ -82,7 +89,21 @@ impl Target {
 
     /// Asks a model of [`agent`] for a streamed answer to `turns` messages of about 1 KB.
     pub fn completion(authority: &str, token: &str, model: &str, turns: usize) -> Self {
-        let text = "Read the file, and run its tests. ".repeat(29);
+        Self::chat(authority, token, model, turns, "")
+    }
+
+    /// Like [`Self::completion`], with a password in each message. The answer has the password only
+    /// if a rule masked and restored it.
+    pub fn masked_completion(authority: &str, token: &str, model: &str, turns: usize) -> Self {
+        let url = format!("It connects to postgres://app:{PASSWORD}@db/app");
+        Self {
+            answer: PASSWORD,
+            ..Self::chat(authority, token, model, turns, &url)
+        }
+    }
+
+    fn chat(authority: &str, token: &str, model: &str, turns: usize, ending: &str) -> Self {
+        let text = "Read the file, and run its tests. ".repeat(29) + ending;
         let messages = vec![json!({ "role": "user", "content": text }); turns];
         let body = json!({ "model": model, "stream": true, "messages": messages }).to_string();
         Self {
@@ -100,6 +121,7 @@ impl Target {
         );
         Self {
             authority: authority.to_owned(),
+            serial_at: request.find(SERIAL),
             request: request.into_bytes().into(),
             answer: ANSWERED,
         }
@@ -112,7 +134,20 @@ impl Target {
             authority: authority.to_owned(),
             request: request.into_bytes().into(),
             answer,
+            serial_at: None,
         }
+    }
+
+    /// The bytes to send next.
+    fn next_request(&self) -> Cow<'_, [u8]> {
+        static SENT: AtomicU64 = AtomicU64::new(0);
+        let Some(at) = self.serial_at else {
+            return Cow::Borrowed(&self.request);
+        };
+        let (number, width) = (SENT.fetch_add(1, Ordering::Relaxed), SERIAL.len());
+        let mut request = self.request.to_vec();
+        request.splice(at..at + width, format!("{number:0width$}").into_bytes());
+        Cow::Owned(request)
     }
 }
 
@@ -209,7 +244,7 @@ impl Connection {
             if end.is_some_and(|end| began >= end) || !take_one(&left) {
                 return Ok((self, spent));
             }
-            self.stream.write_all(&target.request).await?;
+            self.stream.write_all(&target.next_request()).await?;
             let body = self.answer().await?;
             let contained = body
                 .windows(target.answer.len())
@@ -292,6 +327,14 @@ mod tests {
         assert_eq!(head(complete).unwrap(), Some((38, Some(2))));
         let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n";
         assert_eq!(head(chunked).unwrap(), Some((47, None)));
+    }
+
+    #[test]
+    fn a_serial_makes_each_request_new_and_keeps_its_length() {
+        let target = Target::question("mesh", "token", &format!("ticket {SERIAL}"));
+        let (first, second) = (target.next_request(), target.next_request());
+        assert_ne!(first, second);
+        assert_eq!([first.len(), second.len()], [target.request.len(); 2]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod load;
 mod memory;
 mod mesh;
 mod observed;
+mod paired;
 mod process;
 mod reflex;
 mod routing;
@@ -35,6 +36,7 @@ mod stats;
 mod streams;
 mod table;
 mod timing;
+mod workload;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -44,7 +46,7 @@ use anyhow::{Context, Result, bail};
 use table::Table;
 
 const USAGE: &str = "usage: bench [SUBJECT] [--quick] [--counts] [--profiles DIR] [--clinc150 DIR] \
-    [--agents N] [--sidecars N] [--output text|json]";
+    [--against BINARY] [--agents N] [--sidecars N] [--output text|json]";
 
 /// A benchmark.
 struct Subject {
@@ -142,6 +144,8 @@ pub struct Settings {
     pub quick: bool,
     /// Makes `hop` measure only its counts.
     pub counts: bool,
+    /// Makes `hop` compare the measured binary with this one.
+    pub against: Option<PathBuf>,
     /// The folder that keeps callgrind's profiles.
     pub profiles: Option<PathBuf>,
     /// An empty folder under `target`, removed at the end.
@@ -159,6 +163,7 @@ struct Arguments {
     subject: Option<String>,
     quick: bool,
     counts: bool,
+    against: Option<PathBuf>,
     profiles: Option<PathBuf>,
     json: bool,
     clinc150: Option<PathBuf>,
@@ -174,7 +179,9 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let ended = match words.as_slice() {
         [command, ..] if command == agent::COMMAND => agent::serve(),
-        [command, work] if command == "train" => counts::train(work.as_ref()),
+        [command, binary, work] if command == "train" => {
+            workload::train(binary.as_ref(), work.as_ref())
+        }
         _ => parse(&words).and_then(|arguments| measure(&arguments)),
     };
     match ended {
@@ -191,6 +198,7 @@ fn parse(words: &[String]) -> Result<Arguments> {
         subject: None,
         quick: false,
         counts: false,
+        against: None,
         profiles: None,
         json: false,
         clinc150: None,
@@ -202,6 +210,10 @@ fn parse(words: &[String]) -> Result<Arguments> {
         match word {
             "--quick" => arguments.quick = true,
             "--counts" => arguments.counts = true,
+            "--against" => match words.next() {
+                Some(binary) => arguments.against = Some(binary.into()),
+                None => bail!("--against needs a `kgents` binary\n{USAGE}"),
+            },
             "--profiles" => match words.next() {
                 Some(folder) => arguments.profiles = Some(folder.into()),
                 None => bail!("--profiles needs a folder\n{USAGE}"),
@@ -261,6 +273,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
         let settings = Settings {
             quick: arguments.quick,
             counts: arguments.counts,
+            against: arguments.against.clone(),
             profiles: arguments.profiles.clone(),
             work: work.path().join(subject.name),
             clinc150: arguments.clinc150.clone(),

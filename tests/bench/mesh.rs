@@ -14,7 +14,9 @@ use serde_json::Value;
 const LOG: &str = "mesh.log";
 
 /// A mesh folder and a data folder, for one mesh at a time.
+#[derive(Clone)]
 pub struct MeshFolders {
+    binary: PathBuf,
     work: PathBuf,
 }
 
@@ -31,12 +33,18 @@ pub struct Mesh {
 impl MeshFolders {
     /// Runs `kgents init` below `work`.
     pub fn new(work: &Path) -> Result<Self> {
+        Self::of(&binary()?, work)
+    }
+
+    /// Like [`Self::new`], for a mesh that runs from another `binary`.
+    pub fn of(binary: &Path, work: &Path) -> Result<Self> {
         std::fs::create_dir_all(work)?;
         let folders = Self {
+            binary: binary.to_owned(),
             work: work.to_owned(),
         };
         run(folders
-            .kgents()?
+            .kgents()
             .args(["init", "--no-encoder"])
             .arg(folders.folder()))?;
         Ok(folders)
@@ -48,22 +56,22 @@ impl MeshFolders {
     }
 
     /// A `kgents` command that uses this data folder.
-    fn kgents(&self) -> Result<Command> {
+    fn kgents(&self) -> Command {
         self.kgents_with(&[])
     }
 
-    fn kgents_with(&self, launcher: &[String]) -> Result<Command> {
-        let mut command = launch(launcher, &binary()?);
+    fn kgents_with(&self, launcher: &[String]) -> Command {
+        let mut command = launch(launcher, &self.binary);
         command
             .current_dir(&self.work)
             .stdin(Stdio::null())
             .env("KGENTS_DATA", self.work.join("data"));
-        Ok(command)
+        command
     }
 
     /// Issues a token for an hour. No mesh needs to run.
     pub fn token(&self) -> Result<String> {
-        let mut command = self.kgents()?;
+        let mut command = self.kgents();
         run(command.args(["token", "--ttl", "1h"]))
     }
 
@@ -75,7 +83,7 @@ impl MeshFolders {
     /// Like [`Self::up`], with a launcher as in [`launch`].
     pub fn up_with(self, launcher: &[String]) -> Result<Mesh> {
         let log = self.work.join(LOG);
-        let mut command = self.kgents_with(launcher)?;
+        let mut command = self.kgents_with(launcher);
         command
             .arg("up")
             .arg(self.folder())
@@ -116,6 +124,11 @@ impl Mesh {
         self.child.id()
     }
 
+    /// The program that it runs from.
+    pub fn binary(&self) -> &Path {
+        &self.folders.binary
+    }
+
     /// Issues a caller's token.
     pub fn token(&self) -> Result<String> {
         self.folders.token()
@@ -123,20 +136,20 @@ impl Mesh {
 
     /// Issues a gateway's token.
     pub fn gateway_token(&self) -> Result<String> {
-        let mut command = self.folders.kgents()?;
+        let mut command = self.folders.kgents();
         run(command.args(["token", "--gateway", "measured", "--ttl", "1h"]))
     }
 
     /// Issues a token with which a sidecar joins as `agent`.
     pub fn join_token(&self, agent: &str) -> Result<String> {
-        run(self.folders.kgents()?.args(["identity", "join", agent]))
+        run(self.folders.kgents().args(["identity", "join", agent]))
     }
 
     /// Registers an agent by its card and lets everyone use it.
     pub fn add(&self, name: &str, card: &str) -> Result<()> {
         let file = self.folders.work.join(format!("{name}.json"));
         std::fs::write(&file, card)?;
-        let mut command = self.folders.kgents()?;
+        let mut command = self.folders.kgents();
         command.args(["agents", "add"]).arg(&file);
         run(command.args(["--name", name, "--allow", "everyone"]))?;
         Ok(())
@@ -144,7 +157,7 @@ impl Mesh {
 
     /// Registers an MCP server by its URL and lets everyone use it.
     pub fn add_mcp(&self, name: &str, url: &str) -> Result<()> {
-        let mut command = self.folders.kgents()?;
+        let mut command = self.folders.kgents();
         command.args(["agents", "add", "--mcp", url]);
         run(command.args(["--name", name, "--allow", "everyone"]))?;
         Ok(())
@@ -167,8 +180,7 @@ impl Mesh {
             status.success() || signal == Signal::KILL,
             "the mesh ended with {status}"
         );
-        let work = self.folders.work.clone();
-        Ok(MeshFolders { work })
+        Ok(self.folders.clone())
     }
 }
 
@@ -180,16 +192,15 @@ impl Drop for Mesh {
     }
 }
 
-/// The `kgents` binary of this program's profile.
+/// The `kgents` binary to measure.
 pub fn binary() -> Result<PathBuf> {
-    let program = std::env::current_exe()?;
-    let name = format!("kgents{}", std::env::consts::EXE_SUFFIX);
-    let binary = program
-        .ancestors()
-        .nth(2)
-        .map(|profile| profile.join(name))
-        .filter(|path| path.is_file());
-    binary.context("`kgents` is not built beside this program: cargo xtask build")
+    let binary = kgents_tests::binary();
+    ensure!(
+        binary.is_file(),
+        "`{}` is missing; run `cargo xtask build`",
+        binary.display()
+    );
+    Ok(binary)
 }
 
 /// A command for `program`. A `launcher`, unless empty, is a command line that executes it in the

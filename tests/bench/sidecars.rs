@@ -1,5 +1,5 @@
-//! CPU time per request of one hop, two sidecars, and nginx as a plain proxy. Also their
-//! start time and idle memory.
+//! CPU time of each kind of call, and of nginx as a plain proxy. Also the start time and idle
+//! memory of the processes.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpStream;
@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use kgents_tests::process::{Killed, free_port};
 
-use crate::agent::{self, Agent};
+use crate::agent;
 use crate::load::{Load, StopCondition, Target};
-use crate::mesh::{Mesh, MeshFolders, binary, launch};
+use crate::mesh::{Mesh, binary, launch};
 use crate::table::{Cell, Table};
+use crate::workload::{Workload, until_idle};
 use crate::{Settings, process};
 
 /// Concurrent connections.
@@ -22,62 +23,36 @@ pub const CONNECTIONS: usize = 32;
 const SETTLE: Duration = Duration::from_millis(500);
 
 /// Measures at 32 connections.
-pub fn run(settings: &Settings) -> Result<Vec<Table>> {
-    let (work, agent) = (settings.work.join("sidecars"), Agent::start()?);
-    let mesh = MeshFolders::new(&work)?.up()?;
-    for name in ["plain", agent::NAME] {
-        mesh.add(
-            name,
-            &agent::card_of(name, &agent.authority, agent::MESSAGES),
-        )?;
-    }
-    let (callee, ..) = sidecar(
-        &mesh,
-        &work,
-        &[
-            agent::NAME,
-            "--upstream",
-            &format!("http://{}", agent.authority),
-        ],
-        &[],
-    )?;
-    let (caller, authority, ready) = sidecar(&mesh, &work, &["caller"], &[])?;
-    std::thread::sleep(SETTLE);
-    let nginx = nginx(&work, &agent.authority)?;
+#[tokio::main(flavor = "current_thread")]
+pub async fn run(settings: &Settings) -> Result<Vec<Table>> {
+    let work = settings.work.join("sidecars");
+    let workload = Workload::start(&binary()?, &work)?;
+    let (mesh, [caller, _]) = (&workload.mesh, &workload.sidecars);
+    let nginx = nginx(&work, &workload.agent.authority)?;
+    until_idle(&[mesh.pid()])?;
     let idle = idle(&[
-        ("sidecar", Some(ready), Some(caller.0.id())),
+        (
+            "sidecar",
+            Some(workload.sidecar_ready_after),
+            Some(caller.0.id()),
+        ),
         ("nucleus", Some(mesh.listening_after), Some(mesh.pid())),
         ("nginx", None, nginx.as_ref().map(|(nginx, _)| nginx.0.id())),
     ]);
-    let through_sidecars = Target::message(&authority, &format!("/agents/{}", agent::NAME), None);
-    let mut cases = vec![
-        (
-            "one hop",
-            Target::message(&mesh.authority, "/agents/plain", Some(&mesh.token()?)),
-            vec![mesh.pid()],
-        ),
-        (
-            "two sidecars",
-            through_sidecars,
-            vec![caller.0.id(), callee.0.id()],
-        ),
-    ];
+    workload.until_ready().await?;
+    let calls = workload.calls.iter();
+    let mut cases: Vec<_> = calls
+        .map(|call| (call.name, call.target.clone(), call.pids.clone()))
+        .collect();
     if let Some((nginx, authority)) = &nginx {
-        cases.push((
-            "nginx",
-            Target::message(authority, agent::MESSAGES, None),
-            vec![nginx.0.id()],
-        ));
+        let target = Target::message(authority, agent::MESSAGES, None);
+        cases.push(("nginx", target, vec![nginx.0.id()]));
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let mut table = runtime.block_on(compare(&cases, mesh.pid(), settings.quick))?;
+    let mut table = compare(&cases, mesh.pid(), settings.quick).await?;
     if nginx.is_none() {
         table.note("skipped: nginx: not installed");
     }
-    drop((caller, callee));
-    mesh.stop()?;
+    workload.stop()?;
     Ok(vec![table, idle])
 }
 
@@ -115,28 +90,10 @@ pub async fn compare(
     } else {
         (5, Duration::from_secs(2))
     };
-    let cpu = |pids: &[u32]| {
-        pids.iter()
-            .filter_map(|pid| process::cpu(*pid))
-            .sum::<Duration>()
-            .as_secs_f64()
-    };
-    // Requests, seconds, and the processor seconds of the proxies and of the nucleus.
     let mut sums = vec![[0.0; 4]; cases.len()];
     for _ in 0..rounds {
         for ((_, target, pids), sum) in cases.iter().zip(&mut sums) {
-            let mut load = Load::open(target, CONNECTIONS).await?;
-            load.run(StopCondition::Time(time / 10)).await?;
-            tokio::time::sleep(SETTLE).await;
-            let before = (cpu(pids), cpu(&[nucleus]));
-            let round = load.run(StopCondition::Time(time)).await?;
-            tokio::time::sleep(SETTLE).await;
-            let measured = [
-                round.nanoseconds.len() as f64,
-                round.took.as_secs_f64(),
-                cpu(pids) - before.0,
-                cpu(&[nucleus]) - before.1,
-            ];
+            let measured = round(target, pids, nucleus, time).await?;
             sum.iter_mut()
                 .zip(measured)
                 .for_each(|(sum, more)| *sum += more);
@@ -172,8 +129,32 @@ pub async fn compare(
     Ok(table)
 }
 
+/// Sends requests for `time`. Returns their number, the seconds that they took, and the CPU seconds
+/// of `pids` and of the nucleus, with the background work that follows.
+pub async fn round(
+    target: &Target,
+    pids: &[u32],
+    nucleus: u32,
+    time: Duration,
+) -> Result<[f64; 4]> {
+    let cpu = |pids: &[u32]| {
+        let times = pids.iter().filter_map(|pid| process::cpu(*pid));
+        times.sum::<Duration>().as_secs_f64()
+    };
+    let mut load = Load::open(target, CONNECTIONS).await?;
+    let before = (cpu(pids), cpu(&[nucleus]));
+    let round = load.run(StopCondition::Time(time)).await?;
+    tokio::time::sleep(SETTLE).await;
+    Ok([
+        round.nanoseconds.len() as f64,
+        round.took.as_secs_f64(),
+        cpu(pids) - before.0,
+        cpu(&[nucleus]) - before.1,
+    ])
+}
+
 /// Starts a sidecar for the agent named by the first argument. Returns its outbound address and its
-/// start time.
+/// start time. It is the `kgents-sidecar` beside the mesh's binary, or else `kgents sidecar`.
 pub fn sidecar(
     mesh: &Mesh,
     work: &Path,
@@ -181,7 +162,15 @@ pub fn sidecar(
     launcher: &[String],
 ) -> Result<(Killed, String, Duration)> {
     let name = arguments.first().context("no agent")?;
-    let mut command = launch(launcher, &binary()?.with_file_name("kgents-sidecar"));
+    let standalone = mesh.binary().with_file_name("kgents-sidecar");
+    let mut command;
+    if standalone.is_file() {
+        command = launch(launcher, &standalone);
+        command.arg("--deciders").arg(kgents_tests::components());
+    } else {
+        command = launch(launcher, mesh.binary());
+        command.arg("sidecar");
+    }
     command.arg("--agent").args(arguments).args([
         "--listen",
         "127.0.0.1:0",
@@ -194,11 +183,7 @@ pub fn sidecar(
         "--join",
         &mesh.join_token(name)?,
     ]);
-    command
-        .arg("--deciders")
-        .arg(kgents_tests::components())
-        .arg("--data")
-        .arg(work.join(name));
+    command.arg("--data").arg(work.join(name));
     let began = Instant::now();
     let mut child = Killed(
         command

@@ -71,8 +71,11 @@ pub fn components() -> PathBuf {
     env::var_os("KGENTS_COMPONENTS").map_or_else(|| target().join("components"), PathBuf::from)
 }
 
-/// The binary under test, from the profile that the test was built with.
+/// The binary under test: `KGENTS_TEST_BINARY`, else that of the profile that the test was built with.
 pub fn binary() -> PathBuf {
+    if let Some(binary) = env::var_os("KGENTS_TEST_BINARY") {
+        return binary.into();
+    }
     let profile = if cfg!(debug_assertions) {
         "debug"
     } else {
