@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 
-use crate::workspace::{Workspace, step};
-use crate::{build, pgo};
+use crate::test::TEST_BINARY;
+use crate::workspace::{Profile, Workspace, step};
+use crate::{build, model};
 
 /// The benchmark program. Example names must be unique in the workspace.
 const EXAMPLE: &str = "bench";
@@ -26,6 +27,10 @@ pub struct Arguments {
     /// For `hop`: only count instructions, allocations and system calls per request.
     #[arg(long)]
     counts: bool,
+    /// For `hop`: only time the calls through this build and through another `kgents`, in turns, and
+    /// print the ratios.
+    #[arg(long, value_name = "BINARY", conflicts_with = "counts")]
+    against: Option<PathBuf>,
     /// For `hop`: keep callgrind's profiles in this folder.
     #[arg(long, value_name = "DIR")]
     profiles: Option<PathBuf>,
@@ -49,15 +54,40 @@ pub struct Arguments {
 /// # Errors
 /// When it does not build, or a measurement failed.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
+    let against = arguments.against.as_deref().map(|binary| {
+        ensure!(
+            arguments.subject.as_deref() == Some("hop"),
+            "only `bench hop` takes `--against`"
+        );
+        let found = binary
+            .canonicalize()
+            .with_context(|| format!("cannot find `{}`", binary.display()))?;
+        ensure!(
+            found.is_file(),
+            "`{}` is a folder; name the `kgents` binary",
+            binary.display()
+        );
+        Ok(found)
+    });
+    let against = against.transpose()?;
     build::components(workspace, build::Scope::Tests)?;
-    let mut programs = workspace.cargo_bench();
-    programs.args(["--bin", "kgents", "--bin", "kgents-sidecar"]);
-    // With PGO, the benchmarks are built first, for the training run.
-    if !workspace.uses_pgo {
-        programs.args(["--example", EXAMPLE]);
+    // `--lto` and `--pgo` apply to the binaries under test, and not to the benchmark program.
+    let release = workspace.in_profile(Profile::Release);
+    let mut programs = release.cargo_bench();
+    programs.args(["--example", EXAMPLE]);
+    if workspace.profile == Profile::Release && !workspace.uses_pgo {
+        programs.args(["--bin", "kgents", "--bin", "kgents-sidecar"]);
+    } else {
+        build::cli(workspace, build::Scope::Tests)?;
+        build::sidecar(workspace)?;
     }
-    pgo::build(workspace, "programs", &mut programs)?;
-    let mut measurement = Command::new(workspace.example(EXAMPLE));
+    step("programs", &mut programs)?;
+    model::fetch(workspace);
+    let mut measurement = Command::new(release.example(EXAMPLE));
+    measurement.env(TEST_BINARY, workspace.binary("kgents"));
+    if let Some(binary) = against {
+        measurement.arg("--against").arg(binary);
+    }
     if arguments.subject.as_deref() == Some("reflex") {
         let folder = workspace.target.join("bench-cel");
         let mut interpreter = workspace.cargo("build");

@@ -14,7 +14,7 @@ use wit_component::ComponentEncoder;
 
 use crate::pgo;
 use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
-use crate::workspace::{Workspace, headline, read, step, write};
+use crate::workspace::{Profile, Workspace, headline, read, step, write};
 
 /// The five deciders: names of their folders, worlds and components.
 const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
@@ -73,23 +73,21 @@ pub fn binaries(workspace: &Workspace) -> Result<()> {
 pub fn cli(workspace: &Workspace, scope: Scope) -> Result<()> {
     components(workspace, scope)?;
     let mut build = workspace.cargo_native("build");
-    build.args(["--bin", "kgents"]);
-    // The training run needs sidecars.
-    build.args(workspace.uses_pgo.then_some("--bin=kgents-sidecar"));
-    pgo::build(workspace, "binary", &mut build)?;
+    pgo::build(workspace, "kgents", build.args(["--bin", "kgents"]))?;
     eprintln!("built {}", workspace.binary("kgents").display());
     Ok(())
 }
 
 /// Builds `kgents-sidecar` for shipping. It is selected alone, because the features of `kgents`
-/// would link Cranelift into it. With PGO, `kgents` must be built already.
+/// would link Cranelift into it.
 ///
 /// # Errors
 /// A missing prerequisite, or the first step that failed.
 pub fn sidecar(workspace: &Workspace) -> Result<()> {
     components(workspace, Scope::Embedded)?;
     let mut build = workspace.cargo_in_profile("build");
-    pgo::build(workspace, "sidecar", build.args(["-p", "kgents-sidecar"]))?;
+    build.args(["-p", "kgents-sidecar"]);
+    pgo::build(workspace, "kgents-sidecar", &mut build)?;
     println!("{}", workspace.binary("kgents-sidecar").display());
     Ok(())
 }
@@ -125,8 +123,15 @@ pub fn cargo_spin(workspace: &Workspace, subcommand: &str, scope: Scope) -> Comm
 /// A missing prerequisite, or the first step that failed.
 pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
     prerequisites::ensure(&[DECIDER_TARGET, SPIN_TARGET])?;
-    // INVARIANT: the tools share the binary's build of wasmtime. Cranelift then compiles once, and
-    // the binary accepts the machine code, which it would refuse with other features.
+    // The tools share the binary's build of wasmtime, so that Cranelift compiles once. LTO would compile it
+    // again for each tool, and PGO builds apart, so those use the tools of the tests.
+    // INVARIANT: wasmtime has the same features in every profile. The binary would refuse the machine code of others.
+    let is_shared = workspace.profile == Profile::Release && !workspace.uses_pgo;
+    let workspace = &workspace.in_profile(if is_shared {
+        Profile::Release
+    } else {
+        Profile::Dev
+    });
     let mut tools = workspace.cargo_native("build");
     tools.args(["--bin", "precompile", "--bin", "reflexes"]);
     thread::scope(|threads| {

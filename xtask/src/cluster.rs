@@ -2,6 +2,7 @@
 //! regenerates the files that are derived from the Rust types and the chart.
 
 use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
@@ -21,11 +22,17 @@ const UNSUPPORTED: i32 = 77;
 const NO_BASH: i32 = 127;
 
 /// Packs the already built binaries into images, and runs these scenarios, or the default ones.
-/// With `existing` they use the cluster of `KUBECONFIG`, and otherwise a new one.
+/// With `existing` they use the cluster of `KUBECONFIG`, and otherwise a new one. `shipped` names
+/// an archive of images and a `kgents` to use instead.
 ///
 /// # Errors
 /// The first step of the build that failed.
-pub fn run(workspace: &Workspace, scenarios: &[String], existing: bool) -> Result<TestReport> {
+pub fn run(
+    workspace: &Workspace,
+    scenarios: &[String],
+    existing: bool,
+    shipped: Option<(PathBuf, PathBuf)>,
+) -> Result<TestReport> {
     let mut report = TestReport::default();
     if !cfg!(target_os = "linux") {
         report.record_skip("cluster: it needs Linux");
@@ -44,8 +51,12 @@ pub fn run(workspace: &Workspace, scenarios: &[String], existing: bool) -> Resul
     let mut build = workspace.cargo_native("build");
     step("cluster tests", build.args(["--example", EXAMPLE]))?;
     let mut command = Command::new(workspace.example(EXAMPLE));
-    command.arg("--image").arg(image::pack(workspace)?);
-    command.arg("--kgents").arg(workspace.binary("kgents"));
+    let (images, kgents) = match shipped {
+        Some(shipped) => shipped,
+        None => (image::pack(workspace)?, workspace.binary("kgents")),
+    };
+    command.arg("--image").arg(images);
+    command.arg("--kgents").arg(kgents);
     command.args(existing.then_some(EXISTING)).args(scenarios);
     headline("cluster scenarios");
     let mut child = (command.stdout(Stdio::piped()).spawn())

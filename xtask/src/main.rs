@@ -46,7 +46,7 @@ struct Arguments {
     /// Use profile-guided optimisation, as published Linux packages do; needs rustup's `llvm-tools`.
     #[arg(long, global = true)]
     pgo: bool,
-    /// Lint native code while compiling it, and keep no incremental state. `test` also checks the
+    /// Lint unoptimised native code while compiling it, and keep no incremental state. `test` also checks the
     /// format and lints the components.
     #[arg(long, global = true)]
     ci: bool,
@@ -92,6 +92,7 @@ enum Command {
         /// suites, each of which also runs alone: `long` (chaos, random and large runs), `replicas`
         /// (with PostgreSQL), `spin` (through the Spin suite), `third-party` (llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry
         /// Collector and the conformance suites) and `cluster` (Kubernetes).
+        /// `package` tests what `dist` and `image` have built.
         filter: Option<String>,
         /// After `cluster`: run only these scenarios.
         scenarios: Vec<String>,
@@ -126,7 +127,7 @@ enum Command {
     Manifests,
     /// Build, then run the benchmarks.
     #[command(
-        after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench hop --quick\n  cargo xtask bench --output json > figures.json"
+        after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench hop --quick\n  cargo xtask bench hop --against ./kgents-before\n  cargo xtask bench --output json > figures.json"
     )]
     Bench(bench::Arguments),
     /// Build, then run third-party test suites, directly and through a mesh;
@@ -159,11 +160,6 @@ impl Arguments {
                 | Command::Image(_)
                 | Command::Bench(_)
                 | Command::Install { .. }
-        );
-        // Clippy turns off some of the compiler's optimisations.
-        anyhow::ensure!(
-            !(is_optimised && self.ci),
-            "`--ci` is for unoptimised builds, such as that of `test`; remove it"
         );
         match (is_optimised, self.lto) {
             (true, true) => Ok(Profile::Dist),
@@ -207,18 +203,13 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let mut workspace = Workspace::find(arguments.profile()?)?;
     workspace.lints_in_build = arguments.ci;
     if arguments.pgo {
-        pgo::profdata()?;
+        pgo::check_prerequisites()?;
         workspace.uses_pgo = true;
     }
     disk::ensure(&workspace, arguments.command.disk_gb())?;
     let success = |()| ExitCode::SUCCESS;
     match arguments.command {
-        Command::Build { sidecar: true, .. } => {
-            if workspace.uses_pgo {
-                build::cli(&workspace, Scope::Embedded)?;
-            }
-            build::sidecar(&workspace).map(success)
-        }
+        Command::Build { sidecar: true, .. } => build::sidecar(&workspace).map(success),
         Command::Build {
             components: true, ..
         } => build::components(&workspace, Scope::Embedded).map(success),

@@ -1,6 +1,6 @@
 //! The sentence encoder: downloads it through `kgents encoder install`, and finds it for packages.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -42,8 +42,8 @@ pub fn fetch(workspace: &Workspace) {
 ///
 /// # Errors
 /// When it is missing and cannot be downloaded.
-pub fn file(kgents: &Path) -> Result<PathBuf> {
-    let report = output(Command::new(kgents).args(["encoder", "install", "--output", "json"]))
+pub fn install(mut kgents: Command) -> Result<PathBuf> {
+    let report = output(kgents.args(["encoder", "install", "--output", "json"]))
         .context("packages and images need the sentence encoder")?;
     let report: Value = serde_json::from_str(&report)?;
     let path = report.get("path").and_then(Value::as_str);

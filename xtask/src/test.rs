@@ -2,16 +2,16 @@
 //! the command, and a failed test does not. The output ends with the command that repeats each
 //! failure, and the counts.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use crate::build::{self, Scope};
 use crate::nextest::Nextest;
 use crate::test_report::TestReport;
-use crate::workspace::{Failed, Workspace, headline, step};
-use crate::{bare, cluster, dist, model, postgres};
+use crate::workspace::{Failed, Profile, Workspace, headline, output, step};
+use crate::{bare, cluster, dist, image, model, postgres};
 
 /// Prefixes of the skips that CI allows: tests that need special privileges or a program that no
 /// package manager has, and those that cannot apply to the Spin suite.
@@ -44,6 +44,10 @@ const TEST_STATE: &str = "KGENTS_TEST_STATE";
 const TEST_SUITE: &str = "KGENTS_TEST_SUITE";
 /// Environment variable that names a Debian package, from which the Spin guide runs.
 const TEST_PACKAGE: &str = "KGENTS_TEST_DEB";
+/// Environment variable that names a tarball, from which the README's tour runs.
+const TEST_TARBALL: &str = "KGENTS_TEST_TARBALL";
+/// Environment variable that names the `kgents` under test. Its `kgents-sidecar` lies beside it.
+pub const TEST_BINARY: &str = "KGENTS_TEST_BINARY";
 /// The tests that cannot run through the suite, each with the reason.
 const SPIN_SKIPS: &str = include_str!("../../tests/end-to-end/spin/skipped.txt");
 
@@ -73,6 +77,8 @@ pub enum Suite {
     ClusterSmoke,
     /// These Kubernetes scenarios, or all.
     Cluster(Vec<String>),
+    /// The default end-to-end tests against the built tarball, and the first scenario with the built images.
+    Package,
 }
 
 /// The suites that the command line selects.
@@ -81,8 +87,8 @@ pub enum Suite {
 /// When scenarios follow another word than `cluster`.
 pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suite>> {
     use Suite::{
-        Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Replicas, Spin, SpinShort,
-        ThirdParty,
+        Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Package, Replicas, Spin,
+        SpinShort, ThirdParty,
     };
     Ok(match filter.as_deref() {
         Some("cluster") => vec![Cluster(scenarios)],
@@ -103,6 +109,7 @@ pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suit
         Some("replicas") => vec![Replicas, OnPostgres],
         Some("spin") => vec![Spin],
         Some("third-party") => vec![ThirdParty],
+        Some("package") => vec![Package],
         Some(name) => vec![Named(name.to_owned())],
     })
 }
@@ -112,6 +119,10 @@ pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suit
 /// # Errors
 /// When a program cannot be started or a prerequisite is missing.
 pub fn run(workspace: &Workspace, suites: &[Suite], spin: Option<&Path>) -> Result<ExitCode> {
+    if suites.contains(&Suite::Package) {
+        // Fails before the long build if there is nothing to test.
+        shipped(workspace)?;
+    }
     let run_all = || {
         if workspace.lints_in_build {
             lint(workspace)?;
@@ -145,13 +156,11 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
         Suite::Spin => ("spin", &["--run-ignored=all"]),
         Suite::SpinShort => ("spin-short", &[]),
         Suite::ThirdParty => ("third-party", &["--run-ignored=only"]),
-        Suite::ClusterSmoke => return cluster::run(workspace, &["smoke".to_owned()], false),
+        Suite::Package => return run_package(workspace),
+        Suite::ClusterSmoke => return cluster::run(workspace, &["smoke".to_owned()], false, None),
         Suite::Cluster(scenarios) => {
-            return cluster::run(
-                workspace,
-                scenarios,
-                std::env::var_os("KUBECONFIG").is_some(),
-            );
+            let existing = std::env::var_os("KUBECONFIG").is_some();
+            return cluster::run(workspace, scenarios, existing, None);
         }
     };
     let nextest = Nextest::install(workspace)?;
@@ -181,6 +190,50 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
     for (name, reason) in spin_skips() {
         report.record_skip(&format!("spin-suite: {name}: {reason}"));
     }
+    Ok(report)
+}
+
+/// Finds the tarball of `dist` and the archive of `image`.
+fn shipped(workspace: &Workspace) -> Result<(PathBuf, PathBuf)> {
+    let images = image::archive(&workspace.in_profile(Profile::Dist));
+    let found = (dist::tarball(workspace), images);
+    for (file, command) in [(&found.0, "dist"), (&found.1, "image")] {
+        ensure!(
+            file.is_file(),
+            "`{}` is missing; run `cargo xtask {command}`",
+            file.display()
+        );
+    }
+    Ok(found)
+}
+
+fn run_package(workspace: &Workspace) -> Result<TestReport> {
+    let (tarball, images) = shipped(workspace)?;
+    // Only the programs are unpacked. With the package's sentence encoder beside it, no mesh could run without one.
+    let folder = workspace.target.join("package-under-test/bin");
+    std::fs::create_dir_all(&folder)?;
+    let sidecar_layer = images.with_file_name("layers/sidecar.tar");
+    for (archive, member) in [
+        (&tarball, "*/bin/kgents"),
+        (&sidecar_layer, "*/bin/kgents-sidecar"),
+    ] {
+        let mut tar = Command::new("tar");
+        tar.current_dir(&folder).arg("-xf").arg(archive);
+        output(tar.args(["--transform=s|.*/||", "--wildcards", member]))?;
+    }
+    let kgents = folder.join("kgents");
+    let nextest = Nextest::install(workspace)?;
+    let mut command = nextest.command("default");
+    command.args(["--workspace", "--test", "end-to-end"]);
+    command.env(TEST_BINARY, &kgents).env(TEST_TARBALL, tarball);
+    let mut report = nextest.run("default", command)?;
+    let smoke = cluster::run(
+        workspace,
+        &["smoke".to_owned()],
+        false,
+        Some((images, kgents)),
+    );
+    report.add(count_failed_step(smoke)?);
     Ok(report)
 }
 

@@ -25,6 +25,7 @@ pub fn source_url() -> Option<String> {
 }
 
 /// The checkout.
+#[derive(Clone)]
 pub struct Workspace {
     /// Folder of the root `Cargo.toml`.
     pub root: PathBuf,
@@ -103,6 +104,15 @@ impl Workspace {
         })
     }
 
+    /// The same checkout, for builds in another profile and without PGO.
+    pub fn in_profile(&self, profile: Profile) -> Self {
+        Self {
+            profile,
+            uses_pgo: false,
+            ..self.clone()
+        }
+    }
+
     /// `cargo SUBCOMMAND`, in the root, with what the build scripts need.
     pub fn cargo(&self, subcommand: &str) -> Command {
         let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
@@ -149,7 +159,9 @@ impl Workspace {
     /// The argument that gives cargo or nextest the settings of CI. Unlike an environment
     /// variable, it does not reach the builds that tests start.
     pub fn native_config(&self) -> Option<&'static str> {
-        self.lints_in_build.then_some("--config=.ci/cargo.toml")
+        // Clippy turns off some of the compiler's optimisations.
+        let is_linted = self.lints_in_build && self.profile == Profile::Dev;
+        is_linted.then_some("--config=.ci/cargo.toml")
     }
 
     /// `cargo SUBCOMMAND` in the profile, for the caller to narrow by target. Every step selects the

@@ -32,7 +32,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Build nothing: check the checksums in `target/dist`, unpack each package into a
-    /// temporary folder, and run its `kgents demo`.
+    /// temporary folder, and run its `kgents demo` on a PATH without Rust.
     #[arg(long)]
     verify: bool,
     /// Package this binary instead of building one.
@@ -65,8 +65,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     };
     let staging = tempfile::tempdir_in(&workspace.target)
         .with_context(|| format!("cannot write to `{}`", workspace.target.display()))?;
-    let version = env!("CARGO_PKG_VERSION");
-    let name = format!("kgents-{version}-{ARCH}-{OS}");
+    let name = package_name();
     let tree = staging.path().join(&name);
     stage(&workspace.root, &binary, &tree)?;
 
@@ -88,6 +87,16 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         println!("{}", dist.join(file).display());
     }
     Ok(())
+}
+
+fn package_name() -> String {
+    format!("kgents-{}-{ARCH}-{OS}", env!("CARGO_PKG_VERSION"))
+}
+
+/// The path of the tarball.
+pub fn tarball(workspace: &Workspace) -> PathBuf {
+    let file = format!("dist/{}.tar.gz", package_name());
+    workspace.target.join(file)
 }
 
 /// Writes a Debian package of the binary under test into `folder`, and returns its path.
@@ -136,7 +145,8 @@ fn stage(checkout: &Path, binary: &Path, tree: &Path) -> Result<()> {
         let path = tree.join("share/doc/kgents").join(name);
         write(&path, &read(&checkout.join(name))?)?;
     }
-    write(&tree.join(model::PACKAGED), &read(&model::file(&kgents)?)?)?;
+    let encoder = model::install(Command::new(&kgents))?;
+    write(&tree.join(model::PACKAGED), &read(&encoder)?)?;
     let notice = read(&checkout.join(model::NOTICE))?;
     write(&tree.join(model::PACKAGED_NOTICE), &notice)?;
     reset_modes(tree)
@@ -201,7 +211,8 @@ fn debian_package(staging: &Path, tree: &Path, dist: &Path) -> Result<String> {
     Ok(file)
 }
 
-/// Unpacks every package that the checksums name, and runs its demo in an empty folder.
+/// Unpacks every package that the checksums name, and runs its demo in an empty folder, as a user
+/// without Rust would.
 fn verify(dist: &Path) -> Result<()> {
     let sums = read(&dist.join(CHECKSUMS)).context("nothing to verify; run `cargo xtask dist`")?;
     let mut check = Command::new("sha256sum");
@@ -226,14 +237,19 @@ fn verify(dist: &Path) -> Result<()> {
         ] {
             ensure!(prefix.join(path).is_file(), "`{file}` lacks `{path}`");
         }
-        let mut encoder = Command::new(prefix.join(BINARY));
-        encoder.env("XDG_CACHE_HOME", elsewhere.path());
+        let kgents = |arguments: &[&str]| {
+            let mut kgents = Command::new(prefix.join(BINARY));
+            kgents.current_dir(&elsewhere).args(arguments).env_clear();
+            kgents
+                .env("HOME", elsewhere.path())
+                .env("PATH", prefix.join("bin"));
+            kgents
+        };
         step(
             &format!("sentence encoder of {file}"),
-            encoder.args(["encoder", "status"]),
+            &mut kgents(&["encoder", "status"]),
         )?;
-        let mut demo = Command::new(prefix.join(BINARY));
-        demo.current_dir(&elsewhere).arg("demo");
+        let mut demo = kgents(&["demo"]);
         step(&format!("demo from {file}"), &mut demo)?;
         step(&format!("Spin suite from {file}"), demo.arg("--spin"))?;
         println!("verified {file}");

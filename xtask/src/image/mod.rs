@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::build::{self, Scope};
 use crate::model;
 use crate::prerequisites::DECIDER_TARGET;
-use crate::workspace::{Workspace, headline, output, source_url, step, succeeds, write};
+use crate::workspace::{Profile, Workspace, headline, output, source_url, step, succeeds, write};
 use layer::Layer;
 
 /// A reserved domain (RFC 2606), so that nobody can serve an image under this name.
@@ -97,13 +97,24 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
+/// The archive with all images. Unoptimised images have their own, so that a test does not replace
+/// those of `image`.
+pub fn archive(workspace: &Workspace) -> PathBuf {
+    let folder = match workspace.profile {
+        Profile::Dev => "debug/images",
+        Profile::Release | Profile::Dist => "images",
+    };
+    workspace.target.join(folder).join("kgents.tar")
+}
+
 /// Packs the already built binary into the images, and returns the archive's path.
 ///
 /// # Errors
 /// When a part is missing, such as the sentence encoder.
 pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
     headline("images");
-    let images = workspace.target.join("images");
+    let archive = archive(workspace);
+    let images = archive.with_file_name("");
     if images.exists() {
         fs::remove_dir_all(&images)
             .with_context(|| format!("cannot remove `{}`", images.display()))?;
@@ -141,7 +152,6 @@ pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
     ] {
         write(&layout.join(name), content.to_string().as_bytes())?;
     }
-    let archive = images.join("kgents.tar");
     let mut layer = Layer::create(&archive)?;
     layer.copy("", &layout, 0o644)?;
     layer.finish()?;
@@ -150,7 +160,7 @@ pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
 
 fn base(workspace: &Workspace, mut layer: Layer) -> Result<()> {
     let binary = workspace.binary("kgents");
-    let encoder = model::file(&binary)?;
+    let encoder = model::install(Command::new(&binary))?;
     let roots = CA_BUNDLES.iter().map(Path::new).find(|file| file.is_file());
     let roots = roots.context("the image needs CA roots; install `ca-certificates`")?;
     layer.libraries(&binary, None)?;
