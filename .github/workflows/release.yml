@@ -58,8 +58,12 @@ jobs:
           done
       - if: runner.os == 'macOS'
         run: cargo xtask dist --lto
+      # The images reuse the package's binary and profile.
       - if: runner.os == 'Linux'
-        run: rustup component add llvm-tools && cargo xtask dist --lto --pgo
+        run: |
+          rustup component add llvm-tools
+          cargo xtask dist --lto --pgo
+          cargo xtask image --lto --pgo
       - run: cargo xtask dist --verify
       - uses: actions/upload-artifact@v4
         with:
@@ -68,16 +72,24 @@ jobs:
             target/dist/*.tar.gz
             target/dist/*.deb
           if-no-files-found: error
+      - if: runner.os == 'Linux'
+        uses: actions/upload-artifact@v4
+        with:
+          name: images-${{ matrix.runner }}
+          path: |
+            target/images/kgents.tar
+            target/images/layers/sidecar.tar
+          if-no-files-found: error
 
   images:
     needs: [names, test, dist]
     strategy:
       matrix:
         include:
-          - { runner: ubuntu-24.04, arch: amd64 }
-          - { runner: ubuntu-24.04-arm, arch: arm64 }
+          - { runner: ubuntu-24.04, built-on: ubuntu-22.04, arch: amd64 }
+          - { runner: ubuntu-24.04-arm, built-on: ubuntu-22.04-arm, arch: arm64 }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 240
+    timeout-minutes: 120
     permissions:
       contents: read
       packages: write
@@ -91,20 +103,28 @@ jobs:
           persist-credentials: false
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install --no-self-update
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist-${{ matrix.built-on }}
+          path: target/dist
+      - uses: actions/download-artifact@v4
+        with:
+          name: images-${{ matrix.built-on }}
+          path: target/images
+      - name: Test the package and the images, on another machine than built them
+        run: .ci/run package
       - run: sudo apt-get update -q && sudo apt-get install -y -q skopeo
-      - run: cargo xtask build --lto
-      - run: rustup component add llvm-tools && cargo xtask image --lto --pgo
       - name: Push the images of this architecture
         env:
           TOKEN: ${{ github.token }}
         run: |
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
           for tag in "$VERSION" "$VERSION-toolchain" "$VERSION-sidecar"; do
-            skopeo copy "oci:target/images/layout:$tag" "docker://$REGISTRY/kgents:$tag-$ARCH"
+            skopeo copy "oci-archive:target/images/kgents.tar:$tag" "docker://$REGISTRY/kgents:$tag-$ARCH"
           done
       - name: Push the Spin application, which runs on every architecture
         if: matrix.arch == 'amd64'
-        run: target/dist/kgents app push -f . "$REGISTRY/suite:$VERSION"
+        run: target/package-under-test/bin/kgents app push -f . "$REGISTRY/suite:$VERSION"
 
   publish:
     needs: [names, dist, images]

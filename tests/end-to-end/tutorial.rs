@@ -29,6 +29,8 @@ const SPIN_GUIDE: &str = "docs/guides/spin.md";
 pub const LOGIN_GUIDE: &str = "docs/guides/team-login.md";
 /// The variable in which `cargo xtask test spin` names a Debian package of this build.
 const PACKAGE: &str = "KGENTS_TEST_DEB";
+/// The variable in which `cargo xtask test package` names the tarball.
+const TARBALL: &str = "KGENTS_TEST_TARBALL";
 /// Stands in for Spin where that is not installed. It takes the same arguments.
 const SPIN_STAND_IN: &str = r#"spin() { test "$1" = up; shift; exec kgents up -f . "$@"; }"#;
 
@@ -314,6 +316,43 @@ fn the_readme_the_tutorial_and_the_guides_run_in_one_shell() {
         mode: Mode::Once,
         commands: "command -v kgents\n".to_owned(),
         expected: program.display().to_string(),
+    });
+}
+
+#[test]
+fn the_readme_tour_needs_no_rust_and_a_yaml_reflex_says_how_to_get_it() {
+    if !has("bash") {
+        return;
+    }
+    let home = tempfile::tempdir().unwrap();
+    let bin = home.path().join("bin");
+    if let Some(tarball) = env::var_os(TARBALL) {
+        let mut tar = Command::new("tar");
+        tar.current_dir(&home).arg("--strip-components=1");
+        run(tar.arg("-xzf").arg(tarball)).unwrap();
+    } else {
+        fs::create_dir(&bin).unwrap();
+        symlink(binary(), bin.join("kgents")).unwrap();
+    }
+    let mut shell = Shell::start(home.path(), home.path());
+    shell.send(
+        r#"ln -s "$(command -v mkdir)" "$(command -v tail)" ~/bin; PATH=~/bin; unset RUSTUP_HOME"#,
+    );
+    let readme = Ports::free().substitute(&fs::read_to_string(root().join("README.md")).unwrap());
+    for step in steps(&readme).iter().filter(|step| step.mode != Mode::Skip) {
+        if !step.commands.contains("cargo ") {
+            shell.run(step);
+        }
+    }
+    fs::copy(
+        root().join("reflexes/mask-secrets.yaml"),
+        home.path().join("rule.yaml"),
+    )
+    .unwrap();
+    shell.run(&Step {
+        mode: Mode::Once,
+        commands: "if kgents reflex build ~/rule.yaml; then false; fi\n".to_owned(),
+        expected: "rustc is not on the PATH; install it from https://rustup.rs".to_owned(),
     });
 }
 
