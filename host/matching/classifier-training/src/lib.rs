@@ -18,8 +18,10 @@
 //!   confidence is a calibrated probability.
 //! - A second implementation of the calibration's features could drift. So the router decider
 //!   computes them, also during training.
-//! - A softmax picks the route. The nearest examples decide whether a request is in scope, since
-//!   a softmax can be confident on any input.
+//! - A softmax picks the route, since one-vs-rest, ridge regression and nearest neighbours are less
+//!   accurate. The nearest examples decide whether a request is in scope, since a softmax can be
+//!   confident on any input.
+//! - The static and the sentence encoder together are more accurate than the static one alone.
 //! - The probabilities of being in scope and of being correct are calibrated separately. Held-out
 //!   skills and built-in generic requests serve as out-of-scope data, so operators label none.
 

@@ -17,6 +17,7 @@
 //! Design:
 //! - No inference library gives the same bits on every processor, and the lightest adds 21 crates
 //!   or a 35 MB shared object. So the forward pass is our own.
+//! - int8 weights take a quarter of the memory, and their vectors barely differ from the float model's.
 //! - The model comes from its authors' repository at one commit, and is accepted by digest
 //!   only.
 

@@ -1,4 +1,5 @@
-//! Scores a given list of tools against a query, by words and by meaning.
+//! Scores a given list of tools against a query, by words and by meaning. Together they find more
+//! tools than BM25 or cosine alone.
 //!
 //! The vectors come from the index. The words come with the candidates, because the index lacks
 //! the tools that do not fit on a card, and its word statistics include hidden tools.
