@@ -198,8 +198,13 @@ fn rewrite(arguments: &[String], package: &str, flag: &str) -> Vec<String> {
         add(match flag {
             // Counters are inserted before LTO, so optimising the link would only take time.
             INSTRUMENT => &["-Copt-level=0"],
-            // Keeps the hot functions on the same pages.
-            _ => &["-Clink-arg=-Wl,-z,keep-text-section-prefix"],
+            _ => &[
+                // LLVM would optimise for size all that is not hot, even in crates without a profile.
+                // Their loops would then not be vectorised, and training the router takes twice as long.
+                "-Cllvm-args=-pgso-cold-code-only",
+                // Keeps the hot functions on the same pages.
+                "-Clink-arg=-Wl,-z,keep-text-section-prefix",
+            ],
         });
     }
     rewritten
