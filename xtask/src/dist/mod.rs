@@ -193,7 +193,7 @@ fn debian_package(staging: &Path, tree: &Path, dist: &Path) -> Result<String> {
          Architecture: {architecture}\n\
          Maintainer: kgents maintainers <maintainers@kgents.invalid>\n\
          Depends: {depends}\n\
-         Recommends: ca-certificates, procps\n\
+         Recommends: ca-certificates\n\
          Section: net\n\
          Priority: optional\n\
          {homepage}\

@@ -19,5 +19,7 @@ pub use ask::tasks;
 mod tool_arguments;
 pub mod ui;
 
+pub use tool_arguments::quoted;
+
 use kgents_cli_base::Context;
 use kgents_cli_base::input::message_text;

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
+use super::commands::eventually;
 use super::reporter::{Outcome, Reporter, Step, ensure, milliseconds};
 use kgents_agent_commands::ask::StreamPrinter;
 use kgents_agent_commands::route::{Route, explanation};
@@ -108,6 +109,9 @@ async fn route_and_send(
     request: &RoutedRequest,
     has_model: bool,
 ) -> Outcome {
+    if has_model {
+        until_embedded(mesh).await?;
+    }
     reporter.command(step, format!("{prompt} route \"{}\"", request.text));
     let route = route(reporter, mesh, request.text).await.map_err(message)?;
     let found = route.agent().map(str::to_owned);
@@ -139,6 +143,18 @@ async fn route_and_send(
         reporter.print(&reporter.style().dim(note));
     }
     Err(format!("no cache hit in {ATTEMPTS_MAX} attempts"))
+}
+
+/// The mesh embeds cards in the background after its start, and finds them by keywords until then.
+async fn until_embedded(mesh: &Mesh) -> Outcome {
+    eventually(async || {
+        let metrics = mesh.admin("/metrics").await.map_err(message)?;
+        let is_done = metrics.contains("\nkgents_agents_without_vectors 0\n");
+        ensure(is_done, || {
+            "the agents' cards are not embedded yet".to_owned()
+        })
+    })
+    .await
 }
 
 /// Checks that a question with no matching agent is refused.

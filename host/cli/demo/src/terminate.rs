@@ -1,17 +1,11 @@
-//! Sends SIGTERM to another process. The standard library can only send SIGKILL, and the
-//! shell's `kill` avoids a signal dependency.
+//! Sends SIGTERM to another process. The standard library can only send SIGKILL.
 
 /// Sends SIGTERM to a process. Returns false if there is no such process.
 #[cfg(unix)]
 pub fn process(id: u32) -> bool {
-    use std::process::{Command, Stdio};
-    Command::new("sh")
-        .args(["-c", "kill -TERM \"$1\"", "sh", &id.to_string()])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
+    use rustix::process::{Pid, Signal, kill_process};
+    let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
+    pid.is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok())
 }
 
 /// Does nothing: without signals, a process can only be killed, which callers do next.

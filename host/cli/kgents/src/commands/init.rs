@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kgents_agent_commands::model;
+use kgents_agent_commands::{model, quoted};
 use serde::Serialize;
 
 use super::Context;
@@ -75,7 +75,7 @@ pub async fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
         text.push_str(&format!(
             "\n{} has full access to this mesh. Next:\n  kgents up {}\n",
             style.bold(&report.operator),
-            report.dir
+            quoted(&report.dir)
         ));
         text
     });

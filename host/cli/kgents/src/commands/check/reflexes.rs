@@ -16,6 +16,8 @@ use crate::config::folder::{self, RuleFile};
 
 pub(super) const SUBJECT: &str = "reflexes";
 const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
+pub(super) const TOOLCHAIN_FIX: &str = "install Rust and run `rustup target add wasm32-unknown-unknown`, or replace the file \
+    with the .wasm that `kgents reflex build FILE` writes on another machine";
 pub(super) const APPLICATION_FIX: &str = "start or correct the application at that URL, or remove it from `reflexes.elsewhere` in mesh.yaml";
 
 /// The admin listener's `/reflexes` response.
@@ -141,8 +143,11 @@ fn found(status: ReflexStatus, invalid_files: &[PathBuf]) -> Vec<Finding> {
         .collect();
     let mut files = status.problems;
     files.retain(|problem| !known.iter().any(|file| problem.starts_with(file)));
+    // Every error about a missing or old compiler names rustup.
+    let (unbuilt, files): (Vec<_>, _) = files.into_iter().partition(|it| it.contains("rustup"));
     let wrong = [
         (files, FIX),
+        (unbuilt, TOOLCHAIN_FIX),
         (
             status.runtime_errors,
             "`kgents reflex explain NAME` shows its recent runs; correct the reflex and save it \
@@ -171,6 +176,22 @@ mod tests {
         kgents_mesh::reflexes::built_in(kgents_config::mesh_file::Shipped::RouteByRule).0;
     /// A module that imports `b` of `a`, a function.
     const IMPORTS: &[u8] = b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x02\x07\x01\x01a\x01b\0\0";
+
+    #[test]
+    fn a_running_mesh_without_rustc_is_told_to_install_it() {
+        let status = ReflexStatus {
+            problems: vec![format!(
+                "a.yaml: {}",
+                kgents_reflex_compiler::build::Error::NoRustc
+            )],
+            runtime_errors: Vec::new(),
+            faults: Vec::new(),
+            remote_errors: Vec::new(),
+        };
+        let findings = found(status, &[]);
+        assert_eq!(findings.len(), 1);
+        assert_eq!(findings[0].fix.as_deref(), Some(TOOLCHAIN_FIX));
+    }
 
     #[test]
     fn runtime_and_remote_errors_are_reported_with_file_errors() {

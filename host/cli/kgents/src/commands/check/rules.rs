@@ -10,7 +10,7 @@ use kgents_reflex_compiler::build::{Builder, Error};
 use kgents_reflex_compiler::examples::prove;
 
 use super::Finding;
-use super::reflexes::{SUBJECT, checked};
+use super::reflexes::{SUBJECT, TOOLCHAIN_FIX, checked};
 use crate::config::Config;
 use crate::config::folder::{self, RuleFile};
 
@@ -118,10 +118,7 @@ fn build_all(
 
 const fn build_fix(error: &Error) -> &'static str {
     match error {
-        Error::NoRustc | Error::OldRustc { .. } | Error::NoTarget { .. } => {
-            "install Rust and run `rustup target add wasm32-unknown-unknown`, or replace the file \
-             with the .wasm that `kgents reflex build FILE` writes on another machine"
-        }
+        Error::NoRustc | Error::OldRustc { .. } | Error::NoTarget { .. } => TOOLCHAIN_FIX,
         _ => "fix the cause, and run `kgents reflex test FILE`",
     }
 }
