@@ -135,7 +135,7 @@ pub fn run(settings: &Settings) -> Result<Table> {
         ]);
     }
     if profiles.iter().any(|profile| profile.allocations == 0) {
-        table.note("skipped: allocations: a binary has no symbols; run `cargo xtask bench hop`");
+        table.note("skipped: allocations: a binary has no symbols; run `cargo xtask bench hop` without `--lto` and `--pgo`");
     }
     table.note(
         "All threads, with the background work that the calls cause; for sidecars, without the \
