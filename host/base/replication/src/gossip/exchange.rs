@@ -172,10 +172,7 @@ impl Node {
         let items = items.into_iter().map(|item| (digest(&item), item));
         self.items
             .extend(items.filter(|(digest, item)| missing.contains(&(*digest, item.len()))));
-        self.incomplete
-            .clone()
-            .into_iter()
-            .for_each(|id| self.check_complete(id));
+        self.check_incomplete();
         self.items.len() > before
     }
 }
@@ -258,6 +255,19 @@ mod tests {
             .sign(&Content::Eviction(third.id(), "c2".to_owned()))
             .unwrap();
         assert_eq!(relay(&mut network, eviction.entry.clone()), (None, false));
+    }
+
+    #[test]
+    fn a_head_is_complete_once_this_cluster_publishes_the_item_that_it_lacked() {
+        let mut network = Network::joined(3, 1).unwrap();
+        let card = || vec![(Bytes::from_static(b"the same card"), 0)];
+        network.nodes[2].publish(head("c2"), card()).unwrap();
+        let newest = Arc::clone(network.nodes[2].own().unwrap());
+        relay(&mut network, newest.entry.clone());
+        let node = &mut network.nodes[0];
+        node.publish(head("c0"), card()).unwrap();
+        let complete = node.cluster(&newest.subject()).unwrap().complete.as_ref();
+        assert_eq!(complete.unwrap().version, newest.version);
     }
 
     #[test]

@@ -211,6 +211,8 @@ impl Node {
             });
             self.items.insert(digest, item);
         }
+        // Another cluster may list the same item. Nobody would send it now that it is not missing.
+        self.check_incomplete();
         let head = Head { listing, ..head };
         match self.own().map(|own| &own.content) {
             Some(Content::Eviction(..)) => Ok(()),
@@ -356,7 +358,14 @@ impl Node {
             .filter(move |one| !is_here(one))
     }
 
-    pub(super) fn check_complete(&mut self, id: Id) {
+    /// Checks every head that lacked items. Call it after storing an item.
+    pub(super) fn check_incomplete(&mut self) {
+        for id in self.incomplete.clone() {
+            self.check_complete(id);
+        }
+    }
+
+    fn check_complete(&mut self, id: Id) {
         if self.missing(&id).next().is_some() {
             self.incomplete.insert(id);
         } else if let Some(cluster) = self.clusters.get_mut(&id) {
