@@ -43,7 +43,7 @@ const SOURCES: [&str; 6] = [
 /// Checks that this machine can build with PGO.
 ///
 /// # Errors
-/// What is missing.
+/// When this is not Linux, or `llvm-tools` is not installed.
 pub fn check_prerequisites() -> Result<()> {
     ensure!(
         cfg!(target_os = "linux"),
@@ -120,14 +120,17 @@ fn record(workspace: &Workspace, profile: &Path) -> Result<()> {
         training.arg("train").arg(&kgents).arg(work.path()),
     )?;
     ensure!(fs::exists(&raw)?, "the training run wrote no profile");
+    // An interrupted merge must not leave a file that counts as current.
+    let merged = work.path().join("merged");
     // `--sparse` omits the functions that never ran. They then compile as without a profile, and not for size.
     let mut merge = llvm_tool("llvm-profdata")?;
     step(
         "profile",
         merge
             .args(["merge", "--sparse", "-o"])
-            .args([profile, &raw]),
-    )
+            .args([&merged, &raw]),
+    )?;
+    fs::rename(merged, profile).with_context(|| format!("cannot write `{}`", profile.display()))
 }
 
 /// Runs `cargo` with the wrapper, and returns the folder of its binaries.
