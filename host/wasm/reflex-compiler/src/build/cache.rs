@@ -54,7 +54,7 @@ impl Cache {
     pub(super) fn get(&self, key: &Key) -> Option<Vec<u8>> {
         let bytes = fs::read(self.path(key)).ok()?;
         let (sum, component) = bytes.split_at_checked(CHECKSUM_BYTES)?;
-        let is_intact = Sha256::digest(component).as_slice() == sum;
+        let is_intact = *Sha256::digest(component) == *sum;
         if is_intact {
             touch(&self.path(key));
         }
