@@ -113,7 +113,7 @@ fn certificate(dir: &Path, name: &str) -> Arc<rustls::ServerConfig> {
         .args([Path::new("-out"), &pem, Path::new("-keyout"), &key])
         .output();
     assert!(made.unwrap().status.success());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = kgents_svid::provider();
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -27,7 +27,7 @@ pub use credentials::Credentials;
 pub use error::Error;
 pub use federated::{Bundles, trust_domain_of};
 pub use revocations::Revocations;
-pub use verify::{Certificate, Refusal};
+pub use verify::{Certificate, Refusal, provider};
 
 /// The SPIFFE ID of a mesh's nucleus. It is not a valid principal ID, so no token can claim it.
 pub fn nucleus_id(trust_domain: &str) -> String {

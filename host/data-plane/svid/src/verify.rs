@@ -232,7 +232,9 @@ pub(crate) fn roots(bundle: &[Vec<u8>]) -> Result<Arc<RootCertStore>, Error> {
     Ok(Arc::new(roots))
 }
 
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of the mesh's TLS connections.
+#[expect(deprecated, reason = "ring lacks only post-quantum key exchange")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
             });
         }
         let digest = Sha256::digest(body);
-        if digest.as_slice() != trailer {
+        if *digest != *trailer {
             return Err(Error::Corrupt {
                 found: hex::encode(digest),
                 stated: hex::encode(trailer),

@@ -58,6 +58,7 @@ pub fn client_config(roots: Roots<'_>) -> io::Result<ClientConfig> {
         Roots::Empty => empty(),
     };
     // The provider is named, since a process may hold more than one.
+    #[expect(deprecated, reason = "ring lacks only post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     Ok(ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -7,7 +7,7 @@ use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
@@ -75,7 +75,7 @@ impl Probe {
         match self.url.scheme_str() {
             Some("http") => request(socket, Method::GET, self.address, path).await,
             Some("https") => {
-                let provider = Arc::new(ring::default_provider());
+                let provider = kgents_svid::provider();
                 let verifier = AnyCertificate(provider.signature_verification_algorithms);
                 let config = ClientConfig::builder_with_provider(provider)
                     .with_safe_default_protocol_versions()?

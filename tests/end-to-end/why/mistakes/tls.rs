@@ -74,7 +74,7 @@ fn configure(certificate: Certificate, ca: &CertifiedIssuer<'_, KeyPair>) -> Ser
     }
     let key = KeyPair::generate().unwrap();
     let chain = vec![params.signed_by(&key, ca).unwrap().der().clone()];
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = kgents_svid::provider();
     let builder = ServerConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();

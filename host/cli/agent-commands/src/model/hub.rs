@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn an_unsupported_proxy_is_reported_without_its_password() {
         let proxy_for = |through: &str, to: &str| {
-            let matcher = Matcher::builder().all(through).build();
+            let matcher = Matcher::builder().all(through).build_lossy();
             let proxy = proxy(&matcher, &to.parse().unwrap())?;
             Ok::<_, String>(proxy.map(|proxy| proxy.uri().to_string()))
         };

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use rustls::ClientConfig;
-use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -113,7 +113,7 @@ impl Servers {
             _ if has("sslcertmode", "disable") => (self.verifier(mode)?, None),
             _ => (self.verifier(mode)?, self.identity()?),
         };
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(super::verifier::provider()))
             .with_protocol_versions(&Vec::from_iter(versions.into_iter().flatten()))
             .map_err(|_| invalid("`ssl_min_protocol_version` exceeds `ssl_max_protocol_version`"))?
             .dangerous()

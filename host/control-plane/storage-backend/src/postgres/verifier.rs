@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{
     CertificateDer, CertificateRevocationListDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
@@ -22,7 +22,12 @@ use x509_parser::prelude::{ASN1Time, GeneralName, ParsedExtension, X509Certifica
 /// The most certificates in a chain, as in webpki.
 const CHAIN_MAX: u32 = 8;
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
+    LazyLock::new(|| provider().signature_verification_algorithms);
+
+#[expect(deprecated, reason = "ring lacks only post-quantum key exchange")]
+pub(super) fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Verifier {

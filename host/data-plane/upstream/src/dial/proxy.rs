@@ -65,7 +65,7 @@ mod tests {
         let proxies = Matcher::builder()
             .all("http://127.0.0.1:1")
             .no("192.0.43.8")
-            .build();
+            .build_lossy();
         for (host, is_proxied) in [
             ("192.0.43.7", true),
             ("192.0.43.8", false),
