@@ -203,11 +203,11 @@ groups:
         annotations:
           summary: "No replica can take over from the leader"
           description: >-
-            The mesh keeps its state in PostgreSQL, but only one replica is running. If that replica stops, no other can
-            take over.
+            The mesh keeps its state in PostgreSQL, but no standby is running and ready to lead. If the leader stops, calls
+            wait or fail.
           action: >-
             Start another replica. With the Helm chart, set `nucleus.replicas` to 2 or more, and check that the pods are
-            ready.
+            ready. `kgents status` says why a standby is not.
           command: kubectl -n kgents get pods
       - alert: KgentsPoliciesInvalid
         expr: max by (mesh_cluster) (kgents_status_alert{alert="PoliciesInvalid"}) == 1

@@ -154,6 +154,11 @@ impl Store {
         }
     }
 
+    /// Reads the registry's revision, which changes with every card.
+    pub fn cards_revision(&self) -> Result<u64, Error> {
+        self.meta(REVISION)
+    }
+
     /// Reads the registry's revision and all cards by name.
     pub fn cards(&self) -> Result<(u64, Rows), Error> {
         Ok((self.meta(REVISION)?, self.tables.scan(CARDS, "")?))

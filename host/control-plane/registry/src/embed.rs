@@ -303,7 +303,7 @@ impl Embedder {
 }
 
 /// Computes the cache key of a text for the named encoder.
-fn digest(name: &str, text: &str) -> Digest {
+pub(super) fn digest(name: &str, text: &str) -> Digest {
     let mut context = ring::digest::Context::new(&ring::digest::SHA256);
     context.update(name.as_bytes());
     context.update(&[0]);

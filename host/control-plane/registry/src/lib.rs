@@ -14,6 +14,7 @@
 //!   can contradict it.
 
 mod backfill;
+mod card_vectors;
 pub mod cards;
 mod embed;
 mod encode;
@@ -30,6 +31,7 @@ pub mod trust;
 mod verify_signatures;
 
 pub use backfill::Step;
+pub use card_vectors::CardVectors;
 pub use embed::Embedder;
 pub use encode::{Encode, EncodeError, Remote};
 pub use endpoint::{Endpoint, EndpointError, EndpointSettings};

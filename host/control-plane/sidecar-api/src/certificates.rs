@@ -1,6 +1,7 @@
 //! Keeps the CAs, the revocations, the nucleus's own SVID and the listener's certificate current.
 
 use crate::keys::Keys;
+use crate::pem_files::{self, PemFiles};
 use crate::services::Services;
 use crate::settings::Settings;
 use crate::workload_bundle::WorkloadBundle;
@@ -10,7 +11,7 @@ use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_peer::Peers;
 use kgents_peer::server::mutual;
-use kgents_svid::{Authorities, Credentials, Error, KeyRequest, Subject, files, nucleus_id};
+use kgents_svid::{Authorities, Credentials, Error, KeyRequest, Subject, nucleus_id};
 use kgents_upstream::dial::SERVER_NAME;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -38,8 +39,13 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Fails if a configured file is unusable. If a later reload fails, the last good contents stay active.
-    pub fn open(keys: Keys, settings: Settings, services: &Services) -> Result<Self, Error> {
+    /// Starts with `files`. If a later reload fails, the last good contents stay active.
+    pub fn open(
+        keys: Keys,
+        settings: Settings,
+        files: PemFiles,
+        services: &Services,
+    ) -> Result<Self, Error> {
         let exchange = services.exchange.clone();
         let now_ms = exchange.clock.now_ms();
         let certificates = Self {
@@ -48,15 +54,13 @@ impl Certificates {
             keys,
             peers: Peers::default(),
             settings,
-            foreign: ArcSwap::default(),
-            from_files: ArcSwapOption::default(),
+            foreign: ArcSwap::from_pointee(files.foreign),
+            from_files: ArcSwapOption::new(files.listener),
             problems: Mutex::default(),
             exchange,
             pods: Mutex::new(Arc::clone(&services.service_accounts)),
         };
         certificates.read_revoked()?;
-        certificates.read_foreign()?;
-        certificates.read_files()?;
         certificates.renew(now_ms)?;
         Ok(certificates)
     }
@@ -152,21 +156,14 @@ impl Certificates {
     }
 
     fn read_foreign(&self) -> Result<(), Error> {
-        let all: Result<Vec<_>, _> = self
-            .settings
-            .trust
-            .iter()
-            .map(|file| files::certificates(file))
-            .collect();
-        self.foreign.store(Arc::new(all?.concat()));
+        let foreign = pem_files::read_foreign(&self.settings)?;
+        self.foreign.store(Arc::new(foreign));
         Ok(())
     }
 
     fn read_files(&self) -> Result<(), Error> {
-        if let Some((certificate, key)) = &self.settings.certificate {
-            self.from_files
-                .store(Some(files::server_config(certificate, key)?));
-        }
+        self.from_files
+            .store(pem_files::read_listener(&self.settings)?);
         Ok(())
     }
 

@@ -27,6 +27,7 @@ mod lock;
 mod members;
 mod model;
 mod pairs;
+mod pem_files;
 mod pod_readiness;
 mod publish;
 mod quota;
@@ -40,6 +41,7 @@ mod view;
 mod workload_bundle;
 
 pub use members::SidecarView;
+pub use pem_files::{PemError, PemFiles};
 pub use services::Services;
 pub use settings::Settings;
 pub use sidecars::Sidecars;

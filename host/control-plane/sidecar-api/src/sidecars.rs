@@ -5,6 +5,7 @@ use crate::detour::ToSidecars;
 use crate::joins::Joins;
 use crate::keys::Keys;
 use crate::members::{Members, SidecarView, State};
+use crate::pem_files::PemFiles;
 use crate::pod_readiness;
 use crate::publish::{Published, SidecarState, Snapshot};
 use crate::quota::Quotas;
@@ -74,9 +75,15 @@ impl Sidecars {
         services: Services,
         root: Documents,
         settings: Settings,
+        files: PemFiles,
     ) -> Result<Arc<Self>, Error> {
         let keys = Keys::of(&root);
-        let certificates = Arc::new(Certificates::open(keys.clone(), settings, &services)?);
+        let certificates = Arc::new(Certificates::open(
+            keys.clone(),
+            settings,
+            files,
+            &services,
+        )?);
         let detour = Arc::new(ToSidecars::new(&certificates));
         services.upstream.divert(Arc::clone(&detour) as _);
         let signer = keys.signer()?;

@@ -103,3 +103,16 @@ impl WorkloadBundle {
         }
     }
 }
+
+impl Settings {
+    /// Connects to the Workload API, if there is one.
+    ///
+    /// # Errors
+    /// If nothing listens there.
+    pub async fn test_workload_api(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        if let Some(socket) = &self.spiffe_socket {
+            WorkloadApiClient::connect(socket.clone()).await?;
+        }
+        Ok(())
+    }
+}

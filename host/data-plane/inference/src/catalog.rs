@@ -10,6 +10,7 @@ use crate::request::Mode;
 const GEMINI_PREFIX: &str = "models/";
 
 /// The providers and aliases of a mesh.
+#[derive(Clone)]
 pub struct Catalog {
     /// In order of preference.
     pub(crate) providers: Vec<Arc<Provider>>,

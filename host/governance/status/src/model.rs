@@ -118,6 +118,9 @@ pub struct Replica {
     /// How its mesh folder differs from the stored configuration, or why the folder is invalid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder_problem: Option<String>,
+    /// Why this standby is not ready to lead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lead_problem: Option<String>,
 }
 
 /// A cluster that gave no status.
@@ -319,7 +322,9 @@ pub struct Peer {
 impl Database {
     /// The number of replicas that could take over.
     pub fn standbys(&self) -> usize {
-        self.replicas.iter().filter(|it| !it.is_leader).count()
+        let can_take_over =
+            |replica: &&Replica| !replica.is_leader && replica.lead_problem.is_none();
+        self.replicas.iter().filter(can_take_over).count()
     }
 }
 

@@ -192,9 +192,17 @@ impl Status {
     /// A further panel, for a mesh on a database.
     pub fn database_panel(&self) -> Option<(&'static str, Vec<(String, String)>)> {
         let database = self.database.as_ref()?;
-        let replicas = database.replicas.iter().map(|it| {
-            let role = if it.is_leader { "Leader" } else { "Standby" };
-            (role.to_owned(), format!("{} ({})", it.address, it.version))
+        let replicas = database.replicas.iter().map(|replica| {
+            let role = if replica.is_leader {
+                "Leader"
+            } else {
+                "Standby"
+            };
+            let mut text = format!("{} ({})", replica.address, replica.version);
+            if let Some(problem) = &replica.lead_problem {
+                text = format!("{text} is not ready to lead: {problem}");
+            }
+            (role.to_owned(), text)
         });
         let server = ("PostgreSQL".to_owned(), database.version.clone());
         Some(("Replicas", replicas.chain([server]).collect()))

@@ -1,6 +1,7 @@
 //! Follows the lease on a replica that does not lead, and tells the leader what this replica can do.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kgents_storage_backend::postgres::{Database, Election, Leader, Lease, POLL_EVERY, Poll};
@@ -8,13 +9,20 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::front::Front;
+use crate::preflight::Preflight;
 
 /// How long after its last offer a replica stays a candidate, since the leader may rely on the offer.
 const OFFER_BINDS_FOR: Duration = Duration::from_secs(2);
+/// Anyone can read this text, so only the log, the status and the admin listener have the cause.
+const NOT_READY_TO_LEAD: &str =
+    "this replica is not ready to lead; see its log or `kgents status`\n";
 
 pub(crate) struct Candidacy {
     pub election: Election,
     pub database: Database,
+    pub preflight: Arc<Preflight>,
+    /// The least time for which this replica leaves a free lease to the others.
+    delay_min: Duration,
     own: Leader,
     is_stopping: bool,
     offered: Option<Instant>,
@@ -23,9 +31,18 @@ pub(crate) struct Candidacy {
 }
 
 impl Candidacy {
-    pub fn new(database: &Database, own: Leader) -> std::io::Result<Self> {
+    pub fn new(
+        database: &Database,
+        own: Leader,
+        preflight: Preflight,
+        delay_min: Duration,
+    ) -> std::io::Result<Self> {
+        let mut election = database.election(own.clone())?;
+        election.defer(delay_min);
         Ok(Self {
-            election: database.election(own.clone())?,
+            election,
+            preflight: Arc::new(preflight),
+            delay_min,
             database: database.clone(),
             own,
             is_stopping: false,
@@ -49,21 +66,29 @@ impl Candidacy {
     /// Follows the leader until it is this replica.
     pub async fn run(&mut self, front: &Front) -> Arc<Lease> {
         loop {
+            let verdict = self.preflight.verdict();
+            self.election.defer(verdict.delay.max(self.delay_min));
             // The connection logs an outage.
             if let Ok(polled) = self.election.poll_async().await {
                 if let Poll::Led(leader) = &polled {
-                    self.tell(leader, front);
+                    self.tell(leader, front, verdict.is_candidate());
                 }
                 if let Some(lease) = self.follow(polled, front) {
                     return lease;
                 }
             }
-            front.set_problem(self.database.problem());
+            self.report(front);
             tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
-    fn tell(&mut self, leader: &Leader, front: &Front) {
+    /// Updates the readiness of the callers' listener.
+    pub fn report(&self, front: &Front) {
+        let unable = self.preflight.verdict().problem.map(|_| NOT_READY_TO_LEAD);
+        front.set_problem(self.database.problem().or(unable));
+    }
+
+    fn tell(&mut self, leader: &Leader, front: &Front, is_candidate: bool) {
         self.telling.try_join_next();
         if !leader.can_hand_over || !self.telling.is_empty() {
             return;
@@ -73,7 +98,7 @@ impl Candidacy {
             let copied = front.copied_connections();
             self.telling
                 .spawn(async move { link.report_stop(copied).await });
-        } else if leader.seeks_successor {
+        } else if leader.seeks_successor && is_candidate {
             self.offered = Some(Instant::now());
             self.telling
                 .spawn(async move { link.offer_to_lead().await });
@@ -95,6 +120,10 @@ impl Candidacy {
             Poll::Led(leader) if leader.records == self.own.records => (Leader::default(), None),
             Poll::Led(leader) => (leader, None),
         };
+        if leader.records.is_some() {
+            let compares = &self.preflight.leader_compares;
+            compares.store(leader.compares_faults, Ordering::Relaxed);
+        }
         front.set_leader(&leader);
         lease
     }

@@ -22,11 +22,11 @@ const CACHE_WRITE_1H_FACTOR: f64 = 2.0;
 
 /// Builds the gateway, and registers its metrics.
 pub fn gateway(
-    config: &Config,
+    catalog: Catalog,
     accounts: Arc<dyn Accounts>,
     metrics: &mut Registry,
 ) -> anyhow::Result<Arc<Gateway>> {
-    Ok(Arc::new(Gateway::new(catalog(config)?, accounts, metrics)?))
+    Ok(Arc::new(Gateway::new(catalog, accounts, metrics)?))
 }
 
 /// Builds the catalog of models. Fails for an alias whose model no provider serves, and for a
@@ -102,7 +102,8 @@ fn provider(name: &str, settings: &providers::Provider, dir: &Path) -> Provider 
     }
 }
 
-fn header(name: &str, value: &EnvValue, dir: &Path) -> HeaderCredential {
+/// A header of a provider, as the credential that reads its value.
+pub fn header(name: &str, value: &EnvValue, dir: &Path) -> HeaderCredential {
     let mut header = HeaderCredential {
         name: name.to_owned(),
         ..HeaderCredential::default()

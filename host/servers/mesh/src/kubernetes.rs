@@ -12,24 +12,8 @@ use std::sync::Arc;
 /// # Errors
 /// If they cannot be read, or there are resources but mesh.yaml has no `kubernetes`.
 pub fn open(config: &Config, settings: &mut Settings) -> anyhow::Result<Option<Stored>> {
+    require_settings(config, &settings.state)?;
     let Some(kubernetes) = config.mesh.kubernetes.clone() else {
-        // Their agents are in the registry, and would be served without their policies.
-        if let Some(tables) = settings.state.tables() {
-            anyhow::ensure!(
-                tables.scan(RESOURCES, "")?.is_empty(),
-                "the database has Kubernetes resources, but mesh.yaml has no `kubernetes`; add it"
-            );
-            return Ok(None);
-        }
-        anyhow::ensure!(
-            !config
-                .data_dir
-                .join(kgents_nucleus_kubernetes::FILE)
-                .exists(),
-            "the data folder has Kubernetes resources, but mesh.yaml has no `kubernetes`; add it, \
-             or move `{}` away to run without them",
-            kgents_nucleus_kubernetes::FILE
-        );
         return Ok(None);
     };
     let folder = Folder {
@@ -39,6 +23,28 @@ pub fn open(config: &Config, settings: &mut Settings) -> anyhow::Result<Option<S
     let stored = Stored::open(&settings.state, kubernetes, folder)?;
     settings.budgets = stored.budgets();
     Ok(Some(stored))
+}
+
+/// Fails if there are stored resources, but mesh.yaml has no `kubernetes`. Their agents are in the
+/// registry, and would be served without their policies.
+pub fn require_settings(config: &Config, state: &State) -> anyhow::Result<()> {
+    if config.mesh.kubernetes.is_some() {
+        return Ok(());
+    }
+    if let Some(tables) = state.tables() {
+        anyhow::ensure!(
+            tables.scan(RESOURCES, "")?.is_empty(),
+            "the database has Kubernetes resources, but mesh.yaml has no `kubernetes`; add it"
+        );
+        return Ok(());
+    }
+    let file = kgents_nucleus_kubernetes::FILE;
+    anyhow::ensure!(
+        !config.data_dir.join(file).exists(),
+        "the data folder has Kubernetes resources, but mesh.yaml has no `kubernetes`; add it, or \
+         move `{file}` away to run without them"
+    );
+    Ok(())
 }
 
 /// Applies the stored resources, and connects to the API server.

@@ -4,6 +4,7 @@
 use crate::agents::CardLoader;
 use crate::listener::Addresses;
 use crate::preloaded::Preloaded;
+use crate::prepared::Prepared;
 use crate::reflexes::ReflexLoader;
 use crate::reload::Reloader;
 use crate::shared_config::SharedConfig;
@@ -41,21 +42,31 @@ pub(crate) struct Layers {
     pub remote_reflex_problems: remote_reflexes::Problems,
 }
 
+/// What a leader starts from.
+pub(crate) struct Inputs<'a> {
+    pub config: &'a Config,
+    pub prepared: Prepared,
+    pub shared: Option<Arc<SharedConfig>>,
+    pub state: &'a kgents_storage_backend::State,
+    pub options: &'a Options,
+    pub addresses: Addresses,
+    pub preloaded: &'a Preloaded,
+}
+
 impl Layers {
     /// Opens the stored state and loads the mesh folder.
-    pub async fn open(
-        config: &Config,
-        shared: Option<Arc<SharedConfig>>,
-        state: &kgents_storage_backend::State,
-        options: &Options,
-        addresses: Addresses,
-        preloaded: &Preloaded,
-        metrics: &mut Metrics,
-    ) -> anyhow::Result<Self> {
-        let federation_settings = settings::federation::settings(config, addresses.federation)?;
-        let mut nucleus_settings =
-            settings::nucleus(config, state, addresses, preloaded.encoder(config)?)?;
-        let sidecar_settings = settings::sidecars::settings(config, addresses.listen)?;
+    pub async fn open(inputs: Inputs<'_>, metrics: &mut Metrics) -> anyhow::Result<Self> {
+        let Inputs {
+            config,
+            prepared,
+            shared,
+            state,
+            options,
+            addresses,
+            preloaded,
+        } = inputs;
+        let encoder = preloaded.encoder(config, &prepared);
+        let mut nucleus_settings = settings::nucleus(config, state, addresses, &prepared, encoder)?;
         let stored = block_in_place(|| kubernetes::open(config, &mut nucleus_settings))?;
         let remote = options.deciders(&config.mesh)?;
         let (deciders, remotes) =
@@ -67,7 +78,8 @@ impl Layers {
             Sidecars::open(
                 sidecar_services(&nucleus),
                 state.documents(),
-                sidecar_settings,
+                prepared.sidecars,
+                prepared.pem_files,
             )
         })?;
         let (reflex_loader, remote_reflex_problems) =
@@ -104,13 +116,14 @@ impl Layers {
         let services = kubernetes_services(&nucleus);
         let cluster =
             kubernetes::start(stored, services, config, state, options.gateway_only).await?;
-        let federation = federation_settings
+        let federation = prepared
+            .federation
             .map(|settings| {
                 block_in_place(|| open_federation(&nucleus, &sidecars, state, settings))
             })
             .transpose()?;
         let accounts = Arc::clone(&nucleus.journal);
-        let inference = crate::inference::gateway(config, accounts, metrics)?;
+        let inference = crate::inference::gateway(prepared.catalog, accounts, metrics)?;
         let gateways = Arc::<SeenGateways>::default();
         let (seen, clock) = (Arc::clone(&gateways), Arc::clone(&options.clock));
         let components = move || deciders::components(&remotes, seen.list(clock.now_ms()));

@@ -1,8 +1,8 @@
 //! The kgents server as a library. [`start`] opens a data folder, binds the listeners and returns a
 //! running [`Mesh`]. Signals, logging and terminal output are left to the caller.
 //!
-//! Reading order: `server` (start and stop), `standby`, `candidacy` and `handover` (replicas),
-//! `layers` (builds the subsystems), [`settings`]
+//! Reading order: `server` (start and stop), `standby`, `preflight`, `candidacy`, `promotion` and
+//! `handover` (replicas), `prepared` and `layers` (build the subsystems), [`settings`]
 //! (converts mesh.yaml for each), `watch`, `reload` and `agents` (the mesh folder), [`reflexes`],
 //! [`deciders`] and [`suite`] (the Wasm components), `admin` and `problems` (the admin listener).
 //!
@@ -30,8 +30,11 @@ mod listener;
 mod options;
 mod policy_changes;
 mod poll;
+mod preflight;
 mod preloaded;
+mod prepared;
 mod problems;
+mod promotion;
 pub mod reflexes;
 mod reload;
 mod remote_reflexes;

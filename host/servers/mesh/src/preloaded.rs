@@ -1,20 +1,33 @@
-//! Holds the parts of a mesh that are slow to load and need no stored state. A standby loads them
+//! Holds the parts of a mesh that are slow to load or compute. A standby loads them
 //! before its election, since all calls wait while a new leader starts.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kgents_config::Config;
 use kgents_engine::Deciders;
-use kgents_registry::Encode;
+use kgents_nucleus::builtin_agents;
+use kgents_records::store::Store;
+use kgents_registry::{CardVectors, Encode, EncodeError};
+use kgents_storage_backend::State;
+use parking_lot::Mutex;
+use tokio::task::block_in_place;
 
+use crate::deciders;
+use crate::preflight::Preflight;
+use crate::prepared::Prepared;
 use crate::settings::encoder;
-use crate::{Failure, deciders};
+
+/// How often a standby looks for new cards.
+const EMBED_EVERY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 pub(crate) struct Preloaded {
     /// The embedded deciders.
     pub deciders: Deciders,
     /// The installed sentence encoder, if the mesh uses it.
     model: Option<Arc<dyn Encode>>,
+    vectors: Arc<Mutex<CardVectors>>,
 }
 
 impl Preloaded {
@@ -23,6 +36,9 @@ impl Preloaded {
         Ok(Self {
             deciders: deciders::built_in()?,
             model: None,
+            vectors: Arc::new(Mutex::new(CardVectors::with_built_in(
+                &builtin_agents::cards()?,
+            ))),
         })
     }
 
@@ -34,10 +50,72 @@ impl Preloaded {
     }
 
     /// The encoder for a leader's configuration, which may have changed since [`Self::load_model`].
-    pub fn encoder(&self, config: &Config) -> Result<Option<Arc<dyn Encode>>, Failure> {
-        match (&config.mesh.encoder, &self.model) {
-            (None, Some(model)) => Ok(Some(Arc::clone(model))),
-            _ => encoder::open(config),
+    pub fn encoder(&self, config: &Config, prepared: &Prepared) -> Option<Arc<dyn Encode>> {
+        let known = prepared.endpoint.clone().or_else(|| self.model.clone());
+        known.or_else(|| encoder::installed(config))
+    }
+
+    /// Keeps the vectors of the stored cards current, until the future is dropped.
+    pub fn embed_cards(
+        &self,
+        state: &State,
+        preflight: Arc<Preflight>,
+    ) -> impl Future<Output = ()> + use<> {
+        let store = store(state);
+        let (model, vectors) = (self.model.clone(), Arc::clone(&self.vectors));
+        async move {
+            let Some(store) = store else {
+                return;
+            };
+            loop {
+                let mut delay = EMBED_EVERY;
+                if let Some(encoder) = preflight.endpoint().or_else(|| model.clone())
+                    && let Err(error) = embed_missing(&store, &*encoder, &vectors).await
+                {
+                    let error = format!("{error:#}");
+                    tracing::warn!(error, "cannot embed the cards before this replica leads");
+                    delay = RETRY_DELAY;
+                }
+                tokio::time::sleep(delay).await;
+            }
         }
     }
+
+    /// Gives a new leader's cache the vectors that the replica made as a standby. Blocks.
+    pub fn store_vectors(&self, state: &State) {
+        if let Some(store) = store(state)
+            && let Err(error) = self.vectors.lock().move_to(&store)
+        {
+            tracing::warn!(%error, "cannot keep the cards' vectors, so they are made again");
+        }
+    }
+}
+
+fn store(state: &State) -> Option<Store> {
+    Some(Store::in_database(state.tables()?, state.data_dir()))
+}
+
+/// Embeds in batches, between which the task can end. No lock is held during a batch.
+async fn embed_missing(
+    store: &Store,
+    encoder: &dyn Encode,
+    vectors: &Mutex<CardVectors>,
+) -> anyhow::Result<()> {
+    block_in_place(|| vectors.lock().sync(store))?;
+    if encoder.name().is_none() {
+        // An endpoint's name includes the dimensions of its first response.
+        block_in_place(|| CardVectors::embed(encoder, &["name".to_owned()]))?;
+    }
+    let batches = vectors.lock().missing(encoder);
+    let mut result = Ok(());
+    for texts in batches {
+        match block_in_place(|| CardVectors::embed(encoder, &texts)) {
+            Ok(embedded) => vectors.lock().add(encoder, &texts, embedded),
+            // One refused text must not hold back the other batches.
+            Err(error @ EncodeError::Input(_)) => result = Err(error),
+            Err(error) => return Err(error.into()),
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(result?)
 }

@@ -7,7 +7,7 @@ use crate::problems::Inspector;
 use crate::standby::{self, Standby};
 use crate::{
     EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, handler,
-    policy_changes, standby_calls, watch,
+    policy_changes, promotion, standby_calls, watch,
 };
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
@@ -19,6 +19,7 @@ use kgents_listener::serve;
 use kgents_listener::shutdown::{CLOSING_TIME, Shutdown};
 use kgents_nucleus::Nucleus;
 use kgents_otlp::Telemetry;
+use kgents_storage_backend::space::Loan;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -65,7 +66,7 @@ pub struct Mesh {
 /// state cannot be opened.
 pub async fn start(config: &Config, options: Options) -> Result<Mesh, Error> {
     let mut standby = Standby::open(config, options).await?;
-    if !standby.try_to_lead()? {
+    if !standby.try_to_lead().await? {
         standby.elected().await?;
     }
     Mesh::promote(standby).await
@@ -77,24 +78,31 @@ impl Mesh {
     /// # Errors
     /// If a setting is invalid, or the stored state cannot be opened.
     pub async fn promote(mut standby: Standby) -> Result<Self, Error> {
-        let lease = standby.lease.clone();
-        let starting = async {
-            let Some((shared, lease)) = standby.shared.as_ref().zip(lease.as_ref()) else {
-                return Self::start(&standby.config.clone(), standby).await;
-            };
-            let config = block_in_place(|| shared.replica.lock().promote(lease.epoch()))?;
-            let addresses = standby.listeners.addresses()?;
-            standby.run = handler::describe(&config, addresses, &standby.options);
-            Self::start(&config, standby).await
+        let loan = block_in_place(|| Loan::for_start(standby.state.data_dir()));
+        let (config, layers) = match Box::pin(standby.open_layers()).await {
+            Ok(opened) => opened,
+            Err(error) => {
+                Box::pin(standby.resign(&error)).await;
+                return Err(Error::classify(error));
+            }
         };
-        let started = Box::pin(starting).await;
+        let (lease, has_waited) = (standby.lease.clone(), standby.has_waited);
+        let started = Box::pin(Self::start(&config, standby, layers, loan)).await;
         if let Some(lease) = lease.filter(|_| started.is_err()) {
             release(&lease);
+            if has_waited {
+                promotion::note_failure(&config.data_dir);
+            }
         }
         started.map_err(Error::classify)
     }
 
-    async fn start(config: &Config, standby: Standby) -> anyhow::Result<Self> {
+    async fn start(
+        config: &Config,
+        standby: Standby,
+        layers: Layers,
+        loan: Loan,
+    ) -> anyhow::Result<Self> {
         let Standby {
             state,
             listeners,
@@ -103,45 +111,16 @@ impl Mesh {
             lease,
             front,
             key,
-            mut metrics,
+            metrics,
             telemetry,
             lock,
-            loan,
-            shared,
             candidacy,
-            preloaded,
             ..
         } = standby;
         let addresses = listeners.addresses()?;
-        if let Some(database) = state.database() {
-            anyhow::ensure!(lease.is_some(), "this replica is not the leader");
-            // The mesh may have been exported while this replica waited.
-            database.require_active().map_err(Failure::from)?;
-            block_in_place(|| state.clear_stale_caches()).map_err(Failure::from)?;
-            state.claim_caches().map_err(Failure::from)?;
-            standby::register_role(&mut metrics, true);
-        }
-        let layers = Layers::open(
-            config,
-            shared,
-            &state,
-            &options,
-            addresses,
-            &preloaded,
-            &mut metrics,
-        )
-        .await?;
-        if let Some((shared, lease)) = layers.reloader.shared.as_ref().zip(lease.as_ref()) {
-            block_in_place(|| {
-                shared
-                    .replica
-                    .lock()
-                    .begin(lease.epoch(), &layers.reflex_loader)
-            })?;
-        }
+        backups::record_restore(&layers, &state, &run.trust_domain).await?;
         block_in_place(|| layers.nucleus.trainer.begin());
 
-        backups::record_restore(&layers, &state, &run.trust_domain).await?;
         let gateway_key = match options.gateway_only {
             true => Some(GatewayKey::ensure(&layers.nucleus).await?),
             false => None,
@@ -152,8 +131,9 @@ impl Mesh {
         let inspector = Inspector::new(&layers, config.mesh_dir.as_deref(), exported_key);
         let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, inspector));
         let mut routes = None;
-        if let Some((key, lease)) = key.zip(lease.clone()) {
-            let leader = standby_calls::leader(config, key, lease, Arc::clone(&admin), &layers)?;
+        if let (Some(key), Some(lease), Some(candidacy)) = (key, lease.clone(), &candidacy) {
+            let (admin, preflight) = (Arc::clone(&admin), Arc::clone(&candidacy.preflight));
+            let leader = standby_calls::leader(config, key, lease, admin, &layers, preflight)?;
             handler.sidecars = Some(Arc::clone(routes.insert(Arc::new(leader))) as _);
         }
         let handler = Arc::new(handler);
@@ -326,7 +306,7 @@ impl Mesh {
         if let Some(leadership) = &mut self.leadership {
             self.is_closing.store(true, Ordering::Relaxed);
             tokio::select! {
-                () = leadership.step_down(&self.stop, &mut self.background, until) => {}
+                () = leadership.step_down(&self.stop, &mut self.background, &mut until) => {}
                 () = &mut abort => {}
             }
             leadership.before_drain().await;

@@ -9,6 +9,7 @@ pub mod sidecars;
 
 use crate::deciders;
 use crate::listener::Addresses;
+use crate::prepared::Prepared;
 use kgents_config::{Config, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
 use kgents_nucleus::{HistorySettings, Settings};
 use kgents_upstream::dial::{Allow, Timeouts};
@@ -57,6 +58,7 @@ pub(crate) fn nucleus(
     config: &Config,
     state: &kgents_storage_backend::State,
     addresses: Addresses,
+    prepared: &Prepared,
     encoder: Option<std::sync::Arc<dyn kgents_registry::Encode>>,
 ) -> anyhow::Result<Settings> {
     Ok(Settings {
@@ -64,8 +66,8 @@ pub(crate) fn nucleus(
         trust_domain: config.mesh.trust_domain.get().to_owned(),
         cluster: config.mesh.cluster.get().to_owned(),
         anonymous: config.mesh.anonymous == Anonymous::Allow,
-        issuer: oauth::settings(config, addresses.public)?,
-        sign_on: oauth::sign_on(config)?,
+        issuer: prepared.issuer.clone(),
+        sign_on: prepared.sign_on.clone(),
         reached_at: reached_at(config, addresses.public),
         notify: allow(&config.mesh.notifications.allow, addresses),
         allow: allow(&config.mesh.upstreams.allow, addresses),
@@ -82,7 +84,7 @@ pub(crate) fn nucleus(
         approval_ttl: config.mesh.approvals.ttl.get(),
         approval_wait: config.mesh.approvals.wait.get(),
         probe_every: config.mesh.health.every.get(),
-        cards: cards::settings(config, addresses.public)?,
+        cards: prepared.cards.clone(),
         policies: deciders::sources_in_force(&config.policies, &state.documents())?,
         budgets: budgets(&config.budgets),
         shares: config
@@ -96,15 +98,6 @@ pub(crate) fn nucleus(
         decisions: decisions(config),
         history: history(config),
     })
-}
-
-/// Finds the mistakes in mesh.yaml that its schema admits, and that would fail a leader's start.
-pub(crate) fn validate(config: &Config, listen: SocketAddr) -> anyhow::Result<()> {
-    sidecars::settings(config, listen)?;
-    federation::settings(config, None)?;
-    oauth::settings(config, listen)?;
-    cards::settings(config, listen)?;
-    crate::inference::catalog(config).map(drop)
 }
 
 /// Allows these ranges, except the mesh's own listeners.

@@ -7,6 +7,7 @@
 //! has started with it.
 
 mod leader;
+mod own_settings;
 mod replica;
 mod store;
 
@@ -22,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::Options;
+use crate::listener::Addresses;
 use replica::{Memory, Replica};
 
 /// The copy's name in the data folder. Backups and exports skip hidden entries.
@@ -56,6 +58,8 @@ pub(crate) struct SharedConfig {
     pub replica: Mutex<Replica>,
     /// Notified when the leader's copy has changed outside a reload.
     pub changed: Notify,
+    /// Why this standby is not ready to lead. The replica's next report has it.
+    pub lead_problem: Mutex<Option<String>>,
 }
 
 impl SharedConfig {
@@ -67,14 +71,16 @@ impl SharedConfig {
         state: &State,
         options: &Options,
         address: SocketAddr,
+        addresses: Addresses,
     ) -> anyhow::Result<Option<Arc<Self>>> {
-        let Some(mut replica) = Replica::open(config, state, options, address)? else {
+        let Some(mut replica) = Replica::open(config, state, options, address, addresses)? else {
             return Ok(None);
         };
         *config = replica.start()?;
         let shared = Arc::new(Self {
             replica: Mutex::new(replica),
             changed: Notify::new(),
+            lead_problem: Mutex::default(),
         });
         let weak = Arc::downgrade(&shared);
         tokio::spawn(async move {
@@ -101,6 +107,7 @@ impl SharedConfig {
         } else if replica.catch_up()? {
             self.changed.notify_one();
         }
-        replica.report()
+        let lead_problem = self.lead_problem.lock().clone();
+        replica.report(lead_problem)
     }
 }

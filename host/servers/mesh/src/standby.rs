@@ -21,14 +21,17 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry as Metrics;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::block_in_place;
+use tokio::task::{JoinSet, block_in_place};
 
 use crate::candidacy::Candidacy;
 use crate::front::Front;
 use crate::listener::Listeners;
+use crate::preflight::Preflight;
 use crate::preloaded::Preloaded;
 use crate::shared_config::SharedConfig;
-use crate::{Error, Failure, GatewayKeySource, Options, data_dir, handler, standby_calls};
+use crate::{
+    Error, Failure, GatewayKeySource, Options, data_dir, handler, promotion, standby_calls,
+};
 
 /// A replica that has its data folder and its listeners, but does not lead yet.
 pub struct Standby {
@@ -50,11 +53,11 @@ pub struct Standby {
     pub(crate) config: Config,
     /// Set on a database.
     pub(crate) shared: Option<Arc<SharedConfig>>,
-    /// Lets the mesh start on a full disk.
-    pub(crate) loan: Loan,
     pub(crate) lock: std::fs::File,
     pub(crate) candidacy: Option<Candidacy>,
     pub(crate) preloaded: Preloaded,
+    /// Whether it has served as a standby.
+    pub(crate) has_waited: bool,
     drain_timeout: Duration,
 }
 
@@ -67,12 +70,13 @@ impl Standby {
     pub async fn open(config: &Config, options: Options) -> Result<Self, Error> {
         let opening = async {
             let lock = block_in_place(|| data_dir::open(&config.data_dir))?;
+            // It ends here: a standby that kept it would have no reserve left when it is elected.
+            let _loan = block_in_place(|| Loan::for_start(&config.data_dir));
             let listeners = Listeners::bind(&config.mesh, options.suite).await?;
             let addresses = listeners.addresses()?;
             let state =
                 block_in_place(|| State::for_mesh(&config.data_dir, options.database.as_ref()))
                     .map_err(Failure::from)?;
-            let loan = block_in_place(|| Loan::for_start(&config.data_dir));
             block_in_place(|| data_dir::note_mesh_folder(config));
             let drain_timeout = config.mesh.drain_timeout.get();
             let (mut candidacy, mut front, mut key) = (None, None, None);
@@ -82,8 +86,9 @@ impl Standby {
                 key = Some(Key::random()?);
                 let advertised = |bound| advertised(bound, options.advertise, database);
                 let address = advertised(addresses.listen)?;
-                shared =
-                    block_in_place(|| SharedConfig::open(&mut config, &state, &options, address))?;
+                shared = block_in_place(|| {
+                    SharedConfig::open(&mut config, &state, &options, address, addresses)
+                })?;
                 let listen = Some(address);
                 let own = Leader {
                     listen,
@@ -95,9 +100,20 @@ impl Standby {
                         .transpose()?,
                     standby_key: key.map(|key| key.0),
                     can_hand_over: true,
+                    compares_faults: true,
                     ..Leader::default()
                 };
-                candidacy = Some(Candidacy::new(database, own)?);
+                let has_suite_deciders =
+                    options.suite.is_some_and(|suite| suite.deciders.is_some());
+                let preflight = Preflight::new(
+                    database.clone(),
+                    addresses,
+                    &config,
+                    shared.clone(),
+                    has_suite_deciders,
+                );
+                let delay = promotion::delay_after_failure(&config.data_dir);
+                candidacy = Some(Candidacy::new(database, own, preflight, delay)?);
             }
             let mut metrics = Metrics::default();
             let telemetry = options
@@ -117,10 +133,10 @@ impl Standby {
                 own_metrics: Arc::default(),
                 config,
                 shared,
-                loan,
                 lock,
                 candidacy,
                 preloaded: block_in_place(Preloaded::load)?,
+                has_waited: false,
                 drain_timeout,
             })
         };
@@ -154,19 +170,32 @@ impl Standby {
     /// serve as a standby.
     ///
     /// # Errors
-    /// If the database cannot be reached, or a setting is invalid.
-    pub fn try_to_lead(&mut self) -> Result<bool, Error> {
+    /// If the database cannot be reached, or a setting is invalid and no other replica leads.
+    pub async fn try_to_lead(&mut self) -> Result<bool, Error> {
         let config = &self.config;
         let Some((candidacy, front)) = self.candidacy.as_mut().zip(self.front.as_mut()) else {
             return Ok(true);
         };
-        let polled = candidacy.election.poll();
+        let prepared = block_in_place(|| candidacy.preflight.prepare());
+        if prepared.is_err() {
+            candidacy.election.defer(Duration::MAX);
+        }
+        let polled = block_in_place(|| candidacy.election.poll());
         let polled = polled
             .map_err(|error| Error::Failure(kgents_storage_backend::Error::from(error).into()))?;
         self.lease = candidacy.follow(polled, front);
         if self.lease.is_some() {
             return Ok(true);
         }
+        if let Some(error) = prepared
+            .err()
+            .filter(|_| candidacy.election.is_lease_free())
+        {
+            return Err(Error::classify(error));
+        }
+        candidacy.preflight.check(&front.link).await;
+        candidacy.report(front);
+        self.has_waited = true;
         block_in_place(|| self.state.clear_caches())
             .map_err(|error| Error::Failure(error.into()))?;
         block_in_place(|| self.preloaded.load_model(config));
@@ -207,7 +236,15 @@ impl Standby {
             local: front.local(),
             database: candidacy.database.clone(),
             link: Arc::clone(&front.link),
+            preflight: Arc::clone(&candidacy.preflight),
         });
+        // On tasks of their own, since they block. They end with this future.
+        let mut preparing = JoinSet::new();
+        preparing.spawn(Arc::clone(&candidacy.preflight).run(Arc::clone(&front.link)));
+        preparing.spawn(
+            self.preloaded
+                .embed_cards(&self.state, Arc::clone(&candidacy.preflight)),
+        );
         let admin = serve::serve(admin, stopping, move |request, _| {
             let (pages, (head, _)) = (Arc::clone(&pages), request.into_parts());
             async move { pages.answer(&head).await }
@@ -313,6 +350,7 @@ struct AdminPages {
     local: Option<Arc<dyn Local>>,
     database: Database,
     link: Arc<kgents_standby::Link>,
+    preflight: Arc<Preflight>,
 }
 
 impl AdminPages {
@@ -323,7 +361,15 @@ impl AdminPages {
         };
         let mut response = match head.uri.path() {
             "/healthz" => http_handler::text(StatusCode::OK, "ok\n"),
-            "/readyz" => readiness(self.local.as_deref(), self.database.problem()),
+            "/readyz" => {
+                let problem = self.preflight.verdict().problem;
+                let problem = problem
+                    .map(|problem| format!("this replica is not ready to lead: {problem}\n"));
+                readiness(
+                    self.local.as_deref(),
+                    self.database.problem().or(problem.as_deref()),
+                )
+            }
             "/metrics" => http_handler::metrics(&self.metrics, &head.headers),
             // The controller tries another replica at once.
             path if path.starts_with("/v1/") => for_leader(),

@@ -18,6 +18,7 @@ use prometheus_client::registry::Registry as Metrics;
 use crate::admin::Admin;
 use crate::layers::Layers;
 use crate::listener::Addresses;
+use crate::preflight::Preflight;
 use crate::{Options, deciders, handler, inference, settings};
 
 /// Whether standbys serve calls. They take them only in plain HTTP.
@@ -58,7 +59,7 @@ pub fn server(
         link: Arc::clone(replica.link),
         policies: Arc::clone(&policies),
         upstreams: [upstream()?, upstream()?],
-        inference: inference::gateway(config, replica.link.clone(), metrics)?,
+        inference: inference::gateway(inference::catalog(config)?, replica.link.clone(), metrics)?,
         keys: Keys::load_or_create(identity)?,
         clock: Arc::clone(clock),
         limits: Limits {
@@ -82,6 +83,7 @@ pub fn leader(
     lease: Arc<Lease>,
     admin: Arc<Admin>,
     layers: &Layers,
+    preflight: Arc<Preflight>,
 ) -> std::io::Result<Leader> {
     let nucleus = &layers.nucleus;
     let registry = Arc::clone(&nucleus.registry);
@@ -96,6 +98,10 @@ pub fn leader(
         sidecars: Arc::clone(&layers.sidecars),
         is_deposed: Box::new(move || lease.is_lost()),
         admin_page: Box::new(move |path| admin.page(path)),
+        shared_faults: Box::new(move |settings| {
+            let preflight = Arc::clone(&preflight);
+            Box::pin(async move { preflight.shared_faults(settings).await })
+        }),
     };
     Leader::new(key, sources)
 }

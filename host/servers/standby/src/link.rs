@@ -1,5 +1,6 @@
 //! Sends a standby's requests to whichever replica leads.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -103,6 +104,12 @@ impl Link {
     pub async fn report_stop(&self, copied: Vec<SocketAddr>) {
         self.ask_once::<()>(&Request::Handover(HandoverRequest::Stopping(copied)))
             .await;
+    }
+
+    /// Asks the leader which of these settings it cannot use either. `None` if no leader answers.
+    pub async fn shared_faults(&self, settings: BTreeSet<String>) -> Option<BTreeSet<String>> {
+        let request = Request::Handover(HandoverRequest::SharedFaults(settings));
+        self.ask_once(&request).await?.ok()
     }
 
     /// Resolves with the leader's key, once there is a leader.

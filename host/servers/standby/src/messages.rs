@@ -74,7 +74,7 @@ pub enum Request {
     Handover(HandoverRequest),
 }
 
-/// A request about a replica that stops.
+/// A request about a change of the leader.
 #[derive(Serialize, Deserialize)]
 pub enum HandoverRequest {
     /// The sender can lead next.
@@ -89,6 +89,8 @@ pub enum HandoverRequest {
     Messages(Vec<Awaited>),
     /// Answers with each of these API keys' ids that is no longer valid, and its `Failure`.
     CheckKeys(Vec<String>),
+    /// The sender cannot use these settings. Answers with those that the leader cannot use either.
+    SharedFaults(std::collections::BTreeSet<String>),
 }
 
 /// A step of one call.

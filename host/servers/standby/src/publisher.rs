@@ -1,9 +1,11 @@
 //! Keeps the items of the standbys' view up to date, at the leader.
 
+use std::collections::BTreeSet;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use kgents_authorization::PolicyStore;
 use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_codecs::card::declarations::enforces_delegation;
@@ -47,7 +49,13 @@ pub struct Sources {
     pub is_deposed: Box<dyn Fn() -> bool + Send + Sync>,
     /// The pages of the admin listener.
     pub admin_page: Box<AdminPage>,
+    /// Compares a standby's faults with the leader's.
+    pub shared_faults: Box<SharedFaults>,
 }
+
+/// Returns those of the named settings that the leader cannot use.
+pub type SharedFaults =
+    dyn Fn(BTreeSet<String>) -> BoxFuture<'static, BTreeSet<String>> + Send + Sync;
 
 /// Returns the page at a path, if there is one.
 pub type AdminPage = dyn Fn(&str) -> Option<serde_json::Value> + Send + Sync;

@@ -126,7 +126,7 @@ async fn serve_until_stopped(
             () = &mut signal => return Ok(None),
         }
     }
-    let was_standby = !standby.try_to_lead().map_err(not_started)?;
+    let was_standby = !standby.try_to_lead().await.map_err(not_started)?;
     let mut is_announced = false;
     if was_standby {
         let (run, listen) = (standby.run().clone(), standby.listen_address()?);

@@ -202,6 +202,11 @@ impl Hosts {
         }
     }
 
+    /// Opens `connection` unless it is open. A failure starts no outage, since no statement waits.
+    pub async fn open(&self, connection: &Connection) -> Result<(), Fault> {
+        self.session(connection).await.map(drop)
+    }
+
     /// Concurrent statements share one login, and its failure.
     async fn session(&self, connection: &Connection) -> Result<Arc<Session>, Fault> {
         let mut slot = connection.0.lock().await;

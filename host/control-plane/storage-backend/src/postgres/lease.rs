@@ -2,8 +2,9 @@
 //!
 //! The leader counts up a number in the database. Another replica takes over once it has seen that
 //! number stand still for [`LEASE`], while it could read it. So no clocks are compared, and an outage
-//! of the database causes no election. Safety does not depend on timing: each write names its
-//! holder, and the database refuses those of an earlier one.
+//! of the database causes no election. If the leader's port is closed too, its process has ended, and
+//! [`ENDED_AFTER`] is enough. Safety does not depend on timing: each write names its holder, and the
+//! database refuses those of an earlier one.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,6 +13,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_postgres::types::Type;
@@ -24,6 +26,8 @@ const LEASE: Duration = Duration::from_secs(4);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 /// After this long without a renewal, the other replicas hold new calls, which it may not record.
 const DOUBT_AFTER: Duration = Duration::from_millis(1200);
+/// The lease of a leader whose port is closed. Every replica has come to doubt the leader by then.
+const ENDED_AFTER: Duration = Duration::from_millis(1400);
 /// How often a replica that does not lead should call [`Election::poll`].
 pub const POLL_EVERY: Duration = Duration::from_millis(100);
 const KIND: &str = "leader";
@@ -46,6 +50,8 @@ pub struct Leader {
     pub can_hand_over: bool,
     /// Whether it is stopping, and hands over once a replica offers to lead.
     pub seeks_successor: bool,
+    /// Whether its release tells a standby which faults of their settings it shares.
+    pub compares_faults: bool,
     /// Whether it is late in renewing its lease. All other fields are then empty.
     #[serde(skip)]
     pub is_in_doubt: bool,
@@ -95,6 +101,10 @@ pub struct Election {
     holder: String,
     watch: Watch,
     has_withdrawn: bool,
+    /// See [`Election::defer`].
+    delay: Duration,
+    /// The epoch of a lease that is free, and since when it is.
+    free_since: Option<(i64, Instant)>,
     /// Whether the last leader seen has this data folder or a copy of it.
     has_same_folder: bool,
 }
@@ -111,6 +121,8 @@ impl Election {
             holder,
             watch: Watch::default(),
             has_withdrawn: false,
+            delay: Duration::ZERO,
+            free_since: None,
             has_same_folder: false,
         })
     }
@@ -118,6 +130,16 @@ impl Election {
     /// From now on, a poll only finds the leader.
     pub const fn withdraw(&mut self) {
         self.has_withdrawn = true;
+    }
+
+    /// From now on, takes the lease only once it has been free for `delay`, so that others go first.
+    pub const fn defer(&mut self, delay: Duration) {
+        self.delay = delay;
+    }
+
+    /// Whether nobody held the lease at the last poll.
+    pub const fn is_lease_free(&self) -> bool {
+        self.free_since.is_some()
     }
 
     /// Reads the lease, and takes it if it is free or has expired. Blocks briefly. If the holder has
@@ -189,17 +211,26 @@ impl Election {
         };
         if let Some(leader) = leader.filter(|leader| !is_gone(leader)) {
             let since = self.watch.unchanged_since;
-            let is_in_doubt = since.is_some_and(|since| since.elapsed() >= DOUBT_AFTER);
-            return Ok(Poll::Led(if is_in_doubt {
-                Leader {
-                    is_in_doubt,
-                    ..Leader::default()
-                }
-            } else {
-                leader
-            }));
+            let silence = since.map(|since| since.elapsed()).unwrap_or_default();
+            let is_in_doubt = silence >= DOUBT_AFTER;
+            if silence < ENDED_AFTER || !has_ended(&leader).await {
+                self.free_since = None;
+                return Ok(Poll::Led(if is_in_doubt {
+                    Leader {
+                        is_in_doubt,
+                        ..Leader::default()
+                    }
+                } else {
+                    leader
+                }));
+            }
         }
-        if self.has_withdrawn {
+        self.free_since
+            .take_if(|(epoch, _)| *epoch != version.epoch);
+        let (_, free_since) = self
+            .free_since
+            .get_or_insert((version.epoch, Instant::now()));
+        if self.has_withdrawn || free_since.elapsed() < self.delay {
             return Ok(Poll::Led(Leader::default()));
         }
         let sealed = pool
@@ -237,6 +268,16 @@ impl Election {
             self.heartbeat.take(),
         )))
     }
+}
+
+/// Whether the machine of a leader says that nothing listens at its address. A leader that is
+/// stopping has closed its port itself.
+async fn has_ended(leader: &Leader) -> bool {
+    let Some(address) = leader.records.filter(|_| !leader.seeks_successor) else {
+        return false;
+    };
+    let connected = tokio::time::timeout(POLL_EVERY, TcpStream::connect(address)).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Watches the lease without being a candidate. Returns its holder once that has renewed it.

@@ -32,6 +32,7 @@ pub use rows::DOCUMENTS;
 pub use settings::Settings;
 
 use crate::Error;
+use connection::{Connection, Fault};
 use pool::{Pool, column};
 use rows::RowStore;
 use trail::Trail;
@@ -84,7 +85,7 @@ pub struct CertificateFiles {
     pub roots: Option<std::path::PathBuf>,
 }
 
-/// A mesh's database. Cheap to clone. All functions block.
+/// A mesh's database. Cheap to clone. All functions block, unless they are async.
 #[derive(Clone)]
 pub struct Database(Arc<Pool>);
 
@@ -110,6 +111,29 @@ impl Database {
     /// Why this process is not ready: a refused login, or an outage of 30 s. Does not block.
     pub fn problem(&self) -> Option<&'static str> {
         self.0.hosts.problem()
+    }
+
+    /// Opens the connections that this process would need as the leader, and keeps them.
+    ///
+    /// # Errors
+    /// If the database refuses a login. An outage is no error, since it concerns all replicas.
+    pub async fn prepare_to_lead(&self) -> io::Result<()> {
+        self.unless_refused(self.0.open_for_leader().await)
+    }
+
+    /// Logs in once more, which shows whether the password and the certificates are still good.
+    ///
+    /// # Errors
+    /// As [`Self::prepare_to_lead`].
+    pub async fn test_login(&self) -> io::Result<()> {
+        self.unless_refused(self.0.hosts.open(&Connection::default()).await)
+    }
+
+    fn unless_refused(&self, opened: Result<(), Fault>) -> io::Result<()> {
+        match opened {
+            Err(fault) if fault.is_refusal => Err(self.0.hosts.error(&fault)),
+            _ => Ok(()),
+        }
     }
 
     /// The phase of its mesh; `None` if it has none. Does not wait for an outage to end.

@@ -10,7 +10,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::cipher::Cipher;
-use super::connection::{Connection, Hosts, Parameters};
+use super::connection::{Connection, Fault, Hosts, Parameters};
 use super::settings::Settings;
 use crate::Error;
 
@@ -101,11 +101,27 @@ impl Pool {
         let index = self.next_reader.fetch_add(1, Ordering::Relaxed) % count;
         let connection = self.readers.get(index).unwrap_or(&self.lease);
         self.block(async {
+            // A leader goes on with the reader that it had as a standby while logins are refused.
+            let [first, ..] = &self.readers;
+            let connection = if index > 0 && self.hosts.open(connection).await.is_err() {
+                first
+            } else {
+                connection
+            };
             self.hosts
                 .query(connection, sql, parameters)
                 .await
                 .map_err(|fault| self.hosts.error(&fault))
         })
+    }
+
+    /// Opens the connections without which a leader cannot start.
+    pub async fn open_for_leader(&self) -> Result<(), Fault> {
+        let [reader, ..] = &self.readers;
+        for connection in [reader, &self.rows.connection, &self.trail.connection] {
+            self.hosts.open(connection).await?;
+        }
+        Ok(())
     }
 
     /// Calls a function of the schema. Its first three parameters are those of `kgents_admit`.

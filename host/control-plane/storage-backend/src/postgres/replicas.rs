@@ -52,6 +52,9 @@ pub struct FolderReport {
     pub digest: String,
     /// Completes the sentence "the mesh folder …", if the folder differs or is invalid.
     pub problem: Option<String>,
+    /// Why the replica is not ready to lead, if it is a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lead_problem: Option<String>,
 }
 
 impl Database {

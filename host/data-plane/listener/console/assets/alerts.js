@@ -34,7 +34,7 @@ function cause({ name, message }, { agents, at_ms }) {
     case "DatabaseNotDurable": return "Check fsync and synchronous_standby_names in PostgreSQL.";
     case "DecidersUnreachable": return "The list of components below has the cause.";
     case "LoopDetected": return anchor(link("audit", { outcome: "denied" }), "Show the denied calls");
-    case "NoStandby": return "Start another replica of the nucleus.";
+    case "NoStandby": return "Start another replica of the nucleus. kgents status names a standby that is not ready to lead.";
     case "PoliciesInvalid": return anchor(link("policies"), "Show the errors");
     case "ProposalBacklog": return anchor(link("proposals"), "Review the proposals");
     case "ReflexesNotInForce": return anchor(link("signals"), "Show the reflexes");

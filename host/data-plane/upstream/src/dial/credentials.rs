@@ -232,6 +232,31 @@ pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
     stored(credentials).map_err(logged)
 }
 
+/// Checks that this process can read the secret of `credentials`, if they have one. Logs nothing.
+///
+/// # Errors
+/// A message for the operator that contains no secret.
+pub fn check_credentials(credentials: &Credentials) -> Result<(), String> {
+    let client_secret = |file: &Option<String>, env: &Option<String>| match (file, env) {
+        (None, None) => Ok(()),
+        _ => read_secret(file.as_deref(), env.as_deref()).map(drop),
+    };
+    let checked = match credentials {
+        Credentials::Svid => Ok(()),
+        Credentials::ClientCredentials(grant) => {
+            client_secret(&grant.secret_file, &grant.secret_env)
+        }
+        Credentials::TokenExchange(grant) => client_secret(&grant.secret_file, &grant.secret_env),
+        Credentials::AuthorizationCode(grant) => {
+            client_secret(&grant.secret_file, &grant.secret_env)
+        }
+        Credentials::BearerFile(_) | Credentials::BearerEnv(_) | Credentials::Header(_) => {
+            stored(credentials).map(drop)
+        }
+    };
+    checked.map_err(|failure| failure.for_operator())
+}
+
 /// Like [`stored_header`]. The detail of its failure names the file or variable.
 pub(super) fn stored(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), Failure> {
     match credentials {

@@ -88,6 +88,14 @@ impl InternalHttpClient {
         })
     }
 
+    /// Opens a connection, with the CAs in `ca_file` if there is one, and sends no request.
+    ///
+    /// # Errors
+    /// If the address is forbidden or unreachable, or its certificate is not trusted.
+    pub async fn connect(&self, url: &str, ca_file: Option<&Arc<str>>) -> Result<(), PostError> {
+        self.pool.open(url, ca_file).await.map_err(post_error)
+    }
+
     /// Sends a request and reads a response of at most `bytes_max`. Has no timeout.
     pub async fn send(
         &self,
@@ -165,14 +173,7 @@ impl InternalHttpClient {
             Method::GET => self.pool.follow(url, outgoing).await,
             _ => self.pool.send_pooled(url, outgoing).await,
         };
-        let mut reply = result.map_err(|error| match error {
-            Error::Broken(_) => PostError::Broken,
-            error if is_forbidden(&error) => PostError::Forbidden(source_chain(&error)),
-            error => {
-                let (why, sources) = (error.diagnosis().why, source_chain(&error));
-                PostError::Unreachable(format!("{why} ({sources})"))
-            }
-        })?;
+        let mut reply = result.map_err(post_error)?;
         let mut body = BytesMut::new();
         while let Some(data) = reply.data().await {
             let data = data.map_err(|_| PostError::Broken)?;
@@ -185,5 +186,16 @@ impl InternalHttpClient {
         *response.status_mut() = reply.status;
         *response.headers_mut() = std::mem::take(&mut reply.headers);
         Ok(response)
+    }
+}
+
+fn post_error(error: Error) -> PostError {
+    match error {
+        Error::Broken(_) => PostError::Broken,
+        error if is_forbidden(&error) => PostError::Forbidden(source_chain(&error)),
+        error => {
+            let (why, sources) = (error.diagnosis().why, source_chain(&error));
+            PostError::Unreachable(format!("{why} ({sources})"))
+        }
     }
 }

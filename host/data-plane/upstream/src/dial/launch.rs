@@ -4,6 +4,7 @@ use super::variables::from_environment;
 use kgents_types::resources::{EnvValue, Program};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::path::Path;
 use std::process::Stdio;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 use tokio::process::Command;
@@ -35,7 +36,7 @@ pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), Strin
         values.extend(value.lines().map(str::to_owned));
     }
     if let Some(cwd) = &program.cwd {
-        if !std::path::Path::new(cwd).is_dir() {
+        if !Path::new(cwd).is_dir() {
             return Err(format!("`cwd`: `{cwd}` is not a directory"));
         }
         command.current_dir(cwd);
@@ -45,6 +46,31 @@ pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), Strin
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     Ok((command, values))
+}
+
+/// Checks that this process could start `program`, without starting it.
+///
+/// # Errors
+/// Why it could not, without any secret.
+pub fn check_program(program: &Program) -> Result<(), String> {
+    let (command, _) = command(program)?;
+    let command = command.as_std();
+    let name = Path::new(command.get_program());
+    let cwd = command.get_current_dir().unwrap_or(Path::new("."));
+    let is_found = if name.components().count() > 1 {
+        cwd.join(name).is_file()
+    } else {
+        let path = command.get_envs().find(|(variable, _)| *variable == "PATH");
+        // Without the variable, the system searches folders of its own choice.
+        path.and_then(|(_, value)| value).is_none_or(|path| {
+            std::env::split_paths(path).any(|folder| cwd.join(folder).join(name).is_file())
+        })
+    };
+    if is_found {
+        Ok(())
+    } else {
+        Err(format!("`command`: cannot find `{}`", name.display()))
+    }
 }
 
 /// The values of a program's configured variables, which may be secrets.

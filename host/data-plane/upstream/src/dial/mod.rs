@@ -41,10 +41,11 @@ pub mod variables;
 mod webhook;
 
 pub use connect::{TLS_TEST_TIMEOUT, trusting_ca_file};
-pub use credentials::{secret, secret_file, stored_header};
+pub use credentials::{check_credentials, secret, secret_file, stored_header};
 pub use detour::AgentTransport;
 pub use egress_allowlist::{Allow, Rule};
 pub use internal_http::{InternalHttpClient, PostError};
+pub use launch::check_program;
 pub use mcp_http::{NEEDS_CREDENTIALS, USER_AGENT};
 pub use mtls::{MtlsClient, MtlsError, MtlsResponse, SERVER_NAME};
 pub use proxy::has_proxy;

@@ -51,7 +51,7 @@ impl MtlsClient {
 
     /// Whether a new connection to `url` can be made, with its TLS handshake.
     pub async fn can_connect(&self, url: &str) -> bool {
-        self.0.open(url).await.is_ok()
+        self.0.open(url, None).await.is_ok()
     }
 
     /// Sends a request. Only the handshakes have a timeout.

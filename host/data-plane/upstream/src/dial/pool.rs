@@ -177,9 +177,9 @@ impl Pool {
     }
 
     /// Opens a connection and keeps it for the next request.
-    pub async fn open(&self, url: &str) -> Result<(), Error> {
+    pub async fn open(&self, url: &str, ca_file: Option<&Arc<str>>) -> Result<(), Error> {
         self.start_sweeping();
-        let (origin, _) = self.origin(url, None, None)?;
+        let (origin, _) = self.origin(url, None, ca_file)?;
         origin.return_to_pool(Box::new(self.connect(&origin).await?));
         Ok(())
     }

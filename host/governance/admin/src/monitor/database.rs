@@ -40,11 +40,18 @@ pub(crate) async fn sample(handles: &Handles, latest: &Mutex<Sample>) {
         let database = database.clone();
         let read = tokio::task::spawn_blocking(move || -> std::io::Result<Database> {
             let durability = database.durability()?;
-            let replicas = database.replicas()?.into_iter().map(|it| Replica {
-                address: it.address,
-                version: it.version,
-                is_leader: it.is_leader,
-                folder_problem: it.folder.and_then(|report| report.problem),
+            let replicas = database.replicas()?.into_iter().map(|replica| {
+                let (folder_problem, lead_problem) = match replica.folder {
+                    Some(report) => (report.problem, report.lead_problem),
+                    None => (None, None),
+                };
+                Replica {
+                    address: replica.address,
+                    version: replica.version,
+                    is_leader: replica.is_leader,
+                    folder_problem,
+                    lead_problem: lead_problem.filter(|_| !replica.is_leader),
+                }
             });
             Ok(Database {
                 version: durability.version,

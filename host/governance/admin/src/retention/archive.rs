@@ -29,18 +29,32 @@ pub(crate) struct Archive {
     folder: String,
 }
 
+/// Checks `audit.archive` and the variables of its client, without sending a request.
+///
+/// # Errors
+/// A message that names the setting.
+pub fn check_archive(url: &str) -> Result<(), String> {
+    open(url).map(drop)
+}
+
+/// Returns the bucket of `url`, and the prefix in it.
+fn open(url: &str) -> Result<(Bucket, &str), String> {
+    let invalid = |why: &dyn std::fmt::Display| format!("mesh.yaml: `audit.archive`: {why}");
+    let place = url
+        .strip_prefix("s3://")
+        .ok_or_else(|| invalid(&"write it as s3://BUCKET/PREFIX"))?;
+    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    Ok((Bucket::open(bucket).map_err(|why| invalid(&why))?, prefix))
+}
+
 impl Archive {
     pub fn new(url: &str, handles: Arc<Handles>) -> Result<Self, String> {
-        let invalid = |why: &dyn std::fmt::Display| format!("mesh.yaml: `audit.archive`: {why}");
-        let place = url
-            .strip_prefix("s3://")
-            .ok_or_else(|| invalid(&"write it as s3://BUCKET/PREFIX"))?;
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let (bucket, prefix) = open(url)?;
         Ok(Self {
             folder: format!("{prefix}/{}", handles.context.cluster()),
             url: url.to_owned(),
             handles,
-            bucket: Bucket::open(bucket).map_err(|why| invalid(&why))?,
+            bucket,
         })
     }
 

@@ -7,18 +7,6 @@ use kgents_registry::{Embedder, Encode, Endpoint, EndpointError, EndpointSetting
 use std::path::Path;
 use std::sync::Arc;
 
-/// Opens the encoder without sending a request; `None` means routing by keywords only. Invalid
-/// endpoint settings are an error, but an unusable model is only logged.
-pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn Encode>>, Failure> {
-    match &config.mesh.encoder {
-        Some(file) => {
-            let endpoint = open_endpoint(file, config.mesh_dir.as_deref())?;
-            Ok(Some(Arc::new(endpoint)))
-        }
-        None => Ok(installed(config)),
-    }
-}
-
 /// Creates the client of the embeddings endpoint, without connecting. The key file is relative to
 /// `mesh_dir`.
 pub fn open_endpoint(file: &EncoderFile, mesh_dir: Option<&Path>) -> Result<Endpoint, Failure> {
@@ -46,6 +34,7 @@ fn refused(error: &EndpointError) -> Failure {
     }
 }
 
+/// Loads the installed model. Without a usable one, logs why, and routing uses keywords only.
 pub(crate) fn installed(config: &Config) -> Option<Arc<dyn Encode>> {
     let path = config.model_path.as_ref().filter(|path| path.is_file());
     let Some(path) = path else {

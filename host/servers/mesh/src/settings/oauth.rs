@@ -8,7 +8,7 @@ use kgents_config::{Config, MESH_FILE};
 use kgents_identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
 use kgents_login::single_sign_on;
 use kgents_ports::principal::is_segment;
-use kgents_types::resources::AuthorizationCode;
+use kgents_types::resources::{AuthorizationCode, Credentials};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -88,9 +88,23 @@ pub(crate) fn sign_on(config: &Config) -> Result<Option<single_sign_on::Settings
 fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
     let placed = |file: &Option<String>| file.as_ref().map(|file| mesh_dir.join(file));
     let (ca_file, token_file) = (placed(&oauth.keys_ca_file), placed(&oauth.keys_token_file));
+    // Single sign-on uses the CA too, even if the keys are in a file.
+    if let Some(file) = ca_file
+        .as_ref()
+        .filter(|_| oauth.login.is_some() || matches!(oauth.keys, KeySource::Url(_)))
+    {
+        let file = file.to_string_lossy();
+        kgents_upstream::dial::trusting_ca_file(&file)
+            .map_err(|error| refused("keys_ca_file", format!("cannot use `{file}`: {error}")))?;
+    }
     let is_protected = ca_file.is_some() || token_file.is_some();
     let file = match &oauth.keys {
         KeySource::Url(url) if is_protected => {
+            if let Some(file) = &token_file {
+                let token = Credentials::BearerFile(file.display().to_string());
+                kgents_upstream::dial::check_credentials(&token)
+                    .map_err(|why| refused("keys_token_file", why))?;
+            }
             let endpoint = KeyEndpoint {
                 url: url.get().to_owned(),
                 ca_file,

@@ -4,7 +4,7 @@ use super::cards;
 use crate::Failure;
 use kgents_admin::monitor::upkeep::Certificates;
 use kgents_config::Config;
-use kgents_sidecar_api::Settings;
+use kgents_sidecar_api::{PemFiles, Settings};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -83,6 +83,17 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             encoder: None,
             delegation: mesh.delegation.settings(),
         },
+    })
+}
+
+/// Reads the certificates and keys that `settings` name. An error names the setting.
+pub fn pem_files(settings: &Settings) -> Result<PemFiles, Failure> {
+    PemFiles::read(settings).map_err(|error| {
+        Failure::new(
+            "MESH_FILE",
+            format!("mesh.yaml: {}", kgents_client::chain(&error)),
+        )
+        .hint("name a PEM file that the mesh can read; the path is relative to the mesh folder")
     })
 }
 

@@ -18,8 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use super::COPY;
 use super::leader::Term;
+use super::own_settings::{ConfigToLead, name_mistakes};
 use super::store::Stored;
-use crate::{Failure, Options, deciders, poll, settings};
+use crate::listener::Addresses;
+use crate::prepared::Prepared;
+use crate::{Failure, Options, deciders, poll};
 
 const MEMORY_FILE: &str = ".configuration.json";
 /// A replica that neither accepts nor refuses a connection in this time counts as running.
@@ -44,13 +47,20 @@ impl Memory {
 
 /// A replica's mesh folder, the stored configuration, and the copy that the mesh loads.
 pub(crate) struct Replica {
+    pub(super) state: State,
     pub(super) database: Database,
     clock: Arc<dyn Clock>,
     pub(super) address: SocketAddr,
+    pub(super) addresses: Addresses,
     /// The data folder's id.
     pub(super) id: String,
     /// The configuration as last loaded, with the settings that the replica runs on.
     pub(super) config: Config,
+    /// The configuration that the replica was started with.
+    pub(super) own: Config,
+    /// See [`Self::rejection`].
+    pub(super) rejection: Option<String>,
+    pub(super) to_lead: Option<ConfigToLead>,
     pub(super) stored: Stored,
     /// The last readable state of the mesh folder.
     folder: Option<Snapshot>,
@@ -80,6 +90,7 @@ impl Replica {
         state: &State,
         options: &Options,
         address: SocketAddr,
+        addresses: Addresses,
     ) -> anyhow::Result<Option<Self>> {
         let Some((database, link)) = state.database().zip(Link::read(&config.data_dir)?) else {
             return Ok(None);
@@ -90,11 +101,16 @@ impl Replica {
         }
         let is_alone = is_alone(database, address)?;
         Ok(Some(Self {
+            state: state.clone(),
             database: database.clone(),
             clock: Arc::clone(&options.clock),
             address,
+            addresses,
             id: link.folder_id,
             config: config.clone(),
+            own: config.clone(),
+            rejection: None,
+            to_lead: None,
             alone_at: is_alone.then_some(stored.head.epoch),
             stored,
             folder: None,
@@ -123,7 +139,7 @@ impl Replica {
             && let Some(dir) = &self.config.mesh_dir
         {
             folder::read(dir).map_err(invalid)?;
-            settings::validate(&self.config, self.address)?;
+            self.check_settings(&self.config)?;
             if !self.stored.exists() {
                 self.stored.files = Snapshot::read(dir, &self.config.mesh).map_err(invalid)?;
             }
@@ -142,14 +158,9 @@ impl Replica {
             None => Base::of(self.folder()),
         };
         self.advance()?;
-        let own = File::of_settings(&self.config.mesh);
-        let is_edited = self.base.edits(self.sides()).contains(&MESH_FILE.into());
-        if (is_edited || self.adopts_folder)
-            && self.folder().version(MESH_FILE) == Some(&own.digest)
-            && settings::validate(&self.config, self.address).is_ok()
-        {
+        self.review_own_settings();
+        if self.new_settings.is_some() {
             // A standby needs no other file, since it has the leader's rules.
-            self.new_settings = Some(own);
             self.update_copy(&self.stored.files.clone())?;
             return Ok(self.config.clone());
         }
@@ -236,12 +247,16 @@ impl Replica {
 
     pub(super) fn load(&mut self, files: &Snapshot) -> anyhow::Result<Config> {
         self.update_copy(files)?;
-        self.config = self.config.with_copy(self.copy()).map_err(|problems| {
+        self.config = self.read_copy()?;
+        Ok(self.config.clone())
+    }
+
+    pub(super) fn read_copy(&self) -> Result<Config, Failure> {
+        self.config.with_copy(self.copy()).map_err(|problems| {
             let message = format!("the stored configuration does not load: {problems}");
             Failure::new(problems.code(), message)
                 .hint("run the release that stored it, or replace it with --adopt-folder")
-        })?;
-        Ok(self.config.clone())
+        })
     }
 
     /// Keeps a standby's base and copy current, so that its promotion has little to write.
@@ -258,16 +273,21 @@ impl Replica {
             self.update_copy(&self.stored.files.clone())?;
             self.fingerprint = fingerprint;
         }
+        if self.rejection.is_some() {
+            self.review_own_settings();
+        }
         Ok(())
     }
 
     /// Publishes the state of the folder for the status, and logs a new problem.
-    pub(super) fn report(&mut self) -> anyhow::Result<()> {
-        let report = self.report.take().unwrap_or_else(|| FolderReport {
+    pub(super) fn report(&mut self, lead_problem: Option<String>) -> anyhow::Result<()> {
+        let mut report = self.report.take().unwrap_or_else(|| FolderReport {
             replica: self.id.clone(),
             digest: self.folder().digest(),
             problem: self.problem(),
+            lead_problem: None,
         });
+        report.lead_problem = lead_problem.filter(|_| !self.is_elected);
         let report = self.report.insert(report);
         if self.database.report_folder(self.address, report)?
             && let Some(problem) = &report.problem
@@ -303,14 +323,10 @@ impl Replica {
         ))
     }
 
-    /// Returns the first error. Of a file that does not parse it gives only the name, since the
-    /// parser's message can quote a secret.
+    /// Returns the first error, without a secret.
     fn validate(&self, dir: &Path) -> Result<(), String> {
         let content = folder::read(dir).map_err(|problems| match &problems {
-            Problems::Mistakes(all) => {
-                let file = all.first().map_or(dir, |first| &first.file).display();
-                format!("{file} does not load; run `kgents check` there")
-            }
+            Problems::Mistakes(all) => name_mistakes(all.get(..1).unwrap_or_default()),
             Problems::NotAMeshFolder(_) => problems.to_string(),
         })?;
         folder::read_rules(dir)?;
@@ -322,7 +338,9 @@ impl Replica {
             mesh: content.mesh.with_replica_settings(&self.config.mesh),
             ..self.config.clone()
         };
-        settings::validate(&config, self.address).map_err(|error| error.to_string())
+        Prepared::open(&config, self.addresses)
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 }
 

@@ -70,6 +70,9 @@ impl Leader {
                 encode(&self.subscribe(&subscription).await)
             }
             HandoverRequest::Messages(awaited) => encode(&Ok(handler.mcp.sessions.take(awaited))),
+            HandoverRequest::SharedFaults(settings) => {
+                encode(&Ok((self.sources.shared_faults)(settings).await))
+            }
             HandoverRequest::CheckKeys(ids) => {
                 let check = |id| exchange.identity.check_api_key(id, exchange.clock.now_ms());
                 let invalid = ids.iter().filter_map(|id| Some((id, check(id).err()?)));
@@ -95,7 +98,14 @@ impl Leader {
     /// Gives a former leader's call its cap. Drops the call if the cap's spending is lost.
     pub(crate) fn with_cap(&self, mut change: ChainChange) -> Option<ChainChange> {
         if let ChainChange::OpenCapped { call, caps, .. } = &mut change {
-            call.hop.account = Some(self.sources.journal.inherited_cap(caps)?);
+            let Some(account) = self.sources.journal.inherited_cap(caps) else {
+                tracing::warn!(
+                    event = %call.hop.event,
+                    "the cap of a former leader's call is lost, so its agent's calls are refused"
+                );
+                return None;
+            };
+            call.hop.account = Some(account);
         }
         Some(change)
     }

@@ -6,7 +6,9 @@ use crate::up::{federation, sidecars};
 
 pub fn findings(config: &Config) -> impl Iterator<Item = Finding> {
     let refused = [
-        sidecars::settings(config, config.mesh.listen.get()).err(),
+        sidecars::settings(config, config.mesh.listen.get())
+            .and_then(|settings| sidecars::pem_files(&settings))
+            .err(),
         federation::settings(config, None).err(),
     ];
     refused

@@ -1,0 +1,106 @@
+//! Opens the subsystems on a replica that has won the election, and resigns if that fails.
+
+use std::path::Path;
+use std::time::Duration;
+
+use kgents_config::Config;
+use tokio::task::block_in_place;
+
+use crate::handover::release;
+use crate::layers::Layers;
+use crate::prepared::Prepared;
+use crate::standby::{self, Standby};
+use crate::{Failure, handler, preflight};
+
+/// Its age tells a restarted replica that it has failed as the leader. Backups skip hidden entries.
+const FAILURE_FILE: &str = ".failed-to-lead";
+/// Long enough for a supervisor's restarts and the next elections.
+const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(600);
+/// How long such a replica leaves a free lease to the others.
+const DELAY_AFTER_FAILURE: Duration = Duration::from_secs(2);
+
+impl Standby {
+    /// Returns the configuration that the leader runs on, and its subsystems.
+    pub(crate) async fn open_layers(&mut self) -> anyhow::Result<(Config, Layers)> {
+        let addresses = self.listeners.addresses()?;
+        let mut config = self.config.clone();
+        let term = self.shared.as_ref().zip(self.lease.as_ref());
+        if let Some((shared, lease)) = term {
+            config = block_in_place(|| shared.replica.lock().promote(lease.epoch()))?;
+            self.run = handler::describe(&config, addresses, &self.options);
+        }
+        let prepared = block_in_place(|| Prepared::open(&config, addresses)).or_else(|error| {
+            let candidacy = self.candidacy.as_ref();
+            let Some(last) =
+                candidacy.and_then(|candidacy| candidacy.preflight.last_prepared(&config))
+            else {
+                return Err(error);
+            };
+            let problem = preflight::describe(&error);
+            tracing::error!(problem, "leading with the last good contents of the files");
+            Ok(last)
+        })?;
+        if let Some(database) = self.state.database() {
+            anyhow::ensure!(self.lease.is_some(), "this replica is not the leader");
+            // The mesh may have been exported while this replica waited.
+            database.require_active().map_err(Failure::from)?;
+            block_in_place(|| self.state.clear_stale_caches()).map_err(Failure::from)?;
+            self.state.claim_caches().map_err(Failure::from)?;
+            block_in_place(|| self.preloaded.store_vectors(&self.state));
+            standby::register_role(&mut self.metrics, true);
+        }
+        let inputs = crate::layers::Inputs {
+            config: &config,
+            prepared,
+            shared: self.shared.clone(),
+            state: &self.state,
+            options: &self.options,
+            addresses,
+            preloaded: &self.preloaded,
+        };
+        let layers = Layers::open(inputs, &mut self.metrics).await?;
+        if let Some((shared, lease)) = term {
+            block_in_place(|| {
+                shared
+                    .replica
+                    .lock()
+                    .begin(lease.epoch(), &layers.reflex_loader)
+            })?;
+        }
+        Ok((config, layers))
+    }
+
+    /// Releases the lease. A former standby then passes the calls that it holds to the next leader.
+    pub(crate) async fn resign(mut self, error: &anyhow::Error) {
+        let Some(lease) = self.lease.take() else {
+            return;
+        };
+        release(&lease);
+        if self.has_waited {
+            let problem = preflight::describe(error);
+            tracing::error!(problem, "cannot lead; resigning");
+            note_failure(self.state.data_dir());
+            self.stop(std::future::pending()).await;
+        }
+    }
+}
+
+/// Has this replica let the others go first after its restart.
+pub(crate) fn note_failure(data_dir: &Path) {
+    if let Err(error) = std::fs::write(data_dir.join(FAILURE_FILE), "") {
+        tracing::warn!(%error, "cannot write `{FAILURE_FILE}`, so this replica may win again");
+    }
+}
+
+/// How long this replica leaves a free lease to the others, because it has failed as the leader.
+pub(crate) fn delay_after_failure(data_dir: &Path) -> Duration {
+    let failed = data_dir
+        .join(FAILURE_FILE)
+        .metadata()
+        .and_then(|file| file.modified());
+    if failed.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < FAILURE_COUNTS_FOR)) {
+        DELAY_AFTER_FAILURE
+    } else {
+        Duration::ZERO
+    }
+}

@@ -1,0 +1,129 @@
+//! Decides whether a replica's own mesh.yaml can be applied, and which settings it would lead with.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use kgents_audit::Trail;
+use kgents_config::files::FileError;
+use kgents_config::folder::{self, AGENTS};
+use kgents_config::snapshot::File;
+use kgents_config::{Config, MESH_FILE};
+
+use super::replica::Replica;
+use crate::prepared::Prepared;
+use crate::{Failure, kubernetes, preflight};
+
+/// The result of [`Replica::config_to_lead`], and the digests of the files that it was read from.
+pub(super) struct ConfigToLead {
+    sources: (String, Option<String>),
+    config: Arc<Config>,
+}
+
+impl Replica {
+    /// Why this replica runs on the stored settings, and not on the mesh.yaml that it was started with.
+    pub fn rejection(&self) -> Option<String> {
+        self.rejection.clone().filter(|_| !self.is_elected)
+    }
+
+    /// Fails if no leader could start with `config`, on this machine and this database.
+    pub(super) fn check_settings(&self, config: &Config) -> anyhow::Result<()> {
+        Prepared::open(config, self.addresses)?;
+        kubernetes::require_settings(config, &self.state)?;
+        let cluster = config.mesh.cluster.get();
+        let key = Trail::from(self.state.trail()).key()?;
+        let origin = kgents_audit::Config::new(cluster, Arc::new(|| 0)).origin();
+        if let Some(key) = key.filter(|key| key.name() != origin) {
+            let log = key.name();
+            let message =
+                format!("{MESH_FILE}: `cluster` is `{cluster}`, but the audit log is `{log}`");
+            let hint = "restore the cluster's name, which cannot change after the first start";
+            return Err(Failure::new("MESH_FILE", message).hint(hint).into());
+        }
+        Ok(())
+    }
+
+    /// Checks the folder's mesh.yaml. If it is valid, was edited, and is the one that the replica was
+    /// started with, the replica applies it once it leads.
+    pub(super) fn review_own_settings(&mut self) {
+        let Some(dir) = self.own.mesh_dir.clone() else {
+            return;
+        };
+        self.rejection = self
+            .check_folder_settings(&dir)
+            .err()
+            .map(|problem| format!("{problem}; restart this replica after you change mesh.yaml"));
+        let own = File::of_settings(&self.own.mesh);
+        let is_edited = self.base.edits(self.sides()).contains(&MESH_FILE.into());
+        if self.rejection.is_none()
+            && (is_edited || self.adopts_folder)
+            && self.folder().version(MESH_FILE) == Some(&own.digest)
+        {
+            self.new_settings = Some(own);
+        }
+    }
+
+    fn check_folder_settings(&self, dir: &Path) -> Result<(), String> {
+        let mesh = folder::read_mesh(dir).map_err(|errors| name_mistakes(&errors))?;
+        let mut errors = folder::read_cards(dir, &mesh).err().unwrap_or_default();
+        // An invalid card in agents/ holds back only that subfolder.
+        errors.retain(|error| !error.file.starts_with(AGENTS));
+        if !errors.is_empty() {
+            return Err(format!("`agents` or `mcp`: {}", name_mistakes(&errors)));
+        }
+        let config = Config {
+            mesh: mesh.with_replica_settings(&self.own.mesh),
+            ..self.own.clone()
+        };
+        self.check_settings(&config)
+            .map_err(|error| preflight::describe(&error))
+    }
+
+    /// The settings and cards that this replica would lead with, or leads with.
+    pub fn config_to_lead(&mut self) -> anyhow::Result<Arc<Config>> {
+        let is_superseded = self.adopts_folder && self.started_ms < self.stored.head.settings_ms;
+        let stored = self.stored.files.version(MESH_FILE);
+        let new_settings = self.new_settings.as_ref();
+        let has_own = !is_superseded && new_settings.is_some_and(|new| Some(&new.digest) != stored);
+        let sources = (
+            self.copied.digest(),
+            has_own.then(|| self.folder().digest()),
+        );
+        if let Some(known) = self
+            .to_lead
+            .as_ref()
+            .filter(|known| known.sources == sources)
+        {
+            return Ok(Arc::clone(&known.config));
+        }
+        let config = match self.own.mesh_dir.as_ref().filter(|_| has_own) {
+            // A folder with an invalid card keeps the cards that it had.
+            Some(dir) => Config {
+                cards: folder::read_cards(dir, &self.own.mesh)
+                    .unwrap_or_else(|_| self.own.cards.clone()),
+                ..self.own.clone()
+            },
+            // A leader's copy also has the invalid files of its folder.
+            None if self.is_elected => self.read_copy().unwrap_or_else(|_| self.config.clone()),
+            None => self.read_copy()?,
+        };
+        let config = Arc::new(config);
+        self.to_lead = Some(ConfigToLead {
+            sources,
+            config: Arc::clone(&config),
+        });
+        Ok(config)
+    }
+}
+
+/// Names the files and keys of mistakes, without the parser's messages, which can quote a secret.
+pub(super) fn name_mistakes(errors: &[FileError]) -> String {
+    let name = |error: &FileError| {
+        let file = error.file.display();
+        match error.mistake.path.as_str() {
+            "" => format!("{file} does not load"),
+            key => format!("{file}: `{key}` is invalid"),
+        }
+    };
+    let names: Vec<String> = errors.iter().map(name).collect();
+    format!("{}; run `kgents check` there", names.join(", "))
+}
