@@ -287,7 +287,7 @@ fn event_of(answer: &Answer) -> String {
 /// Checks that every response, and every call that reached the agent, is in the audit log. A call
 /// whose outcome could not be written is `unknown`.
 fn assert_audited(mesh: &Mesh, agent: &Agent, acknowledged: &[String]) {
-    let trail = mesh.trail();
+    let trail = mesh.trail_with_intents();
     for event in acknowledged {
         let found = trail.iter().any(|one| one["metadata"]["name"] == **event);
         assert!(found, "{event} is lost");

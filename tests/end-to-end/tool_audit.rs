@@ -63,7 +63,11 @@ fn the_trail_and_spans_name_a_failed_tool_but_not_its_arguments() {
     assert_eq!(served["events"], found["events"]);
     let ocsf = mesh.cli(&["audit", "export", "-", "--format", "ocsf"]);
     assert_has(&ocsf.stdout, r#""tool":"delete_file""#);
-    assert!(!json!(mesh.trail()).to_string().contains("payroll"));
+    assert!(
+        !json!(mesh.trail_with_intents())
+            .to_string()
+            .contains("payroll")
+    );
 
     let day = found["events"][0]["spec"]["timestamp"].as_str().unwrap();
     let day = day.split('T').next().unwrap();

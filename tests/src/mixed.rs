@@ -131,7 +131,8 @@ fn is_one_request(calls: &[&Value]) -> bool {
 
 /// Asserts that the trail reports no lost call and no lost record.
 #[track_caller]
-pub fn assert_nothing_lost(trail: &[Value]) {
+pub fn assert_nothing_lost(mesh: &crate::Mesh) {
+    let trail = mesh.trail_with_intents();
     let notices = trail
         .iter()
         .filter(|event| matches!(action(event), "RECOVER" | "GAP" | "UNFINISHED"));

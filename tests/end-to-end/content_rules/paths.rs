@@ -62,7 +62,7 @@ fn check(upstream: &Upstream, mesh: &Mesh, paths: &[Path]) {
     run.assert_no_faults();
     run.check_trail(mesh);
     run.assert_no_faults();
-    assert!(!is_leaked(&json!(mesh.trail()).to_string()));
+    assert!(!is_leaked(&json!(mesh.trail_with_intents()).to_string()));
 }
 
 /// Searches the log and the data folder of a process.

@@ -74,7 +74,11 @@ fn verified(token: &str, key_set: &Value, audience: &str) -> Value {
 #[track_caller]
 fn assert_hidden(mesh: &Mesh, agents: &[&Relay], secrets: &[&str]) {
     let messages: Vec<_> = agents.iter().map(|agent| agent.messages()).collect();
-    let seen = format!("{} {} {messages:?}", mesh.log(), json!(mesh.trail()));
+    let seen = format!(
+        "{} {} {messages:?}",
+        mesh.log(),
+        json!(mesh.trail_with_intents())
+    );
     for secret in secrets {
         // The log has only the start of an error response.
         let start = secret.get(..100).unwrap_or(secret);

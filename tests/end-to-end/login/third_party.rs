@@ -233,5 +233,13 @@ fn two_users_stay_themselves(is_oidc_provider: bool) {
     assert_eq!(call(&client(&mesh, "ada"), "whoami"), "ada@tickets.example");
     link_in(&call(&client(&mesh, "bob"), "whoami"));
     // Every JWT begins like this.
-    assert!(!format!("{}{}{}", leader.log(), mesh.log(), json!(mesh.trail())).contains("eyJhbG"));
+    assert!(
+        !format!(
+            "{}{}{}",
+            leader.log(),
+            mesh.log(),
+            json!(mesh.trail_with_intents())
+        )
+        .contains("eyJhbG")
+    );
 }

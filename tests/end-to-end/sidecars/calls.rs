@@ -302,3 +302,24 @@ fn the_demo_with_sidecars_passes() {
     let mesh = Mesh::folders(setup(""));
     assert_eq!(mesh.json(&["demo", "--sidecars"])["ok"], true);
 }
+
+#[test]
+fn a_running_call_has_an_intent_in_the_trail_and_no_event() {
+    let pair = Pair::start("");
+    std::thread::scope(|scope| {
+        let call = scope.spawn(|| pair.say("hold"));
+        until("the call to arrive", || {
+            pair.agent.last_seen().text().contains("hold").then_some(())
+        });
+        until("the intent", || {
+            let mut entries = pair.mesh.trail_with_intents().into_iter();
+            entries.find(|entry| entry["outcome"] == "unknown")
+        });
+        let events = pair.mesh.trail();
+        pair.agent.release();
+        event_of(&call.join().unwrap());
+        for event in events {
+            assert!(event["spec"]["timestamp"].is_string(), "{event}");
+        }
+    });
+}

@@ -138,7 +138,11 @@ fn an_upstream_that_quotes_its_credentials_leaks_them_to_nobody() {
         assert_text(&call(&mesh, name).text(), &["bad ***"], &[SECRET]);
     }
     assert_text(&mesh.log(), &["*** is revoked"], &[SECRET]);
-    assert_text(&json!(mesh.trail()).to_string(), &[], &[SECRET, "revoked"]);
+    assert_text(
+        &json!(mesh.trail_with_intents()).to_string(),
+        &[],
+        &[SECRET, "revoked"],
+    );
 }
 
 #[test]
