@@ -36,8 +36,10 @@ pub struct Subscription {
 
 /// Makes the writes of a replica that has handed over.
 pub trait Successor: Send + Sync {
-    /// Queues a write, and returns its number.
-    fn send(&self, write: Write) -> u64;
+    /// Queues the write that `build` returns, and returns its number. Nothing else is queued
+    /// between those two steps: building a write reports caps, which the next leader knows only
+    /// once it has the write.
+    fn send(&self, build: Box<dyn FnOnce() -> Write + '_>) -> u64;
 
     /// Resolves when the write with this number is durable.
     fn durable(&self, number: u64) -> BoxFuture<'_, Result<(), Failure>>;

@@ -28,8 +28,6 @@ pub(super) struct Handover {
     is_received: bool,
     successor: OnceLock<Arc<dyn Successor>>,
     caps: Mutex<ReportedCaps>,
-    /// Held from a report of caps until it is queued, so that reports arrive in order.
-    sending: Mutex<()>,
     /// Each operation that delays a handover holds a clone.
     delays: Arc<()>,
 }
@@ -157,17 +155,13 @@ impl Journal {
     ) -> Result<LogPosition, Failure> {
         let successor = self.successor().filter(|_| standby.is_none());
         let successor = successor.ok_or_else(stopping)?;
-        let _in_order = self.handover.sending.lock();
-        let write = write(&mut self.handover.caps.lock());
-        Ok(LogPosition::at(SENT + successor.send(write)))
+        let number = successor.send(Box::new(|| write(&mut self.handover.caps.lock())));
+        Ok(LogPosition::at(SENT + number))
     }
 
     pub(super) async fn send_owners(&self, successor: &dyn Successor) -> Result<(), Failure> {
         let owners = self.tasks.fresh();
-        let number = {
-            let _in_order = self.handover.sending.lock();
-            successor.send(Write::Owners(owners.clone()))
-        };
+        let number = successor.send(Box::new(|| Write::Owners(owners.clone())));
         successor.durable(number).await?;
         self.tasks.stored(&owners, &[]);
         Ok(())
@@ -182,3 +176,6 @@ impl Journal {
         Some(self.successor()?.durable(number))
     }
 }
+
+#[cfg(test)]
+mod tests;

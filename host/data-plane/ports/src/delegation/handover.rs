@@ -3,7 +3,7 @@
 //! The former leader stores all caps, with its reservations counted as spent. Each of its later
 //! records has a cap's state before and after, and the leader applies the difference.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{
@@ -36,6 +36,7 @@ pub struct ReportedCaps(HashMap<u64, AccountRecord>);
 impl ReportedCaps {
     /// Returns the caps of each open call, to be stored for the next leader. Until a former leader
     /// has announced its calls, they may need any of the `inherited` caps, so those are stored too.
+    /// So is each cap that it has named since, because a call is announced after its intent.
     pub fn hand_over(
         &mut self,
         calls: &OpenCalls,
@@ -43,7 +44,11 @@ impl ReportedCaps {
     ) -> Vec<Vec<AccountRecord>> {
         // Read before the calls, so that an announcement in between is not missed.
         let is_complete = calls.is_complete();
-        let inherited = inherited.0.values().filter(|_| !is_complete).cloned();
+        let inherited = inherited
+            .accounts
+            .iter()
+            .filter(|(id, _)| !is_complete || inherited.named.contains(id))
+            .map(|(_, account)| Arc::clone(account));
         let calls = calls.all();
         let accounts = calls
             .iter()
@@ -79,13 +84,21 @@ impl ReportedCaps {
     }
 }
 
-/// The caps that a leader has restored or has been told of, by id.
+/// The caps that a leader has restored or has been told of.
 #[derive(Default)]
-pub struct InheritedCaps(HashMap<u64, Arc<Account>>);
+pub struct InheritedCaps {
+    /// By id.
+    accounts: HashMap<u64, Arc<Account>>,
+    /// The ids that a former leader has named to this one.
+    named: HashSet<u64>,
+}
 
 impl From<Restorer<'_>> for InheritedCaps {
     fn from(restorer: Restorer<'_>) -> Self {
-        Self(restorer.accounts)
+        Self {
+            accounts: restorer.accounts,
+            named: HashSet::new(),
+        }
     }
 }
 
@@ -96,10 +109,11 @@ impl InheritedCaps {
         let mut account = None;
         for record in reported {
             if record.version == 0 {
-                let entry = self.0.entry(record.id);
+                let entry = self.accounts.entry(record.id);
                 entry.or_insert_with(|| Account::restore(record, account));
             }
-            account = Some(Arc::clone(self.0.get(&record.id)?));
+            account = Some(Arc::clone(self.accounts.get(&record.id)?));
+            self.named.insert(record.id);
         }
         account
     }
@@ -110,7 +124,7 @@ impl InheritedCaps {
         let mut restorer = Restorer::new(calls);
         if let Some(innermost) = self.find(&before) {
             for (before, after) in before.iter().zip(&effects.accounts) {
-                if let Some(account) = self.0.get(&before.id) {
+                if let Some(account) = self.accounts.get(&before.id) {
                     account.adjust(before, after);
                     restorer.accounts.insert(before.id, Arc::clone(account));
                 }

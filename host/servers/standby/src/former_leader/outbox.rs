@@ -30,7 +30,7 @@ pub struct Outbox {
     journal: Weak<Journal>,
     /// The open calls that other replicas announce themselves.
     of_standbys: Arc<Mutex<Chains>>,
-    /// Locked while an item is queued.
+    /// Locked while an item is built and queued.
     announcers: Mutex<HashMap<Token, Announcer>>,
 }
 
@@ -123,7 +123,9 @@ fn with_caps(change: ChainChange, journal: &Journal) -> ChainChange {
 }
 
 impl Successor for Outbox {
-    fn send(&self, write: Write) -> u64 {
+    fn send(&self, build: Box<dyn FnOnce() -> Write + '_>) -> u64 {
+        let mut announcers = self.announcers.lock();
+        let write = build();
         let is_outcome = matches!(write, Write::Outcome(..));
         let mut notes = Vec::new();
         let record = match write {
@@ -140,7 +142,7 @@ impl Successor for Outbox {
                 None
             }
         };
-        let (mut announcers, tracker) = (self.announcers.lock(), Arc::clone(&self.tracker));
+        let tracker = Arc::clone(&self.tracker);
         let number = tracker.progress.borrow().queued;
         tracker.progress.send_modify(|it| it.queued += 1);
         let chains = self.changes(&mut announcers, !is_outcome);

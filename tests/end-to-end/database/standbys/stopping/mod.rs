@@ -67,7 +67,7 @@ fn a_new_leader_serves_while_the_calls_of_the_former_one_go_on() {
     assert_exits(&mut replicas.leader);
     let leader = &replicas.standbys[0];
     settled_use(leader, "mesh");
-    assert_nothing_lost(&leader.trail());
+    assert_nothing_lost(leader);
     leader.verified();
 }
 
@@ -118,8 +118,46 @@ fn calls_outlast_two_handovers_and_the_stop_of_all_replicas() {
     assert_eq!(settled_use(first, "planner"), 5 * HELD_TOKENS);
     assert_eq!(arrivals(agent, "hold"), 5);
     assert_recorded_once(first, &events);
-    assert_nothing_lost(&first.trail());
+    assert_nothing_lost(first);
     first.verified();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_capped_chain_outlasts_a_leader_that_never_hears_of_its_call() {
+    const CLERK: &str = "/agents/clerk";
+    let Some(mut replicas) = Replicas::with(PATIENT, "") else {
+        return;
+    };
+    let [manager, _clerk] = ["manager", "clerk"].map(|name| Relay::join(&replicas.leader, name));
+    let token = replicas.leader.token(&["--agent", "manager"]);
+    let ada = replicas.ada(&replicas.leader);
+    let capped = ada.with("x-kgents-cap", "calls=3");
+    let outer = thread::spawn(move || capped.say("/agents/manager", "hold"));
+    let baggage = manager.baggage(0);
+    assert_eq!(outcome(&manager.client(&baggage).say(CLERK, "one")), "one");
+
+    // As on a busy node, the first leader gets no processor while the second one leads.
+    let first = &replicas.leader;
+    first.terminate();
+    until("the handover", || {
+        first.log().contains("handed over").then_some(())
+    });
+    first.signal("STOP");
+    let elected = until("a new leader", || replicas.standbys.iter().position(leads));
+    replicas.standbys.swap(0, elected);
+    let [second, third] = &replicas.standbys;
+    second.terminate();
+    until("the third replica to lead", || leads(third).then_some(()));
+    first.signal("CONT");
+
+    manager.connect(third.url(), Some(&token));
+    let client = manager.client(&baggage);
+    let outcomes = ["two", "three"].map(|text| outcome(&client.say(CLERK, text)));
+    assert_eq!(outcomes, ["two", "BUDGET_EXHAUSTED"]);
+    manager.release();
+    assert_eq!(outcome(&outer.join().unwrap()), "released");
+    assert_nothing_lost(third);
 }
 
 #[test]
