@@ -11,10 +11,11 @@ use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, 
 use crate::routing::{Agents, FLIGHTS, HOTELS, turn};
 
 /// What a data folder may hold when the state is in a database.
-const LOCAL_FILES: [&str; 15] = [
+const LOCAL_FILES: [&str; 16] = [
     ".configuration",
     ".configuration.json",
     ".mesh-folder",
+    ".reserve",
     "apps",
     "lock",
     "run.json",

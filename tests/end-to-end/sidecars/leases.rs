@@ -18,7 +18,7 @@ fn used(mesh: &Mesh) -> u64 {
 }
 
 /// A field of `kgents sidecars list`, summed over all sidecars.
-fn total(mesh: &Mesh, field: &str) -> u64 {
+pub(super) fn total(mesh: &Mesh, field: &str) -> u64 {
     let listed = mesh.json(&["sidecars", "list", "--all"]);
     let sidecars = listed["sidecars"].as_array().unwrap().iter();
     sidecars.map(|one| one[field].as_u64().unwrap()).sum()
@@ -29,7 +29,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(status.unwrap().success());
 }
 
-fn small_disk() -> Option<SmallDisk> {
+pub(super) fn small_disk() -> Option<SmallDisk> {
     let disk = SmallDisk::mount();
     if disk.is_none() {
         println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
@@ -126,7 +126,7 @@ fn a_full_disk_at_the_nucleus_spends_no_lease() {
 }
 
 /// Restarts a sidecar with its data folder on `disk`.
-fn move_to(disk: &SmallDisk, sidecar: &mut Sidecar) {
+pub(super) fn move_to(disk: &SmallDisk, sidecar: &mut Sidecar) {
     let (data, moved) = (sidecar.data(), disk.path().join("data"));
     sidecar.stop();
     copy(&data, &moved);

@@ -3,6 +3,7 @@
 mod budgets;
 mod calls;
 mod clocks;
+mod full_disk;
 pub mod identity;
 mod injection;
 mod isolation;

@@ -12,8 +12,8 @@
 mod caches;
 mod error;
 pub mod postgres;
-pub mod space;
 mod state;
 
 pub use error::Error;
+pub use kgents_disk_space as space;
 pub use state::{LINK_FILE, Link, State};

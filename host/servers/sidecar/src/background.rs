@@ -1,6 +1,7 @@
 //! The tasks that run for as long as the sidecar serves.
 
 use crate::args::Args;
+use crate::link::FailureLog;
 use crate::sync::Follower;
 use crate::wiring::{Handlers, Wiring};
 use arc_swap::ArcSwap;
@@ -58,23 +59,32 @@ pub async fn follow(
 }
 
 /// Only a successful write shows that the log works again, and a sidecar that is not ready gets no
-/// calls to write about.
+/// calls to write about. That write begins a new segment, so the shipped ones can then be deleted.
 async fn retry_failing_log(wiring: &Wiring, handlers: &ArcSwap<Handlers>) {
+    let (log, shipper) = (&wiring.journal.log, &wiring.journal.shipper);
+    let mut failure_log = FailureLog::default();
     loop {
         tokio::time::sleep(WRITE_AGAIN_AFTER).await;
-        if !wiring.journal.log.is_failing() {
+        if !log.is_failing() {
             continue;
         }
         let exchange = handlers.load().inbound.exchange.clone();
         let event = exchange.event(Notice {
             kind: "CONNECT",
             svid: wiring.inbound.link.who.svid(),
-            target: wiring.journal.shipper.agent(),
+            target: shipper.agent(),
             operation: "the sidecar can write its audit log again",
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
+        let loan = shipper.borrow_reserve();
         // The log reports a failure itself.
-        let _ = exchange.audit.conclude(event, Effects::default());
+        if let Ok(position) = exchange.audit.conclude(event, Effects::default())
+            && loan.is_some()
+            && log.durable(position).await.is_ok()
+        {
+            failure_log.note("delete shipped records", &shipper.save());
+        }
+        tokio::task::block_in_place(|| drop(loan));
     }
 }

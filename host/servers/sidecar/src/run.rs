@@ -22,6 +22,7 @@ use crate::sync::Follower;
 use crate::wiring::{self, Handlers, Listening, Wiring};
 use anyhow::{Context as _, ensure};
 use arc_swap::ArcSwap;
+use kgents_disk_space::Loan;
 use kgents_listener::serve::FAREWELL;
 use kgents_otlp::Telemetry;
 use kgents_peer::messages::{self, NotReady, Stopping};
@@ -37,6 +38,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::task::block_in_place;
 
 /// One agent's traffic needs no more threads, and a node may have hundreds of cores.
 const THREADS_MAX: usize = 4;
@@ -83,6 +85,7 @@ pub fn run(
         };
         sidecar.wiring.inbound.readiness.drain.enter(Phase::Closed);
         sidecar.serving.abort(&sidecar.handlers.load_full()).await;
+        let _loan = block_in_place(|| Loan::for_stop(data));
         match ended {
             Ok(true) => sidecar.stop(tokio::time::sleep(FAREWELL)).await,
             Ok(false) => sidecar.stop(signals.abort()).await,
@@ -110,6 +113,7 @@ impl Sidecar {
         identity: Arc<Identity>,
         (bound, deciders): (Bound, &Deciders),
     ) -> anyhow::Result<Self> {
+        let loan = block_in_place(|| Loan::for_start(&folder.path));
         let mut follower = connect(args, folder, identity, &bound).await?;
         let (link, log) = (Arc::clone(&follower.link), follower.log.clone());
         let (mut registry, reflex_metrics) = (Registry::default(), ReflexMetrics::default());
@@ -137,11 +141,7 @@ impl Sidecar {
             lease,
         ));
         FailureLog::default().note("get a budget lease", &leases.open().await);
-        let shipper = Arc::new(Shipper::new(
-            Arc::clone(&link),
-            log.clone(),
-            folder.shipped_file(),
-        )?);
+        let shipper = Arc::new(Shipper::new(Arc::clone(&link), log.clone(), folder)?);
         let settings = replica
             .settings
             .load_full()
@@ -192,6 +192,8 @@ impl Sidecar {
         let handlers = Arc::new(ArcSwap::from_pointee(wiring.handlers(settings)?));
         let exchange = handlers.load().outbound.exchange.clone();
         exchange.note_interrupted(wiring.outbound.link.who.svid(), folder.interrupted);
+        // Before the first call, which would use up the space.
+        block_in_place(|| drop(loan));
         Ok(Self {
             telemetry,
             serving: bound.serve(

@@ -4,12 +4,14 @@
 //! the nucleus was restored, and the records are shipped again. If this log has another record there,
 //! the sidecar was restored, and it asks the nucleus to go back.
 
+use crate::folder::Folder;
 use crate::lease_file::remove_balance;
 use crate::link::{FailureLog, Link, nucleus_unreachable, parse};
 use crate::rounds::Rounds;
 use anyhow::Context as _;
 use foldhash::{HashSet, HashSetExt as _};
 use kgents_audit::{Bookmark, Log, Position, Record};
+use kgents_disk_space::{Loan, top_up};
 use kgents_peer::messages::{self, Acknowledgement, Batch, Continuity, FAILURES_MAX};
 use kgents_ports::FailureText;
 use kgents_ports::clock::{Clock as _, SystemClock};
@@ -37,11 +39,16 @@ const BATCH_RECORDS_MAX: usize = 2048;
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Holds the records of one round. Further ones are read from the disk.
 const UNSHIPPED_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Deleting this many records frees more space than the files of a new segment take.
+const DISCARD_RECORDS_MIN: u64 = 128;
 
 pub struct Shipper {
     link: Arc<Link>,
     log: Log,
+    data_dir: PathBuf,
     file: PathBuf,
+    /// Held while the position is stored and records are discarded.
+    saving: Mutex<()>,
     shipped: AtomicU64,
     /// The records before this one were shipped and then discarded.
     first_kept: AtomicU64,
@@ -55,7 +62,8 @@ pub struct Shipper {
 }
 
 impl Shipper {
-    pub fn new(link: Arc<Link>, log: Log, file: PathBuf) -> anyhow::Result<Self> {
+    pub fn new(link: Arc<Link>, log: Log, folder: &Folder) -> anyhow::Result<Self> {
+        let file = folder.shipped_file();
         let shipped = files::read_json(&file)?.unwrap_or(0).min(log.records());
         let saved_ms = files::read_json(&file.with_file_name(SAVED_AT))?;
         // Earlier releases store no time.
@@ -68,7 +76,9 @@ impl Shipper {
             first_kept: log.discard_before(0)?.into(),
             link,
             log,
+            data_dir: folder.path.clone(),
             file,
+            saving: Mutex::default(),
             shipped: shipped.into(),
             bookmark: Mutex::default(),
             rounds: Rounds::default(),
@@ -152,13 +162,27 @@ impl Shipper {
         self.save()
     }
 
-    fn save(&self) -> anyhow::Result<()> {
-        let shipped = self.shipped.load(Ordering::Acquire);
+    /// Lends the disk reserve if the log is shipped and worth deleting. That takes a new segment
+    /// and [`Self::save`], which both need space.
+    pub fn borrow_reserve(&self) -> Option<Loan> {
+        let first_kept = self.first_kept.load(Ordering::Acquire);
+        let kept = self.log.records().saturating_sub(first_kept);
+        (self.unshipped() == 0 && kept >= DISCARD_RECORDS_MIN)
+            .then(|| tokio::task::block_in_place(|| Loan::for_retention(&self.data_dir)))
+    }
+
+    /// Stores the shipped position, and deletes the segments before it.
+    pub fn save(&self) -> anyhow::Result<()> {
         tokio::task::block_in_place(|| {
+            let _one_at_a_time = self.saving.lock();
+            let shipped = self.shipped.load(Ordering::Acquire);
             files::write_json(&self.file, &shipped)?;
             files::write_json(&self.file.with_file_name(SAVED_AT), &SystemClock.now_ms())?;
             self.first_kept
                 .store(self.log.discard_before(shipped)?, Ordering::Release);
+            if let Err(error) = top_up(&self.data_dir) {
+                tracing::debug!(%error, "cannot refill the disk reserve");
+            }
             Ok(())
         })
     }

@@ -1,8 +1,8 @@
 //! Measures the free space of a data folder's disk, and keeps a reserve on it.
 //!
 //! Freeing space takes some: the `EXPIRE` event and the retention note precede a deletion, and a
-//! start writes a few files. The reserve is an allocated file that is given up for that work and
-//! taken back after it, so that calls do not use it up. All functions block briefly.
+//! start or a stop writes a few files. The reserve is an allocated file that is given up for that
+//! work and taken back after it, so that calls do not use it up. All functions block briefly.
 
 use std::fs::File;
 use std::io;
@@ -10,8 +10,6 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
-
-use crate::LINK_FILE;
 
 /// Backups and transfers leave out names that start with a dot.
 const FILE: &str = ".reserve";
@@ -57,7 +55,6 @@ impl Space {
 }
 
 /// The reserve's space is free until this is dropped. Dropping it also creates a missing reserve.
-/// A folder whose state is in a database has none.
 #[must_use = "dropping it takes the space back"]
 pub struct Loan {
     data_dir: PathBuf,
@@ -74,6 +71,11 @@ impl Loan {
     pub fn for_start(data_dir: &Path) -> Self {
         let keep_bytes = Space::of(data_dir).map_or(0, |space| space.reserve_bytes() / 4);
         Self::keeping(data_dir, keep_bytes)
+    }
+
+    /// Lends as much as for a start, for the last writes of a process.
+    pub fn for_stop(data_dir: &Path) -> Self {
+        Self::for_start(data_dir)
     }
 
     fn keeping(data_dir: &Path, keep_bytes: u64) -> Self {
@@ -107,17 +109,14 @@ impl Drop for Loan {
 /// What the operating system reports.
 pub fn top_up(data_dir: &Path) -> io::Result<()> {
     let space = Space::of(data_dir)?;
-    match space.free_bytes >= space.reserve_bytes().saturating_mul(2) {
-        true => refill(data_dir),
-        false => Ok(()),
+    if space.free_bytes < space.reserve_bytes().saturating_mul(2) {
+        return Ok(());
     }
+    refill(data_dir)
 }
 
 /// Grows the reserve to its size, or as far as the disk allows.
 fn refill(data_dir: &Path) -> io::Result<()> {
-    if data_dir.join(LINK_FILE).exists() {
-        return Ok(());
-    }
     let wanted = Space::of(data_dir)?.reserve_bytes();
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
