@@ -199,6 +199,36 @@ fn a_refreshed_token_that_could_not_be_stored_is_stored_at_the_stop() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_refreshed_token_is_stored_at_a_stop_on_a_full_disk() {
+    let _folder = keep_state_in_folder();
+    let Some(disk) = crate::disk::SmallDisk::mount().map(std::sync::Arc::new) else {
+        println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
+        return;
+    };
+    let hosted = Hosted::start();
+    let mut mesh = Mesh::with(kgents_tests::Setup {
+        data: Some(disk.path().join("data")),
+        ..setup("", "")
+    });
+    add(&mesh, &hosted.url(), &[]);
+    connect(&mesh.client(), &hosted, "operator");
+    let filled = std::sync::Arc::clone(&disk);
+    hosted.state().on_token_request = Some(Box::new(move || drop(filled.fill())));
+    hosted.expire();
+    // The call fails if its audit record does not fit.
+    call(&mesh.client(), "whoami");
+    assert_has(mesh.log(), "cannot store a connection");
+
+    let filler = disk.fill();
+    mesh.stop();
+    fs::remove_file(filler).unwrap();
+    hosted.expire();
+    mesh.up();
+    assert_eq!(call(&mesh.client(), "whoami"), "operator");
+}
+
+#[test]
 fn the_connection_of_a_user_who_lost_her_permission_lists_no_tools() {
     let (hosted, mut mesh) = (Hosted::start(), Mesh::with(setup("", "")));
     add(&mesh, &hosted.url(), &[]);

@@ -54,6 +54,49 @@ fn replicas_refresh_a_token_once_and_keep_it_through_a_kill_and_a_handover() {
 
 #[test]
 #[ignore = "slow"]
+fn a_stopping_leader_serves_until_a_slow_refresh_is_stored() {
+    let Some(database) = Postgres::start() else {
+        return;
+    };
+    let [mut leader, standby] = [(); 2].map(|()| {
+        Mesh::with(Setup {
+            args: database.arguments(&database.url()),
+            listen: Some(free_address()),
+            ..setup("public_url: https://mesh.example", "")
+        })
+    });
+    let hosted = Hosted::start();
+    add(&leader, &hosted.url(), &[]);
+    let (ada, operator) = (standby.client_of("ada"), standby.client());
+    connect(&ada, &hosted, "ada");
+    let (arrive, arrived) = std::sync::mpsc::channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    hosted.expire();
+    hosted.state().on_token_request = Some(Box::new(move || {
+        arrive.send(()).unwrap();
+        let _ = released.recv();
+    }));
+    let caller = ada.clone();
+    let refreshing = thread::spawn(move || call(&caller, "whoami"));
+    arrived.recv().unwrap();
+
+    leader.terminate();
+    until("the leader to wait or to hand over", || {
+        let log = leader.log();
+        (log.contains("waiting for token refreshes") || log.contains("handed over")).then_some(())
+    });
+    assert_eq!(operator.say("/agents/echo", "hello").words(), "hello");
+    drop(release);
+    let answer = refreshing.join().unwrap();
+    assert!(leader.ended().success());
+    hosted.expire();
+    assert_eq!(call(&ada, "whoami"), "ada");
+    assert_eq!(answer, "ada");
+    assert_eq!(hosted.state().refreshes, 2);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_users_connection_is_used_behind_two_sidecars() {
     let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", "")));
     add(&mesh, &hosted.url(), &[]);

@@ -60,12 +60,12 @@ pub(crate) struct HandedOver {
 
 impl Leadership {
     /// Returns once this replica has handed over, or has no calls left, or at `until`. A handover sets
-    /// `stop` and ends the `background`.
+    /// `stop` and ends the `background`. A wait for token refreshes postpones `until`.
     pub async fn step_down(
         &mut self,
         stop: &watch::Sender<bool>,
         background: &mut JoinSet<()>,
-        until: Instant,
+        until: &mut Instant,
     ) {
         self.front.begin_stop();
         let Some(Spare {
@@ -78,9 +78,15 @@ impl Leadership {
         };
         if self.lease.is_lost()
             || self.lease.seek_successor().is_err()
-            || !self.lead_until_relieved(until).await
+            || !self.lead_until_relieved(*until).await
         {
             return;
+        }
+        // A slow issuer must be waited for now, while this replica still serves all other calls.
+        if self.nucleus.connections.is_writing() {
+            let began = Instant::now();
+            self.nucleus.connections.close().await;
+            *until += began.elapsed();
         }
         tracing::info!("handing over");
         self.front.set_leader(&postgres::Leader::default());
@@ -138,7 +144,9 @@ impl Leadership {
 
     /// Whether a request is running that a former leader could not finish.
     fn needs_lease(&self) -> bool {
-        self.nucleus.journal.is_handover_delayed() || self.handler.mcp.sessions.is_opening()
+        self.nucleus.journal.is_handover_delayed()
+            || self.nucleus.connections.is_writing()
+            || self.handler.mcp.sessions.is_opening()
     }
 
     /// Waits for the calls that this replica serves itself.

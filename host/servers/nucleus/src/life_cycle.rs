@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kgents_directory::Agent;
+use kgents_storage_backend::space::Loan;
 
 use super::Nucleus;
 
@@ -21,7 +22,10 @@ impl Nucleus {
 
     /// Writes the state that the journal does not have, and closes the audit log.
     pub async fn flush(&self) {
+        let is_in_folder = self.state.database().is_none();
+        let loan = is_in_folder.then(|| Loan::for_stop(self.state.data_dir()));
         self.connections.close().await;
+        drop(loan);
         self.maintain_api_keys().await;
         if let Err(error) = self.reflexes.save() {
             tracing::error!(code = error.code(), %error, "failed to store reflex state");

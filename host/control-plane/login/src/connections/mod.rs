@@ -81,7 +81,12 @@ impl Connections {
         })
     }
 
-    /// Waits briefly for running refreshes to be stored, and begins no further one.
+    /// Whether a refresh or a login is running, which [`Self::close`] would wait for.
+    pub fn is_writing(&self) -> bool {
+        self.store.is_writing()
+    }
+
+    /// Waits until running refreshes are stored or have timed out, and begins no further one.
     pub async fn close(&self) {
         self.store.close().await;
     }

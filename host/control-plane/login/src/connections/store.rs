@@ -14,9 +14,11 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use super::record::{Key, Record};
+use crate::http_client::TIMEOUT;
 
-/// How long a stopping leader waits for refreshes. Meanwhile no replica leads.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping leader waits for refreshes: a token request's own timeout, and time to store
+/// the response. The issuer has retired the old refresh token, so that response must not be dropped.
+const CLOSE_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(3));
 
 pub(super) struct Store {
     documents: Arc<EncryptedRecords>,
@@ -128,14 +130,29 @@ impl Store {
         }
     }
 
+    /// Whether a record has a writer, or one is waiting.
+    pub fn is_writing(&self) -> bool {
+        let slots = self.slots.lock();
+        slots
+            .values()
+            .any(|slot| Arc::strong_count(&slot.writer) > 1)
+    }
+
     /// Waits for all writers, and stores the records that are only in memory.
     pub async fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
+        if self.is_writing() {
+            tracing::info!("waiting for token refreshes");
+        }
         let keys: Vec<_> = self.slots.lock().keys().cloned().collect();
         let waiting = join_all(keys.iter().map(|key| async {
             let writer = self.lock(key).await;
-            if self.notes(key, |notes| notes.is_unsaved) {
-                writer.keep().await;
+            if self.notes(key, |notes| notes.is_unsaved) && writer.save().await.is_err() {
+                tracing::error!(
+                    server = key.server,
+                    user = key.user,
+                    "stopping without storing a refreshed token; its user may have to connect again"
+                );
             }
         }));
         if tokio::time::timeout(CLOSE_TIMEOUT, waiting).await.is_err() {
@@ -176,5 +193,25 @@ impl Writer<'_> {
         if let Some(slot) = self.store.slots.lock().get_mut(&self.record.key) {
             (slot.record, slot.notes.is_unsaved) = (Arc::new(self.record.clone()), is_unsaved);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use kgents_storage_api::MemoryStore;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn closing_waits_for_a_refresh_as_long_as_its_issuer_may_take() {
+        let store = Store::open(&Documents::new(Arc::new(MemoryStore::default()))).unwrap();
+        let refresh = store.writer(&Key::default()).await.unwrap();
+        let mut closing = pin!(store.close());
+        assert!(tokio::time::timeout(TIMEOUT, &mut closing).await.is_err());
+        drop(refresh);
+        closing.await;
+        assert!(store.writer(&Key::default()).await.is_err());
     }
 }
