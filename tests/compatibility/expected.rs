@@ -34,6 +34,10 @@ pub struct Expected {
     pub proposal: Option<OpenProposal>,
     pub erasure: Option<OpenErasure>,
     pub user: Option<User>,
+    pub safeguards: Option<Safeguards>,
+    /// Fields that `/v1/stats` must return for each query.
+    #[serde(default)]
+    pub statistics: BTreeMap<String, Value>,
     /// Fields that a GET of each path must return.
     pub resources: BTreeMap<String, Value>,
     /// Fields that each command must print as JSON.
@@ -139,6 +143,20 @@ pub struct CappedTask {
     pub address: SocketAddr,
     pub calls_left: u64,
     pub tokens_left: u64,
+}
+
+/// A rule that masks a user's model calls, a removed user and a paused agent.
+#[derive(Deserialize)]
+pub struct Safeguards {
+    /// The path of a JSON object with the users' API `keys`, and the `masked` text.
+    pub file: String,
+    pub user: String,
+    pub provider_address: SocketAddr,
+    pub model: String,
+    /// The text to mask, in parts so that secret scanners pass it.
+    pub secret_parts: Vec<String>,
+    pub removed_user: String,
+    pub paused_agent: String,
 }
 
 /// An agent's answer before and after the stored rule.

@@ -1,6 +1,7 @@
 //! Checks the current binary against the fixtures of every earlier release. See `README.md`.
 
 mod expected;
+mod safeguards;
 mod stored;
 mod surface;
 mod tools;

@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 
 use super::expected::{Denial, Expected, OpenErasure, OpenProposal, StoredSidecar, Task};
 use super::unpack::{Env, Source, clock, lock, unpack};
-use super::{tools, user};
+use super::{safeguards, tools, user};
+use crate::stats::stats;
 
 #[test]
 fn the_data_of_every_release_opens_and_can_be_written_to() {
@@ -84,6 +85,9 @@ fn check_release(release: &Path, expected: &Expected, source: Source) {
     // The second start reads what the current binary wrote over the old data.
     mesh.restart();
     check_state(&mesh, expected, source);
+    if let Some(stored) = &expected.safeguards {
+        safeguards::check(&mesh, stored);
+    }
     if let Some(approval) = &expected.used_approval {
         check_approval(&mesh, approval, source);
     }
@@ -183,6 +187,13 @@ fn check_state(mesh: &Mesh, expected: &Expected, source: Source) {
     for (path, fields) in &expected.resources {
         let actual = operator.get(path).json();
         assert!(contains(&actual, fields), "{path}: {actual} lacks {fields}");
+    }
+    for (query, fields) in &expected.statistics {
+        let actual = stats(&operator, query);
+        assert!(
+            contains(&actual, fields),
+            "{query}: {actual} lacks {fields}"
+        );
     }
     for (line, fields) in &expected.commands {
         let actual = mesh.json(&line.split(' ').collect::<Vec<_>>());
