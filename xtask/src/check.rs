@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::nextest::Nextest;
+use crate::skips::Skips;
 use crate::test::{self, FEATURE_ANCHORS};
 use crate::test_report::TestReport;
 use crate::workspace::{Workspace, output, succeeds};
@@ -49,7 +50,10 @@ pub fn run(workspace: &Workspace, base: Option<&str>) -> Result<ExitCode> {
         .iter()
         .filter(|package| changed.contains(&*package.name))
         .collect();
-    let code = test::finish(lint_and_test(workspace, &selected))?;
+    let code = test::finish(
+        lint_and_test(workspace, &selected),
+        Skips::from_environment(),
+    )?;
 
     let untested = dependents(&packages, &changed);
     let unowned: BTreeSet<&str> = files

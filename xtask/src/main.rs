@@ -23,6 +23,8 @@ mod nextest;
 mod pgo;
 mod postgres;
 mod prerequisites;
+mod previous;
+mod skips;
 mod test;
 mod test_report;
 mod tool;
@@ -34,6 +36,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::build::Scope;
+use crate::skips::Skips;
 use crate::workspace::{Profile, Workspace};
 
 /// Build, test and run kgents.
@@ -106,6 +109,18 @@ enum Command {
         /// one are skipped.
         #[arg(long)]
         bare: bool,
+        /// Fail if a test is skipped for want of a program or a permission.
+        #[arg(long, conflicts_with = "bare")]
+        no_skips: bool,
+    },
+    /// Build the previous release from its commit, once, and print the path of its `kgents`.
+    /// `test replicas` upgrades from that release, or from the `kgents` in `KGENTS_PREVIOUS`.
+    #[command(
+        after_help = "Example:\n  KGENTS_PREVIOUS=$(cargo xtask previous a5aff37a) cargo xtask test replicas"
+    )]
+    Previous {
+        /// Build these revisions instead.
+        revisions: Vec<String>,
     },
     /// Format check, lints, and the tests of the crates that differ from `main`.
     #[command(
@@ -183,7 +198,7 @@ impl Command {
     fn disk_gb(&self) -> u64 {
         match self {
             Self::Dist(arguments) if !arguments.builds() => 0,
-            Self::Docs => 0,
+            Self::Docs | Self::Previous { .. } => 0,
             Self::Test { .. } | Self::Check { .. } | Self::Fuzz(_) => disk::TESTS_GB,
             _ => disk::BINARY_GB,
         }
@@ -232,12 +247,19 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             filter,
             scenarios,
             spin,
+            no_skips,
             ..
         } => test::run(
             &workspace,
             &test::suites(filter, scenarios)?,
             spin.as_deref(),
+            if no_skips {
+                Skips::Inapplicable
+            } else {
+                Skips::from_environment()
+            },
         ),
+        Command::Previous { revisions } => previous::run(&workspace, &revisions).map(success),
         Command::Bench(arguments) => bench::run(&workspace, &arguments),
         Command::Conformance(arguments) => conformance::run(&workspace, &arguments),
         Command::Install { root } => install::run(&workspace, root.as_deref()).map(success),

@@ -9,25 +9,10 @@ use anyhow::{Result, bail, ensure};
 
 use crate::build::{self, Scope};
 use crate::nextest::Nextest;
+use crate::skips::Skips;
 use crate::test_report::TestReport;
 use crate::workspace::{Failed, Profile, Workspace, headline, output, step};
-use crate::{bare, cluster, dist, image, model, postgres};
-
-/// Prefixes of the skips that CI allows: tests that need special privileges or a program that no
-/// package manager has, and those that cannot apply to the Spin suite.
-const MAY_SKIP: [&str; 11] = [
-    "full-disk:",
-    "hangup:",
-    "helm:",
-    "network-namespaces:",
-    "open-files:",
-    "previous-release:",
-    "spin:",
-    "cluster:",
-    "spin-suite:",
-    "spire-agent:",
-    "spire-server:",
-];
+use crate::{cluster, dist, image, model, postgres, previous};
 
 /// Packages to select along with any other, so that dependencies get the features of the whole
 /// workspace (see the dev-dependencies of xtask). Cargo can select unit tests only by package, and
@@ -48,6 +33,8 @@ const TEST_PACKAGE: &str = "KGENTS_TEST_DEB";
 const TEST_TARBALL: &str = "KGENTS_TEST_TARBALL";
 /// Environment variable that names the `kgents` under test. Its `kgents-sidecar` lies beside it.
 pub const TEST_BINARY: &str = "KGENTS_TEST_BINARY";
+/// Environment variable that names the `kgents` from which the upgrade tests start.
+const PREVIOUS: &str = "KGENTS_PREVIOUS";
 /// The tests that cannot run through the suite, each with the reason.
 const SPIN_SKIPS: &str = include_str!("../../tests/end-to-end/spin/skipped.txt");
 
@@ -118,7 +105,12 @@ pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suit
 ///
 /// # Errors
 /// When a program cannot be started or a prerequisite is missing.
-pub fn run(workspace: &Workspace, suites: &[Suite], spin: Option<&Path>) -> Result<ExitCode> {
+pub fn run(
+    workspace: &Workspace,
+    suites: &[Suite],
+    spin: Option<&Path>,
+    skips: Skips,
+) -> Result<ExitCode> {
     if suites.contains(&Suite::Package) {
         // Fails before the long build if there is nothing to test.
         shipped(workspace)?;
@@ -139,7 +131,7 @@ pub fn run(workspace: &Workspace, suites: &[Suite], spin: Option<&Path>) -> Resu
         }
         Ok(report)
     };
-    finish(run_all())
+    finish(run_all(), skips)
 }
 
 fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Result<TestReport> {
@@ -169,6 +161,9 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
     if *suite == Suite::OnPostgres {
         command.env(TEST_STATE, "postgres");
     }
+    if *suite == Suite::Replicas {
+        command.envs(previous_release(workspace)?.map(|binary| (PREVIOUS, binary)));
+    }
     if let Some(spin) = spin {
         command.env(SPIN, std::path::absolute(spin)?);
     }
@@ -191,6 +186,28 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
         report.record_skip(&format!("spin-suite: {name}: {reason}"));
     }
     Ok(report)
+}
+
+/// Returns the binary in [`PREVIOUS`], or else builds the previous release. Without its commit this
+/// prints why, and the upgrade tests report a skip.
+fn previous_release(workspace: &Workspace) -> Result<Option<PathBuf>> {
+    if let Some(binary) = std::env::var_os(PREVIOUS) {
+        ensure!(
+            Path::new(&binary).is_file(),
+            "{PREVIOUS} is `{}`, which is not a file; `cargo xtask previous COMMIT` builds one",
+            binary.display()
+        );
+        return Ok(Some(std::path::absolute(binary)?));
+    }
+    let commit = match previous::resolve(workspace, &previous::revision(workspace)?) {
+        Ok(commit) => commit,
+        Err(error) => {
+            eprintln!("cannot build the previous release, so its tests are skipped: {error:#}");
+            return Ok(None);
+        }
+    };
+    previous::build(workspace, std::slice::from_ref(&commit))?;
+    Ok(Some(previous::binary(workspace, &commit)))
 }
 
 /// Finds the tarball of `dist` and the archive of `image`.
@@ -257,16 +274,17 @@ fn count_failed_step(result: Result<TestReport>) -> Result<TestReport> {
 ///
 /// # Errors
 /// The error of `result`, unless it is a step that failed.
-pub fn finish(result: Result<TestReport>) -> Result<ExitCode> {
+pub fn finish(result: Result<TestReport>, skips: Skips) -> Result<ExitCode> {
     let mut report = count_failed_step(result)?;
     headline("results");
     for skip in report.skips() {
         println!("skipped: {skip}");
     }
-    let missed = forbidden_skips(report.skips()).join(", ");
-    if std::env::var_os("CI").is_some() && !bare::is_active() && !missed.is_empty() {
-        println!("CI does not allow skips that a package manager can avoid: {missed}");
-        report.record_failure(".ci/run".to_owned());
+    let missed: Vec<&str> = report.skips().filter(|skip| !skips.allows(skip)).collect();
+    if !missed.is_empty() {
+        println!("this run does not allow these skips: {}", missed.join(", "));
+        let arguments = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
+        report.record_failure(format!("cargo xtask {arguments}"));
     }
     for line in report.causes() {
         println!("{line}");
@@ -275,17 +293,7 @@ pub fn finish(result: Result<TestReport>) -> Result<ExitCode> {
         println!("failed; rerun it with\n  {repeat}");
     }
     println!("{report}");
-    Ok(match report.has_failed() {
-        false => ExitCode::SUCCESS,
-        true => ExitCode::FAILURE,
-    })
-}
-
-/// Skips that CI does not allow.
-fn forbidden_skips<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    skipped
-        .filter(|skip| !MAY_SKIP.iter().any(|name| skip.starts_with(name)))
-        .collect()
+    Ok(ExitCode::from(u8::from(report.has_failed())))
 }
 
 /// Checks the format, builds all components, and lints the whole workspace.
@@ -311,15 +319,6 @@ pub fn lint(workspace: &Workspace) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ci_allows_only_the_skips_that_it_knows() {
-        let skipped = ["full-disk: no right to mount", "model: not installed"];
-        assert_eq!(
-            forbidden_skips(skipped.into_iter()),
-            ["model: not installed"]
-        );
-    }
 
     #[test]
     fn all_has_every_suite_that_runs_alone() {
