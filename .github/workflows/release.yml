@@ -12,6 +12,9 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  suites:
+    uses: ./.github/workflows/suites.yml
+
   names:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
@@ -82,7 +85,7 @@ jobs:
           if-no-files-found: error
 
   images:
-    needs: [names, test, dist]
+    needs: [names, test, suites, dist]
     strategy:
       matrix:
         include:

@@ -19,3 +19,4 @@ mod links;
 mod manual;
 mod openapi;
 mod stacks;
+mod workflows;
