@@ -74,8 +74,8 @@ fn a_restore_says_what_it_undoes_and_changes_nothing_until_confirmed() {
     let plan = mesh.json(&["restore", "mesh.tar", "--dry-run"]);
     assert_eq!(plan["kept"]["revocations"], json!(["thief"]), "{plan}");
     let undone = &plan["undone"];
-    assert_eq!(undone["ca_rotations"], 1, "{undone}");
-    assert_eq!(undone["holds_placed"], json!(["case"]), "{undone}");
+    assert_eq!(plan["kept"]["key_rotations"], json!(["ca.json"]), "{plan}");
+    assert_eq!(plan["kept"]["holds_placed"], json!(["case"]), "{plan}");
     assert_eq!(undone["agents_registered"], json!(["parrot"]), "{undone}");
     assert_eq!(undone["warnings"], json!([]), "{undone}");
     assert!(undone["audit_records"].as_u64() > Some(0), "{undone}");
@@ -92,7 +92,7 @@ fn a_restore_says_what_it_undoes_and_changes_nothing_until_confirmed() {
     mesh.event(&later);
 
     let restored = mesh.json(&restore);
-    assert!(!mesh.data().join("holds.json").exists());
+    assert!(mesh.data().join("holds.json").exists());
     let replaced = std::path::Path::new(restored["replaced"].as_str().unwrap());
     assert!(replaced.join("holds.json").exists());
     mesh.up();

@@ -60,6 +60,7 @@ mod replay;
 mod replica_status;
 mod replicas;
 mod restored_access;
+mod restored_safeguards;
 mod routing;
 mod rust_reflex;
 mod secrets;

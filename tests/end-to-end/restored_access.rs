@@ -40,14 +40,14 @@ fn key_status(mesh: &Mesh, key: &Key) -> u16 {
     key.client(mesh).get("/v1/keys").status
 }
 
-fn lose_machine(mesh: &Mesh) {
+pub fn lose_machine(mesh: &Mesh) {
     for dir in [mesh.data(), mesh.dir()] {
         fs::remove_dir_all(dir).unwrap();
     }
 }
 
 /// Moves a stopped mesh to a new database.
-fn import(mesh: &Mesh) -> Postgres {
+pub fn import(mesh: &Mesh) -> Postgres {
     let database = Postgres::start().unwrap();
     let arguments = database.arguments(&database.url());
     let mut command = vec!["state", "import"];
@@ -172,6 +172,36 @@ fn the_webhook_of_a_user_who_was_removed_after_the_backup_stays_deleted() {
         })
     });
     assert_eq!(have_webhook, [true, false]);
+}
+
+#[test]
+fn a_webhook_that_was_deleted_after_the_backup_stays_deleted() {
+    let _folder = keep_state_in_folder();
+    let setup = crate::governance::setup("notifications: { allow: [loopback] }", &[]);
+    let (mut mesh, agent) = (Mesh::with(setup), Agent::start());
+    mesh.add(&agent);
+    let rpc = |mesh: &Mesh, method: &str, params: &Value| {
+        mesh.client_of("ada").rpc("/agents/parrot", method, params)
+    };
+    let configs = [(); 2].map(|()| {
+        let answer = mesh.client_of("ada").say("/agents/parrot", "begin");
+        let task = answer.json()["result"]["task"]["id"].take();
+        let config = json!({ "taskId": task, "url": format!("http://{}/hook", agent.address()) });
+        let created = rpc(&mesh, "CreateTaskPushNotificationConfig", &config).json();
+        json!({ "taskId": task, "id": created["result"]["id"] })
+    });
+    mesh.json(&["backup", "mesh.tar"]);
+    rpc(&mesh, "DeleteTaskPushNotificationConfig", &configs[1]);
+    mesh.stop();
+    mesh.json(&RESTORE);
+    mesh.json(&RESTORE);
+    mesh.up();
+    let exists = |config| {
+        rpc(&mesh, "GetTaskPushNotificationConfig", &config)
+            .text()
+            .contains("/hook")
+    };
+    assert_eq!(configs.map(exists), [true, false]);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! `kgents state import` and `export`, against a real PostgreSQL server.
 
 use std::fs;
+use std::process::Command;
 
 use kgents_tests::postgres::keep_state_in_folder;
-use kgents_tests::{Agent, Client, CommandOutput, Mesh, Postgres, Setup};
+use kgents_tests::{Agent, Client, CommandOutput, Mesh, Postgres, Setup, process};
 use serde_json::Value;
 
 /// Runs `kgents state import` or `kgents state export` on the mesh's data folder.
@@ -99,13 +100,21 @@ fn an_interrupted_import_is_completed_and_keeps_the_gap_of_a_restore() {
     stop(&mut mesh);
     mesh.json(&["backup", "mesh.tar"]);
     mesh.json(&["restore", "mesh.tar", "--yes"]);
+    let whole = mesh.scratch().join("whole");
+    process::run(Command::new("cp").arg("-a").arg(mesh.data()).arg(&whole)).unwrap();
     let mut imported = run(&mesh, "import", &database).ended(0).json();
-    // Undoes the last two steps of the import, and then only the last.
+    // Undoes the last three steps of the import, and then only the last.
     for phase in ["importing", "active"] {
         let old = imported["replaced"].as_str().unwrap();
         fs::rename(old, mesh.data().join(".import")).unwrap();
         database.sql(&format!("update kgents_mesh set phase = '{phase}'"));
         if phase == "importing" {
+            // The keys are removed only once the database is active.
+            let old = mesh.data().join(".import");
+            fs::remove_dir_all(old.join("identity")).unwrap();
+            for name in ["identity", "restored.json"] {
+                fs::rename(whole.join(name), old.join(name)).unwrap();
+            }
             assert_eq!(refusal(mesh.refuses_to_start()), "STATE_IMPORTING");
         }
         assert_eq!(refusal(run(&mesh, "export", &database)), "STATE_UNFINISHED");

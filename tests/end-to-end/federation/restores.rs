@@ -130,3 +130,33 @@ fn a_restore_does_not_readmit_an_evicted_cluster() {
     until_peer(&us, "eu", "problems", "evicted by `us`");
     assert_eq!(us.client().say("/agents/parrot--eu", "hello").status, 404);
 }
+
+#[test]
+fn a_restore_keeps_a_rotated_key_and_a_used_invitation_of_the_federation() {
+    let _folder = kgents_tests::keep_state_in_folder();
+    let (us, mut eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
+    let key = |mesh: &Mesh| mesh.json(&["federation", "status"])["key"].take();
+    let invitation = eu.cli(&["federation", "invite"]).ended(0).stdout;
+    let join = ["federation", "join", invitation.trim()];
+    eu.json(&["backup", "alone.tar"]);
+    us.cli(&join).ended(0);
+    eu.json(&["backup", "mesh.tar"]);
+    eu.stop();
+    eu.json(&["restore", "alone.tar", "--yes"]);
+    eu.up();
+    let refused = cluster("asia", "").cli(&join).stderr;
+    assert!(refused.contains("expired or used"), "{refused}");
+
+    eu.stop();
+    eu.json(&["restore", "mesh.tar", "--yes"]);
+    eu.up();
+    eu.cli(&["federation", "rotate-key"]).ended(0);
+    let rotated = key(&eu);
+    until_peer(&us, "eu", "key", rotated.as_str().unwrap());
+    eu.stop();
+    eu.json(&["restore", "mesh.tar", "--yes"]);
+    eu.up();
+    assert_eq!(key(&eu), rotated);
+    eu.add(&agent);
+    until_answered(&us, "/agents/parrot--eu");
+}

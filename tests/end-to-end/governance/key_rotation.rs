@@ -84,7 +84,7 @@ fn records_proofs_and_reports_still_verify_after_the_audit_key_is_rotated() {
 
 #[test]
 #[ignore = "slow"]
-fn a_rotation_survives_a_kill_and_a_backup_and_an_older_backup_names_it() {
+fn a_rotation_survives_a_kill_and_a_backup_and_the_restore_of_an_older_one() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::with(Setup::default());
     let [current, next] = ["audit-signer.key", "audit-next-signer.key"]
@@ -107,6 +107,6 @@ fn a_rotation_survives_a_kill_and_a_backup_and_an_older_backup_names_it() {
     trusting(&mesh, &key, &["audit", "verify"]).ended(0);
     mesh.stop();
     let restored = mesh.json(&["restore", "before.tar", "--yes"]);
-    assert_has(restored.to_string(), "audit-signer.key");
-    trusting(&mesh, &key, &["audit", "verify"]).ended(1);
+    assert_has(restored["kept"].to_string(), "audit-signer.key");
+    trusting(&mesh, &key, &["audit", "verify"]).ended(0);
 }

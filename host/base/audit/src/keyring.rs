@@ -93,6 +93,12 @@ impl Keyring {
         Ok(keyring)
     }
 
+    /// The name of the log's cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &str {
+        self.current.name().split('/').nth(1).unwrap_or_default()
+    }
+
     /// Whether `key` is the current key, or was the key when the log had `size` records.
     #[must_use]
     pub fn allows(&self, key: &str, size: u64) -> bool {

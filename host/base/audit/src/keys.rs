@@ -69,6 +69,12 @@ impl Keys {
         Ok(next.verifier().clone())
     }
 
+    /// The public key of the log `origin` for the contents of a seed's file; `None` if it is malformed.
+    #[must_use]
+    pub fn public_key(file: &[u8], origin: &str) -> Option<VerifierKey> {
+        Some(NoteSigner::new(origin, &decode(file)?)?.verifier().clone())
+    }
+
     /// Returns `hmac-sha256:` and the HMAC of `bytes` in hex. An unkeyed hash of a short text
     /// could be brute-forced.
     #[must_use]
@@ -148,11 +154,13 @@ pub(crate) fn stored_secret(dir: &Documents, name: &str) -> Result<Option<[u8; 3
     if let Some(path) = dir.file(name) {
         check_private(&path).map_err(fail)?;
     }
-    let bytes = BASE64.decode(text.trim_ascii()).ok();
-    bytes
-        .and_then(|bytes| <[u8; 32]>::try_from(bytes).ok())
+    decode(&text)
         .map(Some)
         .ok_or_else(|| fail("must contain 32 bytes in base64".to_owned()))
+}
+
+pub(crate) fn decode(file: &[u8]) -> Option<[u8; 32]> {
+    BASE64.decode(file.trim_ascii()).ok()?.try_into().ok()
 }
 
 fn check_private(path: &Path) -> Result<(), String> {

@@ -16,7 +16,8 @@
 //! - `following` and `recent`: the reader that follows the log, and the newest records in memory;
 //! - [`Sealed`]: caches of what was read from sealed segments;
 //! - [`consistency`] and [`witness`]: cosigning by other clusters;
-//! - [`retention`] and [`subjects`]: expiry and erasure;
+//! - [`retention`], [`subjects`] and [`erased`]: expiry and erasure;
+//! - [`ClosedLog`] and [`restores`]: what a restore changes and records;
 //! - `simulation`: a fault-injecting disk for tests, behind the feature of that name.
 //!
 //! INVARIANT: once [`Log::durable`] resolves `Ok` for a position, that record survives any
@@ -39,11 +40,13 @@
 
 pub mod calls;
 mod chain;
+mod closed;
 pub mod config;
 pub mod consistency;
 mod derived_file;
 mod discard;
 pub mod disk;
+pub mod erased;
 mod error;
 pub mod event;
 mod following;
@@ -65,6 +68,7 @@ mod recent;
 pub mod record;
 mod recovery;
 pub mod replay;
+pub mod restores;
 pub mod retention;
 mod scan;
 mod sealed;
@@ -83,6 +87,7 @@ pub mod verify;
 pub mod witness;
 mod writer;
 
+pub use closed::ClosedLog;
 pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::{Damage, Error, Failure};

@@ -12,7 +12,7 @@ use ring::{aead, hmac};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::keys::{secret, stored_secret};
+use crate::keys::{decode, secret, stored_secret};
 use crate::merkle::to_hex;
 
 /// About 2 MB of keys.
@@ -176,6 +176,18 @@ impl SubjectKey {
     fn cipher(&self) -> Result<aead::LessSafeKey, ring::error::Unspecified> {
         let secret = hmac::sign(&self.0, b"seal");
         aead::UnboundKey::new(&aead::CHACHA20_POLY1305, secret.as_ref()).map(aead::LessSafeKey::new)
+    }
+
+    /// Reads the contents of a key's file; `None` if it is malformed.
+    #[must_use]
+    pub fn parse(file: &[u8]) -> Option<Self> {
+        decode(file).as_ref().map(Self::new)
+    }
+
+    /// Identifies the key in a tombstone. Without the key, it cannot be linked to the pseudonym.
+    #[must_use]
+    pub fn id(&self) -> String {
+        to_hex(hmac::sign(&self.0, b"tombstone").as_ref())
     }
 
     /// The subject's name in events.

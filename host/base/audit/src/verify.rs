@@ -27,6 +27,7 @@ use crate::note::{Head, VerifierKey};
 use crate::open_intents::OpenIntents;
 use crate::record::{RecordSummary, name_in};
 use crate::recovery::read_leaves;
+use crate::restores::Restore;
 use crate::retention;
 use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
@@ -48,6 +49,9 @@ pub struct Report {
     /// The first damage found, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_bad: Option<FirstBad>,
+    /// The restores that the log records, up to the first bad record.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<Restore>,
     /// Number of records that no head covers yet.
     #[serde(skip)]
     pub unsigned: u64,
@@ -147,6 +151,7 @@ struct Verifier<'a> {
     integrity: IntegrityCheck,
     open: OpenIntents,
     events: u64,
+    restores: Vec<Restore>,
     head: Option<Head>,
     torn_bytes: u64,
 }
@@ -158,6 +163,7 @@ impl<'a> Verifier<'a> {
             integrity: IntegrityCheck::new(Tree::default()),
             open: OpenIntents::default(),
             events: 0,
+            restores: Vec::new(),
             head: None,
             torn_bytes: 0,
         }
@@ -168,6 +174,7 @@ impl<'a> Verifier<'a> {
         Report {
             ok: first_bad.is_none(),
             events: self.events,
+            restores: self.restores,
             unknown: self.open.count(),
             unsigned: size.saturating_sub(self.head.as_ref().map_or(0, |head| head.size)),
             torn_bytes: self.torn_bytes,
@@ -312,6 +319,7 @@ impl<'a> Verifier<'a> {
         self.integrity.check_record(view, leaves)?;
         if matches!(summary, RecordSummary::Outcome(_)) {
             self.events = self.events.saturating_add(1);
+            self.restores.extend(Restore::in_record(view.payload));
         }
         self.open.note(summary, view.index, view.payload);
         Ok(())

@@ -26,6 +26,10 @@ pub struct RestoreArgs {
     /// else that of the backup]
     #[arg(long, value_name = "DIR")]
     pub mesh_dir: Option<PathBuf>,
+    /// Also apply the later erasures, removals and revocations in this file of `kgents audit export`
+    /// (JSON Lines); repeatable
+    #[arg(long, value_name = "FILE")]
+    pub audit_export: Vec<PathBuf>,
     /// Suspend all API keys and grants until `kgents access resume`
     #[arg(long)]
     pub suspend_access: bool,

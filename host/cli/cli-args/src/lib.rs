@@ -198,9 +198,9 @@ pub enum Command {
     Backup(BackupArgs),
     /// Replace the state of a stopped mesh with a backup
     ///
-    /// Checks the archive, shows what will be undone, and asks. The replaced state is kept in
-    /// replaced/ in the data folder. Later revocations and removals stay, and so does an existing
-    /// mesh folder.
+    /// Checks the archive, shows what will be undone, and asks. Later erasures, revocations,
+    /// removals and key rotations stay, and so does an existing mesh folder. The replaced state is
+    /// kept in replaced/ in the data folder, without keys and callers' content.
     #[command(
         after_help = "Examples:\n  kgents restore mesh.tar --dry-run\n  kgents restore mesh.tar"
     )]

@@ -39,6 +39,22 @@ impl Removals {
         read_or_default(&root.into(), FILE)
     }
 
+    /// Adds a removal from an audit event.
+    pub fn note_removal(&mut self, svid: &str, removed_ms: u64) {
+        let removal = Removal {
+            removed_ms,
+            readmitted_ms: None,
+        };
+        self.0.insert(removal_id(svid).into_owned(), removal);
+    }
+
+    /// Ends one of these removals. The credentials from before it stay invalid.
+    pub fn note_readmission(&mut self, svid: &str, readmitted_ms: u64) {
+        if let Some(removal) = self.0.get_mut(&*removal_id(svid)) {
+            removal.readmitted_ms = Some(readmitted_ms);
+        }
+    }
+
     /// Durably adds these removals to those of a mesh. For each user, the later change wins.
     ///
     /// # Errors

@@ -29,6 +29,20 @@ impl Revocations {
         read_or_default(&root.into(), FILE)
     }
 
+    /// Adds a revocation from an audit event. The key's expiry is unknown, so the entry stays.
+    pub fn note(&mut self, id: &str, revoked_ms: u64) {
+        let revocation = Revocation {
+            revoked_ms,
+            expires_ms: u64::MAX,
+        };
+        self.0.entry(id.to_owned()).or_insert(revocation);
+    }
+
+    /// The ids of the keys.
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
     /// Durably adds these revocations to those of a mesh.
     ///
     /// # Errors

@@ -24,6 +24,8 @@ const MESH: &str = "mesh";
 const CHECKSUMS: &str = "SHA256SUMS";
 /// The folder in which a restore keeps the previous state.
 pub(crate) const REPLACED: &str = "replaced";
+/// The file with the cluster's private keys in a federation.
+pub(crate) const FEDERATION_KEYS: &str = "federation/keys.json";
 /// Entries of the data folder that belong to the machine. They are neither archived nor replaced.
 pub(crate) const LOCAL: [&str; 4] = ["lock", "sidecars", "lost+found", REPLACED];
 

@@ -1,27 +1,30 @@
-//! Carries revocations and removals from the data folder into an extracted backup, so that a restore
-//! gives no access back.
+//! Carries later changes from the data folder and from audit exports into an extracted backup, so that
+//! a restore gives no access, erased data or retired key back.
+
+mod erasures;
+mod keys;
+mod removals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use kgents_api_keys::{Removals, Revocations, Suspension};
+use kgents_audit::erased::Erased;
 use kgents_audit::timestamp;
-use kgents_config::paths::STATE_FILE;
-use kgents_ports::delegation::OpenCalls;
-use kgents_ports::principal::removal_id;
-use kgents_records::store::{FileTables, Store};
+use kgents_records::store::FileTables;
 use kgents_replication::gossip::Snapshot;
 use kgents_storage_api::{Documents, Tables as _};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
 
-use crate::mesh_folder::ran_on_defaults;
+use crate::events::{Changes, Exported};
 use crate::transfer::{RESOURCES, RESOURCES_FILE};
-use crate::undone::{Folders, Outcome, RevertedChanges, changed};
+use crate::undone::{Folders, Outcome, RevertedChanges, read_json};
+pub(crate) use keys::keyring;
 
-const TOMBSTONES: &str = "tombstones.json";
 const CLUSTERS: &str = "federation/clusters.bin";
+const HOLDS: &str = "holds.json";
 
 /// The changes since a backup that stay in force.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -46,18 +49,21 @@ pub struct KeptChanges {
     pub suspension: bool,
     /// Whether the Kubernetes resources stay as the controller last sent them.
     pub kubernetes_resources: bool,
-}
-
-/// The removals that earlier restores found in a trail which they then replaced. Each has its time,
-/// in milliseconds since the epoch, since it applies only to older backups.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Tombstones {
-    agents: BTreeMap<String, u64>,
-    stops: BTreeMap<String, u64>,
-    policies: BTreeMap<String, u64>,
-    /// The time of the last restore that could not know of all revocations.
-    unknown_until_ms: u64,
+    /// The number of data subjects whose key in the backup is destroyed.
+    pub erasures: usize,
+    /// The number of callers whose data or question text is erased.
+    pub callers_erased: usize,
+    /// The files whose key in the backup is retired.
+    pub key_rotations: BTreeSet<String>,
+    /// The legal holds.
+    pub holds_placed: BTreeSet<String>,
+    /// The number of the backup's audit records that have expired.
+    pub audit_records_expired: u64,
+    /// The index after the last of those records.
+    #[serde(skip)]
+    pub(crate) expired_before: u64,
+    #[serde(skip)]
+    pub(crate) erased: Erased,
 }
 
 /// The times of a restore, in milliseconds since the epoch.
@@ -68,48 +74,179 @@ pub(crate) struct Times {
 }
 
 impl Folders<'_> {
-    /// Changes only the backup. A failure becomes a warning, and makes the revocations unknown.
-    pub fn carry_over(&self, undone: &mut RevertedChanges, times: Times) -> KeptChanges {
+    /// Changes only the backup. A failure to read the data folder becomes a warning, and makes the
+    /// later changes unknown.
+    ///
+    /// # Errors
+    /// If a known erasure cannot be applied.
+    pub fn carry_over(
+        &self,
+        undone: &mut RevertedChanges,
+        exported: Option<&Exported>,
+        times: Times,
+    ) -> Outcome<KeptChanges> {
         let mut kept = KeptChanges::default();
+        let tombstones = self.read_tombstones(undone, times);
+        let is_same_mesh = !undone.is_other_mesh;
         let results = [
+            (
+                "changes in the trail",
+                self.keep_recorded(&undone.trail.changes, &mut kept),
+            ),
             ("revocations of API keys", self.keep_keys(&mut kept)),
             ("removed users", self.keep_users(&mut kept)),
-            ("revocations of sidecars", self.keep_identities(&mut kept)),
             ("evictions of clusters", self.keep_evictions(&mut kept)),
             ("paused agents", self.keep_pauses(&mut kept)),
             ("suspension", self.keep_suspension(&mut kept)),
             ("proposals", self.keep_proposals(undone)),
             ("Kubernetes resources", self.keep_resources(&mut kept)),
+            ("erasures", self.keep_untraced_erasures(undone, times)),
+            ("erased questions", self.keep_forgotten_questions(undone)),
         ];
-        for (what, result) in results {
-            undone.note_unknown(
-                result
-                    .err()
-                    .map(|why| format!("cannot keep the {what}: {why}")),
-            );
+        undone.note_failures(results);
+        if is_same_mesh {
+            let results = [
+                ("legal holds", self.keep_holds(&mut kept)),
+                (
+                    "key of the federation",
+                    self.keep_federation_key(&mut kept, undone),
+                ),
+                (
+                    "expiry of audit records",
+                    self.keep_expiry(&mut kept, times),
+                ),
+            ];
+            undone.note_failures(results);
         }
-        let removals = self.keep_removals(&mut kept, undone, times).err();
-        undone.note_unknown(removals.map(|why| format!("cannot keep the removals: {why}")));
-        kept
+        self.keep_unlocked(&mut kept, undone, times);
+        if let Some(exported) = exported {
+            self.keep_exported(exported, &mut kept, undone, times)?;
+        }
+        self.apply_tombstones(&mut kept, undone, times)?;
+        let results = [
+            ("erasures", self.count_possible_erasures(undone)),
+            (
+                "removals",
+                self.keep_removals(tombstones, exported, &mut kept, undone, times),
+            ),
+        ];
+        undone.note_failures(results);
+        Ok(kept)
+    }
+
+    /// Adds what commands have changed since [`Self::carry_over`], whose warnings still apply.
+    pub fn catch_up(
+        &self,
+        kept: &mut KeptChanges,
+        undone: &RevertedChanges,
+        times: Times,
+    ) -> Outcome {
+        let mut undone = undone.clone();
+        self.keep_unlocked(kept, &mut undone, times);
+        self.apply_tombstones(kept, &mut undone, times)
+    }
+
+    /// Keeps the changes of the commands that need neither a running mesh nor the data folder's lock.
+    fn keep_unlocked(&self, kept: &mut KeptChanges, undone: &mut RevertedChanges, times: Times) {
+        undone.note_failures([
+            ("revocations of sidecars", self.keep_identities(kept)),
+            ("erasures", self.keep_tombstones()),
+        ]);
+        if !undone.is_other_mesh {
+            let results = [
+                (
+                    "rotations of keys",
+                    self.keep_identity_keys(kept, undone, times),
+                ),
+                (
+                    "rotation of the audit key",
+                    self.keep_audit_key(kept, undone, times),
+                ),
+            ];
+            undone.note_failures(results);
+        }
+    }
+
+    /// Keeps the changes in events, which remain if the data folder's files of them are lost.
+    fn keep_recorded(&self, changes: &Changes, kept: &mut KeptChanges) -> Outcome {
+        for tombstone in &changes.erasures {
+            tombstone.write(&self.backup.into())?;
+        }
+        let mut revocations = Revocations::default();
+        for (id, at_ms) in &changes.keys_revoked {
+            revocations.note(id, *at_ms);
+        }
+        self.add_revocations(&revocations, kept)
+    }
+
+    fn keep_exported(
+        &self,
+        exported: &Exported,
+        kept: &mut KeptChanges,
+        undone: &mut RevertedChanges,
+        times: Times,
+    ) -> Outcome {
+        self.keep_recorded(&exported.changes, kept)?;
+        self.add_removals(&exported.users, kept)?;
+        let holds = self.add_entries(HOLDS, exported.holds.clone(), |_, _| false)?;
+        kept.holds_placed.extend(holds);
+        if let Some(key) = &exported.audit_key {
+            self.keep_exported_audit_key(key, kept, undone, times)?;
+        }
+        undone.warnings.push(match exported.until_ms {
+            Some(until_ms) => format!(
+                "the export shows nothing after {}, and no event records `identity revoke`, \
+                 `identity rotate`, `router forget` or a replaced key file",
+                timestamp(until_ms)
+            ),
+            None => "the export has no event of this cluster since the backup".to_owned(),
+        });
+        if !undone.trail.continues_backup {
+            let commands = exported.to_repeat.iter();
+            let commands =
+                commands.map(|command| format!("after the start, run `kgents {command}`"));
+            let erasures = exported.changes.untraced_erasures.iter();
+            let erasures = erasures
+                .map(|event| format!("an earlier release recorded the erasure {event}; repeat it"));
+            undone.warnings.extend(commands.chain(erasures));
+        }
+        Ok(())
     }
 
     fn keep_keys(&self, kept: &mut KeptChanges) -> Outcome {
-        let [present, backup] = self.read::<BTreeMap<_, Value>>("identity/revoked-keys.json")?;
-        Revocations::read(self.present)?.add_to(self.backup)?;
-        kept.keys_revoked = names(&present, &backup);
+        self.add_revocations(&Revocations::read(self.present)?, kept)
+    }
+
+    fn add_revocations(&self, later: &Revocations, kept: &mut KeptChanges) -> Outcome {
+        let backup = Revocations::read(self.backup)?;
+        later.add_to(self.backup)?;
+        let earlier: BTreeSet<_> = backup.ids().collect();
+        let ids = later.ids().filter(|id| !earlier.contains(id));
+        kept.keys_revoked.extend(ids.cloned());
         Ok(())
     }
 
     fn keep_users(&self, kept: &mut KeptChanges) -> Outcome {
-        let (present, backup) = (Removals::read(self.present)?, Removals::read(self.backup)?);
-        present.add_to(self.backup)?;
+        self.add_removals(&Removals::read(self.present)?, kept)
+    }
+
+    fn add_removals(&self, later: &Removals, kept: &mut KeptChanges) -> Outcome {
+        let backup = Removals::read(self.backup)?;
+        later.add_to(self.backup)?;
         let earlier: BTreeSet<_> = backup.in_force().collect();
-        let later = present.in_force().filter(|user| !earlier.contains(user));
-        kept.users_removed = later.map(|(user, _)| user.to_owned()).collect();
+        let merged = Removals::read(self.backup)?;
+        let users = merged.in_force().filter(|user| !earlier.contains(user));
+        kept.users_removed
+            .extend(users.map(|(user, _)| user.to_owned()));
         Ok(())
     }
 
-    pub fn keep_identities(&self, kept: &mut KeptChanges) -> Outcome {
+    fn keep_holds(&self, kept: &mut KeptChanges) -> Outcome {
+        kept.holds_placed = self.merge::<Value>(HOLDS, |new, old| new != old)?;
+        Ok(())
+    }
+
+    fn keep_identities(&self, kept: &mut KeptChanges) -> Outcome {
         // A later revocation covers an earlier one.
         let names = self.merge::<u64>("identity/revoked.json", |new, old| new > old)?;
         kept.revocations.extend(names);
@@ -141,11 +278,20 @@ impl Folders<'_> {
         file: &str,
         replaces: impl Fn(&T, &T) -> bool,
     ) -> Outcome<BTreeSet<String>> {
-        let [mut present, mut backup] = self.read::<BTreeMap<String, T>>(file)?;
-        present.retain(|name, new| backup.get(name).is_none_or(|old| replaces(new, old)));
-        let names: BTreeSet<_> = present.keys().cloned().collect();
+        self.add_entries(file, read_json(self.present, file)?, replaces)
+    }
+
+    fn add_entries<T: Serialize + serde::de::DeserializeOwned>(
+        &self,
+        file: &str,
+        mut later: BTreeMap<String, T>,
+        replaces: impl Fn(&T, &T) -> bool,
+    ) -> Outcome<BTreeSet<String>> {
+        let mut backup: BTreeMap<String, T> = read_json(self.backup, file)?;
+        later.retain(|name, new| backup.get(name).is_none_or(|old| replaces(new, old)));
+        let names: BTreeSet<_> = later.keys().cloned().collect();
         if !names.is_empty() {
-            backup.extend(present);
+            backup.extend(later);
             Documents::from(self.backup).write(file, &serde_json::to_vec(&backup)?)?;
         }
         Ok(names)
@@ -191,119 +337,6 @@ impl Folders<'_> {
         kept.kubernetes_resources = true;
         Ok(())
     }
-
-    fn keep_removals(
-        &self,
-        kept: &mut KeptChanges,
-        undone: &mut RevertedChanges,
-        times: Times,
-    ) -> Outcome {
-        let Times { backup_ms, now_ms } = times;
-        let read = self.read::<Tombstones>(TOMBSTONES);
-        let [present, backup] = read.unwrap_or_else(|why| {
-            undone.note_unknown(Some(why.to_string()));
-            Default::default()
-        });
-        let mut all = if undone.is_other_mesh {
-            backup
-        } else {
-            present
-        };
-        all.agents.extend(undone.trail.agents_removed.clone());
-        all.stops.extend(undone.trail.requests_stopped.clone());
-        let deleted = self.deleted_policies(undone).unwrap_or_else(|why| {
-            undone.note_unknown(Some(why.to_string()));
-            BTreeSet::new()
-        });
-        (all.policies).extend(deleted.into_iter().map(|name| (name, now_ms)));
-        if all.unknown_until_ms >= backup_ms {
-            let at = timestamp(all.unknown_until_ms);
-            undone.note_unknown(Some(format!(
-                "the restore of {at} could not know of all revocations"
-            )));
-        }
-        if undone.are_revocations_unknown {
-            all.unknown_until_ms = now_ms;
-        }
-        let later = |removals: &BTreeMap<String, u64>| -> BTreeSet<String> {
-            let later = removals.iter().filter(|(_, at)| **at >= backup_ms);
-            later.map(|(name, _)| name.clone()).collect()
-        };
-        kept.policies_deleted = later(&all.policies);
-        (kept.agents_removed, kept.requests_stopped) = (later(&all.agents), later(&all.stops));
-        Documents::from(self.backup).write(TOMBSTONES, &serde_json::to_vec(&all)?)?;
-        self.change_tables(kept, now_ms)
-    }
-
-    /// Deletes the removed agents and the webhooks of removed users, and adds the stops.
-    fn change_tables(&self, kept: &KeptChanges, now_ms: u64) -> Outcome {
-        // Opening the file migrates it, which a restore for a downgrade should avoid.
-        let all = [
-            &kept.agents_removed,
-            &kept.users_removed,
-            &kept.requests_stopped,
-        ];
-        if all.iter().all(|names| names.is_empty()) {
-            return Ok(());
-        }
-        let store = Store::open(&self.backup.join(STATE_FILE))?;
-        let (revision, cards) = store.cards()?;
-        let removed = cards
-            .iter()
-            .filter(|(name, _)| kept.agents_removed.contains(name));
-        let removed: Vec<_> = removed.map(|(name, _)| (name.as_str(), None)).collect();
-        if !removed.is_empty() {
-            store.change_cards(revision + 1, &removed)?;
-        }
-        for (key, _) in store.push()? {
-            let user = key
-                .split('\0')
-                .next()
-                .and_then(|it| it.strip_prefix("user/"));
-            let is_hers = |svid: &String| {
-                let own = svid.rsplit_once("/users/").zip(user);
-                own.is_some_and(|((mesh, _), user)| {
-                    removal_id(&format!("{mesh}/users/{user}")) == *svid
-                })
-            };
-            if kept.users_removed.iter().any(is_hers) {
-                store.change_push(&key, None)?;
-            }
-        }
-        let calls = OpenCalls::new()?;
-        for request in &kept.requests_stopped {
-            kgents_records::chains::stop(&store, &calls, request, now_ms)?;
-        }
-        Ok(())
-    }
-
-    /// The files and resources with policies at the backup, and none when the mesh last ran.
-    fn deleted_policies(&self, undone: &RevertedChanges) -> Outcome<BTreeSet<String>> {
-        if !undone.trail.continues_backup || ran_on_defaults(self.present) {
-            return Ok(BTreeSet::new());
-        }
-        let files = |digests: Value| -> Option<BTreeSet<String>> {
-            let sources = digests.get("sources")?.as_object()?.keys();
-            Some(sources.map(|source| file_of(source).to_owned()).collect())
-        };
-        Ok(
-            match self.read::<Value>("policy-digests.json")?.map(files) {
-                [Some(present), Some(backup)] => &backup - &present,
-                _ => BTreeSet::new(),
-            },
-        )
-    }
-}
-
-/// The file of a policy source. The name of a source in YAML is `FILE/RESOURCE`.
-fn file_of(source: &str) -> &str {
-    let is_yaml = |file: &&str| kgents_config::walk::has_extension(file.as_ref(), &["yaml", "yml"]);
-    let file = source.rsplit_once('/').map(|(file, _)| file);
-    file.filter(is_yaml).unwrap_or(source)
-}
-
-fn names(present: &BTreeMap<String, Value>, backup: &BTreeMap<String, Value>) -> BTreeSet<String> {
-    changed(present, backup).map(|it| it.0.clone()).collect()
 }
 
 /// Suspends the keys and grants of an extracted backup.

@@ -1,14 +1,14 @@
 //! Backs up a running or stopped mesh, and restores it. All functions block.
 //!
 //! In reading order: `archive` (the file format), [`snapshots`] (copies of the open databases),
-//! `mesh_folder`, `create` (a backup), `undone` and `kept` (the changes that a restore reverts and
-//! keeps), `restore` and `swap` (putting an archive in place). [`transfer`] moves a mesh between its
-//! data folder and a database.
+//! `mesh_folder`, `create` (a backup), `events`, `undone` and `kept` (the changes that a restore
+//! reverts and keeps), `restore`, `marker`, `swap` and `replaced` (putting an archive in place).
+//! [`transfer`] moves a mesh between its data folder and a database.
 //!
 //! INVARIANT: an archive is crash-consistent. The databases are copied before the audit trail, so
 //! the ledger's checkpoint is never ahead of the trail.
 //!
-//! INVARIANT: a restore deletes nothing, and a mesh never starts on a partial restore.
+//! INVARIANT: a restore changes nothing until it is confirmed, and a mesh never starts on a partial one.
 //!
 //! An archive holds every key, so no API serves it. A backup signals a running mesh through files in
 //! its data folder, so only a process that can already read the keys can get one. Only the databases
@@ -17,8 +17,11 @@
 mod archive;
 mod create;
 mod error;
+mod events;
 mod kept;
+mod marker;
 mod mesh_folder;
+mod replaced;
 mod restore;
 pub mod snapshots;
 mod swap;
@@ -29,7 +32,8 @@ pub use archive::{Contents, Header};
 pub use create::{Backup, back_up, back_up_to_file};
 pub use error::Error;
 pub use kept::KeptChanges;
+pub use marker::Marker;
 pub use mesh_folder::{MeshFolder, note_mesh_folder};
-pub use restore::{Marker, Plan, Restore, Target};
+pub use restore::{Plan, Restore, Target};
 pub use swap::finish_restore;
 pub use undone::RevertedChanges;

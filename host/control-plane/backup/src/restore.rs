@@ -4,60 +4,17 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use kgents_ports::ownership::TaskOwner;
-use kgents_storage_api::Documents;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::archive::{self, Contents, create_private_dir, is_state};
 use crate::error::{Error, cannot, if_present};
+use crate::events::Exported;
 use crate::kept::{self, KeptChanges, Times};
+use crate::marker::Marker;
 use crate::mesh_folder::{self, MeshFolder};
 use crate::swap;
 use crate::undone::{Folders, RevertedChanges};
-
-const MARKER: &str = "restored.json";
-
-/// A file that a restore leaves behind, so that the next start records a `GAP` audit event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Marker {
-    /// When the backup began, in milliseconds since the epoch.
-    pub backup_ms: u64,
-    /// When it was restored.
-    pub restored_ms: u64,
-    /// The owners of the tasks and conversations that began since the backup, as far as they are known.
-    #[serde(default)]
-    pub owners: Vec<TaskOwner>,
-    /// The amounts that each restore undid and kept, in lines of `NAME: VALUE`.
-    #[serde(default)]
-    pub summary: String,
-}
-
-impl Marker {
-    /// Reads the marker among a mesh's documents, if there is one. An import copies it.
-    ///
-    /// # Errors
-    /// If it is unreadable.
-    pub fn read(root: impl Into<Documents>) -> Result<Option<Self>, Error> {
-        let root: Documents = root.into();
-        let read = || -> io::Result<Option<Self>> {
-            let bytes = root.read(MARKER)?;
-            Ok(bytes
-                .map(|bytes| serde_json::from_slice(&bytes))
-                .transpose()?)
-        };
-        read().map_err(cannot("read", Path::new(&root.place(MARKER))))
-    }
-
-    /// Removes the marker, once its `GAP` is durable.
-    ///
-    /// # Errors
-    /// If it cannot be removed.
-    pub fn remove(root: &Documents) -> Result<(), Error> {
-        let failed = cannot("remove", Path::new(&root.place(MARKER)));
-        root.remove(MARKER).map(drop).map_err(failed)
-    }
-}
 
 /// Where to restore a backup.
 #[derive(Clone, Copy)]
@@ -66,6 +23,8 @@ pub struct Target<'a> {
     pub data_dir: &'a Path,
     /// The mesh folder, absolute; `None` for that of the last start, or else that of the backup.
     pub mesh_dir: Option<&'a Path>,
+    /// Audit exports in JSON Lines, whose later erasures, removals and revocations are applied.
+    pub audit_exports: &'a [PathBuf],
     /// The time, in milliseconds since the epoch.
     pub now_ms: u64,
 }
@@ -162,19 +121,23 @@ impl Restore {
         })
     }
 
-    /// Replaces the mesh's state. Returns the folder that keeps the old state, if there was any.
+    /// Replaces the mesh's state. Returns the folder that keeps the old state without its keys and
+    /// callers' content, if there was any.
     ///
     /// # Errors
     /// If a file cannot be written or moved.
     pub fn apply(&mut self, now_ms: u64) -> Result<Option<PathBuf>, Error> {
         let staging = swap::staging(&self.data_dir);
         let failed = cannot("write to", &staging);
-        // `kgents identity revoke` takes no lock. The plan already has a warning for any error.
-        let _ = stopped(&self.data_dir, &staging).keep_identities(&mut self.plan.kept);
+        let backup_ms = self.plan.backup.header.created_ms;
+        let times = Times { backup_ms, now_ms };
+        let not_written =
+            |why: Box<dyn std::error::Error>| failed(io::Error::other(why.to_string()));
+        stopped(&self.data_dir, &staging)
+            .catch_up(&mut self.plan.kept, &self.plan.undone, times)
+            .map_err(not_written)?;
         if self.plan.suspended {
-            let backup_ms = self.plan.backup.header.created_ms;
-            kept::suspend(&staging, Times { backup_ms, now_ms })
-                .map_err(|why| failed(io::Error::other(why.to_string())))?;
+            kept::suspend(&staging, times).map_err(not_written)?;
         }
         let folder = self.plan.mesh_folder.as_ref().filter(|it| it.is_written);
         if let Some(folder) = folder {
@@ -182,7 +145,7 @@ impl Restore {
         }
         let marker = self.marker(now_ms)?;
         let confirm = || -> io::Result<()> {
-            Documents::from(&staging).write(MARKER, &serde_json::to_vec(&marker)?)?;
+            marker.write(&staging)?;
             swap::confirm(&self.data_dir)
         };
         confirm().map_err(failed)?;
@@ -203,7 +166,17 @@ impl Restore {
         let kept = (earlier.iter().chain(&pending)).flat_map(|marker| &marker.owners);
         let unrecorded = pending.as_ref().or(earlier.as_ref());
         let before = unrecorded.map(|marker| format!("{}restored again\n", marker.summary));
+        let mut erased = self.plan.kept.erased.clone();
+        erased.extend(
+            earlier
+                .as_ref()
+                .map(|marker| marker.erased.clone())
+                .unwrap_or_default(),
+        );
+        let expired_before = earlier.as_ref().map_or(0, |marker| marker.expired_before);
         Ok(Marker {
+            erased,
+            expired_before: expired_before.max(self.plan.kept.expired_before),
             backup_ms: (earlier.as_ref())
                 .map_or(self.plan.backup.header.created_ms, |it| it.backup_ms),
             owners: kept.chain(&self.plan.undone.owners).cloned().collect(),
@@ -230,7 +203,18 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     }
     let (backup_ms, now_ms) = (backup.header.created_ms, target.now_ms);
     let mut undone = folders.compare(backup_ms);
-    let mut kept = folders.carry_over(&mut undone, Times { backup_ms, now_ms });
+    let mut exported = None;
+    if !target.audit_exports.is_empty() {
+        let keyring = kept::keyring(folders.backup)?;
+        exported = Some(Exported::read(
+            target.audit_exports,
+            keyring.cluster(),
+            backup_ms,
+        )?);
+    }
+    let kept = folders.carry_over(&mut undone, exported.as_ref(), Times { backup_ms, now_ms });
+    let failed = cannot("apply the later changes to", folders.backup);
+    let mut kept = kept.map_err(|why| failed(io::Error::other(why.to_string())))?;
     let path = (target.mesh_dir.map(Path::to_owned))
         .or_else(|| mesh_folder::last_used(target.data_dir))
         .or_else(|| backup.header.mesh_dir.clone().map(PathBuf::from))

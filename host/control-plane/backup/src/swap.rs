@@ -82,6 +82,7 @@ fn step(data_dir: &Path, kept: &mut Option<PathBuf>) -> io::Result<bool> {
             None => fs::remove_dir(&entering)?,
         }
     } else if old.exists() {
+        crate::replaced::redact_all(data_dir, &old, data_dir)?;
         *kept = Some(keep_replaced(data_dir, &old)?);
     } else if work.exists() {
         fs::remove_dir_all(&work)?;

@@ -8,21 +8,22 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kgents_audit::event::read_timestamp;
-use kgents_audit::{DecisionOutcome, FsDisk, Position, Record};
-use kgents_config::walk::has_extension;
+use kgents_audit::{FsDisk, Position, Record};
 use kgents_ports::ownership::TaskOwner;
+use kgents_storage_api::Documents;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::if_present;
+use crate::events::{Changes, is_change};
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// The changes since a backup, which restoring it reverts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct RevertedChanges {
-    /// Whether the mesh key differs from the backup's.
+    /// Whether the mesh key and the audit log are not the backup's.
     pub is_other_mesh: bool,
     /// Whether some later revocations are unknown. `warnings` has the reasons.
     pub are_revocations_unknown: bool,
@@ -32,13 +33,13 @@ pub struct RevertedChanges {
     pub sidecar_joins: BTreeSet<String>,
     /// The changes to the federation's members, except evictions, as `CLUSTER: CHANGE`.
     pub clusters: BTreeSet<String>,
-    /// The number of CAs that are dropped.
+    /// 1 if the data folder's CAs are dropped, because they may be older than the backup's.
     pub ca_rotations: usize,
-    /// The files in `identity/` whose newer key is dropped.
+    /// The files whose key is dropped, because it may be older than the backup's.
     pub key_rotations: BTreeSet<String>,
-    /// The number of erased data subjects whose key would be restored.
+    /// The number of data subjects whose key is restored although the data folder lacks it.
     pub erasures: usize,
-    /// The legal holds that would be lifted.
+    /// Always empty, since legal holds stay in place.
     pub holds_placed: BTreeSet<String>,
     /// The released holds that would apply again.
     pub holds_released: BTreeSet<String>,
@@ -59,6 +60,9 @@ pub struct RevertedChanges {
     /// The owners in those records. Agents still have their tasks and conversations, so these are kept.
     #[serde(skip)]
     pub owners: Vec<TaskOwner>,
+    /// Whether the data folder holds the same mesh, with keys that are at least as new as the backup's.
+    #[serde(skip)]
+    pub(crate) is_present_newer: bool,
     #[serde(skip)]
     pub(crate) trail: LaterTrail,
 }
@@ -68,10 +72,9 @@ pub struct RevertedChanges {
 pub(crate) struct LaterTrail {
     /// Whether it has the backup's last record, and so all that happened since.
     pub continues_backup: bool,
-    /// The times of the removals, by agent.
-    pub agents_removed: BTreeMap<String, u64>,
-    /// The times of the stops, by request.
-    pub requests_stopped: BTreeMap<String, u64>,
+    /// Whether it is only the beginning of the backup's.
+    pub precedes_backup: bool,
+    pub changes: Changes,
 }
 
 pub(crate) struct Folders<'a> {
@@ -84,13 +87,14 @@ pub(crate) struct Folders<'a> {
 impl Folders<'_> {
     /// A damaged data folder must not prevent its restore, so failures become warnings.
     pub fn compare(&self, backup_ms: u64) -> RevertedChanges {
-        let mut undone = RevertedChanges::default();
+        let mut undone = RevertedChanges {
+            is_other_mesh: is_other_mesh(self.present, self.backup),
+            ..RevertedChanges::default()
+        };
         let results = [
             ("compare the identities", self.identities(&mut undone)),
-            ("compare the keys", self.keys(&mut undone)),
             ("compare the legal holds", self.holds(&mut undone)),
             ("compare the paused agents", self.pauses(&mut undone)),
-            ("compare the erasures", self.erasures(&mut undone)),
             ("find the running calls", self.reservations(&mut undone)),
             ("verify the backup's trail", self.verify()),
         ];
@@ -105,49 +109,26 @@ impl Folders<'_> {
 
     /// Reads a JSON file of the data folder and of the backup. A missing one is empty.
     pub fn read<T: DeserializeOwned + Default>(&self, name: &str) -> Outcome<[T; 2]> {
-        let read = |dir: &Path| -> Outcome<T> {
-            let Some(bytes) = if_present(fs::read(dir.join(name)))? else {
-                return Ok(T::default());
-            };
-            // The parser's message could quote a key.
-            serde_json::from_slice(&bytes).map_err(|_| format!("`{name}` is damaged").into())
-        };
-        Ok([read(self.present)?, read(self.backup)?])
+        Ok([
+            read_json(self.present, name)?,
+            read_json(self.backup, name)?,
+        ])
+    }
+
+    /// A subfolder of the data folder, and of the backup.
+    pub fn documents(&self, folder: &str) -> [Documents; 2] {
+        [self.present, self.backup].map(|dir| Documents::from(dir).folder(folder))
     }
 
     fn identities(&self, undone: &mut RevertedChanges) -> Outcome {
         let [present, backup] = self.read::<BTreeMap<String, Value>>("identity/joined.json")?;
         let agents = changed(&present, &backup).filter_map(|entry| entry.1.get("agent")?.as_str());
         undone.sidecar_joins = agents.map(str::to_owned).collect();
-
-        let [present, backup] = self.read::<Value>("identity/ca.json")?.map(certificates);
-        undone.ca_rotations = present.difference(&backup).count();
-
-        let [present, backup] = self.read::<Value>("identity/mesh-key.json")?;
-        undone.is_other_mesh = !present.is_null() && present != backup;
-        Ok(())
-    }
-
-    /// Finds the keys in `identity/` that were replaced or added, as by a rotation.
-    fn keys(&self, undone: &mut RevertedChanges) -> Outcome {
-        let [present, backup] = [self.present, self.backup].map(|dir| dir.join("identity"));
-        let entries = if_present(fs::read_dir(present))?.filter(|_| !undone.is_other_mesh);
-        for entry in entries.into_iter().flatten() {
-            let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
-            if has_extension(&path, &["p8", "key"])
-                && if_present(fs::read(backup.join(&name)))? != Some(fs::read(path)?)
-            {
-                undone.key_rotations.insert(name.display().to_string());
-            }
-        }
         Ok(())
     }
 
     fn holds(&self, undone: &mut RevertedChanges) -> Outcome {
         let [present, backup] = self.read::<BTreeMap<String, Value>>("holds.json")?;
-        undone.holds_placed = changed(&present, &backup)
-            .map(|entry| entry.0.clone())
-            .collect();
         let released = backup
             .into_keys()
             .filter(|entry| !present.contains_key(entry));
@@ -160,21 +141,6 @@ impl Folders<'_> {
         let paused =
             changed(&backup, &present).map(|(name, _)| format!("`{name}` is paused again"));
         undone.warnings.extend(paused);
-        Ok(())
-    }
-
-    fn erasures(&self, undone: &mut RevertedChanges) -> Outcome {
-        let present = self.present.join("subjects");
-        if undone.is_other_mesh || !self.present.join("identity").exists() {
-            return Ok(());
-        }
-        let keys = if_present(fs::read_dir(self.backup.join("subjects")))?;
-        for key in keys.into_iter().flatten() {
-            let key = key?;
-            // A subject that was erased and seen again has another key.
-            let current = if_present(fs::read(present.join(key.file_name())))?;
-            undone.erasures += usize::from(current != Some(fs::read(key.path())?));
-        }
         Ok(())
     }
 
@@ -205,10 +171,11 @@ impl Folders<'_> {
             undone.add(&record, is_kept, backup_ms);
         }
         undone.trail.continues_backup = is_shared && kept.is_none() && !undone.is_other_mesh;
-        match undone.trail.continues_backup {
-            true => Ok(()),
-            false => Err("the data folder's does not continue the backup's".into()),
+        undone.trail.precedes_backup = is_shared && kept.is_some();
+        if !undone.trail.continues_backup {
+            return Err("the data folder's does not continue the backup's".into());
         }
+        Ok(())
     }
 
     fn reservations(&self, undone: &mut RevertedChanges) -> Outcome {
@@ -243,6 +210,20 @@ impl RevertedChanges {
         self.warnings.extend(why);
     }
 
+    /// Adds a reason for each kind of change that could not be kept.
+    pub(crate) fn note_failures<'a>(
+        &mut self,
+        results: impl IntoIterator<Item = (&'a str, Outcome)>,
+    ) {
+        for (what, result) in results {
+            self.note_unknown(
+                result
+                    .err()
+                    .map(|why| format!("cannot keep the {what}: {why}")),
+            );
+        }
+    }
+
     /// Adds a record of the present trail. The backup began at `backup_ms`, and may have it too.
     fn add(&mut self, record: &Record, is_in_backup: bool, backup_ms: u64) {
         if !is_in_backup {
@@ -255,22 +236,16 @@ impl RevertedChanges {
             return;
         };
         let (event, action) = (&outcome.event, &outcome.event.spec.action);
-        let is_done = event.spec.decision.outcome == DecisionOutcome::Allowed;
-        if !is_done || event.metadata.recorded_by.is_some() {
+        if !is_change(event) {
             return;
         }
         let target = action.target.clone();
         // The backup copies the tables first, so they may lack a change that its trail has.
         let at = read_timestamp(&event.spec.timestamp).unwrap_or_default();
-        let is_later = (!is_in_backup || at >= backup_ms) && !self.is_other_mesh;
-        let at = at.max(backup_ms);
+        if (!is_in_backup || at >= backup_ms) && !self.is_other_mesh {
+            self.trail.changes.add(event, at.max(backup_ms));
+        }
         match action.kind.as_str() {
-            "REMOVE" if is_later && !target.contains(':') => {
-                (self.trail.agents_removed.insert(target.into(), at)).is_none()
-            }
-            "STOP_REQUEST" if is_later => {
-                (self.trail.requests_stopped.insert(target.into(), at)).is_none()
-            }
             _ if is_in_backup => false,
             "REGISTER" if action.operation.as_deref() == Some(kgents_audit::Action::AT_REPLICA) => {
                 false
@@ -287,8 +262,17 @@ impl RevertedChanges {
     }
 }
 
+/// Reads a JSON file. A missing one is empty.
+pub(crate) fn read_json<T: DeserializeOwned + Default>(dir: &Path, name: &str) -> Outcome<T> {
+    let Some(bytes) = if_present(fs::read(dir.join(name)))? else {
+        return Ok(T::default());
+    };
+    // The parser's message could quote a key.
+    serde_json::from_slice(&bytes).map_err(|_| format!("`{name}` is damaged").into())
+}
+
 /// The entries of `present` that `backup` lacks, or has with another value.
-pub(crate) fn changed<'a, T: PartialEq>(
+fn changed<'a, T: PartialEq>(
     present: &'a BTreeMap<String, T>,
     backup: &'a BTreeMap<String, T>,
 ) -> impl Iterator<Item = (&'a String, &'a T)> {
@@ -296,11 +280,13 @@ pub(crate) fn changed<'a, T: PartialEq>(
     entries.filter(|(name, value)| backup.get(*name) != Some(value))
 }
 
-fn certificates(file: Value) -> BTreeSet<String> {
-    let authorities = file.get("authorities").and_then(Value::as_array);
-    let certificate = |one: &Value| Some(one.get("certificate")?.to_string());
-    let all = authorities.into_iter().flatten();
-    all.filter_map(certificate).collect()
+/// Whether `dir` holds another mesh than `own`. Either a new mesh key or a new audit log alone is a
+/// change of the same mesh.
+pub(crate) fn is_other_mesh(dir: &Path, own: &Path) -> bool {
+    let read = |name: &str| [dir, own].map(|dir| fs::read(dir.join(name)).ok());
+    let [key, own_key] = read("identity/mesh-key.json");
+    let [log, own_log] = read("audit/vkey");
+    key.is_some() && key != own_key && (log.is_none() || log != own_log)
 }
 
 #[cfg(test)]
@@ -308,15 +294,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn erased_keys_and_released_holds_are_found_although_another_file_is_damaged() {
+    fn another_mesh_and_released_holds_are_found_although_another_file_is_damaged() {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("present/identity/joined.json", "{"),
-            ("present/subjects/kept.key", "a"),
-            ("present/subjects/returned.key", "new"),
-            ("backup/subjects/kept.key", "a"),
-            ("backup/subjects/returned.key", "old"),
-            ("backup/subjects/erased.key", "b"),
+            ("present/identity/mesh-key.json", "[1]"),
+            ("backup/identity/mesh-key.json", "[2]"),
             ("backup/holds.json", r#"{"case":{}}"#),
         ] {
             kgents_atomic_file::update(&dir.path().join(name), text.as_bytes()).unwrap();
@@ -327,7 +310,7 @@ mod tests {
             is_running: false,
         };
         let undone = folders.compare(0);
-        assert_eq!(undone.erasures, 2);
+        assert!(undone.is_other_mesh);
         assert_eq!(undone.holds_released, ["case".to_owned()].into());
         assert!(undone.warnings[0].contains("joined.json"), "{undone:?}");
     }

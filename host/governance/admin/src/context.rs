@@ -170,6 +170,15 @@ impl AdminContext {
 
     /// Records an event durably, and returns its name.
     pub async fn record(&self, admin_event: AdminEvent<'_>) -> Result<String, Failure> {
+        self.record_with_diff(admin_event, None).await
+    }
+
+    /// Like [`Self::record`], with the event's `action.diff`.
+    pub(crate) async fn record_with_diff(
+        &self,
+        admin_event: AdminEvent<'_>,
+        diff: Option<String>,
+    ) -> Result<String, Failure> {
         let exchange = &self.exchange;
         let nucleus = format!("spiffe://{}/nucleus", self.trust_domain);
         let mut event = exchange.event(Notice {
@@ -181,6 +190,7 @@ impl AdminContext {
             reason: None,
         });
         event.spec.action.method = admin_event.method.into();
+        event.spec.action.diff = diff;
         let name = event.metadata.name.to_string();
         exchange
             .audit

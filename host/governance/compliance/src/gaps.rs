@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use jiff::Timestamp;
-use kgents_audit::{AgentAuditEvent, Intent};
+use kgents_audit::{AgentAuditEvent, Intent, restores};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -20,8 +20,62 @@ pub(crate) struct Tracker {
     interrupted: HashMap<String, Intent>,
     /// The sidecars that have not returned, and when each was lost.
     lost: Vec<(String, Timestamp)>,
-    /// The times of gaps caused by restoring a backup. These gaps are permanent.
-    restores: Vec<Timestamp>,
+    /// The gaps that no sidecar can close.
+    permanent: Vec<(Cause, Timestamp)>,
+}
+
+/// The cause of a `GAP` event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    /// `kgents restore`.
+    Restore,
+    /// A sidecar had shipped records that the trail lacks, after a restore or any other rollback.
+    Rollback,
+    DatabaseLostWrites,
+    SidecarRestored,
+    RecordsDiscarded,
+    SidecarLost,
+}
+
+impl Cause {
+    /// The cause of a `GAP` that no sidecar can close.
+    fn permanent(event: &AgentAuditEvent) -> Option<Self> {
+        if event.spec.action.kind != "GAP" || event.metadata.recorded_by.is_some() {
+            return None;
+        }
+        match event.spec.decision.reason.as_deref()? {
+            restores::REASON if restores::is_restore(event) => Some(Self::Restore),
+            restores::REASON => Some(Self::Rollback),
+            "DATABASE_LOST_WRITES" => Some(Self::DatabaseLostWrites),
+            "SIDECAR_RESTORED" => Some(Self::SidecarRestored),
+            "RECORDS_DISCARDED" => Some(Self::RecordsDiscarded),
+            _ => None,
+        }
+    }
+
+    /// The report's warning for `count` such gaps.
+    pub fn warning(self, count: u64) -> String {
+        match self {
+            Self::Restore => format!(
+                "Gap: the mesh was restored from a backup {count} times. The events between each backup and its restore are missing."
+            ),
+            Self::Rollback => format!(
+                "Gap: {count} times, the trail lacked events that it had acknowledged, as after a restore, and they could not all be sent again."
+            ),
+            Self::DatabaseLostWrites => {
+                format!("Gap: the database lost acknowledged writes {count} times.")
+            }
+            Self::SidecarRestored => format!(
+                "Gap: a sidecar's own data was restored {count} times, and its unshipped events are missing."
+            ),
+            Self::RecordsDiscarded => format!(
+                "Gap: {count} times, a sidecar had already discarded events that the trail lacks."
+            ),
+            Self::SidecarLost => format!(
+                "Gap: sidecars were lost {count} times, and may not have shipped all their events."
+            ),
+        }
+    }
 }
 
 /// The times of missing records: when each call began, or when its `GAP` event was recorded.
@@ -29,7 +83,7 @@ pub(crate) struct Tracker {
 pub struct Missing {
     pub(crate) interrupted: Vec<Timestamp>,
     pub(crate) running: Vec<Timestamp>,
-    pub(crate) gap_events: Vec<Timestamp>,
+    pub(crate) gap_events: Vec<(Cause, Timestamp)>,
 }
 
 impl Tracker {
@@ -54,12 +108,11 @@ impl Tracker {
                 .as_ref()
                 .is_some_and(|text| text.starts_with("returned"))
         };
-        let is_restore = matches!(
-            event.spec.decision.reason.as_deref(),
-            Some("NUCLEUS_RESTORED" | "SIDECAR_RESTORED" | "RECORDS_DISCARDED")
-        );
+        if let Some(cause) = Cause::permanent(event) {
+            self.permanent.push((cause, time));
+            return;
+        }
         match (action.kind.as_str(), about) {
-            ("GAP", _) if is_restore && recorder.is_none() => self.restores.push(time),
             ("RECOVER", _) => self.interrupted.extend(
                 self.open
                     .extract_if(|_, intent| sidecar(intent) == *recorder),
@@ -83,8 +136,11 @@ impl Tracker {
                 false => missing.running.extend(began(intent)),
             }
         }
-        let lost = self.lost.iter().map(|(_, time)| *time);
-        missing.gap_events.extend(lost.chain(self.restores));
+        let lost = self
+            .lost
+            .iter()
+            .map(|(_, time)| (Cause::SidecarLost, *time));
+        missing.gap_events.extend(lost.chain(self.permanent));
     }
 }
 

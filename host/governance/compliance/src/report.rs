@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::anomalies::{Anomaly, has_baseline};
 use crate::erasures::Erasures;
 use crate::error::Error;
-use crate::gaps::Missing;
+use crate::gaps::{Cause, Missing};
 use crate::period::Period;
 use crate::spending::Spending;
 use crate::tools::{ApprovalCounts, Tools};
@@ -27,7 +27,8 @@ pub use cache::Cache;
 /// Version 1 has no erasures. Version 2 counts running calls and returned sidecars as gaps, and
 /// its residency figures omit model calls and data classes that are not labels. Version 3 has no
 /// spending and no loops. Version 4 takes each id that administration names for a target of access.
-pub(crate) const VERSION: u32 = 5;
+/// Version 5 calls every gap a lost sidecar, and omits the writes that a database lost.
+pub(crate) const VERSION: u32 = 6;
 /// The most violations to list. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 
@@ -105,8 +106,11 @@ pub(crate) struct Violation {
 pub(crate) struct Audit {
     pub events: u64,
     pub with_trace: u64,
-    /// Lost sidecars, and calls interrupted by a crash.
+    /// Lost sidecars, restores, lost writes of the database, and calls interrupted by a crash.
     pub gaps: u64,
+    /// The gaps that are restores of the mesh from a backup.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub restores: u64,
     /// Calls that had not ended at the checkpoint.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub running: u64,
@@ -129,6 +133,7 @@ struct Counts {
     days: BTreeMap<Date, u64>,
     residency: Residency,
     audit: Audit,
+    gap_events: BTreeMap<Cause, u64>,
     clusters: BTreeSet<String>,
 }
 
@@ -210,9 +215,21 @@ impl Counts {
             times.iter().filter(is_in_period).count() as u64
         };
         if self.version < 3 {
+            let all = (self.audit.gaps > 0).then_some((Cause::SidecarLost, self.audit.gaps));
+            self.gap_events.extend(all);
             return count(&missing.interrupted) + count(&missing.running);
         }
-        self.audit.gaps = count(&missing.gap_events);
+        for &(cause, time) in &missing.gap_events {
+            let cause = match cause {
+                _ if !period.has(period.day_of(time)) => continue,
+                _ if self.version >= 6 => cause,
+                Cause::DatabaseLostWrites => continue,
+                _ => Cause::SidecarLost,
+            };
+            *self.gap_events.entry(cause).or_default() += 1;
+        }
+        self.audit.gaps = self.gap_events.values().sum();
+        self.audit.restores = self.gap_events.get(&Cause::Restore).copied().unwrap_or(0);
         self.audit.running = count(&missing.running);
         count(&missing.interrupted)
     }
@@ -286,13 +303,9 @@ impl Counts {
         let mut warn = |is_due: bool, text: String| warnings.extend(is_due.then_some(text));
         let has_events = self.has_events(unfinished);
         warn(!has_events, "The period has no events.".to_owned());
-        warn(
-            self.audit.gaps > 0,
-            format!(
-                "Gap: sidecars were lost {} times, and may not have shipped all their events.",
-                self.audit.gaps
-            ),
-        );
+        for (cause, count) in &self.gap_events {
+            warn(true, cause.warning(*count));
+        }
         warn(
             unfinished > 0,
             match self.version {

@@ -1,7 +1,7 @@
 //! The running mesh's part in backups and restores.
 
 use crate::layers::Layers;
-use kgents_audit::{DecisionOutcome, timestamp};
+use kgents_audit::{DecisionOutcome, restores};
 use kgents_backup::{Marker, snapshots};
 use kgents_exchange::Notice;
 use kgents_ports::Effects;
@@ -15,7 +15,8 @@ use tokio::task::block_in_place;
 /// Keeps a record well below the size limit of the audit log.
 const OWNERS_PER_EVENT: usize = 256;
 
-/// Records a `GAP` if this is the first start after `kgents restore`.
+/// Completes `kgents restore` at the first start after it: records a `GAP`, and deletes what was erased
+/// or had expired. Call it before the first training, which would read erased feedback.
 pub(crate) async fn record_restore(
     layers: &Layers,
     state: &State,
@@ -24,20 +25,16 @@ pub(crate) async fn record_restore(
     let Some(marker) = block_in_place(|| Marker::read(state.documents()))? else {
         return Ok(());
     };
-    let gap = format!(
-        "restored at {} from a backup of {}; the records between are missing, unless sidecars ship them again",
-        timestamp(marker.restored_ms),
-        timestamp(marker.backup_ms)
-    );
+    let gap = marker.description();
     tracing::warn!(gap, "the data folder was restored");
     let exchange = &layers.nucleus.exchange;
     let mut event = exchange.event(Notice {
         kind: "GAP",
         svid: &format!("spiffe://{trust_domain}/nucleus"),
-        target: "audit:log",
+        target: restores::TARGET,
         operation: &gap,
         outcome: DecisionOutcome::Failed,
-        reason: Some("NUCLEUS_RESTORED"),
+        reason: Some(restores::REASON),
     });
     event.spec.action.method = "Recovery".into();
     event.spec.action.diff = Some(marker.summary).filter(|summary| !summary.is_empty());
@@ -66,6 +63,16 @@ pub(crate) async fn record_restore(
             .durable(exchange.audit.conclude(event, effects)?)
             .await?;
     }
+    let retention = layers.governance.retention();
+    let deleted = retention
+        .delete_again(marker.erased, marker.expired_before)
+        .await;
+    deleted.map_err(|failure| {
+        anyhow::anyhow!(
+            "cannot delete the erased data that the backup has: {}",
+            failure.message
+        )
+    })?;
     layers.sidecars.note_restore();
     Ok(block_in_place(|| Marker::remove(&state.documents()))?)
 }

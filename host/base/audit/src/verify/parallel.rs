@@ -46,6 +46,7 @@ pub(crate) fn verify_intact(
     });
     reports?.into_iter().reduce(|earlier, later| Report {
         events: earlier.events.saturating_add(later.events),
+        restores: [earlier.restores, later.restores].concat(),
         ..later
     })
 }

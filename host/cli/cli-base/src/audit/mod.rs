@@ -4,6 +4,7 @@ mod trail;
 
 use std::path::{Path, PathBuf};
 
+use kgents_audit::restores::Restore;
 use kgents_audit::{Report, Trail, VerifierKey, verify_disk};
 
 use crate::client::chain;
@@ -58,6 +59,7 @@ pub fn verdict(report: &Report, style: &Style) -> String {
             lines.push(format!("  {} earlier events verified", report.events));
         }
     }
+    lines.extend(restores(report, style));
     if report.unknown > 0 {
         lines.push(format!(
             "{} {} started but have no outcome: interrupted by a crash, or still running",
@@ -79,6 +81,23 @@ pub fn verdict(report: &Report, style: &Style) -> String {
         )));
     }
     lines.join("\n")
+}
+
+/// Formats a line for each restore that a log records.
+pub fn restores(report: &Report, style: &Style) -> Vec<String> {
+    let line = |restore: &Restore| {
+        let event = restore
+            .event
+            .as_deref()
+            .unwrap_or("the next start records it");
+        format!(
+            "{} {} ({})",
+            style.yellow("gap"),
+            safe(&restore.description),
+            safe(event)
+        )
+    };
+    report.restores.iter().map(line).collect()
 }
 
 /// Reads a C2SP verifier key from a file.
@@ -125,6 +144,7 @@ mod tests {
             unknown: 0,
             head: None,
             first_bad: None,
+            restores: Vec::new(),
             unsigned: 0,
             torn_bytes: 0,
         }

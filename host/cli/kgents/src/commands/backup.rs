@@ -64,7 +64,9 @@ pub fn restore(args: &RestoreArgs, context: &Context) -> Result<Exit, Failure> {
     };
     let absolute = |dir: &PathBuf| context.environment.current_dir.join(dir);
     let mesh_dir = args.mesh_dir.as_ref().map(absolute);
+    let audit_exports: Vec<_> = args.audit_export.iter().map(absolute).collect();
     let target = Target {
+        audit_exports: &audit_exports,
         data_dir: &context.data_dir,
         mesh_dir: mesh_dir.as_deref(),
         now_ms: clock::now_ms(),

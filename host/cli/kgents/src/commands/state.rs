@@ -68,7 +68,9 @@ fn show(done: &Transfer, next: &str, context: &Context) {
     let mut lines = vec![format!("{summary}."), next.to_owned()];
     lines.extend(replaced.iter().map(|dir| {
         let dir = one_line(dir);
-        format!("The old state is in `{dir}`. It holds the mesh's keys, so delete it.")
+        format!(
+            "The old state is in `{dir}`, without its keys. Delete it when you no longer need it."
+        )
     }));
     let files = Vec::from_iter(done.mesh_files.iter().map(|it| it.display().to_string()));
     if !files.is_empty() {

@@ -133,6 +133,8 @@ fn roll_back(data_dir: &Path) -> Result<(), Error> {
 
 fn finish(data_dir: &Path, trail: TrailSummary) -> Result<Transfer, Error> {
     let old = data_dir.join(IMPORTED);
+    crate::replaced::redact_all(data_dir, &old, &old)
+        .map_err(cannot("remove the keys in", &old))?;
     let replaced = swap::keep_replaced(data_dir, &old).map_err(cannot("move", &old))?;
     Ok(Transfer {
         mesh_files: Vec::new(),

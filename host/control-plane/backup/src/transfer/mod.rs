@@ -33,7 +33,7 @@ pub(crate) use storage::RESOURCES;
 pub struct Transfer {
     /// The audit trail that both places have.
     pub trail: TrailSummary,
-    /// The folder that keeps the old state, after an import.
+    /// The folder that keeps the old state without its keys, after an import.
     pub replaced: Option<PathBuf>,
     /// The files of the mesh folder that an export has changed to the stored configuration.
     pub mesh_files: Vec<PathBuf>,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use kgents_storage_api::Tables;
 
-use super::{Error, META, Store, VECTORS_CLEAN};
+use super::{CHAINS, Error, FEEDBACK, META, PHEROMONES, PUSH, REFLEXES, Store, VECTORS_CLEAN};
 
 impl Store {
     /// Whether the embeddings may include those of deleted feedback.
@@ -36,6 +36,18 @@ impl Store {
         let file = self.file.as_ref();
         file.ok_or_else(|| std::io::Error::other("the state is in a database"))?
             .copy_into(folder)
+    }
+
+    /// Deletes every row that an erasure could delete or change, and scrubs the file.
+    ///
+    /// # Errors
+    /// As [`Self::scrub`].
+    pub fn delete_content(&self) -> Result<(), Error> {
+        for table in [PUSH, PHEROMONES, FEEDBACK, REFLEXES, CHAINS] {
+            let rows = self.tables.scan(table, "")?.into_iter();
+            self.commit(rows.map(|(key, _)| table.delete(key)))?;
+        }
+        self.scrub()
     }
 
     /// Rewrites the file without deleted rows. Blocks all other use of the store until it is done.

@@ -154,6 +154,11 @@ impl Governance {
         Arc::clone(&self.names)
     }
 
+    /// Returns the service that erases data and expires records.
+    pub fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
     /// Returns the warnings about the disk, API keys and certificates. Blocks.
     pub fn warnings(&self) -> Vec<crate::monitor::upkeep::Warning> {
         self.monitor.warnings()

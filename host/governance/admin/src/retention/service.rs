@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::context::{AdminEvent, unavailable};
+use kgents_audit::erased::Erased;
 use kgents_audit::retention::Segment;
 use kgents_audit::{Log, Position, Record};
 use kgents_exchange::Interaction;
@@ -117,6 +118,25 @@ impl Retention {
         request: ErasureRequest,
     ) -> Result<ErasureResponse, Failure> {
         erasure::erase(&self.handles, interaction, principal, request).await
+    }
+
+    /// Deletes what a backup has brought back: the data of erased subjects, and the audit records
+    /// before `expired_before`. No hold applies, since none did when they were first deleted.
+    pub async fn delete_again(&self, erased: Erased, expired_before: u64) -> Result<(), Failure> {
+        let handles = Arc::clone(&self.handles);
+        blocking(move || erasure::restored::erase_again(&handles, &erased)).await?;
+        let ends = self
+            .handles
+            .log
+            .segments()
+            .into_iter()
+            .filter_map(|segment| segment.end);
+        let Some(index) = ends.take_while(|end| *end <= expired_before).last() else {
+            return Ok(());
+        };
+        let checkpoint = self.handles.journal.write_checkpoint().await;
+        checkpoint.map_err(unavailable)?;
+        self.expire(index).await
     }
 
     /// Seals, archives and expires segments periodically. Returns at once if neither retention nor

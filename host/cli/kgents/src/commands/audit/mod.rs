@@ -9,13 +9,16 @@ mod witnesses;
 use std::path::Path;
 use std::time::Duration;
 
+use kgents_audit::keyring::VERIFIER_FILE;
+use kgents_audit::restores::Restore;
 use kgents_audit::{Report, Trail};
+use kgents_backup::Marker;
 use kgents_federation::operator::Command;
 use serde::Serialize;
 
 use super::Context;
 use kgents_cli_args::{AuditCommand, TailArgs, VerifyArgs};
-use kgents_cli_base::audit::{Entry, Latest, dir, failure, line, report, verdict};
+use kgents_cli_base::audit::{Entry, Latest, dir, failure, line, report, restores, verdict};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
 
@@ -75,6 +78,7 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         false => None,
     };
     let mut report = report(&trail, key_file.as_deref())?;
+    explain_restores(&mut report, &trail, context)?;
     let compare = |all: Vec<_>| {
         all.into_iter()
             .map(|one| witnesses::compare(&trail, one))
@@ -94,7 +98,13 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
             verdict(&shown.report, style),
             witnesses::text(all, style)
         ),
-        Some(all) => witnesses::text(all, style),
+        Some(all) => {
+            let lines = [
+                vec![witnesses::text(all, style)],
+                restores(&shown.report, style),
+            ];
+            lines.concat().join("\n")
+        }
         None => verdict(&shown.report, style),
     });
     Ok(if shown.report.ok {
@@ -102,6 +112,37 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
     } else {
         Exit::Failed
     })
+}
+
+/// Adds the restores that verification could not see, and says if one may explain an unknown key.
+fn explain_restores(
+    verified: &mut Report,
+    trail: &Trail,
+    context: &Context,
+) -> Result<(), Failure> {
+    let mut unknown_key = verified
+        .first_bad
+        .as_mut()
+        .filter(|bad| bad.file == VERIFIER_FILE);
+    if unknown_key.is_some() {
+        let with_own_key = report(trail, None)?;
+        unknown_key = unknown_key.filter(|_| with_own_key.ok);
+        verified.restores = with_own_key.restores;
+    }
+    let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
+    let marker = Marker::read(documents).map_err(super::state::failure)?;
+    verified.restores.extend(marker.map(|marker| Restore {
+        event: None,
+        description: marker.description(),
+    }));
+    if let Some(bad) = unknown_key.filter(|_| !verified.restores.is_empty()) {
+        bad.why.push_str(
+            ". The log is intact under its own key, and says that it was restored. A restore can \
+             lose a later key. A forger can claim one too, so ask the operator, and verify with a \
+             key from before the backup",
+        );
+    }
+    Ok(())
 }
 
 /// The result of `tail`.

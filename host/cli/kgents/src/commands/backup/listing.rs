@@ -10,7 +10,11 @@ use crate::output::one_line;
 pub const RESUME: &str = "The API keys and grants are suspended. Review `kgents keys list` and \
     `kgents access show`, revoke what must not return, and run `kgents access resume ID` or `--all`.";
 const UNKNOWN: &str = "Later revocations are unknown. Keys, grants, users, agents and erased data \
-    that were removed after the backup come back, and later pauses and stops end; repeat those changes.";
+    that were removed after the backup can come back, and so can retired signing keys. Later holds, \
+    pauses and stops can end. Restore with --audit-export FILE to apply what an audit export shows, \
+    and repeat the other changes.";
+const REDACTED: &str = "The replaced state is kept without keys, feedback, pheromones, push configs, \
+    reflex memory and history. To be able to return to it, make a backup first.";
 const OFFER: &str = "To suspend the API keys and grants until you have reviewed them, restore with \
     --suspend-access.";
 const ROLLED_BACK: &str = "Routing feedback, pheromones, push configs, reflex memory, pinned tools, \
@@ -55,6 +59,8 @@ pub fn describe(plan: &Plan) -> String {
     lines.extend(mesh_folder(plan));
     if undone.is_other_mesh {
         lines.push("warning: the data folder holds another mesh, whose keys are replaced".into());
+    } else {
+        lines.push(REDACTED.to_owned());
     }
     let warnings = undone.warnings.iter();
     lines.extend(warnings.map(|warning| format!("warning: {}", one_line(warning))));
@@ -89,20 +95,23 @@ fn names(names: &BTreeSet<String>) -> String {
     one_line(&Vec::from_iter(names.iter().cloned()).join(", "))
 }
 
-/// Each row has its remedy.
-fn undone_rows(undone: &RevertedChanges) -> Vec<String> {
-    let count = |count: u64| match count {
+/// Empty for 0, so that the row is left out.
+fn count(count: u64) -> String {
+    match count {
         0 => String::new(),
         count => count.to_string(),
-    };
+    }
+}
+
+/// Each row has its remedy.
+fn undone_rows(undone: &RevertedChanges) -> Vec<String> {
     #[rustfmt::skip]
     let rows = [
         ("joins of sidecars", names(&undone.sidecar_joins), "they need a token from `kgents identity join AGENT`"),
         ("changes of clusters", names(&undone.clusters), "see `kgents federation status`"),
         ("CA rotations", count(undone.ca_rotations as u64), "repeat `kgents identity rotate`"),
         ("rotations of keys", names(&undone.key_rotations), "if the earlier key has leaked, replace it again"),
-        ("erasures", count(undone.erasures as u64), "repeat `kgents compliance erase`"),
-        ("legal holds", names(&undone.holds_placed), "repeat `kgents compliance hold`"),
+        ("possible erasures", count(undone.erasures as u64), "repeat `kgents compliance erase` for those since the backup"),
         ("releases of holds", names(&undone.holds_released), "they are in force again"),
         ("registered agents", names(&undone.agents_registered), "repeat `kgents agents add`"),
         ("new API keys", names(&undone.keys_created), "replace them with `kgents keys create`"),
@@ -119,6 +128,8 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
         ("revoked API keys", &kept.keys_revoked),
         ("removed users", &kept.users_removed),
         ("revoked sidecars", &kept.revocations),
+        ("retired keys", &kept.key_rotations),
+        ("legal holds", &kept.holds_placed),
         ("removed agents", &kept.agents_removed),
         ("evicted clusters", &kept.clusters_evicted),
         ("paused agents", &kept.agents_paused),
@@ -129,12 +140,19 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
         ),
     ];
     let named = named.into_iter().filter(|(_, all)| !all.is_empty());
+    let counted = [
+        ("erasures of data subjects", kept.erasures as u64),
+        ("erasures of callers' data", kept.callers_erased as u64),
+        ("expired audit records", kept.audit_records_expired),
+    ];
+    let counted = counted.into_iter().filter(|(_, count)| *count > 0);
     let whole = [
         ("the suspension of API keys and grants", kept.suspension),
         ("the Kubernetes resources", kept.kubernetes_resources),
     ];
     let whole = whole.into_iter().filter(|(_, is_kept)| *is_kept);
     (named.map(|(label, all)| format!("  {label}: {}", names(all))))
+        .chain(counted.map(|(label, count)| format!("  {label}: {count}")))
         .chain(whole.map(|(label, _)| format!("  {label}")))
         .collect()
 }

@@ -4,6 +4,9 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use kgents_audit::Keys;
+use kgents_audit::erased::Tombstone;
+use kgents_audit::keys::INPUT_FILE;
 use kgents_history::Secrets;
 use kgents_learning::{Feedback, StoredModel};
 use kgents_nucleus::HISTORY;
@@ -33,6 +36,7 @@ pub async fn run(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> 
         };
         format!("spiffe://{}{prefix}{}", trust_domain.get(), args.caller)
     };
+    write_tombstone(&caller, &context.data_dir)?;
     let history = context.data_dir.join(HISTORY);
     let had_key = Secrets::of(&history).destroy(&caller).map_err(|error| {
         let message = format!("cannot destroy the key of `{caller}`: {error}");
@@ -53,6 +57,31 @@ pub async fn run(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> 
         }
     });
     Ok(Exit::Done)
+}
+
+/// Has later restores erase the same data in their backup. A mesh that has never run has no backup.
+fn write_tombstone(caller: &str, data_dir: &Path) -> Result<(), Failure> {
+    let failure = |error: &dyn std::error::Error| {
+        let message = format!("cannot record the erasure for `{caller}`: {error}");
+        Failure::new(Exit::Failed, "STATE", message)
+    };
+    let documents = kgents_cli_base::state::open(data_dir)?.documents();
+    let identity = documents.folder("identity");
+    if identity
+        .read(INPUT_FILE)
+        .map_err(|error| failure(&error))?
+        .is_none()
+    {
+        return Ok(());
+    }
+    let keys = Keys::load_or_create(identity).map_err(|error| failure(&error))?;
+    let tombstone = Tombstone {
+        at_ms: crate::clock::now_ms(),
+        caller: Some(keys.input_hash(caller.as_bytes()).into()),
+        is_questions_only: true,
+        ..Tombstone::default()
+    };
+    tombstone.write(&documents).map_err(|error| failure(&error))
 }
 
 /// Deletes the caller's feedback in the running mesh, and counts it.

@@ -3,12 +3,14 @@
 //! A request stays open until every cluster is done. Repeating it continues the same request.
 
 mod destroy;
+pub(super) mod restored;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::{AdminEvent, sentence, unavailable};
 use futures_util::future::join_all;
+use kgents_audit::erased::Tombstone;
 use kgents_audit::subjects::Subjects;
 use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_compliance::erasures::{DONE, RECEIPT, REQUEST};
@@ -200,10 +202,16 @@ async fn erase_here(
         .hint("repeat it after `kgents compliance hold NAME --release`"));
     }
     let (shared, subject) = (Arc::clone(handles), subject.to_owned());
-    let counts = blocking(move || destroy(&shared, &subject)).await?;
+    let name = request.to_owned();
+    let (tombstones, counts) = blocking(move || {
+        let tombstones = write_tombstone(&shared, &subject, name)?;
+        Ok((tombstones, destroy(&shared, &subject)?))
+    })
+    .await?;
+    let diff = Some(Tombstone::to_diff(&tombstones));
     let done = handles
         .context
-        .record(event(DONE, principal, request))
+        .record_with_diff(event(DONE, principal, request), diff)
         .await?;
     let cluster = handles.context.cluster().to_owned();
     Ok(ClusterErasure::Done {
@@ -211,4 +219,32 @@ async fn erase_here(
         done,
         counts,
     })
+}
+
+/// Notes the erasure for later restores, while the subject still has its key. Returns the request's
+/// tombstones, since an interrupted attempt may have destroyed a key. Blocks.
+fn write_tombstone(
+    handles: &Handles,
+    subject: &str,
+    request: String,
+) -> Result<Vec<Tombstone>, Failure> {
+    let documents = handles.context.state.documents();
+    let key = handles.subjects.get(subject).map_err(unavailable)?;
+    let is_caller = subject.starts_with("spiffe://");
+    let tombstone = Tombstone {
+        at_ms: handles.context.now_ms(),
+        request,
+        key: key.map(|key| key.id()),
+        caller: is_caller.then(|| handles.log.input_hash(subject.as_bytes()).into()),
+        is_questions_only: false,
+    };
+    let stored = Tombstone::read_all(&documents).map_err(unavailable)?;
+    let mut tombstones: Vec<_> = stored.into_iter().flatten().collect();
+    tombstones
+        .retain(|earlier| !earlier.request.is_empty() && earlier.request == tombstone.request);
+    if tombstone.key.is_some() || is_caller {
+        tombstone.write(&documents).map_err(unavailable)?;
+        tombstones.push(tombstone);
+    }
+    Ok(tombstones)
 }

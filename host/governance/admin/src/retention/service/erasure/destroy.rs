@@ -3,7 +3,7 @@
 //! INVARIANT: every step is idempotent, and the subject's key is deleted last. After a crash, the
 //! next attempt therefore finds the subject again, and finishes the work.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -20,9 +20,22 @@ use crate::retention::Handles;
 /// Less than the default timeout of a request.
 const RETRAIN_WAIT: Duration = Duration::from_secs(45);
 
+/// The names under which data subjects appear.
+pub(super) struct Identifiers {
+    /// Their IDs, as far as these are known.
+    pub ids: BTreeSet<String>,
+    pub pseudonyms: BTreeSet<String>,
+}
+
+impl Identifiers {
+    fn has_pseudonym(&self, pseudonym: Option<&String>) -> bool {
+        pseudonym.is_some_and(|pseudonym| self.pseudonyms.contains(pseudonym))
+    }
+}
+
 /// A subject's entries in the trail.
 #[derive(Default)]
-struct Found {
+pub(super) struct Found {
     /// The events under its pseudonym.
     events: HashSet<String>,
     /// The callers under whose keys the decision history may have its text.
@@ -40,48 +53,66 @@ pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<ErasedCounts, 
     if pseudonym.is_none() && !subject.starts_with("spiffe://") {
         return Ok(ErasedCounts::default());
     }
-    let found = find(handles, subject, pseudonym.as_ref())?;
-    let feedback = handles.trainer.erase(subject, &found.events)?;
+    let subjects = Identifiers {
+        ids: [subject.to_owned()].into(),
+        pseudonyms: pseudonym.into_iter().collect(),
+    };
+    let mut found = Found::default();
+    find(handles, &subjects, &mut found)?;
+    let mut counts = delete_data(handles, &subjects, &found)?;
+    remove_copies(handles)?;
+    counts.keys += usize::from(handles.subjects.destroy(subject).map_err(unavailable)?);
+    Ok(counts)
+}
+
+/// Deletes all that is stored under the subjects' names, except their own keys.
+pub(super) fn delete_data(
+    handles: &Handles,
+    subjects: &Identifiers,
+    found: &Found,
+) -> Result<ErasedCounts, Failure> {
+    let mut counts = ErasedCounts {
+        events: found.events.len(),
+        feedback: handles.trainer.erase("", &found.events)?,
+        ..ErasedCounts::default()
+    };
     let pheromones = handles
         .pheromones
         .erase(|origin, source, at_ms| match origin {
             Some(origin) => {
-                origin.caller == subject || (pseudonym.is_some() && origin.subject == pseudonym)
+                subjects.ids.contains(&origin.caller)
+                    || subjects.has_pseudonym(origin.subject.as_ref())
             }
             None => (found.emissions.iter())
                 .any(|(name, during)| name == source && during.contains(&at_ms)),
         });
-    let pheromones = pheromones.map_err(unavailable)?;
-    let owner = Principal::parse(subject, handles.context.trust_domain()).ok();
-    let owner = owner.as_ref().map(kgents_ports::ownership::caller);
-    let push_configs = handles.push.erase(|key| {
-        Some(&key.caller) == owner.as_ref()
-            || found.tasks.contains(&(key.task.clone(), key.agent.clone()))
+    counts.pheromones = pheromones.map_err(unavailable)?;
+    let principal = |id: &String| Principal::parse(id, handles.context.trust_domain()).ok();
+    let owners: Vec<_> = (subjects.ids.iter().filter_map(principal))
+        .map(|owner| kgents_ports::ownership::caller(&owner))
+        .collect();
+    counts.push_configs = handles.push.erase(|key| {
+        owners.contains(&key.caller) || found.tasks.contains(&(key.task.clone(), key.agent.clone()))
     })?;
-    (handles.journal.chains())
-        .erase(subject, handles.context.now_ms())
-        .map_err(unavailable)?;
-    let erasing = (handles.connections).erase(subject, |name| handles.context.login_server(name));
-    let connections = tokio::runtime::Handle::current().block_on(erasing)?;
-    remove_copies(handles)?;
-
-    let mut keys = 0;
-    for caller in found.callers.iter().map(String::as_str).chain([subject]) {
-        keys += usize::from(
-            kgents_history::Secrets::of(&handles.history_dir)
-                .destroy(caller)
-                .map_err(unavailable)?,
-        );
+    for id in &subjects.ids {
+        counts.feedback += handles.trainer.erase(id, &HashSet::new())?;
+        (handles.journal.chains())
+            .erase(id, handles.context.now_ms())
+            .map_err(unavailable)?;
+        let erasing = (handles.connections).erase(id, |name| handles.context.login_server(name));
+        counts.connections += tokio::runtime::Handle::current().block_on(erasing)?;
     }
-    keys += usize::from(handles.subjects.destroy(subject).map_err(unavailable)?);
-    Ok(ErasedCounts {
-        events: found.events.len(),
-        feedback,
-        pheromones,
-        push_configs,
-        connections,
-        keys,
-    })
+    for caller in found.callers.iter().chain(&subjects.ids) {
+        counts.keys += usize::from(delete_history(handles, caller)?);
+    }
+    Ok(counts)
+}
+
+/// Destroys the key of a caller's text in the decision history. Returns whether there was one.
+pub(super) fn delete_history(handles: &Handles, caller: &str) -> Result<bool, Failure> {
+    kgents_history::Secrets::of(&handles.history_dir)
+        .destroy(caller)
+        .map_err(unavailable)
 }
 
 /// Clears the stores that hold request text without recording its subject.
@@ -101,15 +132,22 @@ fn remove_copies(handles: &Handles) -> Result<(), Failure> {
     handles.routing.clear_caches()
 }
 
-fn find(handles: &Handles, subject: &str, pseudonym: Option<&String>) -> Result<Found, Failure> {
-    let (directory, mut found) = (handles.registry.directory(), Found::default());
+/// Adds the subjects' entries to `found`, which has the earlier ones even if the trail is damaged.
+pub(super) fn find(
+    handles: &Handles,
+    subjects: &Identifiers,
+    found: &mut Found,
+) -> Result<(), Failure> {
+    let directory = handles.registry.directory();
     for item in handles.log.replay(Position::START) {
         let (_, Record::Outcome(outcome)) = item.map_err(unavailable)? else {
             continue;
         };
         let spec = outcome.event.spec;
-        let is_about = pseudonym.is_some() && spec.processing.subject.as_ref() == pseudonym;
-        if spec.action.kind == "EMIT" && (is_about || spec.agent.svid == subject) {
+        let is_about = subjects.has_pseudonym(spec.processing.subject.as_ref());
+        if spec.action.kind == "EMIT"
+            && (is_about || subjects.ids.contains(spec.agent.svid.as_str()))
+        {
             found
                 .emissions
                 .extend(during(&spec).map(|during| (spec.agent.name.to_string(), during)));
@@ -132,7 +170,7 @@ fn find(handles: &Handles, subject: &str, pseudonym: Option<&String>) -> Result<
         );
         found.events.insert(outcome.event.metadata.name.into());
     }
-    Ok(found)
+    Ok(())
 }
 
 /// When a request ran, in milliseconds since the epoch. Its latency is rounded down.

@@ -1,0 +1,219 @@
+//! Finds removals, revocations and erasures in audit events: those of the data folder's trail, or of
+//! an export.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+
+use kgents_api_keys::Removals;
+use kgents_audit::erased::Tombstone;
+use kgents_audit::event::read_timestamp;
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use serde_json::{Value, json};
+
+use crate::error::{Error, cannot};
+
+/// The changes that later events record. Times are in milliseconds since the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Changes {
+    pub agents_removed: BTreeMap<String, u64>,
+    pub requests_stopped: BTreeMap<String, u64>,
+    pub keys_revoked: BTreeMap<String, u64>,
+    /// The tasks that lost a push config, as task, NUL, agent.
+    pub webhooks_deleted: BTreeMap<String, u64>,
+    pub erasures: BTreeSet<Tombstone>,
+    /// The events of erasures by a release that wrote no tombstones.
+    pub untraced_erasures: BTreeSet<String>,
+}
+
+impl Changes {
+    /// Adds an event for which [`is_change`] holds.
+    pub fn add(&mut self, event: &AgentAuditEvent, at_ms: u64) {
+        let action = &event.spec.action;
+        let target = action.target.to_string();
+        match (action.kind.as_str(), &action.diff) {
+            ("REMOVE", _) if !target.contains(':') => {
+                self.agents_removed.insert(target, at_ms);
+            }
+            ("STOP_REQUEST", _) => {
+                self.requests_stopped.insert(target, at_ms);
+            }
+            ("PUSH_CONFIG", _) if action.method == "DeleteTaskPushNotificationConfig" => {
+                let task = event.spec.processing.task.iter();
+                self.webhooks_deleted
+                    .extend(task.map(|task| (format!("{task}\0{target}"), at_ms)));
+            }
+            ("REVOKE_KEY", _) => {
+                self.keys_revoked.insert(target, at_ms);
+            }
+            ("ERASURE_DONE", Some(diff)) => self.erasures.extend(Tombstone::from_diff(diff, at_ms)),
+            ("ERASURE_DONE", None) => {
+                (self.untraced_erasures).insert(event.metadata.name.to_string());
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Whether the nucleus did what the event says. A sidecar writes its own events, and could forge any.
+pub(crate) fn is_change(event: &AgentAuditEvent) -> bool {
+    event.spec.decision.outcome == DecisionOutcome::Allowed && event.metadata.recorded_by.is_none()
+}
+
+/// The changes since a backup in audit exports. The data folder has files for all but `changes`.
+#[derive(Debug, Default)]
+pub(crate) struct Exported {
+    pub changes: Changes,
+    pub users: Removals,
+    /// The legal holds in place, as `holds.json` has them.
+    pub holds: BTreeMap<String, Value>,
+    pub policies_deleted: BTreeMap<String, u64>,
+    /// The public key of the last rotation of the audit key.
+    pub audit_key: Option<String>,
+    /// The commands that only a running mesh can repeat.
+    pub to_repeat: BTreeSet<String>,
+    /// The time of the cluster's last event; `None` if it has none since the backup.
+    pub until_ms: Option<u64>,
+}
+
+/// The types of the events that [`Exported`] reads.
+const KINDS: [&str; 13] = [
+    "PUSH_CONFIG",
+    "REMOVE",
+    "STOP_REQUEST",
+    "REVOKE_KEY",
+    "ERASURE_DONE",
+    "REMOVE_USER",
+    "READMIT_USER",
+    "HOLD",
+    "POLICY_CHANGE",
+    "ROTATE_AUDIT_KEY",
+    "PAUSE_AGENT",
+    "RESUME_AGENT",
+    "FEDERATION",
+];
+
+impl Exported {
+    /// Reads the events of `cluster` since `backup_ms`. The files may overlap, in any order.
+    pub fn read(files: &[PathBuf], cluster: &str, backup_ms: u64) -> Result<Self, Error> {
+        let mut exported = Self::default();
+        let mut events = Vec::new();
+        for file in files {
+            let visit = |event: AgentAuditEvent, at_ms| {
+                let (kind, is_own) = (
+                    &*event.spec.action.kind,
+                    event.spec.agent.cluster == cluster,
+                );
+                if at_ms < backup_ms || !is_change(&event) {
+                    return;
+                }
+                exported.until_ms = exported.until_ms.max(is_own.then_some(at_ms));
+                // Another cluster's caller may request an erasure. Other names are a cluster's own.
+                if kind == "ERASURE_DONE" || (is_own && KINDS.contains(&kind)) {
+                    events.push((at_ms, event));
+                }
+            };
+            for_each_event(file, visit).map_err(cannot("read", file))?;
+        }
+        events.sort_by_key(|(at_ms, _)| *at_ms);
+        for (at_ms, event) in events {
+            exported.add(&event, at_ms);
+        }
+        Ok(exported)
+    }
+
+    fn add(&mut self, event: &AgentAuditEvent, at_ms: u64) {
+        self.changes.add(event, at_ms);
+        let action = &event.spec.action;
+        let target = action.target.as_str();
+        let operation = action.operation.as_deref().unwrap_or_default();
+        match action.kind.as_str() {
+            "REMOVE" if !target.contains(':') && !operation.starts_with("access kept") => {
+                let mesh: Vec<_> = event.spec.agent.svid.split('/').take(3).collect();
+                let agent = format!("{}/agents/{target}", mesh.join("/"));
+                self.users.note_removal(&agent, at_ms);
+                self.users.note_readmission(&agent, at_ms);
+            }
+            "REMOVE_USER" => {
+                users(target, operation).for_each(|user| self.users.note_removal(&user, at_ms));
+            }
+            "READMIT_USER" => {
+                users(target, operation).for_each(|user| self.users.note_readmission(&user, at_ms));
+            }
+            "HOLD" => self.add_hold(event),
+            "POLICY_CHANGE" => self.add_policies(action.diff.as_deref().unwrap_or_default(), at_ms),
+            "ROTATE_AUDIT_KEY" => self.audit_key = Some(operation.to_owned()),
+            "PAUSE_AGENT" => {
+                self.to_repeat.insert(format!("agents pause {target}"));
+            }
+            "RESUME_AGENT" => {
+                self.to_repeat.remove(&format!("agents pause {target}"));
+            }
+            "FEDERATION" => {
+                let cluster = target.trim_start_matches("cluster:");
+                let evict = format!("federation evict {cluster}");
+                self.to_repeat
+                    .extend(operation.contains("evicted").then_some(evict));
+                let is_new_key = operation.contains("rotated") || operation.contains("left");
+                (self.to_repeat).extend(is_new_key.then(|| "federation leave".to_owned()));
+            }
+            _ => {}
+        }
+    }
+
+    fn add_hold(&mut self, event: &AgentAuditEvent) {
+        let spec = &event.spec;
+        let Some(name) = spec.action.target.strip_prefix("hold:") else {
+            return;
+        };
+        if spec.action.method == "ReleaseHold" {
+            self.holds.remove(name);
+            return;
+        }
+        let reason = format!("restored from the audit event {}", event.metadata.name);
+        let (by, since) = (&spec.agent.svid, &spec.timestamp);
+        let hold = json!({ "name": name, "reason": reason, "by": by, "since": since });
+        self.holds.insert(name.to_owned(), hold);
+    }
+
+    /// An edit has both lines `-NAME DIGEST` and `+NAME DIGEST`. Only a Cedar file is one source.
+    fn add_policies(&mut self, diff: &str, at_ms: u64) {
+        for (source, _) in diff.lines().filter_map(|line| line.rsplit_once(' ')) {
+            if let Some(file) = source.strip_prefix('+') {
+                self.policies_deleted.remove(file);
+            } else if let Some(file) = source.strip_prefix('-')
+                && kgents_config::walk::has_extension(file.as_ref(), &["cedar"])
+            {
+                self.policies_deleted.insert(file.to_owned(), at_ms);
+            }
+        }
+    }
+}
+
+/// A user can have several SPIFFE IDs. The target is the first, and the operation begins with all names.
+fn users<'a>(target: &'a str, operation: &'a str) -> impl Iterator<Item = String> + 'a {
+    let (parent, _) = target.rsplit_once('/').unwrap_or_default();
+    let names = operation.split(';').next().unwrap_or_default();
+    let others = names.split_whitespace();
+    (others.map(move |name| format!("{parent}/{name}"))).chain([target.to_owned()])
+}
+
+fn for_each_event(file: &Path, mut visit: impl FnMut(AgentAuditEvent, u64)) -> io::Result<()> {
+    for (index, line) in BufReader::new(File::open(file)?).split(b'\n').enumerate() {
+        let line = line?;
+        if line.trim_ascii().is_empty() {
+            continue;
+        }
+        let invalid = || {
+            io::Error::other(format!(
+                "line {} is not an audit event; write the file with `kgents audit export FILE.jsonl`",
+                index + 1
+            ))
+        };
+        let event: AgentAuditEvent = serde_json::from_slice(&line).map_err(|_| invalid())?;
+        let at_ms = read_timestamp(&event.spec.timestamp).ok_or_else(invalid)?;
+        visit(event, at_ms);
+    }
+    Ok(())
+}
