@@ -8,9 +8,17 @@ pub enum Error {
     /// The database's URL is invalid, for this reason.
     #[error("invalid database URL: {0}")]
     Url(String),
-    /// A file cannot be used: the state key, a file that the URL names, or the link to the database.
+    /// A file cannot be used: one that the URL names, or the link to the database.
     #[error("cannot use `{}`: {why}", path.display())]
     File {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        why: String,
+    },
+    /// The file of the state key is unusable.
+    #[error("cannot use `{}`: {why}", path.display())]
+    KeyFile {
         /// The file.
         path: PathBuf,
         /// The cause.
@@ -52,7 +60,7 @@ impl Error {
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Url(_) => "STATE_URL",
-            Self::File { .. } | Self::Cache { .. } => "STATE_FILE",
+            Self::File { .. } | Self::KeyFile { .. } | Self::Cache { .. } => "STATE_FILE",
             Self::Database(_) => "STATE_UNAVAILABLE",
             Self::Empty(_) => "STATE_EMPTY",
             Self::WrongKey(_) => "STATE_KEY",
@@ -70,7 +78,8 @@ impl Error {
                 "write postgres://USER:PASSWORD@HOST[:PORT][,HOST…]/DATABASE, and percent-encode special characters"
             }
             Self::Cache { .. } => "delete it; it is only a cache",
-            Self::File { .. } => {
+            Self::File { .. } => "check the file, its permissions, and the free space on its disk",
+            Self::KeyFile { .. } => {
                 "correct the file; `openssl rand -base64 32` makes a new state key"
             }
             Self::Database(_) => {

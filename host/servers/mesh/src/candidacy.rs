@@ -1,5 +1,6 @@
 //! Follows the lease on a replica that does not lead, and tells the leader what this replica can do.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,6 +14,12 @@ use crate::preflight::Preflight;
 
 /// How long after its last offer a replica stays a candidate, since the leader may rely on the offer.
 const OFFER_BINDS_FOR: Duration = Duration::from_secs(2);
+/// Its age tells a restarted replica that it has failed as the leader. Backups skip hidden entries.
+const FAILURE_FILE: &str = ".failed-to-lead";
+/// Long enough for a supervisor's restarts and the next elections.
+const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(600);
+/// How long such a replica leaves a free lease to the others.
+const DELAY_AFTER_FAILURE: Duration = Duration::from_secs(2);
 /// Anyone can read this text, so only the log, the status and the admin listener have the cause.
 const NOT_READY_TO_LEAD: &str =
     "this replica is not ready to lead; see its log or `kgents status`\n";
@@ -126,5 +133,25 @@ impl Candidacy {
         }
         front.set_leader(&leader);
         lease
+    }
+}
+
+/// Has this replica let the others go first after its restart.
+pub(crate) fn note_failure(data_dir: &Path) {
+    if let Err(error) = std::fs::write(data_dir.join(FAILURE_FILE), "") {
+        tracing::warn!(%error, "cannot write `{FAILURE_FILE}`, so this replica may win again");
+    }
+}
+
+/// How long this replica leaves a free lease to the others, because it has failed as the leader.
+pub(crate) fn delay_after_failure(data_dir: &Path) -> Duration {
+    let failed = data_dir
+        .join(FAILURE_FILE)
+        .metadata()
+        .and_then(|file| file.modified());
+    if failed.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < FAILURE_COUNTS_FOR)) {
+        DELAY_AFTER_FAILURE
+    } else {
+        Duration::ZERO
     }
 }

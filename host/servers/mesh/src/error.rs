@@ -56,3 +56,12 @@ impl Error {
             .unwrap_or_else(Self::Other)
     }
 }
+
+/// An error with its causes and its hint.
+pub(crate) fn describe(error: &anyhow::Error) -> String {
+    let failure = error.downcast_ref::<Failure>();
+    match failure.and_then(|failure| failure.hint.as_ref()) {
+        Some(hint) => format!("{error:#}; {hint}"),
+        None => format!("{error:#}"),
+    }
+}

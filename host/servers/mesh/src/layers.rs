@@ -4,9 +4,9 @@
 use crate::agents::CardLoader;
 use crate::listener::Addresses;
 use crate::preloaded::Preloaded;
-use crate::prepared::Prepared;
 use crate::reflexes::ReflexLoader;
 use crate::reload::Reloader;
+use crate::settings::prepared::Prepared;
 use crate::shared_config::SharedConfig;
 use crate::{Failure, Options, deciders, governance, kubernetes, remote_reflexes, settings};
 use kgents_admin::governance::Governance;

@@ -2,7 +2,7 @@
 //! running [`Mesh`]. Signals, logging and terminal output are left to the caller.
 //!
 //! Reading order: `server` (start and stop), `standby`, `preflight`, `candidacy`, `promotion` and
-//! `handover` (replicas), `prepared` and `layers` (build the subsystems), [`settings`]
+//! `handover` (replicas), `layers` (builds the subsystems), [`settings`]
 //! (converts mesh.yaml for each), `watch`, `reload` and `agents` (the mesh folder), [`reflexes`],
 //! [`deciders`] and [`suite`] (the Wasm components), `admin` and `problems` (the admin listener).
 //!
@@ -32,7 +32,6 @@ mod policy_changes;
 mod poll;
 mod preflight;
 mod preloaded;
-mod prepared;
 mod problems;
 mod promotion;
 pub mod reflexes;

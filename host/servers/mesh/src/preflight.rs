@@ -1,7 +1,7 @@
 //! Checks, again and again, whether a standby could lead.
 //!
 //! Reading order: `verdict` (what the faults mean), `secrets` and `probes` (what a leader uses only
-//! after its start), and [`crate::prepared`] (what it needs to start).
+//! after its start), and [`Prepared`] (what it needs to start).
 //!
 //! Invariant: a fault that the leader has too makes no running standby unready. Otherwise one deleted
 //! file or one provider's outage would take all standbys out of service.
@@ -21,11 +21,10 @@ use kgents_standby::Link;
 use kgents_storage_backend::postgres::Database;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::block_in_place;
 
-use crate::Failure;
+use crate::error::describe;
 use crate::listener::Addresses;
-use crate::prepared::Prepared;
+use crate::settings::prepared::Prepared;
 use crate::shared_config::SharedConfig;
 use probes::Probe;
 pub(crate) use verdict::Verdict;
@@ -109,8 +108,8 @@ impl Preflight {
     }
 
     /// Finds this standby's faults, compares them with the leader's, and publishes the verdict.
-    pub async fn check(&self, link: &Link) {
-        let (mut findings, config) = block_in_place(|| self.check_files());
+    pub async fn check(self: &Arc<Self>, link: &Link) {
+        let (mut findings, config) = self.check_files_async().await;
         match self.database.prepare_to_lead().await {
             Ok(()) => findings.faults.extend(self.login_fault().await),
             Err(error) => {
@@ -142,8 +141,8 @@ impl Preflight {
     }
 
     /// On the leader: returns those of a standby's faulty `settings` that are faulty here too.
-    pub async fn shared_faults(&self, settings: BTreeSet<String>) -> BTreeSet<String> {
-        let (mut findings, config) = block_in_place(|| self.check_files());
+    pub async fn shared_faults(self: &Arc<Self>, settings: BTreeSet<String>) -> BTreeSet<String> {
+        let (mut findings, config) = self.check_files_async().await;
         if settings.contains(STATE) {
             findings.faults.extend(self.login_fault().await);
         }
@@ -160,6 +159,19 @@ impl Preflight {
             Some(shared) => shared.replica.lock().config_to_lead(),
             None => Ok(Arc::clone(&self.own_config)),
         }
+    }
+
+    async fn check_files_async(self: &Arc<Self>) -> (Findings, Option<Arc<Config>>) {
+        let preflight = Arc::clone(self);
+        let checked = tokio::task::spawn_blocking(move || preflight.check_files()).await;
+        checked.unwrap_or_else(|error| {
+            let findings = Findings {
+                faults: vec![Fault::new(MESH_FILE, error)],
+                can_start: false,
+                rejected_settings: None,
+            };
+            (findings, None)
+        })
     }
 
     /// Checks all that needs no network. Also returns the configuration, if it loads. Blocks.
@@ -236,13 +248,4 @@ impl Preflight {
 async fn run_probes(probes: &[Probe]) -> Vec<Fault> {
     let results = join_all(probes.iter().map(Probe::run)).await;
     results.into_iter().filter_map(Result::err).collect()
-}
-
-/// An error with its causes and its hint.
-pub(crate) fn describe(error: &anyhow::Error) -> String {
-    let failure = error.downcast_ref::<Failure>();
-    match failure.and_then(|failure| failure.hint.as_ref()) {
-        Some(hint) => format!("{error:#}; {hint}"),
-        None => format!("{error:#}"),
-    }
 }

@@ -11,12 +11,12 @@ use kgents_records::store::Store;
 use kgents_registry::{CardVectors, Encode, EncodeError};
 use kgents_storage_backend::State;
 use parking_lot::Mutex;
-use tokio::task::block_in_place;
+use tokio::task::spawn_blocking;
 
 use crate::deciders;
 use crate::preflight::Preflight;
-use crate::prepared::Prepared;
 use crate::settings::encoder;
+use crate::settings::prepared::Prepared;
 
 /// How often a standby looks for new cards.
 const EMBED_EVERY: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ impl Preloaded {
         state: &State,
         preflight: Arc<Preflight>,
     ) -> impl Future<Output = ()> + use<> {
-        let store = store(state);
+        let store = store(state).map(Arc::new);
         let (model, vectors) = (self.model.clone(), Arc::clone(&self.vectors));
         async move {
             let Some(store) = store else {
@@ -70,7 +70,7 @@ impl Preloaded {
             loop {
                 let mut delay = EMBED_EVERY;
                 if let Some(encoder) = preflight.endpoint().or_else(|| model.clone())
-                    && let Err(error) = embed_missing(&store, &*encoder, &vectors).await
+                    && let Err(error) = embed_missing(&store, &encoder, &vectors).await
                 {
                     let error = format!("{error:#}");
                     tracing::warn!(error, "cannot embed the cards before this replica leads");
@@ -97,25 +97,29 @@ fn store(state: &State) -> Option<Store> {
 
 /// Embeds in batches, between which the task can end. No lock is held during a batch.
 async fn embed_missing(
-    store: &Store,
-    encoder: &dyn Encode,
-    vectors: &Mutex<CardVectors>,
+    store: &Arc<Store>,
+    encoder: &Arc<dyn Encode>,
+    vectors: &Arc<Mutex<CardVectors>>,
 ) -> anyhow::Result<()> {
-    block_in_place(|| vectors.lock().sync(store))?;
+    let (store, synced) = (Arc::clone(store), Arc::clone(vectors));
+    spawn_blocking(move || synced.lock().sync(&store)).await??;
+    let embed = |texts: Vec<String>| {
+        let encoder = Arc::clone(encoder);
+        spawn_blocking(move || CardVectors::embed(&*encoder, &texts))
+    };
     if encoder.name().is_none() {
         // An endpoint's name includes the dimensions of its first response.
-        block_in_place(|| CardVectors::embed(encoder, &["name".to_owned()]))?;
+        embed(vec!["name".to_owned()]).await??;
     }
-    let batches = vectors.lock().missing(encoder);
+    let batches = vectors.lock().missing(&**encoder);
     let mut result = Ok(());
     for texts in batches {
-        match block_in_place(|| CardVectors::embed(encoder, &texts)) {
-            Ok(embedded) => vectors.lock().add(encoder, &texts, embedded),
+        match embed(texts.clone()).await? {
+            Ok(embedded) => vectors.lock().add(&**encoder, &texts, embedded),
             // One refused text must not hold back the other batches.
             Err(error @ EncodeError::Input(_)) => result = Err(error),
             Err(error) => return Err(error.into()),
         }
-        tokio::task::yield_now().await;
     }
     Ok(result?)
 }

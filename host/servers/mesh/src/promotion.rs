@@ -1,23 +1,15 @@
 //! Opens the subsystems on a replica that has won the election, and resigns if that fails.
 
-use std::path::Path;
-use std::time::Duration;
-
 use kgents_config::Config;
 use tokio::task::block_in_place;
 
+use crate::candidacy::note_failure;
+use crate::error::describe;
 use crate::handover::release;
-use crate::layers::Layers;
-use crate::prepared::Prepared;
+use crate::layers::{Inputs, Layers};
+use crate::settings::prepared::Prepared;
 use crate::standby::{self, Standby};
-use crate::{Failure, handler, preflight};
-
-/// Its age tells a restarted replica that it has failed as the leader. Backups skip hidden entries.
-const FAILURE_FILE: &str = ".failed-to-lead";
-/// Long enough for a supervisor's restarts and the next elections.
-const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(600);
-/// How long such a replica leaves a free lease to the others.
-const DELAY_AFTER_FAILURE: Duration = Duration::from_secs(2);
+use crate::{Failure, handler};
 
 impl Standby {
     /// Returns the configuration that the leader runs on, and its subsystems.
@@ -36,7 +28,7 @@ impl Standby {
             else {
                 return Err(error);
             };
-            let problem = preflight::describe(&error);
+            let problem = describe(&error);
             tracing::error!(problem, "leading with the last good contents of the files");
             Ok(last)
         })?;
@@ -49,7 +41,7 @@ impl Standby {
             block_in_place(|| self.preloaded.store_vectors(&self.state));
             standby::register_role(&mut self.metrics, true);
         }
-        let inputs = crate::layers::Inputs {
+        let inputs = Inputs {
             config: &config,
             prepared,
             shared: self.shared.clone(),
@@ -77,30 +69,10 @@ impl Standby {
         };
         release(&lease);
         if self.has_waited {
-            let problem = preflight::describe(error);
+            let problem = describe(error);
             tracing::error!(problem, "cannot lead; resigning");
             note_failure(self.state.data_dir());
             self.stop(std::future::pending()).await;
         }
-    }
-}
-
-/// Has this replica let the others go first after its restart.
-pub(crate) fn note_failure(data_dir: &Path) {
-    if let Err(error) = std::fs::write(data_dir.join(FAILURE_FILE), "") {
-        tracing::warn!(%error, "cannot write `{FAILURE_FILE}`, so this replica may win again");
-    }
-}
-
-/// How long this replica leaves a free lease to the others, because it has failed as the leader.
-pub(crate) fn delay_after_failure(data_dir: &Path) -> Duration {
-    let failed = data_dir
-        .join(FAILURE_FILE)
-        .metadata()
-        .and_then(|file| file.modified());
-    if failed.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < FAILURE_COUNTS_FOR)) {
-        DELAY_AFTER_FAILURE
-    } else {
-        Duration::ZERO
     }
 }

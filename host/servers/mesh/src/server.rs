@@ -6,8 +6,8 @@ use crate::layers::Layers;
 use crate::problems::Inspector;
 use crate::standby::{self, Standby};
 use crate::{
-    EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, handler,
-    policy_changes, promotion, standby_calls, watch,
+    EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, candidacy,
+    handler, policy_changes, standby_calls, watch,
 };
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
@@ -91,7 +91,7 @@ impl Mesh {
         if let Some(lease) = lease.filter(|_| started.is_err()) {
             release(&lease);
             if has_waited {
-                promotion::note_failure(&config.data_dir);
+                candidacy::note_failure(&config.data_dir);
             }
         }
         started.map_err(Error::classify)

@@ -5,14 +5,15 @@ pub mod cards;
 pub mod encoder;
 pub mod federation;
 pub mod oauth;
+pub(crate) mod prepared;
 pub mod sidecars;
 
 use crate::deciders;
 use crate::listener::Addresses;
-use crate::prepared::Prepared;
 use kgents_config::{Config, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
 use kgents_nucleus::{HistorySettings, Settings};
 use kgents_upstream::dial::{Allow, Timeouts};
+use prepared::Prepared;
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -23,15 +23,13 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 
-use crate::candidacy::Candidacy;
+use crate::candidacy::{self, Candidacy};
 use crate::front::Front;
 use crate::listener::Listeners;
 use crate::preflight::Preflight;
 use crate::preloaded::Preloaded;
 use crate::shared_config::SharedConfig;
-use crate::{
-    Error, Failure, GatewayKeySource, Options, data_dir, handler, promotion, standby_calls,
-};
+use crate::{Error, Failure, GatewayKeySource, Options, data_dir, handler, standby_calls};
 
 /// A replica that has its data folder and its listeners, but does not lead yet.
 pub struct Standby {
@@ -112,7 +110,7 @@ impl Standby {
                     shared.clone(),
                     has_suite_deciders,
                 );
-                let delay = promotion::delay_after_failure(&config.data_dir);
+                let delay = candidacy::delay_after_failure(&config.data_dir);
                 candidacy = Some(Candidacy::new(database, own, preflight, delay)?);
             }
             let mut metrics = Metrics::default();
@@ -238,7 +236,7 @@ impl Standby {
             link: Arc::clone(&front.link),
             preflight: Arc::clone(&candidacy.preflight),
         });
-        // On tasks of their own, since they block. They end with this future.
+        // These tasks end with this future.
         let mut preparing = JoinSet::new();
         preparing.spawn(Arc::clone(&candidacy.preflight).run(Arc::clone(&front.link)));
         preparing.spawn(

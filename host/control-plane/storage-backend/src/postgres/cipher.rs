@@ -20,7 +20,7 @@ pub(super) struct Cipher {
 impl Cipher {
     /// Reads the state key. A text is used without its byte order mark and surrounding white space.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let unusable = |why: String| Error::File {
+        let unusable = |why: String| Error::KeyFile {
             path: path.to_owned(),
             why,
         };

@@ -17,7 +17,7 @@ use super::secrets;
 use super::verdict::Fault;
 use crate::deciders::RemoteDecider;
 use crate::listener::Addresses;
-use crate::prepared::Prepared;
+use crate::settings::prepared::Prepared;
 use crate::{probe_application, settings};
 
 /// Shorter than a standby waits for the leader, which repeats a probe that has failed.

@@ -10,8 +10,9 @@ use kgents_config::snapshot::File;
 use kgents_config::{Config, MESH_FILE};
 
 use super::replica::Replica;
-use crate::prepared::Prepared;
-use crate::{Failure, kubernetes, preflight};
+use crate::error::describe;
+use crate::settings::prepared::Prepared;
+use crate::{Failure, kubernetes};
 
 /// The result of [`Replica::config_to_lead`], and the digests of the files that it was read from.
 pub(super) struct ConfigToLead {
@@ -75,7 +76,7 @@ impl Replica {
             ..self.own.clone()
         };
         self.check_settings(&config)
-            .map_err(|error| preflight::describe(&error))
+            .map_err(|error| describe(&error))
     }
 
     /// The settings and cards that this replica would lead with, or leads with.

@@ -21,7 +21,7 @@ use super::leader::Term;
 use super::own_settings::{ConfigToLead, name_mistakes};
 use super::store::Stored;
 use crate::listener::Addresses;
-use crate::prepared::Prepared;
+use crate::settings::prepared::Prepared;
 use crate::{Failure, Options, deciders, poll};
 
 const MEMORY_FILE: &str = ".configuration.json";
