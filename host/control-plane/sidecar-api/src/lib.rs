@@ -5,7 +5,7 @@
 //! - `workload_bundle`: the CAs of a Workload API, such as SPIRE's.
 //! - `joins`, `members`: the known sidecars. `detour`: calls to them.
 //! - `publish`: snapshots of replicated state. `view`, `statements`, `model`: each identity's subset.
-//! - `routes`, `accounting`: request handlers. `quota`: their limits. `shipped`: audit record checks.
+//! - `routes`, `relayed`, `accounting`: request handlers. `quota`: their limits. `shipped`: audit record checks.
 //!
 //! Invariant: any pod can get an identity, so a request is trusted only for that identity's own data.
 //!
@@ -31,6 +31,7 @@ mod pem_files;
 mod pod_readiness;
 mod publish;
 mod quota;
+mod relayed;
 mod routes;
 mod services;
 mod settings;

@@ -56,9 +56,7 @@ impl Routes for Sidecars {
     ) -> BoxFuture<'a, Response<Body>> {
         Box::pin(async move {
             match (request.uri().path(), peer(request.extensions())) {
-                (call::CALL, Some(peer)) => {
-                    call::serve(handler, &self.certificates.peers, peer, request).await
-                }
+                (call::CALL, Some(peer)) => self.serve_relayed(handler, peer, request).await,
                 (_, peer) => respond(self.route(handler, peer, request).await),
             }
         })

@@ -290,6 +290,22 @@ pub async fn serve(
     peer: Peer,
     request: Request<Incoming>,
 ) -> Response<Body> {
+    match read_call(handler, peers, peer, request).await {
+        Ok((peer, call)) => run(handler, peer, call).await,
+        Err(failure) => respond(Err(failure)),
+    }
+}
+
+/// Reads a request to [`CALL`], and returns the arguments of [`run`].
+///
+/// # Errors
+/// If the body is too large, or is no [`PeerCall`].
+pub async fn read_call(
+    handler: &HttpHandler,
+    peers: &Peers,
+    peer: Peer,
+    request: Request<Incoming>,
+) -> Result<(Peer, Result<Call, Failure>), Failure> {
     let bytes_max = ExchangeRequest::bytes_max(handler.body_max);
     // Only a model call may be larger, and only if it states its length.
     let length = request.body().size_hint().exact().unwrap_or(0);
@@ -299,14 +315,11 @@ pub async fn serve(
     } else {
         bytes_max
     };
-    let mut call: PeerCall = match read(handler, request, limit).await {
-        Ok(call) => call,
-        Err(failure) => return respond(Err(failure)),
-    };
+    let mut call: PeerCall = read(handler, request, limit).await?;
     if is_large
         && !matches!(&call.request, PeerRequest::Other(other) if matches!(**other, Operation::Infer(_)))
     {
-        return respond(Err(kgents_codecs::ingress::too_large(bytes_max)));
+        return Err(kgents_codecs::ingress::too_large(bytes_max));
     }
     let hop = call.context.hop.take().map(|sent| {
         let mut hop = peers.verify(sent, peer.who.svid())?;
@@ -318,7 +331,7 @@ pub async fn serve(
         Ok(Arc::new(hop))
     });
     let (call, event) = call.decode(false);
-    run(handler, Peer { event, hop, ..peer }, call).await
+    Ok((Peer { event, hop, ..peer }, call))
 }
 
 /// Runs a peer's call through the exchange.
