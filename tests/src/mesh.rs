@@ -39,7 +39,7 @@ pub struct Setup {
     pub listen: Option<String>,
     /// A wrapper command for the binary, such as `nsenter …`.
     pub launcher: Vec<String>,
-    /// The binary of another release, until [`Mesh::upgrade`].
+    /// The binary of another release, until [`Mesh::set_binary`].
     pub binary: Option<PathBuf>,
 }
 
@@ -98,6 +98,11 @@ impl Mesh {
 
     /// Starts the process and waits until it listens.
     pub fn up(&mut self) {
+        assert!(self.try_up(), "the mesh has ended:\n{}", self.log());
+    }
+
+    /// Like [`Self::up`]. Returns false if the process ends instead.
+    pub fn try_up(&mut self) -> bool {
         let log = File::options()
             .create(true)
             .append(true)
@@ -116,13 +121,15 @@ impl Mesh {
         } else {
             until
         };
-        self.run = wait("the mesh to start", || {
+        let run = wait("the mesh to start", || {
             let run = fs::read(&file).ok();
             let run = run.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
-            let ended = self.child.as_mut()?.try_wait().unwrap();
-            assert_eq!(ended, None, "{}", self.log());
-            run.filter(|run| run["pid"] == pid)
+            if !self.is_running() {
+                return Some(None);
+            }
+            run.filter(|run| run["pid"] == pid).map(Some)
         });
+        run.map(|run| self.run = run).is_some()
     }
 
     /// Starts the mesh in the test process. Dropping the value that `start` returns must stop it.
@@ -326,8 +333,16 @@ impl Mesh {
         })
     }
 
-    /// The audit events, oldest first.
+    /// The audit events, oldest first. A call that has not ended has none yet, and a sidecar may
+    /// ship a call's intent long before its event.
     pub fn trail(&self) -> Vec<Value> {
+        let mut entries = self.trail_with_intents();
+        entries.retain(|entry| entry["outcome"] != "unknown");
+        entries
+    }
+
+    /// The audit events and the intents without an outcome, which have no `spec`.
+    pub fn trail_with_intents(&self) -> Vec<Value> {
         let tail = self.json(&["audit", "tail", "-n", "1000000"]);
         tail["events"].as_array().unwrap().clone()
     }
@@ -410,10 +425,14 @@ impl Mesh {
         self.setup.env.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Restarts the mesh with the binary under test.
-    pub fn upgrade(&mut self) {
-        self.setup.binary = None;
-        self.restart();
+    /// Chooses the release of its commands and its next start. `None` is the binary under test.
+    pub fn set_binary(&mut self, binary: Option<&Path>) {
+        self.setup.binary = binary.map(Path::to_owned);
+    }
+
+    /// The binary of another release, if it runs one.
+    pub(crate) fn release(&self) -> Option<PathBuf> {
+        self.setup.binary.clone()
     }
 
     /// The file that holds the mesh's log.

@@ -16,6 +16,8 @@ pub struct Sidecar {
     arguments: Vec<String>,
     /// The environment of its next start.
     pub env: Vec<(String, String)>,
+    /// The `kgents` of another release, whose sidecar starts next. At first it is the mesh's.
+    pub release: Option<PathBuf>,
     child: Option<Child>,
     announced: Vec<String>,
 }
@@ -67,6 +69,7 @@ impl Sidecar {
                 .map(|word| (*word).to_owned())
                 .collect(),
             env: Vec::new(),
+            release: mesh.release(),
             child: None,
             announced: Vec::new(),
         }
@@ -83,12 +86,16 @@ impl Sidecar {
             self.folder.path().join("out"),
             self.folder.path().join("log"),
         );
-        let mut command = Command::new(binary().with_file_name("kgents-sidecar"));
+        let (kgents, deciders) = match &self.release {
+            Some(kgents) => (kgents.clone(), kgents.with_file_name("components")),
+            None => (binary(), components()),
+        };
+        let mut command = Command::new(kgents.with_file_name("kgents-sidecar"));
         command
             .args(&self.arguments)
             .envs(self.env.clone())
             .arg("--deciders")
-            .arg(components())
+            .arg(deciders)
             .arg("--data")
             .arg(self.data());
         command

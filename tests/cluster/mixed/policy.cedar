@@ -1,7 +1,6 @@
 @id("mixed-traffic")
 permit (principal, action in [Action::"use", Action::"infer"], resource);
 
-// Commit 7ddb2367 takes `@approval` only on a `permit`.
 @id("held-tools") @approval("a refund needs a person")
 permit (principal, action == Action::"invoke", resource)
 when { context has tool && context.tool == "refund" };

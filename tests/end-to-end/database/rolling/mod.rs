@@ -1,12 +1,15 @@
 //! Rolling restarts and upgrades of three replicas behind a load balancer, under mixed traffic.
 
 mod balancer;
+mod broken_settings;
+mod mistakes;
+mod upgrades;
 
+use std::array;
 use std::net::TcpStream;
-use std::path::PathBuf;
-use std::{array, env};
+use std::path::Path;
 
-use kgents_tests::mixed::{POLICY, Traffic, UPSTREAMS, assert_nothing_lost, script};
+use kgents_tests::mixed::{Flows, POLICY, Traffic, UPSTREAMS, assert_nothing_lost, script};
 use kgents_tests::process::{Killed, free_address, has};
 use kgents_tests::{Mesh, Postgres, Setup, Sidecar, until};
 
@@ -27,8 +30,8 @@ struct Deployment {
 }
 
 impl Deployment {
-    /// Starts the replicas, with another binary if given. The balancer has none of them yet.
-    fn start(binary: Option<PathBuf>) -> Option<Self> {
+    /// Starts the replicas, with another binary if given. `prepare` can add to each one's mesh folder.
+    fn start(binary: Option<&Path>, prepare: impl Fn(&Mesh)) -> Option<Self> {
         let database = Postgres::start().filter(|_| has("python3"))?;
         let addresses = UPSTREAMS.map(|_| free_address());
         let yaml = format!(
@@ -41,16 +44,23 @@ impl Deployment {
             ("budgets/mesh.yaml", account.as_str()),
         ];
         let replicas = array::from_fn(|_| {
-            Mesh::with(Setup {
+            let mut replica = Mesh::folders(Setup {
                 args: database.arguments(&database.url()),
                 listen: Some(free_address()),
-                binary: binary.clone(),
+                binary: binary.map(Path::to_owned),
                 ..setup(&yaml, &files)
-            })
+            });
+            prepare(&replica);
+            replica.up();
+            replica
         });
+        let balancer = Balancer::start();
+        for replica in &replicas {
+            balancer.admit(replica);
+        }
         Some(Self {
             replicas,
-            balancer: Balancer::start(),
+            balancer,
             addresses,
             upstreams: Vec::new(),
             sidecars: Vec::new(),
@@ -65,10 +75,11 @@ impl Deployment {
             let (has_sidecar, is_mcp) = (name.starts_with("injected"), name.ends_with("tools"));
             let (mut serve, listen) = (script("serve.py"), free_address());
             serve.args([name, address.as_str(), "--mesh"]);
-            match has_sidecar {
-                true => serve.arg(format!("http://{listen}")),
-                false => serve.args([url, "--token", &leader.token(&["--agent", name])]),
-            };
+            if has_sidecar {
+                serve.arg(format!("http://{listen}"));
+            } else {
+                serve.args([url, "--token", &leader.token(&["--agent", name])]);
+            }
             self.upstreams.push(Killed(serve.spawn().unwrap()));
             until("an upstream to listen", || TcpStream::connect(address).ok());
             let upstream = format!("http://{address}{}", if is_mcp { "/mcp" } else { "" });
@@ -94,22 +105,20 @@ impl Deployment {
         until("a leader", || self.replicas.iter().position(leads))
     }
 
-    /// Restarts a replica with the binary under test.
     fn restart(&mut self, index: usize) {
         println!("restarting replica {index} while {} leads", self.leader());
         let replica = &mut self.replicas[index];
-        replica.upgrade();
+        replica.restart();
         self.balancer.admit(replica);
     }
 
-    fn judge(mut self, traffic: Traffic) {
-        let flows = traffic.finish();
+    fn judge(mut self, flows: &Flows) {
         // A stopping sidecar ships its records and returns its lease.
         self.sidecars.iter_mut().for_each(Sidecar::stop);
         let leader = &self.replicas[self.leader()];
         let (used, trail) = (settled_use(leader, "mesh"), leader.trail());
         flows.assert_recorded_once(&trail);
-        assert_nothing_lost(&trail);
+        assert_nothing_lost(leader);
         assert_eq!(used, flows.tokens());
         leader.verified();
     }
@@ -121,40 +130,15 @@ mod replicas {
     #[test]
     #[ignore = "replicas"]
     fn a_rolling_restart_fails_no_call_of_mixed_traffic() {
-        let Some(mut deployment) = Deployment::start(None) else {
+        let Some(mut deployment) = Deployment::start(None, |_| {}) else {
             return;
         };
-        for replica in &deployment.replicas {
-            deployment.balancer.admit(replica);
-        }
         let mut traffic = deployment.start_traffic();
         // Whichever replicas are elected, this stops a standby and at least two leaders.
         for index in [1, 0, 2, 1, 0] {
             deployment.restart(index);
             traffic.wait_for_round();
         }
-        deployment.judge(traffic);
-    }
-
-    #[test]
-    #[ignore = "replicas"]
-    fn a_rolling_upgrade_fails_no_call_on_the_upgraded_replicas() {
-        let Some(previous) = env::var_os("KGENTS_PREVIOUS") else {
-            println!(
-                "skipped: previous-release: set KGENTS_PREVIOUS to a `kgents` of commit 7ddb2367"
-            );
-            return;
-        };
-        let Some(mut deployment) = Deployment::start(Some(previous.into())) else {
-            return;
-        };
-        deployment.restart(1);
-        let mut traffic = deployment.start_traffic();
-        for index in [2, 0] {
-            assert_eq!(deployment.leader(), 0);
-            deployment.restart(index);
-            traffic.wait_for_round();
-        }
-        deployment.judge(traffic);
+        deployment.judge(&traffic.finish());
     }
 }
