@@ -11,6 +11,7 @@ use crate::governance::key_rotation::trusting;
 use crate::governance::retention::segments;
 use crate::governance::{is_stored, setup};
 use crate::restored_access::import;
+use crate::tenants::cluster::Cluster;
 
 #[test]
 fn an_erasure_outlasts_repeated_restores_and_reaches_nobody_else() {
@@ -131,6 +132,63 @@ fn the_erased_data_and_questions_of_callers_stay_erased() {
     assert_eq!(users.map(|(_, word)| served(&mesh, word)), expected);
     let has_text = |user| mesh.json(&["router", "forget", user])["erased"].take();
     assert_eq!(["ada", "bob", "eve"].map(has_text), [false, false, true]);
+}
+
+#[test]
+fn the_erasures_of_one_tenant_are_kept_and_the_data_of_another_stays_whole() {
+    let _folder = keep_state_in_folder();
+    let mut cluster = Cluster::start("", "");
+    let policy = "permit (principal, action, resource);";
+    cluster.mesh.write("policies/all.cedar", policy);
+    cluster.mesh.restart();
+    // Both tenants have a ServiceAccount of the same name.
+    for (tenant, person, word) in [("acme", &ERASED, "Acmeville"), ("zoo", &OTHER, "Zooton")] {
+        let pod = || cluster.pod(tenant, "job");
+        leave_data(&cluster.mesh, &pod(), word);
+        let about = pod().with("x-kgents-subject", person.subject);
+        leave_data(&cluster.mesh, &about, person.word);
+    }
+    let mesh = &mut cluster.mesh;
+    mesh.json(&["backup", "mesh.tar"]);
+    ERASED.erase(mesh);
+    let pod = "spiffe://mesh.local/agents/job.acme";
+    mesh.json(&["compliance", "erase", "--subject", pod]);
+    mesh.stop();
+    restore(mesh, "mesh.tar");
+    mesh.up();
+    ERASED.assert_gone(mesh);
+    assert_eq!(served(mesh, "Acmeville"), [false; 2]);
+    assert_eq!(OTHER.traces(mesh), [true; 3]);
+    assert_eq!(served(mesh, "Zooton"), [true; 2]);
+}
+
+#[test]
+fn all_feedback_is_deleted_if_the_restored_log_cannot_say_which_was_erased() {
+    let _folder = keep_state_in_folder();
+    let mut mesh = Mesh::with(setup("audit: { retention: 365d, seal_after: 1s }", &[]));
+    until("the first segment to be sealed", || {
+        mesh.client()
+            .say("/agents/b-gent", "how many tokens are left?");
+        (segments(&mesh).len() > 2).then_some(())
+    });
+    ERASED.appear(&mesh);
+    OTHER.appear(&mesh);
+    mesh.stop();
+    mesh.json(&["backup", "mesh.tar"]);
+    mesh.up();
+    ERASED.erase(&mesh);
+    mesh.stop();
+    restore(&mesh, "mesh.tar");
+    let segment = mesh.data().join("audit/00000000000000000000.log");
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = memchr::memmem::find(&bytes, b"AgentAuditEvent").unwrap();
+    bytes[at] = b'X';
+    fs::write(segment, bytes).unwrap();
+    mesh.up();
+    assert!(mesh.log().contains("deleting all routing feedback"));
+    assert_eq!(served(&mesh, ERASED.word), [false, false]);
+    assert_eq!(served(&mesh, OTHER.word), [true, false]);
+    assert!(!is_stored(&mesh.data(), ERASED.word));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::governance::{assert_has, is_stored};
 use crate::keys::Key;
 use crate::restored_access::lose_machine;
 
-const WITH_EXPORT: [&str; 5] = [
+pub(super) const WITH_EXPORT: [&str; 5] = [
     "restore",
     "mesh.tar",
     "--yes",
@@ -61,11 +61,7 @@ fn an_audit_export_gives_a_new_machine_the_later_erasures_removals_and_revocatio
     assert_has(blind.stdout, "--audit-export");
     let restored = mesh.json(&WITH_EXPORT);
     assert_eq!(restored["undone"]["are_revocations_unknown"], true);
-    for text in [
-        "kgents agents pause parrot",
-        "give your auditors",
-        "nothing after",
-    ] {
+    for text in ["give your auditors", "nothing after"] {
         assert_has(restored["undone"]["warnings"].to_string(), text);
     }
     // The new machine then knows of these changes without the export.
@@ -74,6 +70,7 @@ fn an_audit_export_gives_a_new_machine_the_later_erasures_removals_and_revocatio
         restore(&mesh, "mesh.tar")["kept"].take(),
     ] {
         assert_eq!(kept["agents_removed"], json!(["gone"]), "{kept}");
+        assert_eq!(kept["agents_paused"], json!(["parrot"]), "{kept}");
         assert_eq!(kept["holds_placed"], json!(["open"]), "{kept}");
         assert_eq!(kept["users_removed"].as_array().unwrap().len(), 1, "{kept}");
         assert_has(kept["policies_deleted"].to_string(), grant);
@@ -88,6 +85,10 @@ fn an_audit_export_gives_a_new_machine_the_later_erasures_removals_and_revocatio
         [true, false, false, false]
     );
     assert_eq!(status(mesh.client_of("readmitted")), 200);
+    let is_served = || mesh.client().say("/agents/parrot", "hello").json()["result"].is_object();
+    assert!(!is_served());
+    mesh.json(&["agents", "resume", "parrot"]);
+    kgents_tests::until("the resumed agent to answer", || is_served().then_some(()));
     assert_eq!(status(Client::new(mesh.url(), Some(&token))), 401);
     assert!(!mesh.dir().join(format!("policies/{grant}.cedar")).exists());
     assert_eq!(

@@ -1,8 +1,10 @@
 //! A restore keeps later erasures and key rotations, and its gap is told from other gaps.
 
+mod databases;
 mod erasures;
 mod exports;
 mod keys;
+mod offline_commands;
 
 use kgents_tests::{Agent, Client, Mesh, until};
 use serde_json::{Value, json};

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use kgents_api_keys::Removals;
 use kgents_audit::erased::Tombstone;
 use kgents_audit::event::read_timestamp;
-use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, FsDisk, Position, Record};
 use serde_json::{Value, json};
 
 use crate::error::{Error, cannot};
+use crate::unaudited::{CaRotation, Command};
 
 /// The changes that later events record. Times are in milliseconds since the epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +22,9 @@ pub(crate) struct Changes {
     pub agents_removed: BTreeMap<String, u64>,
     pub requests_stopped: BTreeMap<String, u64>,
     pub keys_revoked: BTreeMap<String, u64>,
+    /// The identities of sidecars and pods, each with the time up to which its tokens are void.
+    pub identities_revoked: BTreeMap<String, u64>,
+    pub ca_rotations: BTreeSet<CaRotation>,
     /// The tasks that lost a push config, as task, NUL, agent.
     pub webhooks_deleted: BTreeMap<String, u64>,
     pub erasures: BTreeSet<Tombstone>,
@@ -31,6 +36,10 @@ impl Changes {
     /// Adds an event for which [`is_change`] holds.
     pub fn add(&mut self, event: &AgentAuditEvent, at_ms: u64) {
         let action = &event.spec.action;
+        if let Some(command) = Command::from_action(action) {
+            self.add_command(command, at_ms);
+            return;
+        }
         let target = action.target.to_string();
         match (action.kind.as_str(), &action.diff) {
             ("REMOVE", _) if !target.contains(':') => {
@@ -54,6 +63,26 @@ impl Changes {
             _ => {}
         }
     }
+
+    fn add_command(&mut self, command: Command, at_ms: u64) {
+        match command {
+            Command::RevokeIdentity { agent, revoked_ms } => {
+                let latest_ms = self.identities_revoked.entry(agent).or_default();
+                *latest_ms = revoked_ms.max(*latest_ms);
+            }
+            Command::RotateCa(rotation) => {
+                self.ca_rotations.insert(rotation);
+            }
+            Command::ForgetQuestions { caller, .. } => {
+                self.erasures.insert(Tombstone {
+                    at_ms,
+                    caller: Some(caller),
+                    is_questions_only: true,
+                    ..Tombstone::default()
+                });
+            }
+        }
+    }
 }
 
 /// Whether the nucleus did what the event says. A sidecar writes its own events, and could forge any.
@@ -71,6 +100,7 @@ pub(crate) struct Exported {
     pub policies_deleted: BTreeMap<String, u64>,
     /// The public key of the last rotation of the audit key.
     pub audit_key: Option<String>,
+    pub agents_paused: BTreeSet<String>,
     /// The commands that only a running mesh can repeat.
     pub to_repeat: BTreeSet<String>,
     /// The time of the cluster's last event; `None` if it has none since the backup.
@@ -95,8 +125,18 @@ const KINDS: [&str; 13] = [
 ];
 
 impl Exported {
-    /// Reads the events of `cluster` since `backup_ms`. The files may overlap, in any order.
-    pub fn read(files: &[PathBuf], cluster: &str, backup_ms: u64) -> Result<Self, Error> {
+    /// Reads the events of `cluster` that follow the extracted `backup`, which began at `backup_ms`.
+    /// The files may overlap, in any order.
+    pub fn read(
+        files: &[PathBuf],
+        cluster: &str,
+        backup: &Path,
+        backup_ms: u64,
+    ) -> Result<Self, Error> {
+        // A backup of a recovered database is newer than the state in it.
+        let since_ms = last_event_ms(backup).map_or(backup_ms, |last_ms| {
+            last_ms.saturating_add(1).min(backup_ms)
+        });
         let mut exported = Self::default();
         let mut events = Vec::new();
         for file in files {
@@ -105,7 +145,7 @@ impl Exported {
                     &*event.spec.action.kind,
                     event.spec.agent.cluster == cluster,
                 );
-                if at_ms < backup_ms || !is_change(&event) {
+                if at_ms < since_ms || !is_change(&event) {
                     return;
                 }
                 exported.until_ms = exported.until_ms.max(is_own.then_some(at_ms));
@@ -118,15 +158,20 @@ impl Exported {
         }
         events.sort_by_key(|(at_ms, _)| *at_ms);
         for (at_ms, event) in events {
-            exported.add(&event, at_ms);
+            exported.add(&event, at_ms, backup_ms);
         }
         Ok(exported)
     }
 
-    fn add(&mut self, event: &AgentAuditEvent, at_ms: u64) {
-        self.changes.add(event, at_ms);
+    fn add(&mut self, event: &AgentAuditEvent, at_ms: u64, backup_ms: u64) {
+        // A removal applies only to the backups up to its time.
+        let removed_ms = at_ms.max(backup_ms);
+        self.changes.add(event, removed_ms);
         let action = &event.spec.action;
         let target = action.target.as_str();
+        if matches!(action.kind.as_str(), "RESUME_AGENT" | "REMOVE") {
+            self.agents_paused.remove(target);
+        }
         let operation = action.operation.as_deref().unwrap_or_default();
         match action.kind.as_str() {
             "REMOVE" if !target.contains(':') && !operation.starts_with("access kept") => {
@@ -142,13 +187,12 @@ impl Exported {
                 users(target, operation).for_each(|user| self.users.note_readmission(&user, at_ms));
             }
             "HOLD" => self.add_hold(event),
-            "POLICY_CHANGE" => self.add_policies(action.diff.as_deref().unwrap_or_default(), at_ms),
+            "POLICY_CHANGE" => {
+                self.add_policies(action.diff.as_deref().unwrap_or_default(), removed_ms)
+            }
             "ROTATE_AUDIT_KEY" => self.audit_key = Some(operation.to_owned()),
             "PAUSE_AGENT" => {
-                self.to_repeat.insert(format!("agents pause {target}"));
-            }
-            "RESUME_AGENT" => {
-                self.to_repeat.remove(&format!("agents pause {target}"));
+                self.agents_paused.insert(target.to_owned());
             }
             "FEDERATION" => {
                 let cluster = target.trim_start_matches("cluster:");
@@ -197,6 +241,21 @@ fn users<'a>(target: &'a str, operation: &'a str) -> impl Iterator<Item = String
     let names = operation.split(';').next().unwrap_or_default();
     let others = names.split_whitespace();
     (others.map(move |name| format!("{parent}/{name}"))).chain([target.to_owned()])
+}
+
+/// The time of the nucleus's last event in a data folder's trail; `None` if it is empty or damaged.
+fn last_event_ms(data_dir: &Path) -> Option<u64> {
+    let disk = FsDisk::read_only(&data_dir.join("audit"));
+    let first = Position::at(kgents_audit::retention::first_kept(&disk, None).ok()?);
+    let mut last_ms = None;
+    for item in kgents_audit::replay(Arc::new(disk), first).ok()? {
+        if let (_, Record::Outcome(outcome)) = item.ok()?
+            && outcome.event.metadata.recorded_by.is_none()
+        {
+            last_ms = last_ms.max(read_timestamp(&outcome.event.spec.timestamp));
+        }
+    }
+    last_ms
 }
 
 fn for_each_event(file: &Path, mut visit: impl FnMut(AgentAuditEvent, u64)) -> io::Result<()> {

@@ -4,6 +4,7 @@
 mod erasures;
 mod keys;
 mod removals;
+mod rotations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,11 +21,14 @@ use serde_json::Value;
 
 use crate::events::{Changes, Exported};
 use crate::transfer::{RESOURCES, RESOURCES_FILE};
+use crate::unaudited::{CaRotation, Entry};
 use crate::undone::{Folders, Outcome, RevertedChanges, read_json};
 pub(crate) use keys::keyring;
 
 const CLUSTERS: &str = "federation/clusters.bin";
 const HOLDS: &str = "holds.json";
+const PAUSED: &str = "paused.json";
+const REVOKED: &str = "identity/revoked.json";
 
 /// The changes since a backup that stay in force.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -64,6 +68,9 @@ pub struct KeptChanges {
     pub(crate) expired_before: u64,
     #[serde(skip)]
     pub(crate) erased: Erased,
+    /// The rotations in an export, oldest first.
+    #[serde(skip)]
+    pub(crate) ca_rotations: Vec<CaRotation>,
 }
 
 /// The times of a restore, in milliseconds since the epoch.
@@ -143,6 +150,8 @@ impl Folders<'_> {
     ) -> Outcome {
         let mut undone = undone.clone();
         self.keep_unlocked(kept, &mut undone, times);
+        // That may have taken the data folder's CAs, which lack the rotations in an export.
+        self.repeat_ca_rotations(kept)?;
         self.apply_tombstones(kept, &mut undone, times)
     }
 
@@ -162,6 +171,7 @@ impl Folders<'_> {
                     "rotation of the audit key",
                     self.keep_audit_key(kept, undone, times),
                 ),
+                ("commands without an event", self.keep_unaudited()),
             ];
             undone.note_failures(results);
         }
@@ -176,7 +186,16 @@ impl Folders<'_> {
         for (id, at_ms) in &changes.keys_revoked {
             revocations.note(id, *at_ms);
         }
-        self.add_revocations(&revocations, kept)
+        self.add_revocations(&revocations, kept)?;
+        self.add_identities(changes.identities_revoked.clone(), kept)
+    }
+
+    /// The restore keeps their effects, so the next start must still audit them.
+    fn keep_unaudited(&self) -> Outcome {
+        for entry in Entry::read_all(&self.present.into())?.into_iter().flatten() {
+            entry.write(&self.backup.into())?;
+        }
+        Ok(())
     }
 
     fn keep_exported(
@@ -190,13 +209,14 @@ impl Folders<'_> {
         self.add_removals(&exported.users, kept)?;
         let holds = self.add_entries(HOLDS, exported.holds.clone(), |_, _| false)?;
         kept.holds_placed.extend(holds);
+        self.keep_exported_pauses(&exported.agents_paused, kept, undone)?;
+        self.keep_ca_rotations(&exported.changes.ca_rotations, kept, times)?;
         if let Some(key) = &exported.audit_key {
             self.keep_exported_audit_key(key, kept, undone, times)?;
         }
         undone.warnings.push(match exported.until_ms {
             Some(until_ms) => format!(
-                "the export shows nothing after {}, and no event records `identity revoke`, \
-                 `identity rotate`, `router forget` or a replaced key file",
+                "the export shows nothing after {}, and no event records a replaced key file",
                 timestamp(until_ms)
             ),
             None => "the export has no event of this cluster since the backup".to_owned(),
@@ -247,8 +267,12 @@ impl Folders<'_> {
     }
 
     fn keep_identities(&self, kept: &mut KeptChanges) -> Outcome {
+        self.add_identities(read_json(self.present, REVOKED)?, kept)
+    }
+
+    fn add_identities(&self, later: BTreeMap<String, u64>, kept: &mut KeptChanges) -> Outcome {
         // A later revocation covers an earlier one.
-        let names = self.merge::<u64>("identity/revoked.json", |new, old| new > old)?;
+        let names = self.add_entries(REVOKED, later, |new, old| new > old)?;
         kept.revocations.extend(names);
         Ok(())
     }
@@ -268,7 +292,25 @@ impl Folders<'_> {
     }
 
     fn keep_pauses(&self, kept: &mut KeptChanges) -> Outcome {
-        kept.agents_paused = self.merge::<Option<String>>("paused.json", |new, old| new != old)?;
+        kept.agents_paused = self.merge::<Option<String>>(PAUSED, |new, old| new != old)?;
+        Ok(())
+    }
+
+    /// The pause of a Kubernetes resource needs its namespace, which an event lacks.
+    fn keep_exported_pauses(
+        &self,
+        agents: &BTreeSet<String>,
+        kept: &mut KeptChanges,
+        undone: &mut RevertedChanges,
+    ) -> Outcome {
+        let pauses = agents.iter().map(|agent| (agent.clone(), None::<String>));
+        let added = self.add_entries(PAUSED, pauses.collect(), |_, _| false)?;
+        if self.backup.join(RESOURCES_FILE).exists() {
+            undone.warnings.extend(added.iter().map(|agent| {
+                format!("if `{agent}` is a Kubernetes resource, run `kgents agents pause {agent}` after the start")
+            }));
+        }
+        kept.agents_paused.extend(added);
         Ok(())
     }
 

@@ -3,7 +3,8 @@
 //! In reading order: `archive` (the file format), [`snapshots`] (copies of the open databases),
 //! `mesh_folder`, `create` (a backup), `events`, `undone` and `kept` (the changes that a restore
 //! reverts and keeps), `restore`, `marker`, `swap` and `replaced` (putting an archive in place).
-//! [`transfer`] moves a mesh between its data folder and a database.
+//! [`transfer`] moves a mesh between its data folder and a database. [`unaudited`] gets offline commands
+//! into the audit log.
 //!
 //! INVARIANT: an archive is crash-consistent. The databases are copied before the audit trail, so
 //! the ledger's checkpoint is never ahead of the trail.
@@ -26,6 +27,7 @@ mod restore;
 pub mod snapshots;
 mod swap;
 pub mod transfer;
+pub mod unaudited;
 mod undone;
 
 pub use archive::{Contents, Header};

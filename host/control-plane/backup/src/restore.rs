@@ -209,6 +209,7 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
         exported = Some(Exported::read(
             target.audit_exports,
             keyring.cluster(),
+            folders.backup,
             backup_ms,
         )?);
     }

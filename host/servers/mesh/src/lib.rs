@@ -27,6 +27,7 @@ mod inference;
 mod kubernetes;
 mod layers;
 mod listener;
+mod offline_commands;
 mod options;
 mod policy_changes;
 mod poll;

@@ -7,7 +7,7 @@ use crate::problems::Inspector;
 use crate::standby::{self, Standby};
 use crate::{
     EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, candidacy,
-    handler, policy_changes, standby_calls, watch,
+    handler, offline_commands, policy_changes, standby_calls, watch,
 };
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
@@ -143,6 +143,7 @@ impl Mesh {
         let (stop, stopping) = tokio::sync::watch::channel(false);
         let mut background = JoinSet::new();
         background.spawn(policy_changes::start(&layers.nucleus).await?);
+        background.spawn(offline_commands::start(&layers.nucleus).await);
         if let Some(dir) = &config.mesh_dir {
             watch::start(dir, &layers, &mut background)?;
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kgents_audit::timestamp;
+use kgents_backup::unaudited::{CaRotation, Command};
 use kgents_peer::join::JoinGrant;
 use kgents_sidecar_api::keys::Keys;
 use kgents_svid::{Authorities, files};
@@ -17,11 +18,18 @@ use crate::exit::{Exit, Failure};
 use crate::output::table;
 
 pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure> {
-    let (keys, now_ms, output) = (
-        Keys::of(kgents_cli_base::state::open(&context.data_dir)?.documents()),
-        clock::now_ms(),
-        context.output,
-    );
+    let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
+    let keys = Keys::of(documents.clone());
+    let now_ms = clock::now_ms();
+    let output = context.output;
+    let audit = |command: Command| {
+        command.submit(&documents, now_ms).map_err(|error| {
+            failed(format!(
+                "the change is in force, but cannot be audited: {error}"
+            ))
+            .hint("repeat the command")
+        })
+    };
     let Some(authorities) = keys.stored_authorities().map_err(failed)? else {
         let message = format!("no mesh has run on `{}`", context.data_dir.display());
         return Err(Failure::new(Exit::Unavailable, "NOT_RUNNING", message)
@@ -52,6 +60,11 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
             let rotated = keys
                 .rotate(authorities.trust_domain(), delay, now_ms)
                 .map_err(failed)?;
+            let newest = rotated.bundle(ttl, now_ms).pop();
+            audit(Command::RotateCa(CaRotation {
+                at_ms: now_ms,
+                signs_from_ms: newest.map_or(now_ms, |authority| authority.signs_from_ms),
+            }))?;
             show(&keys, &rotated, ttl, context)?;
         }
         IdentityCommand::Join {
@@ -84,18 +97,28 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
         }
         IdentityCommand::Revoke { agent } => {
             keys.revoke(&agent, now_ms).map_err(failed)?;
-            let message = match agent.contains('.') {
-                true => format!(
-                    "revoked the ServiceAccount tokens and SVIDs of `{agent}`; its sidecars stop within seconds"
-                ),
-                false => format!(
-                    "revoked the join tokens and SVIDs of `{agent}`; its sidecars stop within seconds. For a pod, revoke `{agent}.NAMESPACE`"
-                ),
-            };
+            let revoked = keys.revoked().map_err(failed)?;
+            audit(Command::RevokeIdentity {
+                agent: agent.clone(),
+                revoked_ms: revoked.get(&agent).copied().unwrap_or(now_ms),
+            })?;
+            let message = describe_revocation(&agent);
             output.show(&json!({ "revoked": agent }), |_| message);
         }
     }
     Ok(Exit::Done)
+}
+
+fn describe_revocation(agent: &str) -> String {
+    if agent.contains('.') {
+        format!(
+            "revoked the ServiceAccount tokens and SVIDs of `{agent}`; its sidecars stop within seconds"
+        )
+    } else {
+        format!(
+            "revoked the join tokens and SVIDs of `{agent}`; its sidecars stop within seconds. For a pod, revoke `{agent}.NAMESPACE`"
+        )
+    }
 }
 
 fn show(

@@ -18,8 +18,8 @@ use super::{CLUSTERS, KeptChanges, Times};
 use crate::archive::FEDERATION_KEYS;
 use crate::undone::{Folders, Outcome, RevertedChanges};
 
-const IDENTITY: &str = "identity";
-const CA: &str = "ca.json";
+pub(super) const IDENTITY: &str = "identity";
+pub(super) const CA: &str = "ca.json";
 const FORMER_CAS: &str = "former-cas.json";
 /// How the names of the files in `identity/` start that rotate together. Not the audit key's.
 const GROUPS: [&str; 8] = [

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use kgents_audit::Keys;
 use kgents_audit::erased::Tombstone;
 use kgents_audit::keys::INPUT_FILE;
+use kgents_backup::unaudited::Command;
 use kgents_history::Secrets;
 use kgents_learning::{Feedback, StoredModel};
 use kgents_nucleus::HISTORY;
@@ -59,7 +60,8 @@ pub async fn run(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> 
     Ok(Exit::Done)
 }
 
-/// Has later restores erase the same data in their backup. A mesh that has never run has no backup.
+/// Has later restores erase the same data in their backup, and the leader audit the erasure. A mesh that
+/// has never run has no backup.
 fn write_tombstone(caller: &str, data_dir: &Path) -> Result<(), Failure> {
     let failure = |error: &dyn std::error::Error| {
         let message = format!("cannot record the erasure for `{caller}`: {error}");
@@ -75,13 +77,22 @@ fn write_tombstone(caller: &str, data_dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let keys = Keys::load_or_create(identity).map_err(|error| failure(&error))?;
+    let at_ms = crate::clock::now_ms();
+    let hash = keys.input_hash(caller.as_bytes()).to_string();
     let tombstone = Tombstone {
-        at_ms: crate::clock::now_ms(),
-        caller: Some(keys.input_hash(caller.as_bytes()).into()),
+        at_ms,
+        caller: Some(hash.clone()),
         is_questions_only: true,
         ..Tombstone::default()
     };
-    tombstone.write(&documents).map_err(|error| failure(&error))
+    let command = Command::ForgetQuestions {
+        caller: hash,
+        at_ms,
+    };
+    tombstone
+        .write(&documents)
+        .and_then(|()| command.submit(&documents, at_ms))
+        .map_err(|error| failure(&error))
 }
 
 /// Deletes the caller's feedback in the running mesh, and counts it.
