@@ -62,8 +62,9 @@ fn check(recover: fn(&Mesh, &Postgres) -> Postgres, is_database_lost: bool) {
     mesh.json(&["identity", "revoke", "thief"]);
     mesh.json(&["router", "forget", "bobby"]);
     until("two events", || (events(&mesh).len() >= 2).then_some(()));
-    mesh.json(&["audit", "export", "events.jsonl"]);
+    // An export leaves out unsigned records, and a stop signs them.
     mesh.stop();
+    mesh.json(&["audit", "export", "events.jsonl"]);
 
     back_up(&mesh, &recovered);
     let restored = if is_database_lost {
