@@ -3,11 +3,13 @@
 mod configuration;
 mod failover;
 mod faults;
+mod full_disk;
 mod handover;
 mod libpq;
 mod outages;
 mod owners;
 mod protection;
+mod readiness;
 mod roles;
 mod rolling;
 pub mod standbys;

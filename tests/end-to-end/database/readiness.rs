@@ -339,16 +339,63 @@ mod replicas {
 
     #[test]
     #[ignore = "replicas"]
-    fn a_renamed_cluster_stops_the_rollout_and_a_corrected_file_ends_the_fault() {
+    fn a_valid_change_that_would_fail_calls_stops_the_rollout_until_it_is_undone() {
         let Some(server) = Postgres::start() else {
             return;
         };
-        let [_leader, mut standby] = [(); 2].map(|()| started(&server, &server.url(), ""));
-        let valid = fs::read_to_string(standby.dir().join("mesh.yaml")).unwrap();
-        standby.write("mesh.yaml", "cluster: renamed\n");
-        standby.restart();
-        assert_has(until_unready(&standby), "`cluster` is `renamed`");
-        standby.write("mesh.yaml", &valid);
+        let valid = "limits: { body: 4096 }\n";
+        let [mut leader, mut standby] = [(); 2].map(|()| started(&server, &server.url(), valid));
+        let agent = Agent::start();
+        leader.json(&["agents", "add", &agent.card_url()]);
+        let narrow = "upstreams: { allow: [10.1.0.0/16] }\n";
+        for (yaml, reason) in [
+            ("cluster: renamed\n", "`cluster` is `renamed`"),
+            ("trust_domain: acme.example\n", "`trust_domain`"),
+            (narrow, "would forbid the agent `parrot`"),
+            ("", "the file is empty"),
+            ("limits: {\n", "line"),
+        ] {
+            standby.write("mesh.yaml", yaml);
+            standby.restart();
+            assert_has(until_unready(&standby), reason);
+        }
+        standby.write("mesh.yaml", valid);
         until_ready(&standby);
+
+        standby.stop();
+        leader.write("mesh.yaml", narrow);
+        leader.restart();
+        call(&leader.client(), "hello").unwrap_err();
+    }
+
+    #[test]
+    #[ignore = "replicas"]
+    fn a_replica_with_faulty_new_settings_leads_with_the_stored_ones() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let [mut leader, mut standby] = [(); 2].map(|()| started(&server, &server.url(), ""));
+        let dead = provider(&format!("http://{}", free_address()));
+        for replica in [&leader, &standby] {
+            replica.write("mesh.yaml", &format!("limits: {{ body: 2048 }}\n{dead}"));
+        }
+        standby.restart();
+        assert_has(until_unready(&standby), "`providers.p.url`");
+        leader.kill();
+        until_leading(&standby);
+        let answer = standby.client().say("/agents/echo", &"a".repeat(4096));
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+
+    #[test]
+    #[ignore = "replicas"]
+    fn a_standby_that_advertises_a_wrong_address_is_not_ready() {
+        let Some(server) = Postgres::start() else {
+            return;
+        };
+        let _leader = started(&server, &server.url(), "");
+        let mut setup = replica(&server, &server.url(), 1_000);
+        setup.args.extend(["--advertise", "::1"].map(str::to_owned));
+        assert_has(until_unready(&Mesh::with(setup)), "`--advertise`");
     }
 }

@@ -97,7 +97,10 @@ impl Problems {
     /// Suggests a fix.
     pub fn hint(&self) -> String {
         match self {
-            Self::NotAMeshFolder(dir) => format!("create one with `kgents init {}`", dir.display()),
+            Self::NotAMeshFolder(dir) => format!(
+                "create one with `kgents init {}`, or restore its mesh.yaml",
+                dir.display()
+            ),
             Self::Mistakes(_) => {
                 "fix the listed lines; `kgents schema mesh` prints the schema".to_owned()
             }

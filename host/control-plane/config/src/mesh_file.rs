@@ -64,7 +64,7 @@ const CLAIM_TOKENS: u64 = 100_000;
 #[schemars(title = "mesh.yaml")]
 pub struct MeshFile {
     /// The domain in the SPIFFE ID of every user and agent:
-    /// `spiffe://<trust_domain>/agents/<name>`.
+    /// `spiffe://<trust_domain>/agents/<name>`. Changing it ends all keys and tokens.
     pub trust_domain: TrustDomain,
     /// This cluster's name in routing decisions and audit events. Choose it before the first start,
     /// because the audit log is signed with it.

@@ -319,6 +319,20 @@ impl Registry {
     }
 }
 
+/// Reads the stored cards that come neither from the mesh folder's files nor from a sidecar. Blocks.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn registered_cards(store: &Store) -> Result<Vec<Card>, store::Error> {
+    let (_, rows) = store.cards()?;
+    let cards = rows.iter().filter_map(|(_, bytes)| read(bytes).ok());
+    let registered = cards.filter_map(|(card, source, _)| {
+        let origin = Origin::Registered { source };
+        (origin.file().is_none() && !origin.is_sidecar()).then_some(card)
+    });
+    Ok(registered.collect())
+}
+
 /// Fills the embedding cache for these cards before a directory is built. Blocks up to a remote
 /// encoder's timeout, or for less than a second locally. If the local encoder would need more
 /// than one batch, all texts are left to [`Registry::catch_up`].

@@ -83,7 +83,7 @@ impl Error {
                 "correct the file; `openssl rand -base64 32` makes a new state key"
             }
             Self::Database(_) => {
-                "check the database, the URL, and the user's password and rights; for a private CA add `?sslrootcert=FILE`, and for a server without TLS `?sslmode=disable`"
+                "check the database, the URL, and the user's password and rights (commands use the URL that the last `kgents up --state` saved); for a private CA add `?sslrootcert=FILE`, and for a server without TLS `?sslmode=disable`"
             }
             Self::Empty(_) => {
                 "start the mesh with `kgents up --state`, or run `kgents state import`"

@@ -11,6 +11,7 @@ mod secrets;
 mod verdict;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -39,6 +40,8 @@ const STATE: &str = "--state";
 pub(crate) struct Preflight {
     database: Database,
     addresses: Addresses,
+    /// Where the other replicas reach this one.
+    advertised: SocketAddr,
     shared: Option<Arc<SharedConfig>>,
     /// The configuration of a replica that has no stored one.
     own_config: Arc<Config>,
@@ -58,6 +61,7 @@ impl Preflight {
     pub fn new(
         database: Database,
         addresses: Addresses,
+        advertised: SocketAddr,
         config: &Config,
         shared: Option<Arc<SharedConfig>>,
         has_suite_deciders: bool,
@@ -65,6 +69,7 @@ impl Preflight {
         Self {
             database,
             addresses,
+            advertised,
             shared,
             own_config: Arc::new(config.clone()),
             has_suite_deciders,
@@ -202,11 +207,16 @@ impl Preflight {
     }
 
     fn probes(&self, config: &Config) -> Vec<Probe> {
-        self.last_prepared(config)
-            .map(|prepared| {
-                probes::list(config, &prepared, self.addresses, self.has_suite_deciders)
-            })
-            .unwrap_or_default()
+        let mut probes = vec![Probe::of_advertised(self.advertised)];
+        if let Some(prepared) = self.last_prepared(config) {
+            probes.extend(probes::list(
+                config,
+                &prepared,
+                self.addresses,
+                self.has_suite_deciders,
+            ));
+        }
+        probes
     }
 
     /// Returns those of `settings` that are faulty on the leader too; `None` if no leader answers.

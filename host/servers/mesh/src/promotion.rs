@@ -18,6 +18,10 @@ impl Standby {
         let mut config = self.config.clone();
         let term = self.shared.as_ref().zip(self.lease.as_ref());
         if let Some((shared, lease)) = term {
+            let candidacy = self.candidacy.as_ref();
+            if candidacy.is_some_and(|candidacy| !candidacy.preflight.verdict().is_candidate()) {
+                block_in_place(|| shared.replica.lock().prefer_stored_settings());
+            }
             config = block_in_place(|| shared.replica.lock().promote(lease.epoch()))?;
             self.run = handler::describe(&config, addresses, &self.options);
         }

@@ -10,6 +10,7 @@ mod leader;
 mod own_settings;
 mod replica;
 mod store;
+mod transition;
 
 use std::net::SocketAddr;
 use std::path::Path;

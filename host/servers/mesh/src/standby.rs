@@ -106,6 +106,7 @@ impl Standby {
                 let preflight = Preflight::new(
                     database.clone(),
                     addresses,
+                    address,
                     &config,
                     shared.clone(),
                     has_suite_deciders,

@@ -13,11 +13,14 @@ use super::broken_settings::{self, FILES};
 use crate::database::readiness::{is_ready, write_certificate};
 use crate::database::{SetOnDrop, call, leads, replica};
 
-/// Restarts the replicas with `settings`, the leader last, each once the one before is ready. Returns
+/// Saves `settings` everywhere, and restarts the replicas, the leader last, each once the one before is ready. Returns
 /// the log of the replica at which the rollout has stopped.
 fn roll_out(replicas: &mut [Mesh; 3], balancer: &Balancer, settings: &str) -> Result<(), String> {
     // A rollout that has stopped goes on at the same replica.
     replicas.sort_by_cached_key(|replica| (leads(replica), is_ready(replica)));
+    for replica in &*replicas {
+        replica.write("mesh.yaml", settings);
+    }
     for replica in replicas {
         if is_ready(replica) {
             replica.stop();
@@ -25,7 +28,6 @@ fn roll_out(replicas: &mut [Mesh; 3], balancer: &Balancer, settings: &str) -> Re
             replica.kill();
         }
         let earlier = replica.log().len();
-        replica.write("mesh.yaml", settings);
         if !replica.try_up() || !is_ready(replica) {
             return Err(replica.log().split_off(earlier));
         }

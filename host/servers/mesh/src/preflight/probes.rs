@@ -1,8 +1,10 @@
 //! Tests whether the addresses in mesh.yaml answer, with the clients that a leader would use.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use http::HeaderMap;
 use kgents_codecs::card::interface::STDIO_SCHEME;
 use kgents_config::{Card, Config};
@@ -12,6 +14,7 @@ use kgents_registry::trust::SignerKeys;
 use kgents_routing::route_cache::{Redis, RedisUrl};
 use kgents_types::resources::Credentials;
 use kgents_upstream::dial::{Allow, InternalHttpClient};
+use tokio::net::TcpStream;
 
 use super::secrets;
 use super::verdict::Fault;
@@ -34,6 +37,8 @@ pub(super) struct Probe {
 
 #[derive(Clone)]
 enum Method {
+    /// Opens a TCP connection, without a proxy.
+    Tcp,
     /// Opens a connection, and sends no request.
     Connect {
         allow: Option<Allow>,
@@ -183,6 +188,15 @@ fn authorization_server(credentials: &Credentials) -> Option<(&'static str, &Str
 }
 
 impl Probe {
+    /// Tests the address at which the other replicas would call this one as their leader.
+    pub fn of_advertised(address: SocketAddr) -> Self {
+        Self {
+            setting: "--advertise".to_owned(),
+            address: address.to_string(),
+            method: Method::Tcp,
+        }
+    }
+
     /// Differs between probes of different settings or addresses. Never log it.
     pub fn id(&self) -> String {
         format!("{} {}", self.setting, self.address)
@@ -198,6 +212,12 @@ impl Probe {
     async fn test(&self) -> anyhow::Result<()> {
         let address = self.address.clone();
         match self.method.clone() {
+            Method::Tcp => {
+                let connected = TcpStream::connect(&address).await;
+                connected
+                    .map(drop)
+                    .with_context(|| format!("cannot connect to {address}"))
+            }
             Method::Connect { allow, ca_file } => {
                 let client = match allow {
                     Some(allow) => InternalHttpClient::within(allow, TIMEOUT)?,

@@ -93,7 +93,7 @@ pub fn pem_files(settings: &Settings) -> Result<PemFiles, Failure> {
             "MESH_FILE",
             format!("mesh.yaml: {}", kgents_client::chain(&error)),
         )
-        .hint("name a PEM file that the mesh can read; the path is relative to the mesh folder")
+        .hint("name readable PEM files, relative to the mesh folder; a key must belong to its certificate")
     })
 }
 

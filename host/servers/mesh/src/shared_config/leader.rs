@@ -28,6 +28,7 @@ impl Replica {
     /// Returns the configuration that the leader of `epoch` starts with.
     pub fn promote(&mut self, epoch: i64) -> anyhow::Result<Config> {
         self.is_elected = true;
+        self.to_lead = None;
         self.stored.fetch(&self.database)?;
         self.scan();
         self.advance()?;

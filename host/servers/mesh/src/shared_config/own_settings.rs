@@ -10,6 +10,7 @@ use kgents_config::snapshot::File;
 use kgents_config::{Config, MESH_FILE};
 
 use super::replica::Replica;
+use super::transition;
 use crate::error::describe;
 use crate::settings::prepared::Prepared;
 use crate::{Failure, kubernetes};
@@ -49,17 +50,40 @@ impl Replica {
         let Some(dir) = self.own.mesh_dir.clone() else {
             return;
         };
-        self.rejection = self
-            .check_folder_settings(&dir)
-            .err()
-            .map(|problem| format!("{problem}; restart this replica after you change mesh.yaml"));
         let own = File::of_settings(&self.own.mesh);
         let is_edited = self.base.edits(self.sides()).contains(&MESH_FILE.into());
-        if self.rejection.is_none()
-            && (is_edited || self.adopts_folder)
-            && self.folder().version(MESH_FILE) == Some(&own.digest)
-        {
+        let is_to_apply = (is_edited || self.adopts_folder)
+            && self.folder().version(MESH_FILE) == Some(&own.digest);
+        let mut checked = self.check_folder_settings(&dir);
+        if checked.is_ok() && is_to_apply {
+            checked = self.check_transition().map_err(|error| describe(&error));
+        }
+        self.rejection = checked
+            .err()
+            .map(|problem| format!("{problem}; restart this replica after you change mesh.yaml"));
+        if self.rejection.is_none() && is_to_apply {
             self.new_settings = Some(own);
+        }
+    }
+
+    /// Keeps the stored settings in place of this replica's new ones, if it can start with them.
+    pub fn prefer_stored_settings(&mut self) {
+        let can_start = |config: Config| Prepared::open(&config, self.addresses).is_ok();
+        if self.new_settings.is_some() && self.read_copy().is_ok_and(can_start) {
+            tracing::warn!("leading with the stored settings, since this replica has a fault");
+            self.new_settings = None;
+        }
+    }
+
+    fn check_transition(&mut self) -> anyhow::Result<()> {
+        if self.alone_at.is_some() || !self.stored.exists() {
+            return Ok(());
+        }
+        self.update_copy(&self.stored.files.clone())?;
+        match self.read_copy() {
+            Ok(running) => transition::check(&running, &self.own, &self.state, self.addresses),
+            // A rollback replaces the settings of a later release, which it cannot read.
+            Err(_) => Ok(()),
         }
     }
 
@@ -96,16 +120,23 @@ impl Replica {
         {
             return Ok(Arc::clone(&known.config));
         }
-        let config = match self.own.mesh_dir.as_ref().filter(|_| has_own) {
-            // A folder with an invalid card keeps the cards that it had.
-            Some(dir) => Config {
-                cards: folder::read_cards(dir, &self.own.mesh)
-                    .unwrap_or_else(|_| self.own.cards.clone()),
-                ..self.own.clone()
-            },
-            // A leader's copy also has the invalid files of its folder.
-            None if self.is_elected => self.read_copy().unwrap_or_else(|_| self.config.clone()),
-            None => self.read_copy()?,
+        let with_cards = |config: &Config, cards: Result<_, _>| Config {
+            // An invalid card leaves the cards as they were.
+            cards: cards.unwrap_or_else(|_| config.cards.clone()),
+            ..config.clone()
+        };
+        let copy = self.copy();
+        let dir = self.own.mesh_dir.as_ref().unwrap_or(&copy);
+        let config = if self.is_elected {
+            // A leader's copy has its folder's mesh.yaml, which applies only after a restart.
+            with_cards(
+                &self.config,
+                folder::read_copied_cards(&copy, &self.config.mesh, dir),
+            )
+        } else if has_own {
+            with_cards(&self.own, folder::read_cards(dir, &self.own.mesh))
+        } else {
+            self.read_copy()?
         };
         let config = Arc::new(config);
         self.to_lead = Some(ConfigToLead {
@@ -120,9 +151,10 @@ impl Replica {
 pub(super) fn name_mistakes(errors: &[FileError]) -> String {
     let name = |error: &FileError| {
         let file = error.file.display();
-        match error.mistake.path.as_str() {
-            "" => format!("{file} does not load"),
-            key => format!("{file}: `{key}` is invalid"),
+        match (error.mistake.path.as_str(), error.mistake.line) {
+            ("", 0) => format!("{file} does not load"),
+            ("", line) => format!("{file} has a mistake in line {line}"),
+            (key, _) => format!("{file}: `{key}` is invalid"),
         }
     };
     let names: Vec<String> = errors.iter().map(name).collect();
