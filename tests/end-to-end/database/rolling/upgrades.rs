@@ -166,8 +166,9 @@ mod replicas {
         assert_eq!(refused.refusal().reason, "TASK_NOT_FOUND");
         // A change at the upgraded leader reaches the sidecar that ran all along.
         let leader = &deployment.replicas[deployment.leader()];
-        leader.json(&["agents", "remove", "injected-agent"]);
-        until("the old sidecar to forget the agent", || {
+        let forbid = r#"@id("closed") forbid (principal, action == Action::"invoke", resource == Agent::"injected-agent");"#;
+        leader.write("policies/closed.cedar", forbid);
+        until("the old sidecar to refuse the call", || {
             let answer = probe(caller, AGENTS[1]);
             answer.json()["error"].is_object().then_some(())
         });
