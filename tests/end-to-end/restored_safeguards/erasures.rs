@@ -6,10 +6,11 @@ use kgents_tests::postgres::{Postgres, keep_state_in_folder};
 use kgents_tests::{Mesh, until};
 use serde_json::json;
 
+use super::exports::WITH_EXPORT;
 use super::{ERASED, OTHER, leave_data, restore, rotate_audit_key, served, start};
 use crate::governance::key_rotation::trusting;
 use crate::governance::retention::segments;
-use crate::governance::{is_stored, setup};
+use crate::governance::{assert_has, is_stored, report, setup};
 use crate::restored_access::import;
 use crate::tenants::cluster::Cluster;
 
@@ -42,6 +43,39 @@ fn an_erasure_outlasts_repeated_restores_and_reaches_nobody_else() {
     let replaced = mesh.data().join("replaced/data");
     assert!(!replaced.join("subjects").exists());
     assert!(replaced.join("audit/vkey").exists() && replaced.join("state.redb").exists());
+}
+
+#[test]
+fn a_pending_erasure_is_listed_by_each_restore_until_it_is_repeated() {
+    let _folder = keep_state_in_folder();
+    let (mut mesh, _agent) = start();
+    ERASED.appear(&mesh);
+    mesh.json(&["backup", "mesh.tar"]);
+    mesh.json(&["compliance", "hold", "case", "--reason", "a dispute"]);
+    let erase = ["compliance", "erase", "--subject", ERASED.subject];
+    mesh.cli(&erase).ended(5);
+    mesh.stop();
+    mesh.json(&["audit", "export", "events.jsonl"]);
+    for _ in 0..2 {
+        let restored = mesh.cli(&["restore", "mesh.tar", "--yes"]).ended(0);
+        assert_has(restored.stdout, "pending erasures: 1; repeat");
+    }
+    mesh.up();
+    mesh.json(&["compliance", "hold", "case", "--release"]);
+    ERASED.erase(&mesh);
+    ERASED.assert_gone(&mesh);
+    let completed = json!({ "requests": 1, "completed": 1, "pending": [] });
+    until("the report to count the erasure", || {
+        (report(&mesh, &[])["erasures"] == completed).then_some(())
+    });
+    mesh.stop();
+    assert_eq!(restore(&mesh, "mesh.tar")["kept"]["erasures_pending"], 0);
+
+    fs::remove_dir_all(mesh.data()).unwrap();
+    assert_has(
+        mesh.cli(&WITH_EXPORT).ended(0).stdout,
+        "was pending; repeat",
+    );
 }
 
 #[test]

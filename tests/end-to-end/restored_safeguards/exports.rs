@@ -59,6 +59,15 @@ fn an_audit_export_gives_a_new_machine_the_later_erasures_removals_and_revocatio
     lose_machine(&mesh);
     let blind = mesh.cli(&["restore", "mesh.tar", "--dry-run"]).ended(0);
     assert_has(blind.stdout, "--audit-export");
+    let dry_run = [
+        "restore",
+        "mesh.tar",
+        "--dry-run",
+        "--audit-export",
+        "events.jsonl",
+    ];
+    let informed = mesh.cli(&dry_run).ended(0);
+    assert!(!informed.stdout.contains("--audit-export"));
     let restored = mesh.json(&WITH_EXPORT);
     assert_eq!(restored["undone"]["are_revocations_unknown"], true);
     for text in ["give your auditors", "nothing after"] {
@@ -84,6 +93,9 @@ fn an_audit_export_gives_a_new_machine_the_later_erasures_removals_and_revocatio
         keys.each_ref().map(|key| status(key.client(&mesh)) == 200),
         [true, false, false, false]
     );
+    let listed = mesh.json(&["keys", "list"])["keys"].take();
+    let active = listed.as_array().unwrap().iter();
+    assert_eq!(active.filter(|key| key["status"] == "active").count(), 1);
     assert_eq!(status(mesh.client_of("readmitted")), 200);
     let is_served = || mesh.client().say("/agents/parrot", "hello").json()["result"].is_object();
     assert!(!is_served());

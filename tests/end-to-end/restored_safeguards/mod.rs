@@ -4,6 +4,7 @@ mod databases;
 mod erasures;
 mod exports;
 mod keys;
+mod messages;
 mod offline_commands;
 
 use kgents_tests::{Agent, Client, Mesh, until};

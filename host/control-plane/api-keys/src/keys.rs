@@ -117,11 +117,16 @@ impl ApiKeys {
     pub fn open(store: Arc<Store>, settings: Settings) -> io::Result<Self> {
         let revocations = Revocations::read(&settings.documents)?;
         let suspension = Suspension::read(&settings.documents)?;
+        let removed_users = RemovedUsers::open(settings.documents.clone())?;
         let mut entries = BTreeMap::new();
         for (id, bytes) in store.api_keys().map_err(io::Error::other)? {
             let mut row: Row = serde_json::from_slice(&bytes)?;
             if let Some(revocation) = revocations.0.get(&id) {
                 row.key.revoked_ms = Some(revocation.revoked_ms);
+            }
+            if row.key.revoked_ms.is_none() {
+                // An audit export shows a user's removal, but not the keys that it revoked.
+                row.key.revoked_ms = removed_users.revoked_ms(&row.key.subject, row.key.created_ms);
             }
             row.key.status = match &suspension {
                 Some(all) if all.covers_key(&id, row.key.created_ms) => Status::Suspended,
@@ -131,7 +136,7 @@ impl ApiKeys {
         }
         Ok(Self {
             addresses: Addresses::default(),
-            removed_users: RemovedUsers::open(settings.documents.clone())?,
+            removed_users,
             settings,
             store,
             entries: RwLock::new(entries),

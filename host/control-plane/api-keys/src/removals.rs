@@ -129,6 +129,12 @@ impl RemovedUsers {
         Vec::from_iter(recent.map(|(user, at_ms)| (user.to_owned(), at_ms)))
     }
 
+    /// The time of the removal that invalidated a credential from `issued_ms`, if one did.
+    pub(crate) fn revoked_ms(&self, svid: &str, issued_ms: u64) -> Option<u64> {
+        let removed_ms = self.get(svid)?.removed_ms;
+        (issued_ms <= removed_ms).then_some(removed_ms)
+    }
+
     /// Fails if the user is removed, or her credential was issued before her last removal.
     pub(crate) fn check(&self, svid: &str, issued_ms: impl FnOnce() -> u64) -> Result<(), Failure> {
         match self.get(svid) {

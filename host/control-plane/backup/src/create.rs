@@ -89,9 +89,7 @@ pub fn back_up(backup: Backup<'_>, output: impl Write) -> Result<Contents, Error
         Some(Err(TryLockError::Error(cause))) => return Err(cannot("lock", data_dir)(cause)),
         locked => matches!(locked, Some(Err(TryLockError::WouldBlock))),
     };
-    if swap::is_interrupted(data_dir) {
-        return Err(Error::Interrupted(data_dir.to_owned()));
-    }
+    swap::check_not_interrupted(data_dir)?;
     if state.database().is_none() && !data_dir.join(STATE_FILE).exists() {
         return Err(Error::NotADataFolder(data_dir.to_owned()));
     }

@@ -101,6 +101,8 @@ pub(crate) struct Exported {
     /// The public key of the last rotation of the audit key.
     pub audit_key: Option<String>,
     pub agents_paused: BTreeSet<String>,
+    /// The events of the erasure requests without a receipt.
+    pub erasures_pending: BTreeSet<String>,
     /// The commands that only a running mesh can repeat.
     pub to_repeat: BTreeSet<String>,
     /// The time of the cluster's last event; `None` if it has none since the backup.
@@ -108,12 +110,14 @@ pub(crate) struct Exported {
 }
 
 /// The types of the events that [`Exported`] reads.
-const KINDS: [&str; 13] = [
+const KINDS: [&str; 15] = [
     "PUSH_CONFIG",
     "REMOVE",
     "STOP_REQUEST",
     "REVOKE_KEY",
+    "ERASURE_REQUEST",
     "ERASURE_DONE",
+    "ERASURE_RECEIPT",
     "REMOVE_USER",
     "READMIT_USER",
     "HOLD",
@@ -186,9 +190,16 @@ impl Exported {
             "READMIT_USER" => {
                 users(target, operation).for_each(|user| self.users.note_readmission(&user, at_ms));
             }
+            "ERASURE_REQUEST" => {
+                let request = event.metadata.name.to_string();
+                self.erasures_pending.insert(request);
+            }
+            "ERASURE_RECEIPT" => {
+                self.erasures_pending.remove(operation);
+            }
             "HOLD" => self.add_hold(event),
             "POLICY_CHANGE" => {
-                self.add_policies(action.diff.as_deref().unwrap_or_default(), removed_ms)
+                self.add_policies(action.diff.as_deref().unwrap_or_default(), removed_ms);
             }
             "ROTATE_AUDIT_KEY" => self.audit_key = Some(operation.to_owned()),
             "PAUSE_AGENT" => {

@@ -55,6 +55,8 @@ pub struct KeptChanges {
     pub kubernetes_resources: bool,
     /// The number of data subjects whose key in the backup is destroyed.
     pub erasures: usize,
+    /// The number of later erasure requests that are still pending.
+    pub erasures_pending: usize,
     /// The number of callers whose data or question text is erased.
     pub callers_erased: usize,
     /// The files whose key in the backup is retired.
@@ -114,6 +116,7 @@ impl Folders<'_> {
         if is_same_mesh {
             let results = [
                 ("legal holds", self.keep_holds(&mut kept)),
+                ("pending erasures", self.keep_pending_erasures(&mut kept)),
                 (
                     "key of the federation",
                     self.keep_federation_key(&mut kept, undone),
@@ -138,6 +141,8 @@ impl Folders<'_> {
             ),
         ];
         undone.note_failures(results);
+        // A revoked key needs no replacement.
+        undone.keys_created = &undone.keys_created - &kept.keys_revoked;
         Ok(kept)
     }
 
@@ -228,7 +233,12 @@ impl Folders<'_> {
             let erasures = exported.changes.untraced_erasures.iter();
             let erasures = erasures
                 .map(|event| format!("an earlier release recorded the erasure {event}; repeat it"));
-            undone.warnings.extend(commands.chain(erasures));
+            let pending = exported.erasures_pending.iter().map(|event| {
+                format!("the erasure {event} was pending; repeat `kgents compliance erase`")
+            });
+            undone
+                .warnings
+                .extend(commands.chain(erasures).chain(pending));
         }
         Ok(())
     }

@@ -37,5 +37,5 @@ pub use kept::KeptChanges;
 pub use marker::Marker;
 pub use mesh_folder::{MeshFolder, note_mesh_folder};
 pub use restore::{Plan, Restore, Target};
-pub use swap::finish_restore;
+pub use swap::{check_not_interrupted, finish_restore};
 pub use undone::RevertedChanges;

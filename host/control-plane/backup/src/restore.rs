@@ -42,6 +42,9 @@ pub struct Plan {
     pub mesh_folder: Option<MeshFolder>,
     /// Whether it suspends the API keys and grants.
     pub suspended: bool,
+    /// Whether it applies an audit export.
+    #[serde(skip)]
+    pub has_audit_export: bool,
 }
 
 impl Plan {
@@ -238,6 +241,7 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
         kept,
         mesh_folder,
         suspended: false,
+        has_audit_export: exported.is_some(),
     })
 }
 

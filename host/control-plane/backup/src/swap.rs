@@ -43,6 +43,17 @@ pub(crate) fn is_interrupted(data_dir: &Path) -> bool {
     exists(CONFIRMED) || exists(ENTERING)
 }
 
+/// Checks that a data folder does not mix the entries of two states.
+///
+/// # Errors
+/// If a restore was interrupted.
+pub fn check_not_interrupted(data_dir: &Path) -> Result<(), Error> {
+    if is_interrupted(data_dir) {
+        return Err(Error::Interrupted(data_dir.to_owned()));
+    }
+    Ok(())
+}
+
 /// Commits to the extracted archive. From here on, [`finish_restore`] puts it in place.
 pub(crate) fn confirm(data_dir: &Path) -> io::Result<()> {
     File::open(staging(data_dir))?.sync_all()?;

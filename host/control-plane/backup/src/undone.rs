@@ -43,11 +43,11 @@ pub struct RevertedChanges {
     pub holds_placed: BTreeSet<String>,
     /// The released holds that would apply again.
     pub holds_released: BTreeSet<String>,
-    /// The agents whose registration or update is lost.
+    /// The agents whose registration or update is lost, unless they were removed afterwards.
     pub agents_registered: BTreeSet<String>,
     /// Always empty, since removed agents stay removed.
     pub agents_removed: BTreeSet<String>,
-    /// The ids of the API keys that would be lost.
+    /// The ids of the API keys that would be lost, except revoked ones.
     pub keys_created: BTreeSet<String>,
     /// The number of audit records that would be lost.
     pub audit_records: u64,
@@ -251,6 +251,7 @@ impl RevertedChanges {
                 false
             }
             "REGISTER" => self.agents_registered.insert(target.into()),
+            "REMOVE" => self.agents_registered.remove(target.as_str()),
             "CREATE_KEY" => self.keys_created.insert(target.into()),
             "FEDERATION" => {
                 let cluster = target.trim_start_matches("cluster:");

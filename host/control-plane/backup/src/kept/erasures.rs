@@ -16,6 +16,8 @@ use crate::marker::Marker;
 use crate::undone::{Folders, Outcome, RevertedChanges};
 
 const SUBJECTS: &str = "subjects";
+/// Each document names the event of a pending request, or is empty if a restore has undone that event.
+const PENDING: &str = "erasures";
 const HISTORY_KEYS: &str = "history/keys";
 
 impl Folders<'_> {
@@ -35,6 +37,18 @@ impl Folders<'_> {
             }
         }
         result
+    }
+
+    /// Keeps the later requests that are pending, without their events, which the restore undoes.
+    pub(super) fn keep_pending_erasures(&self, kept: &mut KeptChanges) -> Outcome {
+        let [present, backup] = self.documents(PENDING);
+        for (name, request) in present.read_all()? {
+            if backup.read(&name)?.as_ref() != Some(&request) {
+                backup.write(&name, &[])?;
+                kept.erasures_pending += 1;
+            }
+        }
+        Ok(())
     }
 
     /// An earlier release wrote no tombstones. Its erasures show as keys that the data folder lacks.

@@ -27,6 +27,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Returns the trail of a data folder: its own, or that in its database.
 fn own_trail(data_dir: &Path) -> Result<Trail, Failure> {
+    kgents_backup::check_not_interrupted(data_dir).map_err(super::state::failure)?;
     Ok(kgents_cli_base::state::open(data_dir)?.trail().into())
 }
 

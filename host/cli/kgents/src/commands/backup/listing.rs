@@ -11,8 +11,10 @@ pub const RESUME: &str = "The API keys and grants are suspended. Review `kgents 
     `kgents access show`, revoke what must not return, and run `kgents access resume ID` or `--all`.";
 const UNKNOWN: &str = "Later revocations are unknown. Keys, grants, users, agents and erased data \
     that were removed after the backup can come back, and so can retired signing keys. Later holds, \
-    pauses and stops can end. Restore with --audit-export FILE to apply what an audit export shows, \
+    pauses and stops can end.";
+const WITHOUT_EXPORT: &str = "Restore with --audit-export FILE to apply what an audit export shows, \
     and repeat the other changes.";
+const WITH_EXPORT: &str = "Repeat the changes that the audit export does not show.";
 const REDACTED: &str = "The replaced state is kept without keys, feedback, pheromones, push configs, \
     reflex memory and history. To be able to return to it, make a backup first.";
 const OFFER: &str = "To suspend the API keys and grants until you have reviewed them, restore with \
@@ -65,7 +67,12 @@ pub fn describe(plan: &Plan) -> String {
     let warnings = undone.warnings.iter();
     lines.extend(warnings.map(|warning| format!("warning: {}", one_line(warning))));
     if undone.are_revocations_unknown {
-        lines.push(UNKNOWN.to_owned());
+        let advice = if plan.has_audit_export {
+            WITH_EXPORT
+        } else {
+            WITHOUT_EXPORT
+        };
+        lines.push(format!("{UNKNOWN} {advice}"));
         lines.extend((!plan.suspended).then(|| OFFER.to_owned()));
     }
     lines.join("\n")
@@ -146,6 +153,13 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
         ("expired audit records", kept.audit_records_expired),
     ];
     let counted = counted.into_iter().filter(|(_, count)| *count > 0);
+    let pending = (kept.erasures_pending > 0).then(|| {
+        format!(
+            "  pending erasures: {}; repeat `kgents compliance erase` for each once no legal hold \
+             is in place",
+            kept.erasures_pending
+        )
+    });
     let whole = [
         ("the suspension of API keys and grants", kept.suspension),
         ("the Kubernetes resources", kept.kubernetes_resources),
@@ -153,6 +167,7 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
     let whole = whole.into_iter().filter(|(_, is_kept)| *is_kept);
     (named.map(|(label, all)| format!("  {label}: {}", names(all))))
         .chain(counted.map(|(label, count)| format!("  {label}: {count}")))
+        .chain(pending)
         .chain(whole.map(|(label, _)| format!("  {label}")))
         .collect()
 }

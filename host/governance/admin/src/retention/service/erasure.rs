@@ -117,7 +117,9 @@ pub(crate) async fn erase(
     }
     let open = handles.context.state.documents().folder("erasures");
     let document = Subjects::file_name(&subject);
-    let request = match open.read(&document).map_err(unavailable)? {
+    let pending = open.read(&document).map_err(unavailable)?;
+    // A restore empties the document if it undoes the request's event.
+    let request = match pending.filter(|request| !request.is_empty()) {
         Some(request) => String::from_utf8_lossy(&request).into_owned(),
         None => {
             let request = handles
