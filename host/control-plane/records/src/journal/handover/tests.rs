@@ -115,8 +115,10 @@ fn used(leader: &Journal, announced: &[AccountRecord]) -> Option<Amount> {
 async fn a_leader_passes_on_the_caps_of_calls_that_were_never_announced_to_it() {
     let (storage, cap) = (Storage::new(), cap());
     let first = storage.lead();
-    let mut hop = Hop::default();
-    hop.account = Some(Arc::clone(&cap));
+    let hop = Hop {
+        account: Some(Arc::clone(&cap)),
+        ..Hop::default()
+    };
     let callee = Callee {
         name: "planner".to_owned(),
         namespace: None,
