@@ -52,7 +52,8 @@ fn roll(
         deployment.restart(index);
         traffic.wait_for_round();
         until("the status to list every replica", || {
-            let status = deployment.replicas[index].client().get("/v1/status").json();
+            // Not through `Client`, which holds an earlier leader to today's OpenAPI document.
+            let status = deployment.replicas[index].json(&["status"]);
             (status["database"]["replicas"].as_array()?.len() == 3).then_some(())
         });
     }
