@@ -1,4 +1,4 @@
-//! What a restore leaves for the next start to do.
+//! The marker file that lists the work pending after a restore.
 
 use std::io;
 use std::path::Path;

@@ -42,7 +42,7 @@ pub(crate) struct Layers {
     pub remote_reflex_problems: remote_reflexes::Problems,
 }
 
-/// What a leader starts from.
+/// The arguments of [`Layers::open`].
 pub(crate) struct Inputs<'a> {
     pub config: &'a Config,
     pub prepared: Prepared,

@@ -46,7 +46,7 @@ impl Findings {
     }
 }
 
-/// What a standby's faults mean for it.
+/// A standby's readiness and election delay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verdict {
     /// Why the standby is not ready.
