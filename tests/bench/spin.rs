@@ -296,9 +296,10 @@ impl Environment {
 
     fn start_in(&self, variant: &Variant, state: Option<&Path>) -> Result<App> {
         let manifest = self.manifest(variant)?;
-        let runtime = match variant.under_spin {
-            true => Runtime::spin().context("Spin is not installed")?,
-            false => Runtime::Ours,
+        let runtime = if variant.under_spin {
+            Runtime::spin().context("Spin is not installed")?
+        } else {
+            Runtime::Ours
         };
         let nucleus = format!("http://{}", self.mesh.authority);
         let variables = match variant.guest {

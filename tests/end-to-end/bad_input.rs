@@ -75,9 +75,10 @@ fn assert_refused(client: &Client, invalid: &InvalidRequest<'_>) {
         body,
         version,
     } = invalid;
-    let kind = match path.contains("message:") {
-        true => "application/a2a+json",
-        false => "application/json",
+    let kind = if path.contains("message:") {
+        "application/a2a+json"
+    } else {
+        "application/json"
     };
     let request = client
         .request("POST", path)

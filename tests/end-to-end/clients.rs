@@ -13,9 +13,10 @@ const EVERYONE: &str = "@id(\"counter\") permit (principal in Group::\"everyone\
 
 /// The bindings in which callers reach a mesh. A gateway serves no gRPC.
 fn served_bindings(mesh: &Mesh) -> &'static [&'static str] {
-    match mesh.has_suite() {
-        true => &["JSONRPC", "HTTP+JSON"],
-        false => &["JSONRPC", "HTTP+JSON", "GRPC"],
+    if mesh.has_suite() {
+        &["JSONRPC", "HTTP+JSON"]
+    } else {
+        &["JSONRPC", "HTTP+JSON", "GRPC"]
     }
 }
 

@@ -239,11 +239,10 @@ fn an_agent_that_claims_1_0_is_called_in_0_3_and_may_echo_the_id_as_text() {
         card(&json!({"protocolVersion": "1.0"})),
         |request, reply| {
             let id = request.json()["id"].to_string();
-            reply.json(&match request.json()["method"] == "message/send" {
-                true => json!({"jsonrpc": "2.0", "id": id, "result": task("completed")}),
-                false => {
-                    json!({"jsonrpc": "2.0", "id": id, "error": {"code": -32601, "message": "no"}})
-                }
+            reply.json(&if request.json()["method"] == "message/send" {
+                json!({"jsonrpc": "2.0", "id": id, "result": task("completed")})
+            } else {
+                json!({"jsonrpc": "2.0", "id": id, "error": {"code": -32601, "message": "no"}})
             });
         },
     );

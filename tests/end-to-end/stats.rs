@@ -10,9 +10,10 @@ use crate::governance::{assert_has, report};
 const USERS: [&str; 3] = ["ada", "bob", "cy"];
 
 fn answer(request: &Received, reply: &mut Reply) {
-    match request.json()["model"] == "m-missing" {
-        true => reply.head(400, &[]),
-        false => generate(request, reply),
+    if request.json()["model"] == "m-missing" {
+        reply.head(400, &[])
+    } else {
+        generate(request, reply)
     }
 }
 

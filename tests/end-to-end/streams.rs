@@ -45,9 +45,10 @@ struct Caller {
 impl Caller {
     /// Opens a stream of numbered events.
     async fn begin(client: &Client, mut connection: Shared, number: usize) -> Self {
-        let (events, padding) = match is_slow(number) {
-            true => (EVENTS_UNREAD, PADDING),
-            false => (EVENTS, 0),
+        let (events, padding) = if is_slow(number) {
+            (EVENTS_UNREAD, PADDING)
+        } else {
+            (EVENTS, 0)
         };
         let mark = format!("caller-{number}-{}", "x".repeat(padding));
         let params = message(&format!("count {events} {mark}"));

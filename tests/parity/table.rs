@@ -144,9 +144,10 @@ pub fn large(who: CallerKind, bytes: usize) -> Request {
 }
 
 fn content_type(path: &str) -> &'static str {
-    match path.contains("message:") {
-        true => "application/a2a+json",
-        false => "application/json",
+    if path.contains("message:") {
+        "application/a2a+json"
+    } else {
+        "application/json"
     }
 }
 

@@ -152,9 +152,10 @@ impl App {
     /// Stops it gracefully, and asserts a clean exit.
     pub fn stop(mut self) {
         let pid = Pid::from_child(&self.child);
-        match self.is_group_leader {
-            true => kill_process_group(pid, Signal::TERM).unwrap(),
-            false => kill_process(pid, Signal::TERM).unwrap(),
+        if self.is_group_leader {
+            kill_process_group(pid, Signal::TERM).unwrap();
+        } else {
+            kill_process(pid, Signal::TERM).unwrap();
         }
         let status = until("the application to end", || self.child.try_wait().unwrap());
         assert!(status.success(), "{status}: {}", self.log());

@@ -49,11 +49,10 @@ pub fn python(requirements: &Path) -> Result<PathBuf, String> {
 
 fn run(command: &mut Command) -> Result<(), String> {
     let output = command.output().map_err(|error| error.to_string())?;
-    match output.status.success() {
-        true => Ok(()),
-        false => {
-            let text = String::from_utf8_lossy(&output.stderr);
-            Err(text.trim().lines().last().unwrap_or_default().to_owned())
-        }
+    if output.status.success() {
+        Ok(())
+    } else {
+        let text = String::from_utf8_lossy(&output.stderr);
+        Err(text.trim().lines().last().unwrap_or_default().to_owned())
     }
 }

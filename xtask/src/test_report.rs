@@ -56,10 +56,13 @@ impl TestReport {
                     }
                     _ => {}
                 },
-                Event::End(tag) if tag.name().as_ref() == b"testcase" => match has_failed {
-                    true => report.record_failure(repeat(&name)),
-                    false => report.record_success(&output),
-                },
+                Event::End(tag) if tag.name().as_ref() == b"testcase" => {
+                    if has_failed {
+                        report.record_failure(repeat(&name))
+                    } else {
+                        report.record_success(&output)
+                    }
+                }
                 Event::Eof => return Ok(report),
                 _ => {}
             }
@@ -74,9 +77,10 @@ impl TestReport {
 
     fn record_success(&mut self, output: &str) {
         let skips: Vec<_> = output.lines().filter_map(skip).collect();
-        match skips.is_empty() {
-            true => self.passed += 1,
-            false => self.skipped += 1,
+        if skips.is_empty() {
+            self.passed += 1;
+        } else {
+            self.skipped += 1;
         }
         self.skips.extend(skips.into_iter().map(str::to_owned));
     }

@@ -108,9 +108,10 @@ fn own_ejections(streaks: &[Streak]) -> Assessment {
             until_ms: last.at_ms.saturating_add(pause_ms),
             pause_ms,
         });
-        let others_ms = match streak.answered_ms == latest_ms {
-            true => second_ms,
-            false => latest_ms,
+        let others_ms = if streak.answered_ms == latest_ms {
+            second_ms
+        } else {
+            latest_ms
         };
         if others_ms.is_none_or(|at_ms| at_ms.saturating_add(WORKING_MS) < last.at_ms) {
             assessment.failing = Some(reason("one caller", &streak.faults));

@@ -40,9 +40,10 @@ pub fn judge(probes: &[Probe], limits: Limits, now_ms: u64) -> Verdict {
             format!("{how}, slower than {}", duration(slow_ms.into())),
         ),
         _ => verdict(
-            match failures >= failures_max {
-                true => Status::Failed,
-                false => Status::Degraded,
+            if failures >= failures_max {
+                Status::Failed
+            } else {
+                Status::Degraded
             },
             format!(
                 "{how}; {} since it last answered well, failed at {failures_max}",

@@ -26,9 +26,10 @@ impl Condition {
         let clauses = policy.get("conditions").and_then(Value::as_array);
         Self::all(clauses.into_iter().flatten().map(|clause| {
             let body = Self::parse(clause.get("body").unwrap_or(&Value::Null), false);
-            match clause.get("kind").is_some_and(|kind| kind == "when") {
-                true => body,
-                false => body.negated(),
+            if clause.get("kind").is_some_and(|kind| kind == "when") {
+                body
+            } else {
+                body.negated()
             }
         }))
     }

@@ -85,17 +85,19 @@ impl<'a> Evaluator<'a> {
     /// An agent that asks about itself is one entity, not two.
     fn resource(&self, query: &Query) -> Party {
         let resource = Party::resource(self.vocabulary, query);
-        match resource.uid == self.subject.uid {
-            true => self.subject.merge(resource),
-            false => resource,
+        if resource.uid == self.subject.uid {
+            self.subject.merge(resource)
+        } else {
+            resource
         }
     }
 
     fn classes(&self, action: &Action, resource: &Party, known: Known) -> Vec<&'a Class> {
         let keys = self.indexes.exact.keys(&resource.uid, &resource.groups);
-        let principal = match resource.uid == self.subject.uid {
-            true => &keys,
-            false => &self.keys,
+        let principal = if resource.uid == self.subject.uid {
+            &keys
+        } else {
+            &self.keys
         };
         let index = self.indexes.of(known);
         index.matching(action.number, principal, &keys).collect()

@@ -55,9 +55,10 @@ impl Indexes {
             });
             Index::build(vocabulary, forms)
         };
-        let partial = match rules.is_empty() {
-            true => None,
-            false => Some([index(Known::Name)?, index(Known::Agent)?]),
+        let partial = if rules.is_empty() {
+            None
+        } else {
+            Some([index(Known::Name)?, index(Known::Agent)?])
         };
         let restricting = written.iter().filter(|(_, policy)| restricts(policy));
         let groups = restricting.filter_map(|(_, policy)| match policy.principal_constraint() {

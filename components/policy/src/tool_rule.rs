@@ -109,9 +109,10 @@ impl ToolRule {
         let paths = argument_paths(&json);
         let summary = summarize(policy, &json, approval);
         Ok(Some(Self {
-            for_validation: match summary.reads_arguments {
-                true => form(None)?,
-                false => policy.clone(),
+            for_validation: if summary.reads_arguments {
+                form(None)?
+            } else {
+                policy.clone()
             },
             for_all: form(Some(Known::All))?,
             for_name: form(Some(Known::Name))?,
@@ -195,9 +196,10 @@ impl Rewriter {
             let joined = allowlists(operands, strict_result);
             rewritten.extend(joined.into_iter().map(|it| self.result_of(it)));
         }
-        match is_any {
-            true => Logic::Any(rewritten),
-            false => Logic::All(rewritten),
+        if is_any {
+            Logic::Any(rewritten)
+        } else {
+            Logic::All(rewritten)
         }
     }
 

@@ -63,9 +63,10 @@ impl UnknownGroups {
         for policy in policies.policies() {
             let is_affected = policy.entity_literals().iter().any(|it| self.includes(it));
             let add = |set: &mut PolicySet, is_upper| {
-                let form = match is_affected {
-                    true => self.form(policy, is_upper)?,
-                    false => policy.clone(),
+                let form = if is_affected {
+                    self.form(policy, is_upper)?
+                } else {
+                    policy.clone()
                 };
                 set.add(form).map_err(|error| SchemaMismatch::cedar(&error))
             };

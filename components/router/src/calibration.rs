@@ -60,9 +60,10 @@ const ENDPOINT_NAME: &str = "openai:";
 /// Returns the weights for the cosines of the named encoder.
 #[must_use]
 pub fn tier_of(encoder: &str) -> &'static Tier {
-    match encoder.starts_with(MULTILINGUAL_NAME) {
-        true => &MULTILINGUAL,
-        false => &ENCODER,
+    if encoder.starts_with(MULTILINGUAL_NAME) {
+        &MULTILINGUAL
+    } else {
+        &ENCODER
     }
 }
 
@@ -77,10 +78,7 @@ pub fn is_endpoint(encoder: &str) -> bool {
 /// endpoint's are not, so unrelated texts can come close to 0.8.
 #[must_use]
 pub fn equivalent_min(encoder: &str) -> f32 {
-    match is_endpoint(encoder) {
-        true => 0.85,
-        false => 0.55,
-    }
+    if is_endpoint(encoder) { 0.85 } else { 0.55 }
 }
 
 /// The logistic function: log-odds to a probability, 0.0 to 1.0.

@@ -62,9 +62,10 @@ impl Conversation<'_> {
         let mut all = vec![best.clone()];
         all.extend(decision.alternatives.iter().cloned());
         // The current agent is the best, does the same work well enough, or shares the name that is asked for.
-        let own = match self.stages.namesakes.is_empty() {
-            true => confidence_in(&holder.agent, &all),
-            false => decision.confidence,
+        let own = if self.stages.namesakes.is_empty() {
+            confidence_in(&holder.agent, &all)
+        } else {
+            decision.confidence
         };
         if own >= self.stages.question.accept {
             let reason = reason::conversation_matches(holder, own);

@@ -53,9 +53,10 @@ impl Centroids {
         let typical = centroids()
             .map(|row| dot(row, &mean))
             .filter(|product| *product != 0.0);
-        let baseline = match counts.len() >= BASELINE_ROUTES_MIN {
-            true => typical.reduce(f32::min).unwrap_or(0.0).max(0.0),
-            false => 0.0,
+        let baseline = if counts.len() >= BASELINE_ROUTES_MIN {
+            typical.reduce(f32::min).unwrap_or(0.0).max(0.0)
+        } else {
+            0.0
         };
         let coherence = |(row, count)| coherence(dot(row, row), count, baseline);
         Self {

@@ -106,12 +106,11 @@ pub fn choose(text: &str, whole: &Decision, decisions: &[Decision]) -> Option<u3
 
 /// The accepted agent, or else the nearest miss.
 fn best_match(decision: &Decision) -> Option<(&str, f32)> {
-    match decision.fallback {
-        false => Some((decision.agent.as_deref()?, decision.confidence)),
-        true => {
-            let nearest = decision.alternatives.first()?;
-            Some((&nearest.agent, nearest.confidence))
-        }
+    if decision.fallback {
+        let nearest = decision.alternatives.first()?;
+        Some((&nearest.agent, nearest.confidence))
+    } else {
+        Some((decision.agent.as_deref()?, decision.confidence))
     }
 }
 
@@ -148,9 +147,10 @@ fn find(text: &str) -> Vec<Excerpt> {
 fn outermost<'a>(mut lines: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
     let first = lines.next();
     let is_courtesy = |line: &&str| !is_clause(line) || line.ends_with([',', '、', '，']);
-    let inner = match first.as_ref().is_some_and(is_courtesy) {
-        true => lines.take(2).find(|line| !is_courtesy(line)),
-        false => None,
+    let inner = if first.as_ref().is_some_and(is_courtesy) {
+        lines.take(2).find(|line| !is_courtesy(line))
+    } else {
+        None
     };
     first.into_iter().chain(inner)
 }
@@ -161,9 +161,10 @@ fn opening(line: &str) -> Excerpt {
     match colon.filter(|end| *end <= REQUEST_BYTES_MAX) {
         Some(end) => {
             let before = line.get(..end).unwrap_or_default();
-            let layout = match end == line.len() {
-                true => Layout::Introduction,
-                false => Layout::Label,
+            let layout = if end == line.len() {
+                Layout::Introduction
+            } else {
+                Layout::Label
             };
             excerpt(before.trim_end_matches([':', '：']), layout)
         }

@@ -87,9 +87,10 @@ pub fn localize(
         reason: "no agent of another cluster reaches the threshold".to_owned(),
         alternatives: Vec::new(),
     });
-    let (local, remote) = match is_remote && !is_pinned && !decision.fallback {
-        true => (other_side, decision.clone()),
-        false => (decision.clone(), other_side),
+    let (local, remote) = if is_remote && !is_pinned && !decision.fallback {
+        (other_side, decision.clone())
+    } else {
+        (decision.clone(), other_side)
     };
     let sides = Sides {
         text: question.text.clone(),
@@ -156,12 +157,13 @@ pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
         }
         None => scores,
     };
-    let decision = match is_remote {
-        true => Decision {
+    let decision = if is_remote {
+        Decision {
             reason: format!("{}; {why}", remote.reason),
             ..merged(remote, local)
-        },
-        false => merged(local, remote),
+        }
+    } else {
+        merged(local, remote)
     };
     Some(Located {
         decision,

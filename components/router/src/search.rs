@@ -134,9 +134,12 @@ fn judge_with_one_tier(found: &Found, context: &Context) -> Option<Judgement> {
     let rivals = rest.iter().filter(|other| !is_equivalent(other));
     let contest: Vec<Scored<'_>> = std::iter::once(best).chain(rivals).cloned().collect();
     // Without a readable text, only the share of its words that a card has is evidence.
-    let capped = |confidence: f32, of: &Scored<'_>| match context.is_unreadable {
-        true => confidence.min(of.coverage),
-        false => confidence,
+    let capped = |confidence: f32, of: &Scored<'_>| {
+        if context.is_unreadable {
+            confidence.min(of.coverage)
+        } else {
+            confidence
+        }
     };
     let first = best_probability(tier, best, &contest);
     let others = rest.iter().take(ALTERNATIVES_MAX).map(|other| {

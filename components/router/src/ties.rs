@@ -61,17 +61,19 @@ impl Model {
             None => (&self.tables.plain_examples, &question.plain),
         };
         let cosine = Nearest::among(examples, &[self.examples_of(route)], vector).mean(1);
-        match question.sentence.is_some() == self.tables.sentences.is_some() {
-            true => self.centroids.above_baseline(cosine),
-            false => cosine,
+        if question.sentence.is_some() == self.tables.sentences.is_some() {
+            self.centroids.above_baseline(cosine)
+        } else {
+            cosine
         }
     }
 }
 
 /// Returns the least share of a rival as a fraction of the best agent's, from their similarities.
 fn tie(best: f32, rival: f32) -> f32 {
-    match best.max(rival) >= PARAPHRASE_MIN {
-        true => TIE_MAX * libm::expf(-((best - rival) / TIE_WIDTH).powi(2)),
-        false => 0.0,
+    if best.max(rival) >= PARAPHRASE_MIN {
+        TIE_MAX * libm::expf(-((best - rival) / TIE_WIDTH).powi(2))
+    } else {
+        0.0
     }
 }

@@ -68,9 +68,10 @@ fn service_and_card(name: &str) -> String {
         "apiVersion": "v1", "kind": "Service", "metadata": { "name": name },
         "spec": { "selector": { "app": name }, "ports": [{ "port": 80, "targetPort": port }] },
     });
-    let card = match name.ends_with("tools") {
-        true => json!({ "description": "Keeps sessions", "protocols": ["mcp"] }),
-        false => json!({ "description": "Works for a while", "streaming": true }),
+    let card = if name.ends_with("tools") {
+        json!({ "description": "Keeps sessions", "protocols": ["mcp"] })
+    } else {
+        json!({ "description": "Works for a while", "streaming": true })
     };
     format!("---\n{service}\n{}", resource("AgentCard", name, &card))
 }

@@ -48,9 +48,10 @@ impl<'a> Workloads<'a> {
     pub fn deploy(cluster: &'a Cluster, has_sidecars: bool) -> Self {
         let (packages, folder) = (packages().unwrap(), root().join("tests/cluster"));
         succeed(Command::new(folder.join("python-image.sh")).args(&packages));
-        let (namespace, mesh, port) = match has_sidecars {
-            true => ("injected", "127.0.0.1:8422", "kgents-mtls"),
-            false => ("plain", "kgents.kgents:8420", "http"),
+        let (namespace, mesh, port) = if has_sidecars {
+            ("injected", "127.0.0.1:8422", "kgents-mtls")
+        } else {
+            ("plain", "kgents.kgents:8420", "http")
         };
         cluster.namespace(namespace);
         if has_sidecars {

@@ -226,9 +226,10 @@ impl Agent {
                 "messageId": "reply", "role": "ROLE_AGENT", "parts": [{"text": words}],
                 "contextId": context.unwrap_or_else(|| json!("context")),
             }});
-            return Ok(match streams {
-                true => Answer::Events(stream::iter([reply]).boxed()),
-                false => Answer::Once(reply),
+            return Ok(if streams {
+                Answer::Events(stream::iter([reply]).boxed())
+            } else {
+                Answer::Once(reply)
             });
         }
         let id = self.tasks().take(message)?;

@@ -22,9 +22,10 @@ pub fn expand(text: &str) -> String {
 
 /// The category of the placeholder in `text`.
 pub fn category(text: &str) -> &'static str {
-    match text.contains("$CARD") || text.contains("$NUMBER") {
-        true => "card",
-        false => "secret",
+    if text.contains("$CARD") || text.contains("$NUMBER") {
+        "card"
+    } else {
+        "secret"
     }
 }
 
@@ -43,8 +44,9 @@ pub fn check_redacted(text: &str, category: &str) -> Result<(), String> {
     if is_leaked(text) {
         return Err(format!("leaked: {text}"));
     }
-    match text.contains(&format!("[REDACTED:{category}]")) {
-        true => Ok(()),
-        false => Err(format!("no marker: {text}")),
+    if text.contains(&format!("[REDACTED:{category}]")) {
+        Ok(())
+    } else {
+        Err(format!("no marker: {text}"))
     }
 }

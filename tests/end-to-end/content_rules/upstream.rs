@@ -171,9 +171,10 @@ impl State {
         }
         let body = script.get("text").or(script.get("body"));
         let body = render(body.unwrap_or(script), &call);
-        let mut headers = match body.starts_with('{') {
-            true => vec![("content-type", "application/json")],
-            false => vec![("content-type", "text/plain")],
+        let mut headers = if body.starts_with('{') {
+            vec![("content-type", "application/json")]
+        } else {
+            vec![("content-type", "text/plain")]
         };
         if call["method"] == "initialize" {
             headers.push(("mcp-session-id", "session-1"));
@@ -266,9 +267,10 @@ impl State {
 
 impl Task {
     fn status(&self) -> Value {
-        let state = match self.is_finished {
-            true => "TASK_STATE_COMPLETED",
-            false => "TASK_STATE_WORKING",
+        let state = if self.is_finished {
+            "TASK_STATE_COMPLETED"
+        } else {
+            "TASK_STATE_WORKING"
         };
         let parts = json!([{ "text": "status $SECRET" }]);
         json!({ "state": state, "message": { "messageId": "a-2", "role": "ROLE_AGENT", "parts": parts } })

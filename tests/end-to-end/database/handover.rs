@@ -57,9 +57,12 @@ fn application(is_up: Arc<AtomicBool>) -> Scripted {
         mode: Default::default(),
         cost: 1,
     };
-    Scripted::start(move |_, reply| match is_up.load(SeqCst) {
-        true => reply.json(&json!({ "reflexes": [manifest] })),
-        false => reply.head(503, &[]),
+    Scripted::start(move |_, reply| {
+        if is_up.load(SeqCst) {
+            reply.json(&json!({ "reflexes": [manifest] }))
+        } else {
+            reply.head(503, &[])
+        }
     })
 }
 

@@ -25,9 +25,10 @@ fn provider() -> Scripted {
             return reply.json(&response);
         }
         reply.head(200, &[("content-type", "text/event-stream")]);
-        let kind = match body["input"] == "break off" {
-            true => "response.in_progress",
-            false => "response.completed",
+        let kind = if body["input"] == "break off" {
+            "response.in_progress"
+        } else {
+            "response.completed"
         };
         let event = json!({ "type": kind, "response": response });
         reply.write(&format!("data: {event}\n\n"));

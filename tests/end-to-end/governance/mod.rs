@@ -45,10 +45,13 @@ pub fn is_stored(dir: &Path, text: &str) -> bool {
     fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
-        .any(|path| match path.is_dir() {
-            true => is_stored(&path, text),
-            false => fs::read(path)
-                .is_ok_and(|bytes| memchr::memmem::find(&bytes, text.as_bytes()).is_some()),
+        .any(|path| {
+            if path.is_dir() {
+                is_stored(&path, text)
+            } else {
+                fs::read(path)
+                    .is_ok_and(|bytes| memchr::memmem::find(&bytes, text.as_bytes()).is_some())
+            }
         })
 }
 

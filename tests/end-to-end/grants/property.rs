@@ -53,9 +53,10 @@ fn things() -> Vec<Thing> {
 
 fn random_grant(random: &mut fastrand::Rng) -> Value {
     let (field, name, _) = CALLERS[random.usize(..CALLERS.len())];
-    let mut grant = match random.bool() {
-        true => json!({ field: name }),
-        false => json!({ "group": random.choice(GROUPS) }),
+    let mut grant = if random.bool() {
+        json!({ field: name })
+    } else {
+        json!({ "group": random.choice(GROUPS) })
     };
     let (kind, count) = (random.u8(..6), random.usize(1..3));
     if kind == 0 {

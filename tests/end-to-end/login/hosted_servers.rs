@@ -166,9 +166,10 @@ impl Mock {
         let is_open = name == "google" && method != "tools/call";
         let error = |message: &str| json!({ "jsonrpc": "2.0", "id": null, "error": { "code": -32600, "message": message } });
         if request.header("authorization").is_empty() {
-            return match is_open {
-                true => reply.json(&request.result(&json!({ "tools": [] }))),
-                false => reply.head(401, &[]),
+            return if is_open {
+                reply.json(&request.result(&json!({ "tools": [] })))
+            } else {
+                reply.head(401, &[])
             };
         }
         let refusal = self.vendor.not_admitted;

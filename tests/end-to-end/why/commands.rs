@@ -50,12 +50,13 @@ fn the_printed_command_replies_to_a_task_that_needs_input() {
         }
         let body = request.json();
         let message = &body["params"]["message"];
-        let (state, text) = match message["taskId"] == "it's 1" && message["contextId"] == "c1" {
-            true => ("TASK_STATE_COMPLETED", message["parts"].clone()),
-            false => (
+        let (state, text) = if message["taskId"] == "it's 1" && message["contextId"] == "c1" {
+            ("TASK_STATE_COMPLETED", message["parts"].clone())
+        } else {
+            (
                 "TASK_STATE_INPUT_REQUIRED",
                 json!([{ "text": "How much?" }]),
-            ),
+            )
         };
         let said = json!({ "messageId": "q", "role": "ROLE_AGENT", "parts": text });
         let task = json!({ "id": "it's 1", "contextId": "c1", "status": { "state": state, "message": said } });

@@ -126,9 +126,10 @@ pub async fn respond_to(state: &Arc<State>, seen: &ReceivedRequest) -> Response<
         "use" => message(&text, rest.parse().ok()),
         _ => message(&text, None),
     };
-    match streams {
-        true => responder.events(stream::iter([result]).boxed()),
-        false => responder.result(&result),
+    if streams {
+        responder.events(stream::iter([result]).boxed())
+    } else {
+        responder.result(&result)
     }
 }
 

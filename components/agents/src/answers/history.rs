@@ -4,9 +4,10 @@ use crate::bindings::answering::{Entry, History};
 
 /// Formats the counts of events by outcome, and one line for each of the latest.
 pub fn narrate(history: &History) -> String {
-    let about = match history.is_task {
-        true => format!("task {}", history.subject),
-        false => format!("calls by {} today (UTC)", history.subject),
+    let about = if history.is_task {
+        format!("task {}", history.subject)
+    } else {
+        format!("calls by {} today (UTC)", history.subject)
     };
     let scope = if history.is_auditor {
         ""

@@ -19,12 +19,13 @@ pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
             source: Source::Nothing,
         });
     }
-    let parsed = match is_inquiry {
-        true => inquire(agent, &message.text).map_or_else(
+    let parsed = if is_inquiry {
+        inquire(agent, &message.text).map_or_else(
             || Step::Unclear(unclear("the question is unclear".to_owned(), &[])),
             Step::Inquire,
-        ),
-        false => crate::plan(message).map_or_else(Step::Unclear, Step::Run),
+        )
+    } else {
+        crate::plan(message).map_or_else(Step::Unclear, Step::Run)
     };
     if agent == "echo" || !is_inquiry && message.data.is_some() {
         return parsed;
@@ -40,9 +41,10 @@ pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
         parsed: &parsed,
         evidence,
     };
-    let revised = match is_inquiry {
-        true => question.revise_inquiry(),
-        false => question.revise_plan(),
+    let revised = if is_inquiry {
+        question.revise_inquiry()
+    } else {
+        question.revise_plan()
     };
     revised.map_or_else(Step::Need, |revised| revised.unwrap_or(parsed))
 }

@@ -50,17 +50,21 @@ pub fn list_matches(candidates: Vec<Candidate>) -> Reply {
         .sum();
     let is_found = together >= TOGETHER_MIN;
     let best = candidates.iter().map(similarity).fold(0.0, f32::max);
-    let similarity_min = match is_found {
-        true => SIMILARITY_MIN,
-        false => SIMILARITY_UNROUTED_MIN,
+    let similarity_min = if is_found {
+        SIMILARITY_MIN
+    } else {
+        SIMILARITY_UNROUTED_MIN
     };
     let similarity_min = similarity_min.max(SHARE_OF_BEST_MIN * best);
     let is_similar = |one: &Candidate| one.alone >= ALONE_MIN && similarity(one) >= similarity_min;
     let mut fitting = candidates;
     fitting.retain(|one| is_found && is_routed(one) || is_similar(one));
-    let confidence = |one: &Candidate| match is_similar(one) {
-        true => one.routed.max(one.alone),
-        false => one.routed,
+    let confidence = |one: &Candidate| {
+        if is_similar(one) {
+            one.routed.max(one.alone)
+        } else {
+            one.routed
+        }
     };
     let is_down = |one: &Candidate| matches!(one.listing.health.as_str(), "failed" | "paused");
     fitting.sort_by(|one, other| {

@@ -83,9 +83,12 @@ pub(super) fn health_report(subject: Option<&str>, health: &Health) -> Option<An
             .iter()
             .map(|(name, health)| format!("{name}: {health}")),
     ));
-    lines.extend(alerts.as_ref().map(|names| match names.is_empty() {
-        true => "No alert is firing.".to_owned(),
-        false => format!("Alerts: {}.", names.join(", ")),
+    lines.extend(alerts.as_ref().map(|names| {
+        if names.is_empty() {
+            "No alert is firing.".to_owned()
+        } else {
+            format!("Alerts: {}.", names.join(", "))
+        }
     }));
     let command = match alerts {
         Some(_) => "kgents status",

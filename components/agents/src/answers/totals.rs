@@ -91,9 +91,10 @@ pub(super) fn slowest_agents(events: &Events) -> Answer {
     }
     medians.sort_by_key(|(_, median)| Reverse(*median));
     let scope = scope(events);
-    let mut lines = vec![match medians.is_empty() {
-        true => format!("There were no answered calls {scope}."),
-        false => format!("The median duration of the latest calls {scope}:"),
+    let mut lines = vec![if medians.is_empty() {
+        format!("There were no answered calls {scope}.")
+    } else {
+        format!("The median duration of the latest calls {scope}:")
     }];
     let items = medians
         .iter()

@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 const EXPLAIN: &str = "kgents policy explain --as USER invoke AGENT";
 
 pub(super) fn scope(events: &Events) -> &'static str {
-    match events.is_auditor {
-        true => "since yesterday",
-        false => "since yesterday, among your own",
+    if events.is_auditor {
+        "since yesterday"
+    } else {
+        "since yesterday, among your own"
     }
 }
 
@@ -71,9 +72,10 @@ pub(super) fn recent_activity(words: &Words, events: &Events) -> Answer {
         _ => ("", "tail"),
     };
     let latest: Vec<_> = events.all.iter().rev().take(LISTED_MAX).collect();
-    let mut lines = vec![match latest.is_empty() {
-        true => format!("There were no {kind}calls {}.", scope(events)),
-        false => format!("The latest {kind}events {}:", scope(events)),
+    let mut lines = vec![if latest.is_empty() {
+        format!("There were no {kind}calls {}.", scope(events))
+    } else {
+        format!("The latest {kind}events {}:", scope(events))
     }];
     lines.extend(latest.iter().map(|event| format!("- {}", summary(event))));
     let rest = events.all.len() - latest.len();
@@ -109,13 +111,15 @@ pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events)
             data: Object::new().optional("event", None),
         };
     };
-    let head = match event.is_own {
-        true => "Your latest such request",
-        false => "The latest such request, by another caller",
+    let head = if event.is_own {
+        "Your latest such request"
+    } else {
+        "The latest such request, by another caller"
     };
-    let unnamed = match subject.is_none() && words.has("to can cannot") {
-        true => "You named no agent that you can see. ",
-        false => "",
+    let unnamed = if subject.is_none() && words.has("to can cannot") {
+        "You named no agent that you can see. "
+    } else {
+        ""
     };
     // A sidecar writes its own events.
     let name = Some(event.name.as_str()).filter(|name| is_label(name));

@@ -7,16 +7,20 @@ use std::collections::BTreeSet;
 /// if possible; `None` if no call has failed.
 pub fn find_cause(request: &Request) -> Option<usize> {
     let (calls, focus) = (request.calls.as_slice(), request.focus as usize);
-    let mut index = match has_failed(calls.get(focus)?) {
-        true => focus,
+    let mut index = if has_failed(calls.get(focus)?) {
+        focus
+    } else {
         // An agent may answer with an apology after one of its own calls has failed.
-        false => first_failure(calls, focus).or_else(|| {
+        first_failure(calls, focus).or_else(|| {
             let mut roots = calls.iter().enumerate().filter(|(_, call)| call.depth == 0);
-            roots.find_map(|(root, call)| match has_failed(call) {
-                true => Some(root),
-                false => first_failure(calls, root),
+            roots.find_map(|(root, call)| {
+                if has_failed(call) {
+                    Some(root)
+                } else {
+                    first_failure(calls, root)
+                }
             })
-        })?,
+        })?
     };
     while let Some(child) = blamed_child(calls, index) {
         index = child;

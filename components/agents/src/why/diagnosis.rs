@@ -165,9 +165,10 @@ fn decision(call: &Call) -> Option<(Step, String, String)> {
 
 fn policy_denial(call: &Call) -> String {
     let (name, caller, action) = (principal_name(call), &call.caller, &call.denied_action);
-    let who = match name == caller || call.principal.is_empty() {
-        true => format!("`{name}`"),
-        false => format!("`{name}`, on whose behalf `{caller}` called,"),
+    let who = if name == caller || call.principal.is_empty() {
+        format!("`{name}`")
+    } else {
+        format!("`{name}`, on whose behalf `{caller}` called,")
     };
     let target = call.target.strip_prefix("model:").unwrap_or(&call.target);
     let what = match (action.as_str(), call.item.as_str()) {

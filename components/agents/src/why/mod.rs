@@ -162,9 +162,10 @@ fn describe_success(call: &Call) -> Vec<String> {
         format!("The router chose `{target}`, with a confidence of {percent} %: {why}.")
     });
     let changed = call.rules.iter().map(|rule| {
-        let verb = match rule.is_enforced {
-            true => "acted on the call",
-            false => "is in audit mode, and would have acted",
+        let verb = if rule.is_enforced {
+            "acted on the call"
+        } else {
+            "is in audit mode, and would have acted"
         };
         format!(
             "The rule `{}` {verb}: {}.",

@@ -45,9 +45,10 @@ fn advice(text: impl Into<String>, command: impl Into<Option<String>>) -> Advice
 /// Quotes a name for a POSIX shell. A sidecar or another cluster may have recorded any text.
 fn word(name: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:@/".contains(letter);
-    match !name.is_empty() && name.chars().all(is_plain) {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', "'\\''")),
+    if !name.is_empty() && name.chars().all(is_plain) {
+        name.to_owned()
+    } else {
+        format!("'{}'", name.replace('\'', "'\\''"))
     }
 }
 
@@ -66,9 +67,12 @@ pub(super) fn after_failure(call: &Call, step: Step, is_operator: bool) -> Advic
     let found = specific(call, step, is_operator)
         .or_else(|| hint().filter(|hint| !hint.text.is_empty()))
         .or_else(|| general(call, step, is_operator));
-    let mut next = found.unwrap_or_else(|| match is_operator {
-        true => advice("look for the cause with", CHECK.to_owned()),
-        false => ask_operator(),
+    let mut next = found.unwrap_or_else(|| {
+        if is_operator {
+            advice("look for the cause with", CHECK.to_owned())
+        } else {
+            ask_operator()
+        }
     });
     if !call.decided_in.is_empty() {
         next.text = format!("in the cluster `{}`, {}", call.decided_in, next.text);
@@ -133,9 +137,12 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
         let is_probed = call.status.is_none()
             && call.cause != "WRONG_PROTOCOL"
             && !call.target.starts_with("model:");
-        return is_operator.then(|| match is_probed {
-            true => advice(format!("{repair}, then run"), CHECK.to_owned()),
-            false => advice(format!("{repair}, then repeat the call"), None),
+        return is_operator.then(|| {
+            if is_probed {
+                advice(format!("{repair}, then run"), CHECK.to_owned())
+            } else {
+                advice(format!("{repair}, then repeat the call"), None)
+            }
         });
     }
     Some(match (step, call.cause.as_str()) {
@@ -301,12 +308,13 @@ pub(super) fn without_failure(request: &Request, focus: &Call) -> Option<Advice>
         held.ending == Ending::Held && !held.approval.is_empty() && !calls.iter().any(has_run)
     };
     if let Some(held) = calls.iter().find(is_waiting) {
-        return Some(match request.is_operator {
-            true => approval(held),
-            false => advice(
+        return Some(if request.is_operator {
+            approval(held)
+        } else {
+            advice(
                 "wait for an approver; for the decision, run",
                 format!("kgents approvals show {}", word(&held.approval)),
-            ),
+            )
         });
     }
     let is_fallback = (focus.routing.as_ref()).is_some_and(|it| it.method == "fallback");

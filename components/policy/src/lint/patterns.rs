@@ -37,9 +37,10 @@ pub(super) fn check(review: &mut Review<'_>, declarations: &Declarations<'_>) {
         let Some(found) = Use::new(atom, &comparison, &policy.json) else {
             continue;
         };
-        let finding = match declarations.searches_text(atom) && comparison.needs_list {
-            true => found.substring(),
-            false => found.finding().filter(|_| !declarations.is_enum(atom)),
+        let finding = if declarations.searches_text(atom) && comparison.needs_list {
+            found.substring()
+        } else {
+            found.finding().filter(|_| !declarations.is_enum(atom))
         };
         let Some((why, safe)) = finding else {
             continue;
@@ -110,11 +111,13 @@ impl<'a> Use<'a> {
         let host = authority.split(':').next()?;
         let domain = host.trim_start_matches('*').trim_end_matches(['*', '.']);
         let domain = Some(domain.trim_start_matches('.')).filter(|it| !it.is_empty())?;
-        let in_domain = match host.starts_with('*') {
-            true if !host.starts_with("*.") => self.in_domain("host_of", domain),
+        let in_domain = if host.starts_with('*') && !host.starts_with("*.") {
+            self.in_domain("host_of", domain)
+        } else if self.is_denylist {
             // An address range, such as `10.*`.
-            _ if self.is_denylist => self.like("host_of", host),
-            _ => self.like("host_of", host.trim_end_matches('*')),
+            self.like("host_of", host)
+        } else {
+            self.like("host_of", host.trim_end_matches('*'))
         };
         if self.is_denylist {
             let why = "which another scheme or a missing one avoids; `host_of` reads the host";
@@ -181,10 +184,12 @@ impl<'a> Use<'a> {
 
     fn address(&self) -> Option<Finding> {
         let domain = self.text.strip_prefix("*@").filter(|_| self.is_pattern)?;
-        let why = match self.is_denylist {
-            true => "which other spellings of the address avoid; `domain_of` reads the domain",
-            false if domain.ends_with('*') => "which a longer domain matches too",
-            false => return None,
+        let why = if self.is_denylist {
+            "which other spellings of the address avoid; `domain_of` reads the domain"
+        } else if domain.ends_with('*') {
+            "which a longer domain matches too"
+        } else {
+            return None;
         };
         Some((why, self.like("domain_of", domain.trim_end_matches('*'))))
     }
@@ -213,10 +218,12 @@ impl<'a> Use<'a> {
     fn denied_path(&self) -> Option<Finding> {
         let is_path = self.is_named(&PATH_WORDS)
             || (self.text.starts_with('/') && self.text.matches('/').count() > 1);
-        let safe = match self.text.starts_with(['/', '*']) {
-            true => self.with_view("path_of"),
-            false if self.is_pattern => self.like("path_of", &format!("*/{}", self.text)),
-            false => return None,
+        let safe = if self.text.starts_with(['/', '*']) {
+            self.with_view("path_of")
+        } else if self.is_pattern {
+            self.like("path_of", &format!("*/{}", self.text))
+        } else {
+            return None;
         };
         let why = "but a file has many names, such as in another case; `path_of` covers them \
                    and refuses relative paths; only an allowlist covers the folders above";

@@ -121,9 +121,12 @@ pub(super) fn fits(agent: &str, text: &str, is_agent: &dyn Fn(&str) -> bool) -> 
     let request = text.split_once(':').filter(|_| is_echo);
     let words = tokens(request.map_or(text, |(request, _)| request));
     let names_mesh = !is_echo && words.iter().copied().any(is_mesh_word);
-    let is_known = |word: &str| match names_mesh {
-        true => is_mesh_word(word) || TOPICS.iter().any(|topic| topic.has(word)),
-        false => topic.has(word),
+    let is_known = |word: &str| {
+        if names_mesh {
+            is_mesh_word(word) || TOPICS.iter().any(|topic| topic.has(word))
+        } else {
+            topic.has(word)
+        }
     };
     let (mut unknown, mut has_callee) = (0, false);
     for (index, word) in words.iter().copied().enumerate() {

@@ -48,9 +48,10 @@ pub struct Turn {
 impl Turn {
     /// Returns `new_request` within its range. NaN becomes 0.0.
     pub(super) fn new_request_log_odds(&self) -> f32 {
-        match self.new_request.is_nan() {
-            true => 0.0,
-            false => self.new_request.clamp(-LOG_ODDS_MAX, LOG_ODDS_MAX),
+        if self.new_request.is_nan() {
+            0.0
+        } else {
+            self.new_request.clamp(-LOG_ODDS_MAX, LOG_ODDS_MAX)
         }
     }
 
@@ -107,8 +108,9 @@ impl Turn {
 /// Returns a candidate's score for one message.
 pub(super) fn score(candidate: &Candidate, has_cosines: bool) -> f32 {
     let (cosine, coverage) = (candidate.vector.unwrap_or(0.0), candidate.coverage);
-    match has_cosines {
-        true => probability(cosine) + COVERAGE_BESIDE_COSINE * probability(coverage),
-        false => probability(coverage),
+    if has_cosines {
+        probability(cosine) + COVERAGE_BESIDE_COSINE * probability(coverage)
+    } else {
+        probability(coverage)
     }
 }

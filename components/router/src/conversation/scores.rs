@@ -62,10 +62,12 @@ impl Scores<'_> {
             };
             return self.logit(rival) - nobody - unrouted;
         };
-        let asked = match self.has_asked {
-            true if self.text_bytes >= PASTED_BYTES => weights.current_asked + PASTED_ANSWER,
-            true => weights.current_asked,
-            false => 0.0,
+        let asked = if !self.has_asked {
+            0.0
+        } else if self.text_bytes >= PASTED_BYTES {
+            weights.current_asked + PASTED_ANSWER
+        } else {
+            weights.current_asked
         };
         let bonus = weights.current + weights.current_new_request * new_request + asked;
         let stays = libm::expf(self.logit(current) + bonus) + libm::expf(nobody);
@@ -91,9 +93,10 @@ impl Scores<'_> {
     }
 
     fn weights(&self) -> &'static Weights {
-        match has_calibrated_cosines(self.found) {
-            true => &ENCODER,
-            false => &LEXICAL,
+        if has_calibrated_cosines(self.found) {
+            &ENCODER
+        } else {
+            &LEXICAL
         }
     }
 }

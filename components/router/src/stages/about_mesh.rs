@@ -31,9 +31,10 @@ impl Stages<'_> {
     pub(super) fn is_off_topic(&self, agent: &str) -> bool {
         let text = &self.question.text;
         let is_taught = |all: &Classified| {
-            let cosine_min = match vocabulary::shares_word(agent, text) {
-                true => SAME_MIN,
-                false => PARAPHRASE_MIN,
+            let cosine_min = if vocabulary::shares_word(agent, text) {
+                SAME_MIN
+            } else {
+                PARAPHRASE_MIN
             };
             let is_best = all.agents.first().is_some_and(|best| best.agent == agent);
             is_best && all.features.plain_best >= cosine_min
@@ -106,9 +107,10 @@ impl Stages<'_> {
                 return None;
             }
         }
-        let confidence = match asked.names_agent {
-            true => NAMED_CONFIDENCE,
-            false => UNNAMED_CONFIDENCE,
+        let confidence = if asked.names_agent {
+            NAMED_CONFIDENCE
+        } else {
+            UNNAMED_CONFIDENCE
         };
         let cluster = self.cluster_of(asked.agent)?;
         (confidence >= self.question.accept)

@@ -76,9 +76,10 @@ impl AgentAuditEvent {
     /// The name and SPIFFE ID of the caller that the event counts for in reports and anomalies.
     #[must_use]
     pub fn attributed_caller(&self) -> (&str, &str) {
-        match self.metadata.caller_unverified {
-            true => ("(unverified)", ""),
-            false => (&self.spec.agent.name, &self.spec.agent.svid),
+        if self.metadata.caller_unverified {
+            ("(unverified)", "")
+        } else {
+            (&self.spec.agent.name, &self.spec.agent.svid)
         }
     }
 }

@@ -143,9 +143,10 @@ mod tests {
             let all: Vec<_> = (0..count).map(|number| format!("{number:036}")).collect();
             let mut groups = all.clone();
             let found = (writer.replace(&"ada".into(), &mut groups, at_ms), groups);
-            let expected = match is_written {
-                true => (None, all),
-                false => (digest(&all), Vec::new()),
+            let expected = if is_written {
+                (None, all)
+            } else {
+                (digest(&all), Vec::new())
             };
             assert_eq!(found, expected, "{count} groups at {at_ms}");
         }

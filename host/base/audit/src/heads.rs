@@ -95,9 +95,10 @@ fn parse(bytes: &[u8], file: &str, keys: &Keyring) -> Result<History, Damage> {
         };
         let Some((note, after)) = split_first(rest) else {
             // Bytes that never reached the disk read as zeros or not at all.
-            return match rest.len() <= TORN_BYTES_MAX {
-                true => Ok(history),
-                false => Err(fail("the data is not a signed head")),
+            return if rest.len() <= TORN_BYTES_MAX {
+                Ok(history)
+            } else {
+                Err(fail("the data is not a signed head"))
             };
         };
         let head = keys.open_head(note);

@@ -212,12 +212,13 @@ impl IntegrityCheck {
     /// Checks, after a segment's last record, that no records are missing and no head is overdue.
     pub(crate) fn end(&self, file: &str, offset: u64) -> Result<(), Damage> {
         let Some(missing) = self.heads.front() else {
-            return match self.unsigned.is_overdue() {
-                true => Err(self.uncovered(
+            return if self.unsigned.is_overdue() {
+                Err(self.uncovered(
                     "no signed head covers the record, and one is overdue: heads were removed, \
                      or the record was inserted",
-                )),
-                false => Ok(()),
+                ))
+            } else {
+                Ok(())
             };
         };
         let size = self.tree.size();

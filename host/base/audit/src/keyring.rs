@@ -115,9 +115,10 @@ impl Keyring {
         };
         let head = Head::parse(text)?;
         let is_fork = |it: &Rotation| it.head.size == head.size && it.head.root != head.root;
-        match head.size > size_max || self.rotations.iter().any(is_fork) {
-            true => Err("signed by a retired key"),
-            false => Ok(head),
+        if head.size > size_max || self.rotations.iter().any(is_fork) {
+            Err("signed by a retired key")
+        } else {
+            Ok(head)
         }
     }
 

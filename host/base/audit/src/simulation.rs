@@ -316,9 +316,10 @@ impl DiskFile for SimFile {
                 bytes: written.to_vec(),
             });
             content.now.extend_from_slice(written);
-            match fits == bytes.len() {
-                true => Ok(()),
-                false => Err(io::Error::from(io::ErrorKind::StorageFull)),
+            if fits == bytes.len() {
+                Ok(())
+            } else {
+                Err(io::Error::from(io::ErrorKind::StorageFull))
             }
         })
     }

@@ -70,9 +70,10 @@ pub fn documents(text: &str) -> Result<Vec<Document<'_>>, Mistake> {
                 let text = text.get(start..end).unwrap_or_default();
                 documents.push(Document { text, lines_before });
             }
-            (start, lines_before) = match is_end {
-                true => (end + line.len(), index + 1),
-                false => (end, index),
+            (start, lines_before) = if is_end {
+                (end + line.len(), index + 1)
+            } else {
+                (end, index)
             };
         }
         let is_directive = line.starts_with("%YAML ");

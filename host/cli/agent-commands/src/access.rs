@@ -54,9 +54,10 @@ async fn grant(args: GrantArgs, context: &Context) -> Result<(), Failure> {
         output.show(&change.resource, |_| yaml(&change.resource));
         return Ok(());
     }
-    let verb = match change.changed {
-        true => "granted",
-        false => "already granted",
+    let verb = if change.changed {
+        "granted"
+    } else {
+        "already granted"
     };
     let line = format!("{verb} {}: {}", change.grant.id, change.grant);
     output.show(&change, |_| {
@@ -114,12 +115,13 @@ async fn readmit_user(user: String, context: &Context) -> Result<(), Failure> {
 async fn resume(request: &ResumeRequest, context: &Context) -> Result<(), Failure> {
     let mesh = context.mesh()?;
     let done = mesh.call::<api::ResumeAccess>("", request).await?;
-    context
-        .output
-        .show(&done, |_| match done.resumed.is_empty() {
-            true => "no key or grant is suspended".to_owned(),
-            false => format!("resumed {}", escape_invisible(&done.resumed.join(", "))),
-        });
+    context.output.show(&done, |_| {
+        if done.resumed.is_empty() {
+            "no key or grant is suspended".to_owned()
+        } else {
+            format!("resumed {}", escape_invisible(&done.resumed.join(", ")))
+        }
+    });
     Ok(())
 }
 
@@ -142,9 +144,10 @@ async fn show(args: ShowAccessArgs, context: &Context) -> Result<(), Failure> {
 
 fn report_text(report: &AccessReport, is_question: bool, style: &Style) -> String {
     // Nothing is cut to the terminal's width, since ids are copied from here.
-    let section = |head: &[&str], rows: Vec<Vec<String>>, when_empty: &str| match rows.is_empty() {
-        true => when_empty.to_owned(),
-        false => {
+    let section = |head: &[&str], rows: Vec<Vec<String>>, when_empty: &str| {
+        if rows.is_empty() {
+            when_empty.to_owned()
+        } else {
             let text = table(style, None, head, &rows, |_, _, cell| cell.to_owned());
             text.trim_end().to_owned()
         }

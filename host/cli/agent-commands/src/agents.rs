@@ -320,9 +320,10 @@ fn is_paused(agent: &Value) -> bool {
 
 /// `paused`, or else the agent's health.
 fn state(agent: &Value) -> String {
-    match is_paused(agent) {
-        true => "paused".to_owned(),
-        false => health(agent),
+    if is_paused(agent) {
+        "paused".to_owned()
+    } else {
+        health(agent)
     }
 }
 

@@ -159,9 +159,10 @@ async fn wait_and_show(
         tasks::note_hold(&first, context);
     }
     show(&answer, context);
-    match is_polled {
-        true => tasks::note_task(&answer, context),
-        false => tasks::note_next_step(&answer.head, &first, context),
+    if is_polled {
+        tasks::note_task(&answer, context);
+    } else {
+        tasks::note_next_step(&answer.head, &first, context);
     }
     Ok(exit(&answer.head, &content_of(&answer.result)))
 }

@@ -89,9 +89,12 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
     };
     let rows: Vec<_> = listed.connections.iter().map(row).collect();
     let (head, columns) = (["SERVER", "CONNECTED", "URL"], context.output.columns);
-    context.output.show(&listed, |style| match rows.is_empty() {
-        true => "no server that you may use needs your own login".to_owned(),
-        false => table(style, columns, &head, &rows, |_, _, cell| cell.to_owned()),
+    context.output.show(&listed, |style| {
+        if rows.is_empty() {
+            "no server that you may use needs your own login".to_owned()
+        } else {
+            table(style, columns, &head, &rows, |_, _, cell| cell.to_owned())
+        }
     });
     Ok(Exit::Done)
 }

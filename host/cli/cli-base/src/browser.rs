@@ -12,9 +12,10 @@ const OPEN_WAIT: Duration = Duration::from_secs(5);
 
 /// Opens a web page. Other schemes are refused, since a remote mesh supplies the URL.
 pub fn open(url: &str) -> io::Result<()> {
-    match url.starts_with("https://") || url.starts_with("http://") {
-        true => start(url.as_ref()),
-        false => Err(io::ErrorKind::InvalidInput.into()),
+    if url.starts_with("https://") || url.starts_with("http://") {
+        start(url.as_ref())
+    } else {
+        Err(io::ErrorKind::InvalidInput.into())
     }
 }
 

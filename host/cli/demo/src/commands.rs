@@ -36,11 +36,12 @@ pub async fn kgents(folder: &Folder, arguments: &[&str]) -> Result<String, Failu
         .output()
         .await
         .map_err(failed)?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout)
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout)
             .trim_end()
-            .to_owned()),
-        false => Err(failed(String::from_utf8_lossy(&output.stderr))),
+            .to_owned())
+    } else {
+        Err(failed(String::from_utf8_lossy(&output.stderr)))
     }
 }
 

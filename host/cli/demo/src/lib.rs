@@ -141,18 +141,18 @@ async fn one_mesh(
         remote: None,
         environment: context.environment.clone(),
     };
-    let refunds = match args.sidecars {
-        true => None,
-        false => {
-            scenario::components::deploy_reflex(folder, reflex)?;
-            Some(scenario::delegation::prepare(folder).await?)
-        }
+    let refunds = if args.sidecars {
+        None
+    } else {
+        scenario::components::deploy_reflex(folder, reflex)?;
+        Some(scenario::delegation::prepare(folder).await?)
     };
     let signal = shutdown_signal();
     // Dropping `mesh` kills the process, so it is owned outside the cancellable scenario.
-    let mut mesh = match args.spin {
-        true => MeshProcess::start_with_suite(folder, &listen)?,
-        false => MeshProcess::start(folder, &listen)?,
+    let mut mesh = if args.spin {
+        MeshProcess::start_with_suite(folder, &listen)?
+    } else {
+        MeshProcess::start(folder, &listen)?
     };
     let result = tokio::select! {
         biased;

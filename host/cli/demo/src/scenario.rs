@@ -112,12 +112,13 @@ async fn start(
     context: &Context,
     folder: &Folder,
 ) -> Result<Callers, Failure> {
-    let (title, flag) = match mesh.has_suite() {
-        true => (
+    let (title, flag) = if mesh.has_suite() {
+        (
             "Start a mesh whose gateway and deciders are a Spin application",
             " --spin",
-        ),
-        false => ("Start a mesh: one process, one folder", ""),
+        )
+    } else {
+        ("Start a mesh: one process, one folder", "")
     };
     let mut step = reporter.begin(title);
     let command = format!(

@@ -189,9 +189,10 @@ pub(crate) fn extract(input: impl Read, target: &Path) -> Result<(Contents, Mesh
             let mut stated = Vec::new();
             let mut entry = entry.take(checksums.len() as u64 + 1);
             entry.read_to_end(&mut stated).map_err(damaged)?;
-            return match stated == checksums.as_bytes() {
-                true => Ok((contents, mesh)),
-                false => Err(damaged("its checksums do not match")),
+            return if stated == checksums.as_bytes() {
+                Ok((contents, mesh))
+            } else {
+                Err(damaged("its checksums do not match"))
             };
         }
         let is_file = entry.header().entry_type().is_file();

@@ -374,9 +374,10 @@ impl Folders<'_> {
     fn keep_resources(&self, kept: &mut KeptChanges) -> Outcome {
         let [present, backup] = [self.present, self.backup].map(|dir| dir.join(RESOURCES_FILE));
         if !present.exists() {
-            return match backup.exists() {
-                true => Err("the backup's are in force until the controller replaces them".into()),
-                false => Ok(()),
+            return if backup.exists() {
+                Err("the backup's are in force until the controller replaces them".into())
+            } else {
+                Ok(())
             };
         }
         // A copy of an open file may be inconsistent.

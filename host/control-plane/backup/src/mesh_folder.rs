@@ -34,9 +34,10 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 pub fn note_mesh_folder(data_dir: &Path, mesh_dir: Option<&Path>) -> io::Result<()> {
     let text = mesh_dir.map(Path::to_string_lossy).unwrap_or_default();
     let path = data_dir.join(NOTE);
-    match fs::read_to_string(&path).is_ok_and(|noted| noted == text) {
-        true => Ok(()),
-        false => kgents_atomic_file::write(&path, text.as_bytes(), kgents_atomic_file::PRIVATE),
+    if fs::read_to_string(&path).is_ok_and(|noted| noted == text) {
+        Ok(())
+    } else {
+        kgents_atomic_file::write(&path, text.as_bytes(), kgents_atomic_file::PRIVATE)
     }
 }
 

@@ -257,8 +257,9 @@ fn check_target(data_dir: &Path) -> Result<(), Error> {
     let is_mesh = ["state.redb", "identity", "audit/vkey"]
         .into_iter()
         .any(has);
-    match is_empty || swap::is_interrupted(data_dir) || (is_mesh && !has("sidecar.json")) {
-        true => Ok(()),
-        false => Err(Error::NotADataFolder(data_dir.to_owned())),
+    if is_empty || swap::is_interrupted(data_dir) || (is_mesh && !has("sidecar.json")) {
+        Ok(())
+    } else {
+        Err(Error::NotADataFolder(data_dir.to_owned()))
     }
 }

@@ -136,18 +136,16 @@ pub fn cases(text: &str) -> Vec<Case> {
 
 /// Reads all test cases of a mesh folder, each with its file, or returns all errors.
 pub fn read(dir: &Path) -> Result<Vec<(PathBuf, Case)>, Vec<FileError>> {
-    let cases = each(
-        dir,
-        POLICIES,
-        &["yaml", "yml"],
-        |file, text| match is_test_file(file) {
-            true => Ok(parse::<TestFile>(&text)?
+    let cases = each(dir, POLICIES, &["yaml", "yml"], |file, text| {
+        if is_test_file(file) {
+            Ok(parse::<TestFile>(&text)?
                 .tests
                 .into_iter()
                 .map(|case| (file.to_owned(), case))
-                .collect()),
-            false => Ok(Vec::new()),
-        },
-    );
+                .collect())
+        } else {
+            Ok(Vec::new())
+        }
+    });
     cases.map(|all| all.concat())
 }

@@ -57,9 +57,10 @@ pub enum Found {
 impl Run {
     /// Returns the URL that serves ordinary callers, if it is known.
     pub fn url_for_callers(&self) -> Option<&str> {
-        match self.gateway_only {
-            true => self.gateway.as_deref(),
-            false => Some(&self.listen),
+        if self.gateway_only {
+            self.gateway.as_deref()
+        } else {
+            Some(&self.listen)
         }
     }
 

@@ -280,11 +280,10 @@ pub(crate) async fn body(response: MtlsResponse, bytes_max: usize) -> Result<Byt
         .body(if status.is_success() { bytes_max } else { 4096 })
         .await
         .map_err(broken)?;
-    match status.is_success() {
-        true => Ok(body),
-        false => {
-            Err(serde_json::from_slice(&body).unwrap_or_else(|_| broken(format!("HTTP {status}"))))
-        }
+    if status.is_success() {
+        Ok(body)
+    } else {
+        Err(serde_json::from_slice(&body).unwrap_or_else(|_| broken(format!("HTTP {status}"))))
     }
 }
 
@@ -306,12 +305,13 @@ pub(crate) async fn within<T>(
 
 /// Adds a suitable hint to a failure of the connection to a member.
 pub(crate) fn with_peer_hint(member: &Member, failure: Failure) -> Failure {
-    match failure.message.contains(&member.endpoint.id) {
-        true => Failure {
+    if failure.message.contains(&member.endpoint.id) {
+        Failure {
             message: failure.message.replace(&member.endpoint.id, &member.name),
             ..failure
         }
-        .hint("see: kgents federation status"),
-        false => failure,
+        .hint("see: kgents federation status")
+    } else {
+        failure
     }
 }

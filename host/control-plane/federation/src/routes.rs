@@ -102,9 +102,10 @@ impl Federation {
                 tracing::warn!(failure.message, "cannot store the federation's table");
             }
         };
-        match has_drained {
-            true => saving.await,
-            false => _ = tokio::join!(saving, serving),
+        if has_drained {
+            saving.await;
+        } else {
+            _ = tokio::join!(saving, serving);
         }
         if let Err(failure) = self.refresh_and_save().await {
             tracing::warn!(failure.message, "cannot store the federation's state");
@@ -143,9 +144,12 @@ impl Federation {
     /// Returns a check that fails once the cluster is no longer a member.
     pub(crate) fn membership_check(&self, id: Id) -> RevocationCheck {
         let view = Arc::clone(&self.view);
-        RevocationCheck::new(move || match view.load().members.contains_key(&id) {
-            true => Ok(()),
-            false => Err(not_a_member()),
+        RevocationCheck::new(move || {
+            if view.load().members.contains_key(&id) {
+                Ok(())
+            } else {
+                Err(not_a_member())
+            }
         })
     }
 

@@ -86,10 +86,11 @@ pub(super) fn bounded(lines: &[AuthoredLine], lines_max: usize) -> Vec<(String, 
     let caller_weight_max = documents.clamp(CALLER_WEIGHT_MIN, AUTHOR_WEIGHT_MAX);
     let weight = |example: &AuthoredLine| {
         let count = counts.get(&example.author).copied().unwrap_or(1) as f32;
-        let weight_max = match example.author.is_caller() {
-            true => caller_weight_max,
+        let weight_max = if example.author.is_caller() {
+            caller_weight_max
+        } else {
             // Beyond the usual line limit, the weight per line stays constant.
-            false => AUTHOR_WEIGHT_MAX * (count / AUTHOR_LINES_MAX as f32).max(1.0),
+            AUTHOR_WEIGHT_MAX * (count / AUTHOR_LINES_MAX as f32).max(1.0)
         };
         (weight_max / count).min(1.0)
     };

@@ -119,9 +119,10 @@ struct Claimed {
 /// Marks callers' lines that conflict with another agent, and suppresses cards' excess lines on other
 /// agents' topics. `is_data_set` exempts the cards, for a training set that an operator supplies.
 pub(super) fn find_conflicts(agents: &mut [AgentLines<'_>], is_data_set: bool) {
-    let needs_conflict_check = match is_data_set {
-        true => vec![false; agents.len()],
-        false => needs_conflict_check(agents),
+    let needs_conflict_check = if is_data_set {
+        vec![false; agents.len()]
+    } else {
+        needs_conflict_check(agents)
     };
     let is_caller = |example: &AuthoredLine| example.author.is_caller();
     let has_callers = agents.iter().flat_map(AgentLines::lines).any(is_caller);

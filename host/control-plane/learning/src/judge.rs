@@ -29,9 +29,10 @@ impl<'a> RouterJudge<'a> {
     }
 
     fn check_not_stopped(&self) -> Result<(), String> {
-        match self.is_cancelled() {
-            true => Err("the training was cancelled".into()),
-            false => Ok(()),
+        if self.is_cancelled() {
+            Err("the training was cancelled".into())
+        } else {
+            Ok(())
         }
     }
 }

@@ -33,9 +33,10 @@ impl Burst {
     /// busy for about a tenth of the time.
     pub(super) fn wait(self, quiet: Duration, worked: Duration) -> Duration {
         let quiet_period = (worked.max(self.age) / 4).clamp(QUIET.0, QUIET.1);
-        let delay = match self.has_grown() {
-            true => GROWTH_DELAY,
-            false => worked.saturating_mul(9).clamp(DELAY.0, DELAY.1),
+        let delay = if self.has_grown() {
+            GROWTH_DELAY
+        } else {
+            worked.saturating_mul(9).clamp(DELAY.0, DELAY.1)
         };
         (quiet_period.saturating_sub(quiet)).min(delay.saturating_sub(self.age))
     }

@@ -225,9 +225,12 @@ fn place<'a>(given: &'a Given<'a>, known: &Directory, embedder: &Embedder) -> Op
     let leads = others.iter().map(|(other, hit)| (other, score(hit) - fit));
     let rival = leads.max_by(|(_, one), (_, other)| one.total_cmp(other));
     let rival = rival.filter(|(_, lead)| *lead > 0.0);
-    let clear_lead = |other: &Agent| match given.is_tool() && other.card.is_server() {
-        true => CLEAR_LEAD_OF_TOOL,
-        false => CLEAR_LEAD,
+    let clear_lead = |other: &Agent| {
+        if given.is_tool() && other.card.is_server() {
+            CLEAR_LEAD_OF_TOOL
+        } else {
+            CLEAR_LEAD
+        }
     };
     let skills = &agent.card.skills;
     let nearest = || match own.first() {

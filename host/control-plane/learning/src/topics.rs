@@ -41,9 +41,12 @@ impl Topics {
         feedback: &[FeedbackEntry],
     ) -> Option<Self> {
         let cards = directory.agents().filter(|other| other.name != agent);
-        let from_files = files.iter().flat_map(|file| match file.agent == agent {
-            true => &file.counter_examples,
-            false => &file.examples,
+        let from_files = files.iter().flat_map(|file| {
+            if file.agent == agent {
+                &file.counter_examples
+            } else {
+                &file.examples
+            }
         });
         let corrected = feedback
             .iter()

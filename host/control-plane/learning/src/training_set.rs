@@ -59,9 +59,10 @@ pub fn build_from_data_set(
 /// Returns the number of examples per route that keeps the total within the model's limit.
 fn lines_per_route(routes: usize, examples: usize) -> usize {
     // A route may have its description as one more line.
-    match routes + examples <= LINES_MAX {
-        true => LINES_MAX,
-        false => (LINES_MAX / routes.max(1)).saturating_sub(1),
+    if routes + examples <= LINES_MAX {
+        LINES_MAX
+    } else {
+        (LINES_MAX / routes.max(1)).saturating_sub(1)
     }
 }
 

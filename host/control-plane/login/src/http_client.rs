@@ -25,9 +25,10 @@ pub(crate) struct HttpClient<'a> {
 impl Fetch for HttpClient<'_> {
     fn fetch(&self, mut request: HttpRequest) -> BoxFuture<'_, Result<HttpResponse, Error>> {
         let url = request.uri().to_string();
-        let client = match is_same_origin(self.configured.0, &url) {
-            true => self.configured.1,
-            false => self.others,
+        let client = if is_same_origin(self.configured.0, &url) {
+            self.configured.1
+        } else {
+            self.others
         };
         request.headers_mut().insert(header::USER_AGENT, USER_AGENT);
         let sending = client.send(request.map(Into::into), BYTES_MAX);

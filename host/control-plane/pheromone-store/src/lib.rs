@@ -312,9 +312,12 @@ impl Pheromones {
         let sensed = self.decider.sense(&kind.signals, filter, now_ms);
         // Reflexes sense ten times a second, so only the first failure in a row is logged.
         let was_failing = self.is_failing.swap(sensed.is_err(), Ordering::Relaxed);
-        let sensed = sensed.map_err(|error| match was_failing {
-            true => unavailable(&error),
-            false => decider_failure(&error),
+        let sensed = sensed.map_err(|error| {
+            if was_failing {
+                unavailable(&error)
+            } else {
+                decider_failure(&error)
+            }
         })?;
         let row = |s: Sensed| Some((kind.rows.get(s.index as usize)?, s.intensity));
         Ok(sensed.into_iter().filter_map(row))

@@ -122,9 +122,10 @@ impl Chains {
         // Only an erased subject has no key.
         let is_erased = matches!(subject, Some(None));
         for caller in &mut call.hop.callers {
-            *caller = match is_erased {
-                true => caller.clone().about(ERASED_SUBJECT),
-                false => caller.without_subject(),
+            *caller = if is_erased {
+                caller.clone().about(ERASED_SUBJECT)
+            } else {
+                caller.without_subject()
             };
         }
         let subject = subject.flatten();

@@ -180,9 +180,10 @@ impl Cards {
                     "failed to rotate the card signing key; keeping the current one"
                 );
             }
-            match is_complete {
-                true => clock.sleep(REFRESH_INTERVAL).await,
-                false => clock.sleep(RETRY_INTERVAL).await,
+            if is_complete {
+                clock.sleep(REFRESH_INTERVAL).await
+            } else {
+                clock.sleep(RETRY_INTERVAL).await
             }
         }
     }

@@ -78,9 +78,10 @@ impl Model {
                 base: self.trained.base.to_string(),
             })
         };
-        match routes.iter().all(|access| matches!(access, Access::Whole)) {
-            true => self.full_item.get_or_init(encode).clone(),
-            false => encode(),
+        if routes.iter().all(|access| matches!(access, Access::Whole)) {
+            self.full_item.get_or_init(encode).clone()
+        } else {
+            encode()
         }
     }
 }

@@ -19,9 +19,12 @@ pub(crate) fn apply(endpoint: &mut Endpoint, services: &[ServicePods]) {
         address.is_ok_and(|address| pods.contains(&address.ip()))
     };
     let any_ready = endpoint.addresses.iter().any(|one| is_in(&ready, one));
-    let moved = endpoint.addresses.extract_if(.., |one| match any_ready {
-        true => !is_in(&ready, one),
-        false => is_in(&not_ready, one),
+    let moved = endpoint.addresses.extract_if(.., |one| {
+        if any_ready {
+            !is_in(&ready, one)
+        } else {
+            is_in(&not_ready, one)
+        }
     });
     endpoint.not_ready.extend(moved);
 }

@@ -158,9 +158,10 @@ impl Sender<'_> {
             }
             Record::Outcome(Outcome { event, carried }) => {
                 self.stamp(event)?;
-                match is_inbound {
-                    true => self.check_inbound(event, index, evidence),
-                    false => self.check_outbound(event, evidence)?,
+                if is_inbound {
+                    self.check_inbound(event, index, evidence);
+                } else {
+                    self.check_outbound(event, evidence)?;
                 }
                 let carried = carried
                     .take()
@@ -270,9 +271,10 @@ impl Sender<'_> {
             caller(&origin.unwrap_or_else(|_| Principal::anonymous(home)))
         });
         let is_callers = |owner: &TaskOwner| {
-            let is_held = match owner.is_task() {
-                true => owner.caller == caller_name,
-                false => owner.agent == caller_name || Some(&owner.agent) == origin.as_ref(),
+            let is_held = if owner.is_task() {
+                owner.caller == caller_name
+            } else {
+                owner.agent == caller_name || Some(&owner.agent) == origin.as_ref()
             };
             is_served_by(owner, agent) && is_held && owner.task.len() <= ID_BYTES_MAX
         };
@@ -298,9 +300,10 @@ pub(crate) fn unverified(caller: &str) -> String {
 
 /// Whether this agent serves the task or conversation.
 pub(crate) fn is_served_by(owner: &TaskOwner, agent: &str) -> bool {
-    match owner.is_task() {
-        true => owner.agent == agent,
-        false => owner.caller == conversations_with(agent),
+    if owner.is_task() {
+        owner.agent == agent
+    } else {
+        owner.caller == conversations_with(agent)
     }
 }
 

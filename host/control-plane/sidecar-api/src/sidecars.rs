@@ -256,9 +256,10 @@ impl Sidecars {
         let mut members = self.members.lock();
         let now = Instant::now();
         members.discount_pause(MAINTAIN_EVERY, now);
-        let limit = match members.has_clock_stepped(self.services.clock.now_ms(), now) {
-            true => Duration::MAX,
-            false => self.settings().age_max + LOST_MARGIN,
+        let limit = if members.has_clock_stepped(self.services.clock.now_ms(), now) {
+            Duration::MAX
+        } else {
+            self.settings().age_max + LOST_MARGIN
         };
         let revoked = self.certificates.peers.revoked();
         let gone = members.all.iter().filter(|(_, member)| {
@@ -268,9 +269,10 @@ impl Sidecars {
             .map(|(id, member)| (id.clone(), member.clone()))
             .collect::<Vec<_>>()
         {
-            let (state, reason) = match member.is_revoked(&revoked) {
-                true => (State::Revoked, "SIDECAR_REVOKED"),
-                false => (State::Lost, "SIDECAR_LOST"),
+            let (state, reason) = if member.is_revoked(&revoked) {
+                (State::Revoked, "SIDECAR_REVOKED")
+            } else {
+                (State::Lost, "SIDECAR_LOST")
             };
             let written_off = self.services.journal.forfeit_lease(&id, |account| {
                 let (shipped, held, seen) = (account.shipped, account.grant.held(), timestamp(member.seen_ms));

@@ -82,9 +82,10 @@ impl Statement {
         Self {
             source: Source {
                 name: file.to_owned(),
-                text: match has_id {
-                    true => text.trim().to_owned(),
-                    false => format!("@id({default_id:?}) {}", text.trim()),
+                text: if has_id {
+                    text.trim().to_owned()
+                } else {
+                    format!("@id({default_id:?}) {}", text.trim())
                 },
             },
             principal: Constraint::new(principal),

@@ -184,9 +184,10 @@ impl View {
     fn refresh_agents(&mut self, before: &Snapshot) -> bool {
         let (current, mut is_new) = (Arc::clone(&self.snapshot), false);
         let changed = self.changed_scopes(before, &current);
-        let retried = match self.is_retry_due() {
-            true => std::mem::take(&mut self.undecided.0),
-            false => HashSet::new(),
+        let retried = if self.is_retry_due() {
+            std::mem::take(&mut self.undecided.0)
+        } else {
+            HashSet::new()
         };
         if Arc::ptr_eq(&before.agents, &current.agents) && changed.is_empty() && retried.is_empty()
         {
@@ -264,9 +265,10 @@ impl View {
         entry: &AgentEntry,
         is_shown: bool,
     ) -> bool {
-        let is_new = match is_shown {
-            true => self.visible.insert(Arc::clone(name)),
-            false => self.visible.remove(name),
+        let is_new = if is_shown {
+            self.visible.insert(Arc::clone(name))
+        } else {
+            self.visible.remove(name)
         };
         let is_replaced = |known: &Arc<AgentEntry>| !std::ptr::eq(&**known, entry);
         let is_changed = is_new || (is_shown && before.agents.get(name).is_some_and(is_replaced));

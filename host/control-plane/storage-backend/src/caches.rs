@@ -74,9 +74,10 @@ impl State {
 fn remove_files(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => remove_files(&entry.path())?,
-            false => fs::remove_file(entry.path())?,
+        if entry.file_type()?.is_dir() {
+            remove_files(&entry.path())?
+        } else {
+            fs::remove_file(entry.path())?
         }
     }
     fs::File::open(dir)?.sync_all()

@@ -56,11 +56,16 @@ impl PolicyStore {
 /// `@approval` before one without.
 fn both(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
     let no_match = PolicyDecision::none().policy;
-    let rank = |decision: &&PolicyDecision| match decision.allowed {
-        false if decision.policy != no_match => 0,
-        false => 1,
-        true if decision.approval.is_some() => 2,
-        true => 3,
+    let rank = |decision: &&PolicyDecision| {
+        if !decision.allowed && decision.policy != no_match {
+            0
+        } else if !decision.allowed {
+            1
+        } else if decision.approval.is_some() {
+            2
+        } else {
+            3
+        }
     };
     let deciding = std::cmp::min_by_key(first, second, rank);
     let new = second

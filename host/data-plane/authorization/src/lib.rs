@@ -281,9 +281,10 @@ impl PolicyStore {
         let (set, subject) = (shadow.unwrap_or(&loaded.set), self.subject(principal));
         // The status reports that a remote decider is down, so reading it must not need one.
         let is_observe = |query: &Query| query.action == kgents_ports::Action::Observe.name();
-        let verdicts = match queries.iter().all(is_observe) {
-            true => set.evaluate_locally(&subject, queries),
-            false => set.evaluate(&subject, queries),
+        let verdicts = if queries.iter().all(is_observe) {
+            set.evaluate_locally(&subject, queries)
+        } else {
+            set.evaluate(&subject, queries)
         };
         let decisions = verdicts.and_then(|verdicts| {
             let decisions = verdicts.into_iter().map(|it| loaded.judgement(it));

@@ -111,9 +111,12 @@ impl LoadedSet {
             .checked
             .iter()
             .filter_map(|index| rule(self.ids.get(*index as usize)));
-        let depends_on = checked_rules.map(|rule| match rule.reads_arguments {
-            true => DependsOn::Arguments,
-            false => DependsOn::Item,
+        let depends_on = checked_rules.map(|rule| {
+            if rule.reads_arguments {
+                DependsOn::Arguments
+            } else {
+                DependsOn::Item
+            }
         });
         PolicyDecision {
             denies_origin: false,

@@ -20,9 +20,10 @@ const ATTRIBUTES: [&str; 9] = [
 
 /// Asks the decider, unless the text rules such policies out. Asking parses the policies again.
 pub(crate) fn find(decider: &Policy, sources: &[Source]) -> Result<Vec<ToolRule>, Error> {
-    match sources.iter().any(|source| may_have(&source.text)) {
-        true => decider.tool_rules(sources),
-        false => Ok(Vec::new()),
+    if sources.iter().any(|source| may_have(&source.text)) {
+        decider.tool_rules(sources)
+    } else {
+        Ok(Vec::new())
     }
 }
 
@@ -51,9 +52,10 @@ pub(crate) fn add_arguments_read(
         .into_iter()
         .zip(set.arguments_read(subject, &open)?)
     {
-        match paths.is_empty() {
-            true => decision.depends_on = DependsOn::Item,
-            false => decision.arguments_read = Some(paths.into()),
+        if paths.is_empty() {
+            decision.depends_on = DependsOn::Item;
+        } else {
+            decision.arguments_read = Some(paths.into());
         }
     }
     Ok(())

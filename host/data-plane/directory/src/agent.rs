@@ -247,17 +247,19 @@ impl Agent {
 
     /// Its health as routing sees it. A paused agent counts as failed.
     pub fn status(&self) -> Status {
-        match self.is_paused() {
-            true => Status::Failed,
-            false => self.health(),
+        if self.is_paused() {
+            Status::Failed
+        } else {
+            self.health()
         }
     }
 
     /// Why routing leaves it out while its status is failed, as a phrase that follows its name.
     pub fn outage(&self) -> &'static str {
-        match self.is_paused() {
-            true => "is paused",
-            false => "fails its probes",
+        if self.is_paused() {
+            "is paused"
+        } else {
+            "fails its probes"
         }
     }
 

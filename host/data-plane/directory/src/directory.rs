@@ -204,9 +204,10 @@ impl Directory {
     /// Returns the agents whose cards have the same texts as this one's, including itself, in order
     /// of preference: local before remote, and then the longest unchanged.
     pub fn copies<'a>(&'a self, agent: &'a Arc<Agent>) -> &'a [Arc<Agent>] {
-        match self.copies.len() == self.agents.len() {
-            true => std::slice::from_ref(agent),
-            false => self.group(agent.content()),
+        if self.copies.len() == self.agents.len() {
+            std::slice::from_ref(agent)
+        } else {
+            self.group(agent.content())
         }
     }
 

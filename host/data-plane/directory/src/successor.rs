@@ -39,9 +39,10 @@ pub fn succession<'a>(
 
 fn next<'a>(directory: &'a Directory, agent: &Agent) -> Option<&'a Arc<Agent>> {
     let name = agent.card.deprecated()?.successor.as_deref()?;
-    match agent.is_remote() {
-        true => directory.agent(&remote_name(name, &agent.cluster)),
-        false => directory.agent(name),
+    if agent.is_remote() {
+        directory.agent(&remote_name(name, &agent.cluster))
+    } else {
+        directory.agent(name)
     }
 }
 

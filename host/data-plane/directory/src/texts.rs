@@ -16,9 +16,10 @@ pub fn all_texts(card: &Card) -> impl Iterator<Item = String> {
 
 /// Returns the texts of a skill that are embedded: a summary, then each example.
 pub(crate) fn embedded(card: &Card, skill: &Skill) -> Vec<String> {
-    let summary = match card.is_server() {
-        true => tool_summary(skill),
-        false => lexical(card, skill),
+    let summary = if card.is_server() {
+        tool_summary(skill)
+    } else {
+        lexical(card, skill)
     };
     std::iter::once(summary)
         .chain(skill.examples.iter().cloned())
@@ -30,9 +31,10 @@ pub(crate) fn lexical(card: &Card, skill: &Skill) -> String {
     // A repeated description would outweigh the skill's name in the embedding.
     let is_repeated = skill.description.trim() == card.description.trim();
     let own = if is_repeated { "" } else { &skill.description };
-    let shared = match own.is_empty() {
-        true => &card.description,
-        false => start(&card.description, SHARED_BYTES_MAX),
+    let shared = if own.is_empty() {
+        &card.description
+    } else {
+        start(&card.description, SHARED_BYTES_MAX)
     };
     let (tags, examples) = (skill.tags.join(" "), skill.examples.join(". "));
     format!("{shared}. {}. {own}. {tags}. {examples}", skill.name)

@@ -35,9 +35,12 @@ impl Identity for Authenticator {
                     .as_ref()
                     .and_then(|issuer| issuer.foreign_issuer_failure(token));
                 let is_opaque = issuer.is_some() && token.split('.').count() != 3;
-                foreign.unwrap_or_else(|| match is_opaque {
-                    true => failure.hint(OPAQUE_HINT),
-                    false => failure,
+                foreign.unwrap_or_else(|| {
+                    if is_opaque {
+                        failure.hint(OPAQUE_HINT)
+                    } else {
+                        failure
+                    }
                 })
             }),
             (None, _) if self.anonymous => Ok(Principal::anonymous(self.authority.trust_domain())),

@@ -28,9 +28,10 @@ pub(super) fn of(
         reference.is_some() || (*name == GROUPS && claims.get("hasgroups").is_some_and(is_true))
     };
     // Roles come without the scope `groups`, so they do not show that the groups are there.
-    let is_missing = match names.contains(&GROUPS) {
-        true => !claims.contains_key(GROUPS),
-        false => !names.is_empty() && names.iter().all(|name| find(claims, name).is_none()),
+    let is_missing = if names.contains(&GROUPS) {
+        !claims.contains_key(GROUPS)
+    } else {
+        !names.is_empty() && names.iter().all(|name| find(claims, name).is_none())
     };
     let is_unknown = (is_expected && is_missing) || names.iter().any(is_left_out);
     let found = names.iter().filter_map(|name| find(claims, name));

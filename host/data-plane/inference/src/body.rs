@@ -207,9 +207,10 @@ fn without_thinking(messages: Payload) -> Payload {
             .member("content")
             .map_or_else(Vec::new, |it| it.elements());
         blocks.retain(|block| block.member("type") != thinking);
-        match blocks.is_empty() {
-            true => message,
-            false => message.amended(&[("content", Some(Payload::of(&blocks)))]),
+        if blocks.is_empty() {
+            message
+        } else {
+            message.amended(&[("content", Some(Payload::of(&blocks)))])
         }
     };
     Payload::of(&Vec::from_iter(messages.elements().into_iter().map(strip)))

@@ -232,9 +232,10 @@ fn price_features(
                 continue;
             }
         };
-        let or_estimate = match is_metered && *gap != Gap::Unauthorized {
-            true => ", or set `reservations: estimate`",
-            false => "",
+        let or_estimate = if is_metered && *gap != Gap::Unauthorized {
+            ", or set `reservations: estimate`"
+        } else {
+            ""
         };
         let name = clip(name, NAME_CHARS_MAX);
         return Err(

@@ -298,12 +298,13 @@ pub(crate) fn members(value: &Value) -> impl Iterator<Item = (Cow<'_, str>, &Val
 }
 
 pub(crate) fn fold(key: &str) -> Cow<'_, str> {
-    match key
+    if key
         .bytes()
         .all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
     {
-        true => key.into(),
-        false => key.to_uppercase().to_lowercase().into(),
+        key.into()
+    } else {
+        key.to_uppercase().to_lowercase().into()
     }
 }
 

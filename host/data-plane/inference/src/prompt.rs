@@ -88,9 +88,10 @@ impl Prompt {
         while low < high {
             let middle = low.midpoint(high);
             let hash = |prompt: &Self| prompt.marks.get(middle).map(|mark| mark.hash);
-            match hash(self) == hash(other) {
-                true => low = middle + 1,
-                false => high = middle,
+            if hash(self) == hash(other) {
+                low = middle + 1;
+            } else {
+                high = middle;
             }
         }
         let last = low.checked_sub(1).and_then(|index| self.marks.get(index));

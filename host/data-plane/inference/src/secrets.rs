@@ -55,9 +55,10 @@ impl Secrets {
         let unescaped = parsed.flatten().map(|value| value.to_string());
         let text = unescaped.as_ref().map_or(&*body, String::as_bytes);
         let is_in_text = |secret: &String| memmem::find(text, secret.as_bytes()).is_some();
-        match self.credentials.iter().any(is_in_text) {
-            true => mask_secrets(&String::from_utf8_lossy(text), &self.credentials).into(),
-            false => body,
+        if self.credentials.iter().any(is_in_text) {
+            mask_secrets(&String::from_utf8_lossy(text), &self.credentials).into()
+        } else {
+            body
         }
     }
 

@@ -23,9 +23,10 @@ pub(crate) fn settle(
     attempt.progress.meter.waited(silence.unwrap_or_default());
     let (request, candidate, progress) = (attempt.request, attempt.candidate, &attempt.progress);
     let bound = bound(attempt, ending);
-    let (usage, is_estimate) = match request.is_charged() {
-        true => progress.meter.charge(ending, bound),
-        false => Default::default(),
+    let (usage, is_estimate) = if request.is_charged() {
+        progress.meter.charge(ending, bound)
+    } else {
+        Default::default()
     };
     let some = |tokens: u64| (tokens > 0).then_some(tokens);
     let first_token = progress.first_token.filter(|_| bound.is_stream);
@@ -51,9 +52,10 @@ pub(crate) fn settle(
     }
     // An estimate is no upper bound, so a follow-up's worst case is the bound itself.
     let is_bounded = is_estimate && request.mode == Mode::WorstCase;
-    let (input, output) = match is_bounded {
-        true => (bound.input, bound.output),
-        false => (usage.input, usage.output),
+    let (input, output) = if is_bounded {
+        (bound.input, bound.output)
+    } else {
+        (usage.input, usage.output)
     };
     for (id, kind) in &progress.issued {
         let tokens = match kind {

@@ -234,9 +234,10 @@ pub(crate) fn without_ids(input: &Payload, ids: &BTreeSet<String>) -> Payload {
         .iter()
         .filter(|(key, value)| fold(key) == "id" && is_foreign(value.get()));
     let changes: Vec<_> = foreign.map(|(key, _)| (&**key, None)).collect();
-    match changes.is_empty() {
-        true => input.clone(),
-        false => input.amended(&changes),
+    if changes.is_empty() {
+        input.clone()
+    } else {
+        input.amended(&changes)
     }
 }
 

@@ -109,9 +109,10 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
             _ => "https",
         };
         let url = |text: &str| {
-            let url = match is_grpc && !text.contains("://") {
-                true => Url::parse(&format!("{scheme}://{text}")),
-                false => Url::parse(text),
+            let url = if is_grpc && !text.contains("://") {
+                Url::parse(&format!("{scheme}://{text}"))
+            } else {
+                Url::parse(text)
             };
             url.ok()
                 .filter(|url| matches!(url.scheme(), "http" | "https"))
@@ -162,9 +163,10 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
                     .unwrap_or(1.0),
             ),
         };
-        match name.starts_with("parentbased_") {
-            true => Sampler::ParentBased(Box::new(root)),
-            false => root,
+        if name.starts_with("parentbased_") {
+            Sampler::ParentBased(Box::new(root))
+        } else {
+            root
         }
     }
 

@@ -158,9 +158,12 @@ impl Peers {
     /// Builds the revocation check for a client that presented this certificate.
     pub(crate) fn revocation_check(&self, certificate: Certificate) -> RevocationCheck {
         let revoked = Arc::clone(&self.revoked);
-        RevocationCheck::new(move || match certificate.is_revoked(&revoked.load()) {
-            true => Err(crate::identity::revoked(&certificate.id)),
-            false => Ok(()),
+        RevocationCheck::new(move || {
+            if certificate.is_revoked(&revoked.load()) {
+                Err(crate::identity::revoked(&certificate.id))
+            } else {
+                Ok(())
+            }
         })
     }
 

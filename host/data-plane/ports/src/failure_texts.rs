@@ -40,9 +40,10 @@ impl FailureText {
 fn masked(text: &str, bytes_max: usize) -> String {
     let head = |text: &str, bytes| text.split_at(text.floor_char_boundary(bytes)).0.to_owned();
     let text = mask_credentials(&head(text, 4 * bytes_max));
-    match text.len() > bytes_max {
-        true => head(&text, bytes_max) + "…",
-        false => text,
+    if text.len() > bytes_max {
+        head(&text, bytes_max) + "…"
+    } else {
+        text
     }
 }
 

@@ -39,9 +39,10 @@ impl Lineage {
     /// The lineage of the reactions to a request of `caller`, which may be a reflex with this lineage.
     #[must_use]
     pub fn of_request(&self, caller: &str) -> Self {
-        match self.is_empty() {
-            true => Self(Vec::new(), Audience::only(caller)),
-            false => self.clone(),
+        if self.is_empty() {
+            Self(Vec::new(), Audience::only(caller))
+        } else {
+            self.clone()
         }
     }
 

@@ -140,9 +140,10 @@ impl Authorities {
     pub fn rotate(&mut self, delay: Duration, now_ms: u64) -> Result<(), Error> {
         let signing = self.signing(now_ms);
         let signer = self.authorities.get(signing).cloned();
-        let signs_from_ms = match signer.as_ref().is_some_and(|one| one.expires_ms > now_ms) {
-            true => now_ms.saturating_add(millis(delay)),
-            false => now_ms,
+        let signs_from_ms = if signer.as_ref().is_some_and(|one| one.expires_ms > now_ms) {
+            now_ms.saturating_add(millis(delay))
+        } else {
+            now_ms
         };
         let next = Authority::generate(&self.trust_domain, signs_from_ms, now_ms)?;
         self.authorities.truncate(signing);

@@ -255,9 +255,10 @@ mod tests {
         let mut params = CertificateParams::default();
         let uri = |uri: &&str| SanType::URI((*uri).try_into().unwrap());
         params.subject_alt_names = uris.iter().map(uri).collect();
-        params.is_ca = match is_ca {
-            true => IsCa::Ca(BasicConstraints::Unconstrained),
-            false => IsCa::ExplicitNoCa,
+        params.is_ca = if is_ca {
+            IsCa::Ca(BasicConstraints::Unconstrained)
+        } else {
+            IsCa::ExplicitNoCa
         };
         params.key_usages = usage.to_vec();
         params

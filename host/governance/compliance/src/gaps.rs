@@ -131,9 +131,10 @@ impl Tracker {
             .extend(self.interrupted.values().filter_map(began));
         for intent in self.open.values() {
             let is_lost = |id: String| self.lost.iter().any(|(lost, _)| *lost == id);
-            match sidecar(intent).is_some_and(is_lost) {
-                true => missing.interrupted.extend(began(intent)),
-                false => missing.running.extend(began(intent)),
+            if sidecar(intent).is_some_and(is_lost) {
+                missing.interrupted.extend(began(intent))
+            } else {
+                missing.running.extend(began(intent))
             }
         }
         let lost = self

@@ -93,18 +93,17 @@ impl<'a> Row<'a> {
         has_trail: impl Fn(&str) -> bool,
     ) -> Option<Self> {
         let spec = &event.spec;
-        let is_interaction = match spec.agent.cluster == trail {
+        let is_interaction = if matches!(spec.action.kind.as_str(), "OBSERVE" | "AUDIT") {
             // Skip permitted reads, or dashboards and reports would count their own requests.
-            _ if matches!(spec.action.kind.as_str(), "OBSERVE" | "AUDIT") => {
-                spec.decision.outcome == DecisionOutcome::Denied
-            }
-            // A refused connection is a denial like any other.
-            true if NOTICES.contains(&spec.action.method.as_str()) => {
-                spec.decision.outcome == DecisionOutcome::Denied
-            }
-            true => calls.pair(event) == Pairing::First,
+            spec.decision.outcome == DecisionOutcome::Denied
+        } else if spec.agent.cluster != trail {
             // The originating cluster's erasure event does not say how each cluster decided.
-            false => spec.action.kind == "ERASE" || !has_trail(&spec.agent.cluster),
+            spec.action.kind == "ERASE" || !has_trail(&spec.agent.cluster)
+        } else if NOTICES.contains(&spec.action.method.as_str()) {
+            // A refused connection is a denial like any other.
+            spec.decision.outcome == DecisionOutcome::Denied
+        } else {
+            calls.pair(event) == Pairing::First
         };
         // An approved call has an event of its own. The wait was still paired above, because it
         // stands for the `INVOKE` of the sidecar that relayed the call. Only a nucleus holds calls.
@@ -281,12 +280,13 @@ impl Trails {
                 )));
             }
             let tree = consistency::tree_at(source.disk(), *size)?.filter(|_| *size <= now.size);
-            match tree.is_some_and(|tree| BASE64.encode(tree.root()) == checkpoint.root) {
-                true => check_signed_at(source, checkpoint, is_signed)
-                    .map(|()| (source.clone(), checkpoint.clone())),
-                false => Err(Error::Unproven(format!(
+            if tree.is_some_and(|tree| BASE64.encode(tree.root()) == checkpoint.root) {
+                check_signed_at(source, checkpoint, is_signed)
+                    .map(|()| (source.clone(), checkpoint.clone()))
+            } else {
+                Err(Error::Unproven(format!(
                     "the first {size} records of `{origin}` are not those that the report covers"
-                ))),
+                )))
             }
         };
         checkpoints
@@ -309,11 +309,12 @@ fn check_signed_at(source: &Trail, claimed: &Checkpoint, is_signed: bool) -> Res
     let keys = Keyring::read(source.disk())?;
     let head = note_at(source.disk(), *size)?.and_then(|note| keys.open_head(note.as_bytes()).ok());
     let was_never_signed = *size == 0 && signed_at.is_none();
-    match was_never_signed || head.map_or(is_signed, |head| head.signed_at == *signed_at) {
-        true => Ok(()),
-        false => Err(Error::Unproven(format!(
+    if was_never_signed || head.map_or(is_signed, |head| head.signed_at == *signed_at) {
+        Ok(())
+    } else {
+        Err(Error::Unproven(format!(
             "`signed_at` differs: `{origin}` has no checkpoint of {size} records from that time"
-        ))),
+        )))
     }
 }
 

@@ -190,12 +190,13 @@ impl Proposals {
 
     fn open_in(&self, id: &str, phases: &[Phase]) -> Result<Proposal, Failure> {
         let proposal = self.get(id)?;
-        match phases.contains(&proposal.phase) {
-            true => Ok(Arc::unwrap_or_clone(proposal)),
-            false => Err(Failure::new(
+        if phases.contains(&proposal.phase) {
+            Ok(Arc::unwrap_or_clone(proposal))
+        } else {
+            Err(Failure::new(
                 FailureKind::Refused,
                 format!("`{id}` is {:?}, so that is not possible", proposal.phase),
-            )),
+            ))
         }
     }
 

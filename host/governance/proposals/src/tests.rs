@@ -67,12 +67,13 @@ impl World for Memory {
         from: Option<&'a str>,
         to: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), WriteError>> {
-        self.call(|state| match [from, to].contains(&state.text.as_deref()) {
-            true => {
+        self.call(|state| {
+            if [from, to].contains(&state.text.as_deref()) {
                 state.text = to.map(Into::into);
                 Ok(())
+            } else {
+                Err(WriteError::Changed)
             }
-            false => Err(WriteError::Changed),
         })
     }
 

@@ -77,9 +77,10 @@ impl Bucket {
     }
 
     fn cover(&mut self, records: Range<u64>) {
-        self.records = match self.records.is_empty() {
-            true => records,
-            false => self.records.start.min(records.start)..self.records.end.max(records.end),
+        self.records = if self.records.is_empty() {
+            records
+        } else {
+            self.records.start.min(records.start)..self.records.end.max(records.end)
         };
     }
 }

@@ -37,12 +37,13 @@ impl Keys {
         }
         let user = self.name(key.user);
         let user_keys = user.and_then(|user| self.keys_by_user.get(&user));
-        let key = match user_keys.is_some_and(|count| *count >= USER_KEYS_MAX) {
-            true => Key {
+        let key = if user_keys.is_some_and(|count| *count >= USER_KEYS_MAX) {
+            Key {
                 caller: if key.is_delegated { OTHER } else { key.user },
                 ..key.with_target(OTHER)
-            },
-            false => key,
+            }
+        } else {
+            key
         };
         let nameless = Key {
             caller: OTHER,

@@ -237,9 +237,10 @@ impl<'a> Search<'a> {
             Some(chain) => (&chain.origin_groups, &chain.origin_groups_digest),
             None => (&metadata.groups, &metadata.groups_digest),
         };
-        match digest.is_some() || metadata.group_count.is_none() || metadata.caller_unverified {
-            true => self.members.contains(row.origin()),
-            false => groups.iter().any(|it| it == group) || (groups.is_empty() && group == NONE),
+        if digest.is_some() || metadata.group_count.is_none() || metadata.caller_unverified {
+            self.members.contains(row.origin())
+        } else {
+            groups.iter().any(|it| it == group) || (groups.is_empty() && group == NONE)
         }
     }
 }

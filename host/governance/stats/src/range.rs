@@ -88,11 +88,12 @@ impl TimeRange {
         let later = later.skip_while(|start| *start <= self.since_ms);
         let later = later.take_while(|start| *start < self.until_ms).take(max);
         let starts: Vec<u64> = [self.since_ms].into_iter().chain(later).collect();
-        match starts.len() <= max {
-            true => Ok(starts),
-            false => Err(Error::Usage(format!(
+        if starts.len() <= max {
+            Ok(starts)
+        } else {
+            Err(Error::Usage(format!(
                 "the range has over {max} steps of `{text}`; use a longer step or a shorter range"
-            ))),
+            )))
         }
     }
 }

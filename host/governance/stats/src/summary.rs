@@ -203,10 +203,12 @@ impl Question<'_> {
             group: group.map(str::to_owned),
             ..self.selection.labels(key)
         };
-        match by_group {
-            true => groups.into_iter().map(Some).map(labels).collect(),
-            false if self.by == [false; 6] => Vec::new(),
-            false => vec![labels(None)],
+        if by_group {
+            groups.into_iter().map(Some).map(labels).collect()
+        } else if self.by == [false; 6] {
+            Vec::new()
+        } else {
+            vec![labels(None)]
         }
     }
 }
@@ -222,9 +224,12 @@ fn number_of<K: Hash + Eq>(sums: &mut IndexMap<K, Totals, RandomState>, key: K) 
 /// Rounds both ends down to the start of a bucket, so that adjacent ranges share no call. Returns
 /// the width in minutes that steps must be a multiple of.
 fn align(range: &mut TimeRange, snapshot: &Snapshot<'_>, now_ms: u64) -> Result<u64, Error> {
-    let by_age = |at_ms: u64| match at_ms / DAY_MS + 1 < now_ms / DAY_MS {
-        true => QUARTER_HOUR,
-        false => 1,
+    let by_age = |at_ms: u64| {
+        if at_ms / DAY_MS + 1 < now_ms / DAY_MS {
+            QUARTER_HOUR
+        } else {
+            1
+        }
     };
     for at_ms in [&mut range.since_ms, &mut range.until_ms] {
         // No later call can be in the bucket that is still filling.
@@ -243,12 +248,13 @@ fn parse_by(text: Option<&str>) -> Result<[bool; 6], Error> {
         .flat_map(|it| it.split(','))
         .map(str::trim)
         .collect();
-    match names.iter().all(|name| DIMENSIONS.contains(name)) {
-        true => Ok(DIMENSIONS.map(|name| names.contains(&name))),
-        false => Err(Error::Usage(format!(
+    if names.iter().all(|name| DIMENSIONS.contains(name)) {
+        Ok(DIMENSIONS.map(|name| names.contains(&name)))
+    } else {
+        Err(Error::Usage(format!(
             "`by` must be one or more of {}, with commas",
             DIMENSIONS.join(", ")
-        ))),
+        )))
     }
 }
 

@@ -27,9 +27,10 @@ impl WaitingApprovals {
             .filter(|(count, _)| *count > 0)
             .map(|(count, kind)| format!("{count} {kind}{}", if count == 1 { "" } else { "s" }))
             .collect();
-        match parts.is_empty() {
-            true => "0".to_owned(),
-            false => parts.join(", "),
+        if parts.is_empty() {
+            "0".to_owned()
+        } else {
+            parts.join(", ")
         }
     }
 }

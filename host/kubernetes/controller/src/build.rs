@@ -112,12 +112,15 @@ fn compile(builder: &Builder, document: &Value) -> Result<Vec<u8>, Problem> {
         Problem::invalid(lines.join("; "))
     })?;
     let built = builder.build(&checked.program, &checked.manifest);
-    let built = built.map_err(|error| match error.is_of_rule() {
-        true => Problem::invalid(error.to_string()),
-        false => Problem::new(
-            FAILED,
-            format!("{error} (the controller needs the `-toolchain` image)"),
-        ),
+    let built = built.map_err(|error| {
+        if error.is_of_rule() {
+            Problem::invalid(error.to_string())
+        } else {
+            Problem::new(
+                FAILED,
+                format!("{error} (the controller needs the `-toolchain` image)"),
+            )
+        }
     })?;
     let reflex = ReflexEngine::new(ReflexConfig::default())
         .and_then(|engine| engine.load(&built.component, None))

@@ -164,13 +164,14 @@ async fn discover(
     };
     shared.settings.mesh().check_service(key, service)?;
     let url = endpoint::service_url(key, service, is_mcp, &shared.settings.domain)?;
-    let spec = match is_mcp {
+    let spec = if is_mcp {
         // The nucleus asks an MCP server for its tools.
-        true => json!({
+        json!({
             "description": format!("The MCP server {name}"),
             "interfaces": endpoint::interfaces(&url, true),
-        }),
-        false => spec(&fetch(&url).await?, &url)?,
+        })
+    } else {
+        spec(&fetch(&url).await?, &url)?
     };
     let mut labels = service.labels.clone();
     labels.retain(|key, _| !is_tracking(key, &service.labels));

@@ -38,14 +38,16 @@ pub(crate) fn wanted<'a>(
         interface_urls(&item.document).next().is_some() || item.spec("program").is_some();
     let needs_services =
         item.key.kind == Kind::AgentCard && (!has_endpoint || mesh.is_tenant(&item.key.namespace));
-    let service = match needs_services {
-        false => None,
-        true if !cache.services.is_current => return None,
-        true => match check_tenancy(item, observed, cache, mesh) {
+    let service = if !needs_services {
+        None
+    } else if !cache.services.is_current {
+        return None;
+    } else {
+        match check_tenancy(item, observed, cache, mesh) {
             Err(why) => Some(Err(Problem::new(Problem::FORBIDDEN, why))),
             Ok(()) if has_endpoint => None,
             Ok(()) => Some(own_service(item, cache, mesh)),
-        },
+        }
     };
     let digest = match &service {
         None => Cow::from(&item.digest),

@@ -90,9 +90,10 @@ fn of_observed(item: &Item, observed: &Observed, now: &str) -> Status {
         reason, message, ..
     }) = &observed.problem
     {
-        readiness = match STALLING.contains(&reason.as_str()) {
-            true => Readiness::Stalled,
-            false => Readiness::Reconciling,
+        readiness = if STALLING.contains(&reason.as_str()) {
+            Readiness::Stalled
+        } else {
+            Readiness::Reconciling
         };
         let end = message.floor_char_boundary(MESSAGE_BYTES_MAX);
         let mut message = message.get(..end).unwrap_or_default().to_owned();

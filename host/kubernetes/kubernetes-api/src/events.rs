@@ -58,9 +58,10 @@ impl Events {
     pub async fn record(&self, action: &str, report: &Report) -> Result<(), Error> {
         let end = report.message.floor_char_boundary(NOTE_BYTES_MAX);
         let event = Event {
-            type_: match report.is_warning {
-                true => EventType::Warning,
-                false => EventType::Normal,
+            type_: if report.is_warning {
+                EventType::Warning
+            } else {
+                EventType::Normal
             },
             reason: report.reason.clone(),
             note: report.message.get(..end).map(str::to_owned),

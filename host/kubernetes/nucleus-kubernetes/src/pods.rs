@@ -169,12 +169,14 @@ impl Pods {
             confirmed_ms: self.services.clock.now_ms(),
             cards: state.cards.clone(),
         };
-        let written = match saved.cards.is_empty() {
-            true if !self.file.exists() => Ok(()),
-            true => std::fs::remove_file(&self.file),
-            false => serde_json::to_vec(&saved)
+        let written = if !saved.cards.is_empty() {
+            serde_json::to_vec(&saved)
                 .map_err(std::io::Error::from)
-                .and_then(|json| kgents_atomic_file::write(&self.file, &json, 0o600)),
+                .and_then(|json| kgents_atomic_file::write(&self.file, &json, 0o600))
+        } else if !self.file.exists() {
+            Ok(())
+        } else {
+            std::fs::remove_file(&self.file)
         };
         if let Err(error) = written {
             tracing::warn!(%error, "cannot store the agents' pods in `{FILE}`");

@@ -28,9 +28,10 @@ pub(crate) fn settle(
             .iter()
             .partition(|record| record.pending.is_some() && is_tried(&record.key));
         let sources: Vec<Source> = others.into_iter().chain(tried).filter_map(source).collect();
-        match sources.is_empty() {
-            true => Ok(None),
-            false => store.load_namespace(namespace, &sources).map(Some),
+        if sources.is_empty() {
+            Ok(None)
+        } else {
+            store.load_namespace(namespace, &sources).map(Some)
         }
     };
     if let Ok(set) = load(records, &|_| true) {

@@ -262,9 +262,10 @@ impl Resources {
             let set = policies::settle(&self.services.policies, &namespace, &mut records)
                 .map_err(|error| format!("cannot load the policies of `{namespace}`: {error}"))?;
             changes.extend(records.into_iter().map(|one| (one.key.clone(), Some(one))));
-            sets.push(match self.stored.tenancy(&namespace).is_tenant() {
-                true => (Scope::Tenant(namespace), set),
-                false => (Scope::Mesh, set),
+            sets.push(if self.stored.tenancy(&namespace).is_tenant() {
+                (Scope::Tenant(namespace), set)
+            } else {
+                (Scope::Mesh, set)
             });
         }
         self.stored.store.change(&changes)?;

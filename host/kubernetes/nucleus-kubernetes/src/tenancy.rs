@@ -28,18 +28,20 @@ impl Tenancy<'_> {
 
     /// The owner of the namespace's reflexes.
     pub fn owner(self) -> Owner {
-        match self.is_tenant() {
-            true => Owner::Tenant(self.namespace.to_owned()),
-            false => Owner::MeshNamespace,
+        if self.is_tenant() {
+            Owner::Tenant(self.namespace.to_owned())
+        } else {
+            Owner::MeshNamespace
         }
     }
 
     /// The mesh-wide name of an account or emitter. It equals the name of the namespace's
     /// ServiceAccount, whose calls therefore draw on that account.
     pub fn qualify(self, name: &str) -> String {
-        match self.is_tenant() {
-            true => format!("{name}.{}", self.namespace),
-            false => name.to_owned(),
+        if self.is_tenant() {
+            format!("{name}.{}", self.namespace)
+        } else {
+            name.to_owned()
         }
     }
 

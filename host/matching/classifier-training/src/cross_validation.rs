@@ -128,9 +128,10 @@ impl Split {
             .as_ref()
             .map_or(64, |embedded| 64 + embedded.dimensions);
         let work = encoded_set.training_set.lines.len() * routes.len() * numbers;
-        let count = match order.is_empty() {
-            true => 0,
-            false => (WORK_MAX / work.max(1)).clamp(1, FOLDS),
+        let count = if order.is_empty() {
+            0
+        } else {
+            (WORK_MAX / work.max(1)).clamp(1, FOLDS)
         };
         Split {
             lines,

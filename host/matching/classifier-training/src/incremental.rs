@@ -293,9 +293,10 @@ fn is_mostly_new(old: &[(&str, u32)], new: &[(&str, u32)]) -> bool {
     let known: HashSet<&str> = old.iter().map(|(text, _)| *text).collect();
     let (mut kept, mut added) = (0.0_f32, 0.0_f32);
     for (text, weight) in new {
-        let sum = match known.contains(text) {
-            true => &mut kept,
-            false => &mut added,
+        let sum = if known.contains(text) {
+            &mut kept
+        } else {
+            &mut added
         };
         *sum += f32::from_bits(*weight);
     }

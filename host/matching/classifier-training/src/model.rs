@@ -278,9 +278,10 @@ impl Model {
             (fitted, report)
         };
         let (words, words_report) = tier(Tier::Words, &observations.words);
-        let of_encoder = match encoded_set.is_multilingual() {
-            true => Tier::Multilingual,
-            false => Tier::Sentences,
+        let of_encoder = if encoded_set.is_multilingual() {
+            Tier::Multilingual
+        } else {
+            Tier::Sentences
         };
         let (sentences, sentences_report) = tier(of_encoder, &observations.sentences);
         self.set_calibrations(Calibrations {
@@ -300,9 +301,10 @@ impl Model {
 impl Observations {
     /// Returns the observations of the best available tier.
     fn best_tier(&self) -> &[Observation] {
-        match self.sentences.is_empty() {
-            true => &self.words,
-            false => &self.sentences,
+        if self.sentences.is_empty() {
+            &self.words
+        } else {
+            &self.sentences
         }
     }
 }

@@ -63,11 +63,12 @@ pub trait Judge {
 
 /// Fails if the training was cancelled, since its weights are then incomplete.
 pub(crate) fn check_not_cancelled(judge: &dyn Judge) -> Result<(), Error> {
-    match judge.is_cancelled() {
-        true => Err(Error::Judge {
+    if judge.is_cancelled() {
+        Err(Error::Judge {
             problem: "the training was cancelled".to_owned(),
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 

@@ -54,9 +54,10 @@ impl Whitening {
     /// The whitening of a pinned model.
     #[must_use]
     pub fn shipped(model: &Pinned) -> Option<Arc<Self>> {
-        match model.name == MULTILINGUAL.name {
-            true => OF_MULTILINGUAL.clone(),
-            false => OF_ENGLISH.clone(),
+        if model.name == MULTILINGUAL.name {
+            OF_MULTILINGUAL.clone()
+        } else {
+            OF_ENGLISH.clone()
         }
     }
 

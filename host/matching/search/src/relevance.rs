@@ -53,9 +53,10 @@ impl Index {
             };
             (cosine + WORDS_WEIGHT * words) / (1.0 + WORDS_WEIGHT)
         };
-        let mut scores = match cosines.iter().all(Option::is_none) {
-            true => by_words,
-            false => by_words.into_iter().zip(cosines).map(fused).collect(),
+        let mut scores = if cosines.iter().all(Option::is_none) {
+            by_words
+        } else {
+            by_words.into_iter().zip(cosines).map(fused).collect()
         };
         if let Some(only_match) = only_match {
             put_first(&mut scores, only_match);

@@ -39,12 +39,13 @@ fn bigrams(mut rest: &str) -> impl Iterator<Item = &str> {
         let mut ends = ends
             .take_while(|(_, c)| is_unspaced(*c) == is_unspaced(first))
             .map(|(end, _)| end);
-        let (end, next) = match is_unspaced(first) {
-            false => ends.last().map(|end| (end, end))?,
-            true => match (ends.next()?, ends.next(), ends.next()) {
+        let (end, next) = if is_unspaced(first) {
+            match (ends.next()?, ends.next(), ends.next()) {
                 (one, Some(two), Some(_)) => (two, one),
                 (one, two, _) => (two.unwrap_or(one), two.unwrap_or(one)),
-            },
+            }
+        } else {
+            ends.last().map(|end| (end, end))?
         };
         let word = rest.get(..end)?;
         rest = rest.get(next..)?;
@@ -94,9 +95,10 @@ pub fn normalise(text: &str) -> String {
         if !out.is_empty() {
             out.push(' ');
         }
-        match word.is_ascii() {
-            true => out.push_str(word),
-            false => out.extend(word.chars().flat_map(char::to_lowercase)),
+        if word.is_ascii() {
+            out.push_str(word)
+        } else {
+            out.extend(word.chars().flat_map(char::to_lowercase))
         }
     }
     out.make_ascii_lowercase();

@@ -42,9 +42,10 @@ impl Client {
     /// # Errors
     /// When the URL is `https` and the system has no root certificates.
     pub fn new(url: &str) -> Result<Self, Error> {
-        let roots = match url.starts_with("https:") {
-            true => Roots::System,
-            false => Roots::Empty,
+        let roots = if url.starts_with("https:") {
+            Roots::System
+        } else {
+            Roots::Empty
         };
         let http = kgents_http_client::builder(roots)
             .map_err(|error| Error::unreachable(url, error))?
@@ -181,12 +182,15 @@ impl Client {
 
     /// Sends a request and reads its whole response within the timeout.
     async fn fetch(&self, request: RequestBuilder) -> Result<(StatusCode, Head, Bytes), Error> {
-        let failed = |error: reqwest::Error| match error.is_timeout() && !error.is_connect() {
-            true => Error::Timeout {
-                url: self.url.clone(),
-                seconds: self.timeout.as_secs(),
-            },
-            false => self.unreachable(error),
+        let failed = |error: reqwest::Error| {
+            if error.is_timeout() && !error.is_connect() {
+                Error::Timeout {
+                    url: self.url.clone(),
+                    seconds: self.timeout.as_secs(),
+                }
+            } else {
+                self.unreachable(error)
+            }
         };
         let response = request.timeout(self.timeout).send().await;
         let response = response.map_err(failed)?;
@@ -214,9 +218,10 @@ impl Client {
             .request(method, path)?
             .header(header::ACCEPT, accept)
             .header("A2A-Version", A2A_VERSION);
-        Ok(match body.is_empty() {
-            true => request,
-            false => request.header(header::CONTENT_TYPE, JSON).body(body),
+        Ok(if body.is_empty() {
+            request
+        } else {
+            request.header(header::CONTENT_TYPE, JSON).body(body)
         })
     }
 

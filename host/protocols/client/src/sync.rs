@@ -57,9 +57,10 @@ impl Key {
         if self.name.contains("--") {
             return Err("metadata.name: must not contain `--`".to_owned());
         }
-        let name = match self.namespace == mesh_namespace {
-            true => self.name.clone(),
-            false => format!("{}--{}", self.namespace, self.name),
+        let name = if self.namespace == mesh_namespace {
+            self.name.clone()
+        } else {
+            format!("{}--{}", self.namespace, self.name)
         };
         if !kgents_types::is_label(&name) {
             return Err(format!(

@@ -73,9 +73,10 @@ pub(crate) fn by_status(status: StatusCode) -> Failure {
 /// does not.
 pub(crate) fn with_status(failure: Failure, status: StatusCode) -> Failure {
     let is_unclear = failure.kind == FailureKind::Agent && failure.codes().status >= 500;
-    match is_unclear && status.as_u16() >= 400 {
-        true => failure.fact(AGENT_STATUS, status.as_str()),
-        false => failure,
+    if is_unclear && status.as_u16() >= 400 {
+        failure.fact(AGENT_STATUS, status.as_str())
+    } else {
+        failure
     }
 }
 

@@ -119,15 +119,16 @@ impl Serialize for Details<'_> {
                 info.kind == ERROR_INFO && domain_matches && info.domain != DOMAIN_MESH
             })
         });
-        let (codes, at) = match has_info {
-            true => (
+        let (codes, at) = if has_info {
+            (
                 FailureKind::Agent.codes(),
                 agent_details
                     .iter()
                     .take_while(|it| !names_event(it))
                     .count(),
-            ),
-            false => (self.codes, 0),
+            )
+        } else {
+            (self.codes, 0)
         };
         let info = ErrorInfo {
             kind: ERROR_INFO,

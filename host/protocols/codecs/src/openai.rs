@@ -107,9 +107,10 @@ pub(crate) fn error(api: InferenceApi, failure: &Failure) -> Vec<u8> {
     if let Some(fields) = error.as_object_mut().filter(|_| !origin.is_empty()) {
         fields.insert("metadata".to_owned(), json!(origin));
     }
-    let body = match api.is_anthropic() {
-        true => json!({ "type": "error", "error": error }),
-        false => json!({ "error": error }),
+    let body = if api.is_anthropic() {
+        json!({ "type": "error", "error": error })
+    } else {
+        json!({ "error": error })
     };
     body.to_string().into_bytes()
 }

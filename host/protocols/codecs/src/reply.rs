@@ -219,10 +219,12 @@ impl ReplyShape {
             None => (codes.status, self.status_error(failure)),
         };
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let (content_type, body) = match self.reads_events_only() && status == StatusCode::OK {
-            true => (EVENT_STREAM, self.event(Err(failure))),
-            false if self.binding == ReplyBinding::HttpJsonPlain => (JSON, Bytes::from(body)),
-            false => (self.content_type(), Bytes::from(body)),
+        let (content_type, body) = if self.reads_events_only() && status == StatusCode::OK {
+            (EVENT_STREAM, self.event(Err(failure)))
+        } else if self.binding == ReplyBinding::HttpJsonPlain {
+            (JSON, Bytes::from(body))
+        } else {
+            (self.content_type(), Bytes::from(body))
         };
         let mut encoded = Encoded {
             status,
@@ -270,9 +272,10 @@ fn card(card: &Payload, if_none_match: Option<&str>) -> Encoded {
     let is_same = |other: &str| other == "*" || other.strip_prefix("W/").unwrap_or(other) == tag;
     let is_cached = if_none_match
         .is_some_and(|if_none_match| if_none_match.split(',').map(str::trim).any(is_same));
-    let (status, body) = match is_cached {
-        true => (StatusCode::NOT_MODIFIED, Bytes::new()),
-        false => (StatusCode::OK, card.as_bytes().clone()),
+    let (status, body) = if is_cached {
+        (StatusCode::NOT_MODIFIED, Bytes::new())
+    } else {
+        (StatusCode::OK, card.as_bytes().clone())
     };
     let mut headers = vec![
         (CACHE_CONTROL, HeaderValue::from_static(CARD_CACHE_CONTROL)),

@@ -113,9 +113,10 @@ fn validated(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failu
     let text = std::str::from_utf8(payload.as_bytes()).unwrap_or_default();
     result_metadata::check(text, expect.shape).map_err(invalid)?;
     let annotated = translate::note_losses(expect.object, &payload, &expect.lost);
-    Ok(match expect.no_history {
-        true => translate::without_history(expect.object, &annotated),
-        false => annotated,
+    Ok(if expect.no_history {
+        translate::without_history(expect.object, &annotated)
+    } else {
+        annotated
     })
 }
 

@@ -67,9 +67,10 @@ impl Masks {
     pub fn value(&self, placeholder: &str, section: &Section) -> Option<(String, &Masking)> {
         let (value, masking) = self.values.get(&placeholder::key(placeholder))?;
         let breaks_string = || serde_json::from_str::<String>(&format!("\"{value}\"")).is_err();
-        let value = match self.is_answer_json && *section == Section::Text && breaks_string() {
-            true => json::unquoted(&json::quote(value)).to_owned(),
-            false => value.clone(),
+        let value = if self.is_answer_json && *section == Section::Text && breaks_string() {
+            json::unquoted(&json::quote(value)).to_owned()
+        } else {
+            value.clone()
         };
         Some((value, masking))
     }

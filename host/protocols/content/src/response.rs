@@ -100,13 +100,15 @@ impl ResponseFilter {
     ) -> Result<Vec<Payload>, Failure> {
         let must_release = self.enqueue(event, is_last).map_err(unreadable)?;
         let is_whole = self.delivery == Delivery::Whole && self.protocol != Protocol::Mcp;
-        let events = match is_last || must_release || !is_whole {
-            true => self.release(is_last, scan)?,
-            false => Vec::new(),
+        let events = if is_last || must_release || !is_whole {
+            self.release(is_last, scan)?
+        } else {
+            Vec::new()
         };
-        let text_max = match is_whole {
-            true => TEXT_MEBIBYTES_MAX,
-            false => HELD_MEBIBYTES_MAX,
+        let text_max = if is_whole {
+            TEXT_MEBIBYTES_MAX
+        } else {
+            HELD_MEBIBYTES_MAX
         };
         let sizes = [
             (self.text_bytes, text_max),
@@ -303,9 +305,10 @@ impl ResponseFilter {
         }
         for (event, mut fields) in queue {
             self.state_bytes -= event.as_bytes().len();
-            let mut splices = match is_edited {
-                true => fields.splices(json::source(&event)?),
-                false => Vec::new(),
+            let mut splices = if is_edited {
+                fields.splices(json::source(&event)?)
+            } else {
+                Vec::new()
             };
             if is_edited || self.text_bytes > 0 {
                 splices.append(&mut fields.logprobs);
@@ -322,9 +325,10 @@ fn run_scan<'a>(
     scan: Scan<'_>,
 ) -> Result<(), Failure> {
     let (layout, text) = Layout::of(runs).map_err(unreadable)?;
-    let edits = match is_last || !text.parts.is_empty() {
-        true => scan(text, is_last)?,
-        false => Edits::default(),
+    let edits = if is_last || !text.parts.is_empty() {
+        scan(text, is_last)?
+    } else {
+        Edits::default()
     };
     Ok(layout.assign(&edits)?)
 }

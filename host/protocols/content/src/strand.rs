@@ -74,9 +74,10 @@ impl Strand {
 
     /// The bytes that have not been released.
     pub fn held_bytes(&self) -> usize {
-        match self.is(Kind::Messages) {
-            true => 0,
-            false => self.run.text.len() - self.run.released,
+        if self.is(Kind::Messages) {
+            0
+        } else {
+            self.run.text.len() - self.run.released
         }
     }
 
@@ -147,9 +148,10 @@ impl Strand {
     /// Drops the text before `cut`, except for the context.
     fn keep_tail(&mut self, cut: usize) {
         let is_messages = self.is(Kind::Messages);
-        let (run, kept) = match is_messages {
-            true => (&mut self.run, MESSAGES_TAIL_BYTES),
-            false => (&mut self.run, CONTEXT_BYTES),
+        let (run, kept) = if is_messages {
+            (&mut self.run, MESSAGES_TAIL_BYTES)
+        } else {
+            (&mut self.run, CONTEXT_BYTES)
         };
         let sent = run.text.as_bytes().get(run.released..cut);
         run.syntax = run.syntax.map(|it| it.after(sent.unwrap_or_default()));

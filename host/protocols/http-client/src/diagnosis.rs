@@ -160,11 +160,13 @@ fn recognize(error: &(dyn Error + 'static)) -> Option<Diagnosis> {
             _ => return None,
         }
     } else if let Some(error) = error.downcast_ref::<hyper::Error>() {
-        match error.is_parse() {
-            true => (Cause::WrongProtocol, "its response is not HTTP/1.1"),
+        if error.is_parse() {
+            (Cause::WrongProtocol, "its response is not HTTP/1.1")
+        } else if error.source().is_some() {
             // A TLS alert can arrive after the handshake.
-            false if error.source().is_some() => return None,
-            false => closed,
+            return None;
+        } else {
+            closed
         }
     } else if error
         .downcast_ref::<reqwest::Error>()

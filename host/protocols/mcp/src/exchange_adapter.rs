@@ -248,9 +248,10 @@ pub fn failure_text(failure: &Failure) -> String {
     let retry = seconds.map(|(_, seconds)| format!("try again in {seconds} s"));
     let retry = retry.filter(|retry| !failure.hint.iter().any(|hint| hint.contains(retry)));
     let advice: Vec<String> = failure.hint.iter().cloned().chain(retry).collect();
-    match advice.is_empty() {
-        true => failure.message.clone(),
-        false => format!("{} ({})", failure.message, advice.join("; ")),
+    if advice.is_empty() {
+        failure.message.clone()
+    } else {
+        format!("{} ({})", failure.message, advice.join("; "))
     }
 }
 

@@ -81,12 +81,13 @@ fn with_missing_arguments(failure: Failure, tool: &Object, arguments: &Object) -
     let mut missing: Vec<String> = schema.read("required").unwrap_or_default();
     missing.retain(|name| !arguments.has(name));
     missing.truncate(NAMED_MAX);
-    match failure.kind == FailureKind::Agent && !missing.is_empty() {
-        true => failure.hint(format!(
+    if failure.kind == FailureKind::Agent && !missing.is_empty() {
+        failure.hint(format!(
             "add the required arguments: `{}`",
             missing.join("`, `")
-        )),
-        false => failure,
+        ))
+    } else {
+        failure
     }
 }
 
@@ -113,9 +114,10 @@ pub fn arguments_for(
     is_routed: bool,
 ) -> Result<Object, Failure> {
     let is_read_only = tool.object("annotations").read("readOnlyHint") == Some(true);
-    let arguments = match is_routed && !is_read_only {
-        true => Err("is not marked read-only, so a routed question does not run it".to_owned()),
-        false => arguments(tool, message, data(message), is_routed),
+    let arguments = if is_routed && !is_read_only {
+        Err("is not marked read-only, so a routed question does not run it".to_owned())
+    } else {
+        arguments(tool, message, data(message), is_routed)
     };
     arguments.map_err(|why| not_run(tool, server, &why))
 }

@@ -112,9 +112,10 @@ impl Client {
             ))
             .set_token_uri(TokenUrl::from_url(self.server.token_endpoint.clone()))
             .set_redirect_uri(redirect)
-            .set_auth_type(match self.uses_basic_auth {
-                true => AuthType::BasicAuth,
-                false => AuthType::RequestBody,
+            .set_auth_type(if self.uses_basic_auth {
+                AuthType::BasicAuth
+            } else {
+                AuthType::RequestBody
             });
         Ok(match &self.secret {
             Some(secret) => client.set_client_secret(ClientSecret::new(secret.clone())),

@@ -94,13 +94,15 @@ impl ProtectedResource {
         };
         server.check_tls(&parsed)?;
         Ok(Self {
-            resource: match covers(&metadata.resource, &parsed) {
-                true => metadata.resource,
-                false => url.to_owned(),
+            resource: if covers(&metadata.resource, &parsed) {
+                metadata.resource
+            } else {
+                url.to_owned()
             },
-            scopes: match challenge.scopes.is_empty() {
-                true => metadata.scopes_supported.unwrap_or_default(),
-                false => challenge.scopes,
+            scopes: if challenge.scopes.is_empty() {
+                metadata.scopes_supported.unwrap_or_default()
+            } else {
+                challenge.scopes
             },
             server,
         })
@@ -142,9 +144,12 @@ impl AuthorizationServer {
         ];
         urls.dedup();
         let found: Option<Self> = first_document(http, &urls).await?;
-        let checked = |server: Self| match server.is_issuer(issuer) || server.is_own_origin() {
-            true => Ok(server),
-            false => server.issued_by(issuer),
+        let checked = |server: Self| {
+            if server.is_issuer(issuer) || server.is_own_origin() {
+                Ok(server)
+            } else {
+                server.issued_by(issuer)
+            }
         };
         found.map(checked).transpose()
     }

@@ -43,9 +43,10 @@ impl AuthorizationServer {
         }
         // `none` must stand alone, and Entra takes only one value.
         values.retain(|value| *value != "none" && !self.is_entra(scopes));
-        values.push(match self.is_google(parameters) {
-            true => "select_account",
-            false => "login",
+        values.push(if self.is_google(parameters) {
+            "select_account"
+        } else {
+            "login"
         });
         parameters.insert(PROMPT.to_owned(), values.join(" "));
     }

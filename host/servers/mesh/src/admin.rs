@@ -151,9 +151,12 @@ impl Admin {
     ///   about tools.
     fn routing(&self) -> Value {
         let has_tool_rules = kgents_ports::Policy::has_tool_rules(&*self.policies);
-        let unknown_tools = tokio::task::block_in_place(|| match has_tool_rules {
-            true => kgents_admin::review::warnings::unknown_tools(&self.policies, &self.exchange),
-            false => Vec::new(),
+        let unknown_tools = tokio::task::block_in_place(|| {
+            if has_tool_rules {
+                kgents_admin::review::warnings::unknown_tools(&self.policies, &self.exchange)
+            } else {
+                Vec::new()
+            }
         });
         let other_versions: BTreeSet<String> = self
             .sidecars

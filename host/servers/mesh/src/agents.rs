@@ -47,9 +47,10 @@ impl CardLoader {
             if let Some(file) = agent.origin.file()
                 && !entries.contains_key(&agent.name)
             {
-                let withdrawn = match self.is_being_edited(file, &entries) {
-                    true => self.registry.withdraw_until_edited(&agent.name),
-                    false => self.registry.withdraw(&agent.name),
+                let withdrawn = if self.is_being_edited(file, &entries) {
+                    self.registry.withdraw_until_edited(&agent.name)
+                } else {
+                    self.registry.withdraw(&agent.name)
                 };
                 match withdrawn {
                     Ok(_) => {

@@ -39,9 +39,10 @@ impl Front {
     }
 
     pub fn set_leader(&self, leader: &Leader) {
-        let absent = match leader.is_in_doubt {
-            true => Destination::InDoubt,
-            false => Destination::Nobody,
+        let absent = if leader.is_in_doubt {
+            Destination::InDoubt
+        } else {
+            Destination::Nobody
         };
         self.callers
             .set_leader(match (leader.listen, leader.records) {

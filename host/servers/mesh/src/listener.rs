@@ -66,9 +66,10 @@ pub async fn bind(address: SocketAddr, setting: &str) -> Result<TcpListener, Fai
 /// Describes why the address of the flag `--{setting}` cannot be bound.
 pub fn cannot_listen(address: SocketAddr, setting: &str, error: &std::io::Error) -> Failure {
     let message = format!("`{setting}`: cannot listen on {address}: {error}");
-    let other = match setting.contains('.') {
-        true => "set another address in mesh.yaml".to_owned(),
-        false => format!("use another address: --{setting} 127.0.0.1:0"),
+    let other = if setting.contains('.') {
+        "set another address in mesh.yaml".to_owned()
+    } else {
+        format!("use another address: --{setting} 127.0.0.1:0")
     };
     Failure::new("ADDRESS", message).hint(match error.kind() {
         std::io::ErrorKind::AddrInUse => {

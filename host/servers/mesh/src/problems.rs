@@ -226,9 +226,10 @@ impl Inspector {
             return None;
         };
         let mut message = format!("`{}` is {}: {reason}", agent.name, status.name());
-        let mut fix = match self.health.has_failing_calls(agent) {
-            true => "see its log, and the last failure in `kgents agents show`".to_owned(),
-            false => "start it, or remove it from the mesh".to_owned(),
+        let mut fix = if self.health.has_failing_calls(agent) {
+            "see its log, and the last failure in `kgents agents show`".to_owned()
+        } else {
+            "start it, or remove it from the mesh".to_owned()
         };
         if let Some(failure) = self.upstream.last_failure(agent) {
             let unsaid = Some(failure.message.as_str()).filter(|it| !reason.contains(it));

@@ -265,9 +265,12 @@ impl ReflexLoader {
         let text = kgents_reflex_compiler::text(bytes).map_err(|mistake| permanent([mistake]))?;
         let checked = kgents_reflex_compiler::check(text).map_err(permanent)?;
         let built = self.builder.build(&checked.program, &checked.manifest);
-        let built = built.map_err(|error| match error.is_of_rule() {
-            true => permanent([error]),
-            false => transient(error),
+        let built = built.map_err(|error| {
+            if error.is_of_rule() {
+                permanent([error])
+            } else {
+                transient(error)
+            }
         })?;
         let component = built.component;
         let reflex = self.engine.load(&component, None).map_err(transient)?;

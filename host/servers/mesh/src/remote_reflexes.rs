@@ -281,10 +281,12 @@ impl Application {
                 "`{name}` is already active in this mesh, so the remote one is ignored; rename one of them"
             ));
         }
-        let deployed = match is_down {
-            true if is_deployed => return Ok(()),
-            true => reflexes.redeploy(Arc::new(reflex), Owner::Application),
-            false => reflexes.deploy(Arc::new(reflex), Owner::Application),
+        let deployed = if !is_down {
+            reflexes.deploy(Arc::new(reflex), Owner::Application)
+        } else if is_deployed {
+            return Ok(());
+        } else {
+            reflexes.redeploy(Arc::new(reflex), Owner::Application)
         };
         deployed.map_err(|error| format!("cannot deploy `{name}`: {error}"))?;
         versions_by_name.insert(version);

@@ -121,9 +121,10 @@ impl Mesh {
         backups::record_restore(&layers, &state, &run.trust_domain).await?;
         block_in_place(|| layers.nucleus.trainer.begin());
 
-        let gateway_key = match options.gateway_only {
-            true => Some(GatewayKey::ensure(&layers.nucleus).await?),
-            false => None,
+        let gateway_key = if options.gateway_only {
+            Some(GatewayKey::ensure(&layers.nucleus).await?)
+        } else {
+            None
         };
         let mut handler = handler::build(config, &run, &layers);
         // The suite replaces a revoked key by itself.

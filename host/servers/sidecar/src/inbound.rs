@@ -247,11 +247,12 @@ impl Inbound {
 
     /// Denies a direct call if a rule that guards the agent can run only in the nucleus.
     fn needs_nucleus(&self, caller: &Principal) -> Option<RuleDenial> {
-        let reflex = match self.lacks_policies_of(caller) {
-            true => "delegation".into(),
-            false => (self.replica.rules)
+        let reflex = if self.lacks_policies_of(caller) {
+            "delegation".into()
+        } else {
+            (self.replica.rules)
                 .at_nucleus(Some(self.name()), caller)?
-                .into(),
+                .into()
         };
         Some(RuleDenial {
             reflex,

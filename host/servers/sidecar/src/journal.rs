@@ -71,9 +71,10 @@ impl Audit for Journal {
             .chain(effects.conversations)
             .collect();
         let cancelled: CancelledCalls = effects.chain.cancelled;
-        let carried = match cancelled.is_empty() {
-            true => to_raw_value(&owners).ok().filter(|_| !owners.is_empty()),
-            false => to_raw_value(&cancelled).ok(),
+        let carried = if cancelled.is_empty() {
+            to_raw_value(&owners).ok().filter(|_| !owners.is_empty())
+        } else {
+            to_raw_value(&cancelled).ok()
         };
         self.append(Record::outcome(event, carried))
     }
@@ -81,9 +82,10 @@ impl Audit for Journal {
     fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
             self.log.durable(place).await.map_err(unavailable)?;
-            match self.is_strict {
-                true => self.shipper.shipped(place.next().index()).await,
-                false => Ok(()),
+            if self.is_strict {
+                self.shipper.shipped(place.next().index()).await
+            } else {
+                Ok(())
             }
         })
     }

@@ -114,21 +114,22 @@ impl Leases {
             return Ok(place);
         }
         let (available, account) = (state.wallet.available(), &state.account);
-        let (message, hint, seconds) = match self.link.is_up() {
-            true => (
+        let (message, hint, seconds) = if self.link.is_up() {
+            (
                 format!(
                     "`{account}` has {available} tokens available, but {tokens} were requested"
                 ),
                 "ask b-gent for the balance, or raise the budget in budgets/",
                 state.retry_after_seconds,
-            ),
-            false => (
+            )
+        } else {
+            (
                 format!(
                     "the sidecar's lease has {available} tokens left, but {tokens} were requested"
                 ),
                 "it is renewed when the nucleus can be reached again",
                 1,
-            ),
+            )
         };
         let failure = Failure::new(FailureKind::BudgetExhausted, message).hint(hint);
         Err(failure
@@ -227,9 +228,10 @@ impl Leases {
     /// Gets the first lease. The first answer names the allowance, and the second grants it.
     pub async fn open(&self) -> Result<(), Failure> {
         self.renew().await?;
-        match self.is_due() {
-            true => self.renew().await,
-            false => Ok(()),
+        if self.is_due() {
+            self.renew().await
+        } else {
+            Ok(())
         }
     }
 
@@ -239,10 +241,7 @@ impl Leases {
         self.renew().await?;
         // The answer can reveal a grant whose own answer was lost. It would count as spent.
         let has_rest = self.state.lock().wallet.is_due(self.now_ms());
-        match has_rest {
-            true => self.renew().await,
-            false => Ok(()),
-        }
+        if has_rest { self.renew().await } else { Ok(()) }
     }
 
     /// Reports spending to the nucleus, and applies the renewed lease.
@@ -302,13 +301,13 @@ impl Leases {
 
     async fn renew_permits(&self, reflexes: &Reflexes) {
         let requests = reflexes.permit_requests();
-        let answer = match !requests.is_empty() && self.link.is_up() {
-            true => self
-                .link
+        let answer = if !requests.is_empty() && self.link.is_up() {
+            self.link
                 .ask::<PermitsAnswer>(messages::PERMITS, &requests)
                 .await
-                .ok(),
-            false => None,
+                .ok()
+        } else {
+            None
         };
         let mut lent = answer.into_iter().flat_map(|answer| answer.lent);
         for request in &requests {

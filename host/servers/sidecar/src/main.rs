@@ -53,9 +53,10 @@ fn main() -> anyhow::Result<()> {
         // Reporting a failed write would panic, since stderr is what failed: a closed terminal or a full disk.
         .log_internal_errors(false)
         .with_writer(std::io::stderr);
-    match std::io::stderr().is_terminal() {
-        true => logs.init(),
-        false => logs.json().init(),
+    if std::io::stderr().is_terminal() {
+        logs.init();
+    } else {
+        logs.json().init();
     }
     let deciders = {
         let read = |name| {

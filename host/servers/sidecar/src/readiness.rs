@@ -131,9 +131,10 @@ impl Readiness {
     /// Notes the result of one of the pod's own readiness probes.
     pub fn note_pod_probe(&self, name: &str, has_passed: bool) {
         let mut failing = self.failing_pod_probes.lock();
-        match has_passed {
-            true => failing.remove(name),
-            false => failing.insert(name.to_owned()),
+        if has_passed {
+            failing.remove(name);
+        } else {
+            failing.insert(name.to_owned());
         };
     }
 

@@ -225,10 +225,11 @@ impl Shipper {
         if bookmark.is_some() {
             *self.bookmark.lock() = bookmark;
         }
-        let next = match is_own {
-            true => shipped,
+        let next = if is_own {
+            shipped
+        } else {
             // The copies may have diverged at any later record, and a duplicate is better than a loss.
-            false => from.min(shipped),
+            from.min(shipped)
         };
         if !is_own {
             tracing::warn!(

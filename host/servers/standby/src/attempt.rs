@@ -133,9 +133,10 @@ impl Attempt {
 
     async fn wait_for(&self, is_met: impl FnMut(&Progress) -> bool) -> Result<(), Failure> {
         let mut progress = self.tracker.progress.subscribe();
-        let patience = match self.has_timed_out.load(Ordering::Relaxed) {
-            true => Duration::ZERO,
-            false => self.shared.link.hold_max,
+        let patience = if self.has_timed_out.load(Ordering::Relaxed) {
+            Duration::ZERO
+        } else {
+            self.shared.link.hold_max
         };
         if matches!(
             timeout(patience, progress.wait_for(is_met)).await,

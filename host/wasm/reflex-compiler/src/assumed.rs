@@ -142,9 +142,10 @@ fn facts(test: &Expr, truth: bool) -> Vec<Assumption<'_>> {
         (Kind::Call(Function::Not, _), [inner]) => return facts(inner, !truth),
         (Kind::And(left, right) | Kind::Or(left, right), _) => {
             let (mut left, right) = (facts(left, truth), facts(right, truth));
-            match truth == matches!(test.kind, Kind::And(..)) {
-                true => left.extend(right),
-                false => left.retain(|fact| right.contains(fact)),
+            if truth == matches!(test.kind, Kind::And(..)) {
+                left.extend(right);
+            } else {
+                left.retain(|fact| right.contains(fact));
             }
             return left;
         }

@@ -119,9 +119,10 @@ fn describe_trigger(trigger: &Trigger) -> String {
             let from = from
                 .as_ref()
                 .map_or_else(String::new, |from| format!(" from the caller {from}"));
-            let after = match to.is_empty() {
-                true => "",
-                false => ", or after it is routed there",
+            let after = if to.is_empty() {
+                ""
+            } else {
+                ", or after it is routed there"
             };
             format!("on each request{from}{to}, before it is routed{after}")
         }

@@ -69,9 +69,12 @@ fn a_sidecar_refuses_a_stale_chain_also_of_a_request_with_a_cap() {
     thread::scope(|scope| {
         for (name, is_ada_capped, is_bob_capped) in cases {
             let (agent, sidecar) = Relay::behind_sidecar(&mesh, name);
-            let user = |name, is_capped| match is_capped {
-                true => mesh.client_of(name).with("x-kgents-cap", "calls=100"),
-                false => mesh.client_of(name),
+            let user = |name, is_capped| {
+                if is_capped {
+                    mesh.client_of(name).with("x-kgents-cap", "calls=100")
+                } else {
+                    mesh.client_of(name)
+                }
             };
             let frozen = agent.client(&request(&user("ada", is_ada_capped), name, &agent));
             let session = Session::open(&frozen, CART, "cart");

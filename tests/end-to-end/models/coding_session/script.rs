@@ -109,9 +109,10 @@ pub fn generate(seed: u64, tokenizer: Tokenizer) -> Vec<Turn> {
         } else {
             0
         };
-        let line = match is_tool_result {
-            true => [code, code, diagnostic, sentence][rng.usize(..4)],
-            false => sentence,
+        let line = if is_tool_result {
+            [code, code, diagnostic, sentence][rng.usize(..4)]
+        } else {
+            sentence
         };
         let (mut input, mut tokens) = (String::new(), 0);
         while tokens < wanted.max(40) {

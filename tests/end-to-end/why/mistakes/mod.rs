@@ -171,13 +171,14 @@ fn run(world: &mut impl World, line: &str) -> Result<String, String> {
         world.meanwhile(&read(&stderr));
         running.0.try_wait().unwrap()
     });
-    match status.success() {
-        true => Ok(read(&stdout)),
-        false => Err(format!(
+    if status.success() {
+        Ok(read(&stdout))
+    } else {
+        Err(format!(
             "`{line}` fails: {}{}",
             read(&stdout),
             read(&stderr)
-        )),
+        ))
     }
 }
 

@@ -94,9 +94,10 @@ fn event_in(text: &str) -> Option<String> {
 
 fn outcome(command: &mut Command) -> Outcome {
     let output = command.output().unwrap();
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(Symptom::printed(&String::from_utf8_lossy(&output.stderr))),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(Symptom::printed(&String::from_utf8_lossy(&output.stderr)))
     }
 }
 

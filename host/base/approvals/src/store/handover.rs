@@ -139,9 +139,10 @@ impl Approvals {
             known: vec![(id.clone(), self.version(id))],
             write: Some(Box::new(record.for_other_replica(leader.until_ms))),
         };
-        match self.send(leader, request)? {
-            true => Ok(()),
-            false => Err(cannot_store("another replica has changed the approval")),
+        if self.send(leader, request)? {
+            Ok(())
+        } else {
+            Err(cannot_store("another replica has changed the approval"))
         }
     }
 

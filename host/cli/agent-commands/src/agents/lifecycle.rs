@@ -42,9 +42,10 @@ pub async fn remove(args: &RemoveArgs, mesh: &Mesh, context: &Context) -> Result
         keep_access: args.keep_access,
         to_namespace: args.to_namespace.as_ref().map(|it| it.get().to_owned()),
     };
-    let access = match request.keep_access || request.to_namespace.is_some() {
-        true => Some(client.call::<RetireAgent>(name, &request).await?),
-        false => client.call_route(RemoveAgent.route(), name, &()).await?,
+    let access = if request.keep_access || request.to_namespace.is_some() {
+        Some(client.call::<RetireAgent>(name, &request).await?)
+    } else {
+        client.call_route(RemoveAgent.route(), name, &()).await?
     };
     let access: EndedAccess = access.unwrap_or_default();
     let removal = Removal {
@@ -54,12 +55,13 @@ pub async fn remove(args: &RemoveArgs, mesh: &Mesh, context: &Context) -> Result
     };
     context.output.show(&removal, |style| {
         let removed = format!("{} {name}", style.green("removed"));
-        match access.revoked.is_empty() {
-            true => removed,
-            false => format!(
+        if access.revoked.is_empty() {
+            removed
+        } else {
+            format!(
                 "{removed}\nrevoked {}",
                 one_line(&access.revoked.join(", "))
-            ),
+            )
         }
     });
     for note in &access.notes {
@@ -72,9 +74,10 @@ fn show(verb: &str, state: &AgentState, context: &Context) -> Exit {
     context.output.show(state, |style| {
         let name = one_line(&state.name);
         let done = format!("{} {}", style.green(verb), style.bold(&name));
-        match state.paused {
-            true => format!("{done}; it gets no new calls until `kgents agents resume {name}`"),
-            false => done,
+        if state.paused {
+            format!("{done}; it gets no new calls until `kgents agents resume {name}`")
+        } else {
+            done
         }
     });
     Exit::Done

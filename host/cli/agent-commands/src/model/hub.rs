@@ -94,9 +94,12 @@ async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, Stri
             request = request.header(header::AUTHORIZATION, token);
         }
         let response = request.send().await;
-        let response = response.map_err(|error| match error.is_timeout() {
-            true => "timed out waiting for a response".to_owned(),
-            false => chain(&error.without_url()),
+        let response = response.map_err(|error| {
+            if error.is_timeout() {
+                "timed out waiting for a response".to_owned()
+            } else {
+                chain(&error.without_url())
+            }
         })?;
         if response.status() == StatusCode::OK {
             return Ok(response);
@@ -149,12 +152,15 @@ async fn read(mut response: Response, bar: &ProgressBar) -> Result<Bytes, String
     let length = response.content_length().unwrap_or(0);
     bar.set_length(length);
     let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0).min(BYTES_MAX));
-    let failed = |error: reqwest::Error| match error.is_timeout() {
-        true => "the download stalled".to_owned(),
-        false => format!(
-            "the download was interrupted: {}",
-            chain(&error.without_url())
-        ),
+    let failed = |error: reqwest::Error| {
+        if error.is_timeout() {
+            "the download stalled".to_owned()
+        } else {
+            format!(
+                "the download was interrupted: {}",
+                chain(&error.without_url())
+            )
+        }
     };
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         if bytes.len() + chunk.len() > BYTES_MAX {

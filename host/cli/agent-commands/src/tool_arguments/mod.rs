@@ -112,9 +112,10 @@ pub fn prompt(tool: &Tool) -> Result<Value, Failure> {
         arguments.extend(value.map(|value| (parameter.name.to_owned(), value)));
     }
     let arguments = Value::Object(arguments);
-    match confirms(tool, &arguments) {
-        true => Ok(arguments),
-        false => Err(not_confirmed(&tool.title())),
+    if confirms(tool, &arguments) {
+        Ok(arguments)
+    } else {
+        Err(not_confirmed(&tool.title()))
     }
 }
 
@@ -212,17 +213,21 @@ fn without_login(word: String) -> String {
 /// Quotes a word if a shell needs it.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => shell_word(word),
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        shell_word(word)
     }
 }
 
 /// Returns equivalent JSON without the characters that a terminal would interpret or hide.
 fn printable(value: &Value) -> String {
-    let escape = |c: char| match c != ' ' && one_line(&c.to_string()).is_empty() {
-        true => format!("\\u{:04x}", u32::from(c)),
-        false => c.to_string(),
+    let escape = |c: char| {
+        if c != ' ' && one_line(&c.to_string()).is_empty() {
+            format!("\\u{:04x}", u32::from(c))
+        } else {
+            c.to_string()
+        }
     };
     value.to_string().chars().map(escape).collect()
 }

@@ -208,21 +208,24 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
     let mut facts = Vec::new();
     facts.extend(spec.decision.reason.clone());
     if let Some(routing) = &spec.routing {
-        facts.push(match routing.fallback {
-            true => "fallback".to_owned(),
-            false => format!("{} {}", routing.method, percent(routing.confidence)),
+        facts.push(if routing.fallback {
+            "fallback".to_owned()
+        } else {
+            format!("{} {}", routing.method, percent(routing.confidence))
         });
     }
     for rule in &spec.processing.reflexes {
         let changes = |action: &String| matches!(&**action, "redact" | "set" | "route");
         if rule.actions.iter().any(changes) {
-            let verb = match rule.mode == "audit" {
-                true => "would be changed",
-                false => "changed",
+            let verb = if rule.mode == "audit" {
+                "would be changed"
+            } else {
+                "changed"
             };
-            let what = match rule.categories.is_empty() {
-                true => &rule.actions,
-                false => &rule.categories,
+            let what = if rule.categories.is_empty() {
+                &rule.actions
+            } else {
+                &rule.categories
             };
             facts.push(format!("{verb} by {} ({})", rule.name, what.join(", ")));
         }

@@ -166,14 +166,13 @@ pub fn attribution(head: &Head, content: &Content, style: &Style) -> String {
         });
     }
     facts.extend(head.degraded.iter().map(|why| format!("degraded: {why}")));
-    facts.extend(
-        head.deprecated
-            .as_ref()
-            .map(|old| match head.agent == head.deprecated {
-                true => "deprecated".to_owned(),
-                false => format!("in place of {old}, which is deprecated"),
-            }),
-    );
+    facts.extend(head.deprecated.as_ref().map(|old| {
+        if head.agent == head.deprecated {
+            "deprecated".to_owned()
+        } else {
+            format!("in place of {old}, which is deprecated")
+        }
+    }));
     if let Some(state_label) = content.state_label() {
         facts.push(state_label);
         facts.extend(

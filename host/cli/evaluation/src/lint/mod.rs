@@ -197,10 +197,11 @@ fn examples<'a>(training_set: &'a TrainingSet) -> BTreeMap<(&'a str, &'a str), u
         }
     }
     let count = |(route, lines): (&'a Route, usize)| {
-        let examples = match route.is_taught {
-            true => EXAMPLES_TAUGHT,
+        let examples = if route.is_taught {
+            EXAMPLES_TAUGHT
+        } else {
             // One of them is the description.
-            false => lines.saturating_sub(1),
+            lines.saturating_sub(1)
         };
         ((&*route.agent, &*route.skill), examples)
     };

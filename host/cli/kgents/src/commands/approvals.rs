@@ -47,12 +47,13 @@ where
 }
 
 async fn list(all: bool, context: &Context) -> Result<Exit, Failure> {
-    let (status, when_empty) = match all {
-        true => (None, "no approvals are visible to you"),
-        false => (
+    let (status, when_empty) = if all {
+        (None, "no approvals are visible to you")
+    } else {
+        (
             Some("pending".to_owned()),
             "no pending approvals are visible to you",
-        ),
+        )
     };
     let query = ApprovalQuery { status };
     let list = context
@@ -76,15 +77,18 @@ async fn list(all: bool, context: &Context) -> Result<Exit, Failure> {
         cells.map(escape_invisible).to_vec()
     };
     let rows: Vec<Vec<String>> = list.approvals.iter().map(row).collect();
-    context.output.show(&list, |style| match rows.is_empty() {
-        true => when_empty.to_owned(),
-        false => table(
-            style,
-            context.output.columns,
-            &["ID", "STATUS", "TARGET", "CALLER", "CREATED", "REASON"],
-            &rows,
-            |_, _, cell| cell.to_owned(),
-        ),
+    context.output.show(&list, |style| {
+        if rows.is_empty() {
+            when_empty.to_owned()
+        } else {
+            table(
+                style,
+                context.output.columns,
+                &["ID", "STATUS", "TARGET", "CALLER", "CREATED", "REASON"],
+                &rows,
+                |_, _, cell| cell.to_owned(),
+            )
+        }
     });
     Ok(Exit::Done)
 }

@@ -55,12 +55,13 @@ pub fn back_up(args: &BackupArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 pub fn restore(args: &RestoreArgs, context: &Context) -> Result<Exit, Failure> {
-    let input: Box<dyn Read> = match is_standard_stream(&args.file) {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(&args.file).map_err(|error| {
+    let input: Box<dyn Read> = if is_standard_stream(&args.file) {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(&args.file).map_err(|error| {
             let message = format!("cannot read `{}`: {error}", args.file.display());
             Failure::new(Exit::Usage, "USAGE", message)
-        })?),
+        })?)
     };
     let absolute = |dir: &PathBuf| context.environment.current_dir.join(dir);
     let mesh_dir = args.mesh_dir.as_ref().map(absolute);

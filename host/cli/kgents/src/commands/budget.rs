@@ -105,9 +105,10 @@ fn find<'a>(list: &'a BudgetList, account: &str) -> Result<&'a BudgetView, Failu
     found.ok_or_else(|| {
         let accounts = list.budgets.iter().map(|view| view.account.as_str());
         let meant = similar(account, accounts).first().copied();
-        let otherwise = match list.budgets.iter().any(|view| view.per_user.is_some()) {
-            true => "`kgents budget list` has the users who have used most of their default budget",
-            false => "see: kgents budget list",
+        let otherwise = if list.budgets.iter().any(|view| view.per_user.is_some()) {
+            "`kgents budget list` has the users who have used most of their default budget"
+        } else {
+            "see: kgents budget list"
         };
         let message = format!("no account that you may read is named `{account}`");
         Failure::new(Exit::Failed, "NO_ACCOUNT", message).hint(suggest(meant, otherwise))

@@ -190,17 +190,18 @@ field(result_of_cluster, "connections")
                 field(result_of_cluster, "error")
             ),
         };
-        let end = match is_complete {
-            true => format!(
+        let end = if is_complete {
+format!(
                 "receipt {} for the request {}",
                 field(&result, "receipt"),
                 field(&result, "request")
-            ),
-            false => format!(
+            )
+} else {
+format!(
                 "the request {} stays open; run this command again to finish it",
                 field(&result, "request")
-            ),
-        };
+            )
+};
         items(&result, "clusters")
             .map(line)
             .chain(is_unmatched.then(|| "nothing matched: the subject is unknown or already erased; IDs are case-sensitive".to_owned()))
@@ -236,15 +237,18 @@ async fn hold(
                 .into()
         })
         .collect();
-    context.output.show(&holds, |style| match rows.is_empty() {
-        true => "no legal holds".to_owned(),
-        false => crate::output::table(
-            style,
-            context.output.columns,
-            &["HOLD", "SINCE", "BY", "REASON"],
-            &rows,
-            |_, _, cell| cell.to_owned(),
-        ),
+    context.output.show(&holds, |style| {
+        if rows.is_empty() {
+            "no legal holds".to_owned()
+        } else {
+            crate::output::table(
+                style,
+                context.output.columns,
+                &["HOLD", "SINCE", "BY", "REASON"],
+                &rows,
+                |_, _, cell| cell.to_owned(),
+            )
+        }
     });
     Ok(())
 }

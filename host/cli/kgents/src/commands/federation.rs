@@ -42,13 +42,13 @@ pub async fn run(command: FederationCommand, context: &Context) -> Result<Exit, 
         FederationCommand::Leave => {
             let status = status(context).await?;
             let notified: usize = send(&Command::Leave, context).await?;
-            let message = match notified == 0 && status.peers.iter().any(|peer| peer.key.is_some())
-            {
-                true => format!(
+            let message = if notified == 0 && status.peers.iter().any(|peer| peer.key.is_some()) {
+                format!(
                     "left, but no member could be notified; run on a member: kgents federation evict {}",
                     status.cluster
-                ),
-                false => "left the federation".to_owned(),
+                )
+            } else {
+                "left the federation".to_owned()
             };
             (json!({ "told": notified }), message)
         }
@@ -135,10 +135,12 @@ fn text(status: &Status, style: &Style, columns: Option<usize>) -> String {
         "IMPORTED",
         "ADDRESS",
     ];
-    lines.push(match rows.is_empty() {
-        true if status.key.is_none() => "not a member".to_owned(),
-        true => "no other clusters; invite one: kgents federation invite".to_owned(),
-        false => table(style, columns, &head, &rows, |_, _, cell| cell.to_owned()),
+    lines.push(if !rows.is_empty() {
+        table(style, columns, &head, &rows, |_, _, cell| cell.to_owned())
+    } else if status.key.is_none() {
+        "not a member".to_owned()
+    } else {
+        "no other clusters; invite one: kgents federation invite".to_owned()
     });
     let of_peers = status
         .peers

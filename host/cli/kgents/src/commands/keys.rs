@@ -55,11 +55,14 @@ async fn list(context: &Context) -> Result<(), Failure> {
     let list = context.mesh()?.call::<api::ListKeys>("", &()).await?;
     let rows: Vec<Vec<String>> = list.keys.iter().map(row).collect();
     let output = &context.output;
-    output.show(&list, |style| match rows.is_empty() {
-        true => "no API keys are visible to you; see `kgents keys create --help`".to_owned(),
-        false => table(style, output.columns, &COLUMNS, &rows, |_, _, cell| {
-            cell.to_owned()
-        }),
+    output.show(&list, |style| {
+        if rows.is_empty() {
+            "no API keys are visible to you; see `kgents keys create --help`".to_owned()
+        } else {
+            table(style, output.columns, &COLUMNS, &rows, |_, _, cell| {
+                cell.to_owned()
+            })
+        }
     });
     Ok(())
 }

@@ -280,9 +280,10 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
 }
 
 async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, Failure> {
-    let files = match dir.join(folder::POLICIES).is_dir() {
-        true => read(dir)?,
-        false => cedar_files(dir)?
+    let files = if dir.join(folder::POLICIES).is_dir() {
+        read(dir)?
+    } else {
+        cedar_files(dir)?
             .iter()
             .map(|file| {
                 Ok(PolicyFile {
@@ -290,7 +291,7 @@ async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, 
                     text: read_text(&dir.join(file), context)?,
                 })
             })
-            .collect::<Result<_, Failure>>()?,
+            .collect::<Result<_, Failure>>()?
     };
     if validate(&files)?.is_empty() {
         return Err(invalid(format!("`{}` has no policies", dir.display())));

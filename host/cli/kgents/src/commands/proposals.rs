@@ -11,14 +11,17 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Style, ago, one_line, safe, table};
 
 pub async fn run(command: ProposalsCommand, context: &Context) -> Result<Exit, Failure> {
-    let checked = |id: &str| match kgents_types::is_label(id) {
-        true => Ok(id.to_owned()),
-        false => Err(Failure::new(
-            Exit::Usage,
-            "USAGE",
-            format!("`{id}` is not a proposal's ID"),
-        )
-        .hint("see: kgents proposals list")),
+    let checked = |id: &str| {
+        if kgents_types::is_label(id) {
+            Ok(id.to_owned())
+        } else {
+            Err(Failure::new(
+                Exit::Usage,
+                "USAGE",
+                format!("`{id}` is not a proposal's ID"),
+            )
+            .hint("see: kgents proposals list"))
+        }
     };
     let comment =
         |args: &VerdictArgs| Some(json!({ "comment": args.reason.as_deref().unwrap_or_default() }));
@@ -94,17 +97,20 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
         .flatten()
         .map(row)
         .collect();
-    context.output.show(&list, |style| match rows.is_empty() {
-        true => "no proposals; see `kgents proposals create --help`".to_owned(),
-        false => table(
-            style,
-            context.output.columns,
-            &[
-                "ID", "TARGET", "PHASE", "RISK", "PROPOSER", "CREATED", "REASON",
-            ],
-            &rows,
-            |_, _, cell| cell.to_owned(),
-        ),
+    context.output.show(&list, |style| {
+        if rows.is_empty() {
+            "no proposals; see `kgents proposals create --help`".to_owned()
+        } else {
+            table(
+                style,
+                context.output.columns,
+                &[
+                    "ID", "TARGET", "PHASE", "RISK", "PROPOSER", "CREATED", "REASON",
+                ],
+                &rows,
+                |_, _, cell| cell.to_owned(),
+            )
+        }
     });
     Ok(Exit::Done)
 }

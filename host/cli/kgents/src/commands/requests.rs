@@ -142,9 +142,10 @@ fn flatten(
         format!("{reason} {policy} {cluster}"),
     ]);
     for (index, child) in node.calls.iter().enumerate() {
-        let (branch, below) = match index + 1 == node.calls.len() {
-            true => ("└─ ", "   "),
-            false => ("├─ ", "│  "),
+        let (branch, below) = if index + 1 == node.calls.len() {
+            ("└─ ", "   ")
+        } else {
+            ("├─ ", "│  ")
         };
         let (branch, below) = (format!("{indent}{branch}"), format!("{indent}{below}"));
         flatten(child, (branch.as_str(), below.as_str()), calls, rows);

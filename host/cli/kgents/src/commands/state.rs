@@ -30,16 +30,13 @@ pub fn run(command: StateCommand, context: &Context) -> Result<Exit, Failure> {
                 settings: settings.as_ref(),
                 is_kept: keep,
             };
-            let next = match keep {
-                true => {
-                    "The data folder now holds a copy, and the database is still active. Never run \
+            let next = if keep {
+                "The data folder now holds a copy, and the database is still active. Never run \
                      both: they would sign different audit trails with one key, and each would \
                      spend the whole budget."
-                }
-                false => {
-                    "The mesh is now in the data folder. Start it with `kgents up`, without \
+            } else {
+                "The mesh is now in the data folder. Start it with `kgents up`, without \
                      --state and KGENTS_STATE. Drop the database when you no longer need it."
-                }
             };
             (transfer::export(data_dir, source), next)
         }

@@ -383,11 +383,14 @@ fn token_prints_only_a_token_for_the_requested_subject() {
 
 #[test]
 fn pheromones_are_emitted_and_listed() {
-    let mesh = FakeMesh::start(|seen| match seen.line.starts_with("GET") {
-        true => Reply::json(
-            json!({"pheromones": [{"type": "WARNING", "intensity": 0.5, "source": "ada"}]}),
-        ),
-        false => Reply::json(json!({"id": "p-1"})),
+    let mesh = FakeMesh::start(|seen| {
+        if seen.line.starts_with("GET") {
+            Reply::json(
+                json!({"pheromones": [{"type": "WARNING", "intensity": 0.5, "source": "ada"}]}),
+            )
+        } else {
+            Reply::json(json!({"id": "p-1"}))
+        }
     });
     let output = mesh.run(&[
         "pheromones",
@@ -727,9 +730,10 @@ fn a_stdio_client_can_call_a_tool_without_listing_it() {
             let schema = json!({ "properties": { "region": region } });
             return Reply::result(json!({ "tools": [{ "name": "find", "inputSchema": schema }] }));
         }
-        match is_listed.load(Ordering::SeqCst) {
-            true => Reply::result(json!({ "content": [] })),
-            false => Reply::rpc_error(400, -32020, "X", "the header is missing"),
+        if is_listed.load(Ordering::SeqCst) {
+            Reply::result(json!({ "content": [] }))
+        } else {
+            Reply::rpc_error(400, -32020, "X", "the header is missing")
         }
     });
     let params = json!({ "name": "find", "arguments": { "region": "a" }, "_meta": {} });
@@ -763,13 +767,16 @@ fn the_stdio_proxy_writes_only_messages() {
 #[test]
 fn a_stdio_batch_is_forwarded_if_the_revision_supports_batches() {
     let answer = r#"{"jsonrpc":"2.0","id":2,"result":{}}"#;
-    let mesh = FakeMesh::start(move |seen| match seen.body.is_array() {
-        true => Reply {
-            streams: true,
-            pieces: vec![format!("event: message\ndata: {answer}\n\n")],
-            ..Reply::default()
-        },
-        false => Reply::result(json!({})),
+    let mesh = FakeMesh::start(move |seen| {
+        if seen.body.is_array() {
+            Reply {
+                streams: true,
+                pieces: vec![format!("event: message\ndata: {answer}\n\n")],
+                ..Reply::default()
+            }
+        } else {
+            Reply::result(json!({}))
+        }
     });
     for (version, has_batches) in [("2025-03-26", true), ("2025-06-18", false)] {
         let params = json!({ "protocolVersion": version });

@@ -482,12 +482,13 @@ fn the_questions_of_a_mesh_are_measured_with_its_own_encoder() {
     let fails = Arc::clone(&is_down);
     let mesh = FakeMesh::start(move |seen| {
         let is_question = seen.body["input"] == json!(["add seven and two"]);
-        match is_question && fails.load(Ordering::SeqCst) {
-            true => Reply {
+        if is_question && fails.load(Ordering::SeqCst) {
+            Reply {
                 status: 503,
                 ..Reply::default()
-            },
-            false => trips_and_sums(seen),
+            }
+        } else {
+            trips_and_sums(seen)
         }
     });
     let data = write_questions(&mesh);

@@ -25,9 +25,10 @@ pub(super) fn copy_and_check(
 ) -> Result<(), Error> {
     copy(source, target)?;
     compare(&digests(source)?, &digests(target)?)?;
-    match verify_trail(target)? == *trail {
-        true => Ok(()),
-        false => Err(Error::Differs("the Merkle root".to_owned())),
+    if verify_trail(target)? == *trail {
+        Ok(())
+    } else {
+        Err(Error::Differs("the Merkle root".to_owned()))
     }
 }
 

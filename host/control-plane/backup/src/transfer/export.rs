@@ -34,9 +34,10 @@ pub struct Source<'a> {
 pub fn export(data_dir: &Path, source: Source<'_>) -> Result<Transfer, Error> {
     kgents_config::paths::make_data_dir(data_dir).map_err(cannot("create", data_dir))?;
     let _lock = layout::lock(data_dir)?;
-    let (own, other) = match source.is_kept {
-        true => (ENTERING_COPY, ENTERING_MESH),
-        false => (ENTERING_MESH, ENTERING_COPY),
+    let (own, other) = if source.is_kept {
+        (ENTERING_COPY, ENTERING_MESH)
+    } else {
+        (ENTERING_MESH, ENTERING_COPY)
     };
     layout::refuse_unfinished(data_dir, &[IMPORTED, other])?;
     let (staging, entering) = (data_dir.join(STAGING), data_dir.join(own));

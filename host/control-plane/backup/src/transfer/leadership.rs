@@ -63,9 +63,10 @@ pub(super) fn require_same_database(link: &Link, settings: &Settings) -> Result<
         url: link.settings.url.clone(),
         key_file: settings.key_file.clone(),
     })?;
-    match linked.place() == Database::connect(settings)?.place() {
-        true => Ok(()),
-        false => Err(Error::OtherDatabase(linked.place().to_owned())),
+    if linked.place() == Database::connect(settings)?.place() {
+        Ok(())
+    } else {
+        Err(Error::OtherDatabase(linked.place().to_owned()))
     }
 }
 

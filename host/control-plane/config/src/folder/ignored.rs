@@ -85,9 +85,10 @@ fn fix(file: &Path, head: impl FnOnce() -> String) -> Option<String> {
     }
     let here = top_folder(file);
     let is_in_read_folder = !folder::endings(here).is_empty();
-    let head_text = match has_mesh_suffix || is_in_read_folder {
-        true => head(),
-        false => String::new(),
+    let head_text = if has_mesh_suffix || is_in_read_folder {
+        head()
+    } else {
+        String::new()
     };
     let belongs = if suffixes.contains(&"cedar") {
         Some(POLICIES)

@@ -33,9 +33,10 @@ fn train_until_stopped(shared: &Shared, mut training: Training<'_>) {
                 agents_before,
                 agents,
             };
-            match shared.is_awaited() {
-                true => Duration::ZERO,
-                false => burst.wait(quiet, worked),
+            if shared.is_awaited() {
+                Duration::ZERO
+            } else {
+                burst.wait(quiet, worked)
             }
         };
         let Some(changes) = shared.debouncer.wait(changes_seen, wait) else {

@@ -167,9 +167,10 @@ impl Writer<'_> {
         let (documents, record) = (Arc::clone(&self.store.documents), self.record.clone());
         let id = self.store.id(&record.key);
         blocking(move || {
-            let written = match record.is_empty() {
-                true => documents.remove(&id),
-                false => documents.write(&id, &record),
+            let written = if record.is_empty() {
+                documents.remove(&id)
+            } else {
+                documents.write(&id, &record)
             };
             written.map_err(|error| {
                 tracing::error!(%error, "cannot store a connection");

@@ -15,9 +15,10 @@ impl Store {
     /// Notes that no embedding is stale, if the data folder has none. The leader calls this before it
     /// trains, so that an erasure does not wait for a training that it does not need.
     pub fn note_if_no_vectors(&self) -> Result<(), Error> {
-        match !self.vectors.has_file() && self.has_stale_vectors()? {
-            true => mark_vectors_clean(&*self.tables),
-            false => Ok(()),
+        if !self.vectors.has_file() && self.has_stale_vectors()? {
+            mark_vectors_clean(&*self.tables)
+        } else {
+            Ok(())
         }
     }
 

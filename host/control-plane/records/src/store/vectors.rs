@@ -45,9 +45,10 @@ impl Vectors {
     pub fn clear(&self) -> Result<(), Error> {
         let mut cache = self.cache.lock();
         *cache = CacheState::default();
-        match self.has_file() {
-            true => file::make(&self.path),
-            false => Ok(()),
+        if self.has_file() {
+            file::make(&self.path)
+        } else {
+            Ok(())
         }
     }
 

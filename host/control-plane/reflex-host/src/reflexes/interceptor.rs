@@ -362,11 +362,12 @@ impl Reflexes {
         let Some(mut decision) = run(input.call.content_bytes(), activation) else {
             return Ok(None);
         };
-        let changed = match manifest.mode.is_enforce() && decision.denies.is_none() {
-            true => sized(input.call.content_bytes(), || {
+        let changed = if manifest.mode.is_enforce() && decision.denies.is_none() {
+            sized(input.call.content_bytes(), || {
                 call_rule::apply(manifest, seen, std::mem::take(&mut decision.changes), masks)
-            })?,
-            false => call_rule::Changed::default(),
+            })?
+        } else {
+            call_rule::Changed::default()
         };
         Ok(Some((decision, changed)))
     }

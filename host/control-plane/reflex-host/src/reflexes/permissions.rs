@@ -74,9 +74,10 @@ impl Reflexes {
     /// Records whether any reflex from `source`, such as the mesh folder, fails to load.
     pub fn set_failing(&self, source: &str, is_failing: bool) {
         let mut failing = self.failing_sources.lock();
-        match is_failing {
-            true => failing.insert(source.to_owned()),
-            false => failing.remove(source),
+        if is_failing {
+            failing.insert(source.to_owned());
+        } else {
+            failing.remove(source);
         };
     }
 
@@ -141,18 +142,17 @@ impl Reflexes {
     /// Describes the missing permissions and their fix, as a sentence without its subject.
     pub(super) fn missing_permission(&self, reflex: &Deployed) -> Option<String> {
         let actions = Some(self.missing_actions(reflex)).filter(|all| !all.is_empty())?;
-        let effect = match self.is_inactive(reflex) {
-            true => "has no effect",
-            false
-                if reflex
-                    .current()
-                    .manifest()
-                    .may
-                    .contains(&ReflexAction::Deny) =>
-            {
-                "only denies"
-            }
-            false => "only changes calls",
+        let effect = if self.is_inactive(reflex) {
+            "has no effect"
+        } else if reflex
+            .current()
+            .manifest()
+            .may
+            .contains(&ReflexAction::Deny)
+        {
+            "only denies"
+        } else {
+            "only changes calls"
         };
         let listed = actions.iter().map(|one| format!("Action::\"{one}\""));
         let listed = listed.collect::<Vec<_>>().join(", ");

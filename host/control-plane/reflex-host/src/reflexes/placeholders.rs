@@ -128,9 +128,10 @@ impl Reflexes {
                 .agent(agent)
                 .is_some_and(|it| it.card.is_server())
         };
-        match is_message && !filters.placeholders.is_empty() && is_server() {
-            true => self.check_placeholders(filters, seen, Some(agent)),
-            false => Ok(()),
+        if is_message && !filters.placeholders.is_empty() && is_server() {
+            self.check_placeholders(filters, seen, Some(agent))
+        } else {
+            Ok(())
         }
     }
 

@@ -86,9 +86,10 @@ impl Stage {
             Operation::Infer(request) => Protocol::Model(request.api),
             _ => Protocol::A2a,
         };
-        let delivery = match manifest.needs_whole_response() {
-            true => Delivery::Whole,
-            false => Delivery::Incremental,
+        let delivery = if manifest.needs_whole_response() {
+            Delivery::Whole
+        } else {
+            Delivery::Incremental
         };
         let (reads_text, is_guard) = (reads(Input::Text), manifest.is_guard());
         let mut filter = ResponseFilter::new(protocol, delivery);

@@ -52,9 +52,10 @@ impl Version {
         refused: Option<RolledBack>,
     ) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
-        let memory_id = match rule.manifest().memory.is_empty() {
-            true => None,
-            false => NonZeroU64::new(NEXT.fetch_add(1, Ordering::Relaxed)),
+        let memory_id = if rule.manifest().memory.is_empty() {
+            None
+        } else {
+            NonZeroU64::new(NEXT.fetch_add(1, Ordering::Relaxed))
         };
         Self {
             may_sense: AtomicU64::new(0),

@@ -180,9 +180,10 @@ impl Reflexes {
         let faulted = faulted.filter(|reflex| reflex.supervisor.has_faulted(now.steady));
         let lines = faulted.filter_map(|reflex| {
             let reason = reflex.run_log.fault()?;
-            let then = match reflex.current().may_deny() {
-                true => " (such requests are refused)",
-                false => "",
+            let then = if reflex.current().may_deny() {
+                " (such requests are refused)"
+            } else {
+                ""
             };
             Some(format!("`{}`: {reason}{then}", reflex.name))
         });

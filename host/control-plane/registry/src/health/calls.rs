@@ -101,9 +101,12 @@ impl Health {
             Some((caller.to_owned(), Ejection { until_ms, pause_ms }))
         };
         let entries: BTreeMap<_, _> = ejections.into_iter().filter_map(entry).collect();
-        self.steering.update(|table| match entries.is_empty() {
-            true => table.ejections.remove(&agent.name).is_some(),
-            false => table.ejections.insert(agent.name.clone(), entries.clone()) != Some(entries),
+        self.steering.update(|table| {
+            if entries.is_empty() {
+                table.ejections.remove(&agent.name).is_some()
+            } else {
+                table.ejections.insert(agent.name.clone(), entries.clone()) != Some(entries)
+            }
         });
     }
 

@@ -123,9 +123,10 @@ impl Servers {
             }
             list.push(server);
             let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-            places.push(match host.contains(':') {
-                true => format!("[{host}]{port}"),
-                false => format!("{host}{port}"),
+            places.push(if host.contains(':') {
+                format!("[{host}]{port}")
+            } else {
+                format!("{host}{port}")
             });
         }
         let database = conninfo.get("dbname").unwrap_or_default();

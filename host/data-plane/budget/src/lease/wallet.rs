@@ -139,9 +139,10 @@ impl Wallet {
     /// The tokens to return. Zero up to twice the limit, so that small changes cause no reports.
     fn excess(&self, now_ms: u64) -> u64 {
         let limit = self.wanted(now_ms).saturating_mul(2).min(self.keep);
-        match self.held() > limit.saturating_mul(2) {
-            true => (self.held() - limit).min(self.available()),
-            false => 0,
+        if self.held() > limit.saturating_mul(2) {
+            (self.held() - limit).min(self.available())
+        } else {
+            0
         }
     }
 

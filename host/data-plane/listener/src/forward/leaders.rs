@@ -36,9 +36,10 @@ impl Work {
         let values = request.headers().get_all("baggage").iter();
         let baggage = values.filter_map(|it| Some(("baggage".into(), it.to_str().ok()?.into())));
         let has_chain = matches!(Token::find(&baggage.collect::<Vec<_>>()), Ok(Some(_)));
-        match has_chain || request.uri().path().starts_with("/v1/approvals") {
-            true => Self::Continued,
-            false => Self::New,
+        if has_chain || request.uri().path().starts_with("/v1/approvals") {
+            Self::Continued
+        } else {
+            Self::New
         }
     }
 }

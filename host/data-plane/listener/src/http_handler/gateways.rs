@@ -75,9 +75,10 @@ pub fn unwrap_passthrough(
     mut request: Request<super::RequestBody>,
 ) -> Result<Request<super::RequestBody>, Box<Response<Body>>> {
     if !request.headers().contains_key(passthrough::GATEWAY) {
-        return match handler.gateway_only {
-            true => Err(Box::new(refused(&gateway_required()))),
-            false => Ok(request),
+        return if handler.gateway_only {
+            Err(Box::new(refused(&gateway_required())))
+        } else {
+            Ok(request)
         };
     }
     let token = bearer_in(request.headers(), passthrough::GATEWAY);

@@ -274,9 +274,10 @@ impl Ranker for Caller {
             let query = clean_query(&query);
             let is_unreadable = reads_only_english(catalog.encoder())
                 && readability(&query) == Readability::Foreign;
-            let embedding = match is_unreadable {
-                true => QueryEmbedding::default(),
-                false => catalog.question(&query),
+            let embedding = if is_unreadable {
+                QueryEmbedding::default()
+            } else {
+                catalog.question(&query)
             };
             let texts = tools.iter().map(|tool| ToolText {
                 text: &tool.text,

@@ -213,9 +213,12 @@ impl HttpHandler {
         let peer = peers::peer(&parts.extensions);
         let is_small = ingress::is_small(head.path, body.size_hint().exact());
         // The limit for anonymous callers then suffices, so the caller is authenticated only once.
-        let max = || match is_small {
-            true => ingress::body_bytes(self.body_max, false),
-            false => self.body_bytes(peer.as_ref(), token.as_deref(), head.path),
+        let max = || {
+            if is_small {
+                ingress::body_bytes(self.body_max, false)
+            } else {
+                self.body_bytes(peer.as_ref(), token.as_deref(), head.path)
+            }
         };
         let (mut call, shape) = ingress::read_request(head, max, |max| self.read(body, max)).await;
         match self.check_origin(token.as_deref(), &parts.headers, parts.uri.authority()) {

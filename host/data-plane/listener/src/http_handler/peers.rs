@@ -100,9 +100,10 @@ pub(super) fn refusal(
         }
         _ => return None,
     };
-    let mut response = match request.uri().path().starts_with(SIDECAR_PREFIX) {
-        true => failed(&failure),
-        false => refused(&failure),
+    let mut response = if request.uri().path().starts_with(SIDECAR_PREFIX) {
+        failed(&failure)
+    } else {
+        refused(&failure)
     };
     response
         .headers_mut()

@@ -189,10 +189,7 @@ impl Account {
     /// `BudgetExhausted` if concurrent calls have taken it meanwhile.
     pub fn reserve_half(self: &Arc<Self>) -> Result<Reserved, Failure> {
         let free = self.left().free;
-        self.reserve(free.zip(free, |free, _| match free < LIMIT_MAX {
-            true => free / 2,
-            false => 0,
-        }))
+        self.reserve(free.zip(free, |free, _| if free < LIMIT_MAX { free / 2 } else { 0 }))
     }
 
     fn take(&self, amount: Amount, depth: u32) -> Result<(), Failure> {

@@ -127,9 +127,10 @@ impl Stops {
             .clone()
             .filter(|(_, it)| it.quota_key == owner.quota_key);
         let own = namespace.clone().filter(|(_, it)| it.svid == owner.svid);
-        match stops.count() < CROWDED_STOPS {
-            true => own.count() < CALLER_STOPS_MAX && namespace.count() < NAMESPACE_STOPS_MAX,
-            false => namespace.count() < STOPS_MIN,
+        if stops.count() < CROWDED_STOPS {
+            own.count() < CALLER_STOPS_MAX && namespace.count() < NAMESPACE_STOPS_MAX
+        } else {
+            namespace.count() < STOPS_MIN
         }
     }
 

@@ -41,9 +41,12 @@ impl OpenCalls {
         for call in self.all() {
             let hop = call.current_hop();
             if hop.callers.iter().any(|it| it.subject() == Some(subject)) {
-                let forget = |caller: &Principal| match caller.subject() == Some(subject) {
-                    true => caller.clone().about(ERASED_SUBJECT),
-                    false => caller.clone(),
+                let forget = |caller: &Principal| {
+                    if caller.subject() == Some(subject) {
+                        caller.clone().about(ERASED_SUBJECT)
+                    } else {
+                        caller.clone()
+                    }
                 };
                 let callers = hop.callers.iter().map(forget).collect();
                 self.set_hop(

@@ -383,18 +383,20 @@ pub fn escape_name(subject: &str) -> String {
 
 /// The name in policies of a user with a key or token from the mesh. An email address is escaped.
 pub fn local_user(name: &str) -> String {
-    match name.contains('@') {
-        true => escape_name(name),
-        false => name.to_owned(),
+    if name.contains('@') {
+        escape_name(name)
+    } else {
+        name.to_owned()
     }
 }
 
 /// The form of a user's name or SPIFFE ID under which she is removed. People and issuers write an
 /// email address in any case, so an escaped one is compared in lower case.
 pub fn removal_id(name: &str) -> Cow<'_, str> {
-    match name.bytes().any(|byte| byte.is_ascii_uppercase()) && name.contains("_40") {
-        true => name.to_ascii_lowercase().into(),
-        false => name.into(),
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) && name.contains("_40") {
+        name.to_ascii_lowercase().into()
+    } else {
+        name.into()
     }
 }
 

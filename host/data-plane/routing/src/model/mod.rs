@@ -102,9 +102,10 @@ impl TrainedModel {
     /// Returns the version for cache keys. While a retraining is pending, the version is unique to
     /// this model, so its cached decisions expire with it.
     pub fn version(&self, is_settled: bool) -> Arc<str> {
-        match is_settled {
-            true => Arc::clone(&self.base),
-            false => format!("{} until after {}", self.base, self.number).into(),
+        if is_settled {
+            Arc::clone(&self.base)
+        } else {
+            format!("{} until after {}", self.base, self.number).into()
         }
     }
 

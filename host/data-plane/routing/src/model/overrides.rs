@@ -58,9 +58,10 @@ impl Overrides {
     }
 
     fn find<'a, T>(&self, by_text: &'a HashMap<Box<str>, T>, text: &str) -> Option<&'a T> {
-        match self.is_hashed && !by_text.is_empty() {
-            true => by_text.get(&digest(text)),
-            false => by_text.get(text),
+        if self.is_hashed && !by_text.is_empty() {
+            by_text.get(&digest(text))
+        } else {
+            by_text.get(text)
         }
     }
 

@@ -273,13 +273,13 @@ impl Routing {
 
 /// See [`gains`]. The lexical search is calibrated without them, and keywords find built-in agents.
 fn name_gains(text: &str, found: &[(&Arc<Agent>, Hit)]) -> Vec<f32> {
-    let names =
-        found.iter().map(
-            |(agent, hit)| match hit.vector.is_some() && !agent.is_builtin() {
-                true => [agent.card.name.as_str(), hit.skill.as_str()],
-                false => ["", ""],
-            },
-        );
+    let names = found.iter().map(|(agent, hit)| {
+        if hit.vector.is_some() && !agent.is_builtin() {
+            [agent.card.name.as_str(), hit.skill.as_str()]
+        } else {
+            ["", ""]
+        }
+    });
     gains(text, &names.collect::<Vec<_>>())
 }
 

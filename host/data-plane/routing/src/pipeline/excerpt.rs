@@ -52,9 +52,10 @@ impl Routing {
         }
         let (whole_decision, whole) = self.decide_alone(state, text.clone())?;
         // After one failure of the encoder, do not wait for it again.
-        let limit = match whole.is_encoder_failing() {
-            true => 0,
-            false => EXCERPTS_MAX,
+        let limit = if whole.is_encoder_failing() {
+            0
+        } else {
+            EXCERPTS_MAX
         };
         let excerpts = excerpts.iter().take(limit);
         let decided = excerpts.map(|excerpt| self.decide_alone(state, clean_query(excerpt)));

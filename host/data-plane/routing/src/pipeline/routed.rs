@@ -62,13 +62,15 @@ impl Routing {
         state: &mut RoutingState,
         flight: Option<Flight<'_>>,
     ) -> Result<Routed, Failure> {
-        let skipped = match state.input.explain || decision.fallback {
-            true => self.skipped_agent(&state.input)?,
-            false => None,
+        let skipped = if state.input.explain || decision.fallback {
+            self.skipped_agent(&state.input)?
+        } else {
+            None
         };
-        let explanation = match state.input.explain {
-            true => Some(self.explain(state, &decision, skipped.as_ref())?),
-            false => None,
+        let explanation = if state.input.explain {
+            Some(self.explain(state, &decision, skipped.as_ref())?)
+        } else {
+            None
         };
         let skipped = skipped.filter(|_| decision.fallback);
         let skipped = skipped.or_else(|| state.skipped_failing(&decision));

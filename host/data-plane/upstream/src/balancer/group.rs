@@ -68,9 +68,10 @@ impl State {
             UNANSWERED_MAX
         };
         let is_brief = |since| now.duration_since(since) < patience;
-        match self.unanswered < limit || self.silent_since.is_none_or(is_brief) {
-            true => 0,
-            false => self.unanswered + self.failures,
+        if self.unanswered < limit || self.silent_since.is_none_or(is_brief) {
+            0
+        } else {
+            self.unanswered + self.failures
         }
     }
 }

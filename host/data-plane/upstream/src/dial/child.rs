@@ -137,9 +137,12 @@ impl StdioTransport {
 
     /// Stops a process that has sent nothing for `timeout`. No call can still be waiting for it then.
     pub async fn stop_if_hung(&self, timeout: Duration) {
-        let is_hung = |running: &Running| match running.pending.has_answered() {
-            true => running.pending.silence() >= Some(timeout),
-            false => running.pending.silence() >= Some(timeout.max(STARTUP_MAX)),
+        let is_hung = |running: &Running| {
+            if running.pending.has_answered() {
+                running.pending.silence() >= Some(timeout)
+            } else {
+                running.pending.silence() >= Some(timeout.max(STARTUP_MAX))
+            }
         };
         self.stop_if("it hangs", Duration::ZERO, is_hung).await;
     }

@@ -343,12 +343,13 @@ pub(super) fn read_secret(file: Option<&str>, env: Option<&str>) -> Result<Strin
             ));
         }
     };
-    match text.is_empty() {
-        true => Err(missing(
+    if text.is_empty() {
+        Err(missing(
             "its secret is empty",
             format!("`{place}` is empty"),
-        )),
-        false => Ok(text),
+        ))
+    } else {
+        Ok(text)
     }
 }
 

@@ -100,9 +100,10 @@ async fn error_response(url: &str, mut reply: Reply) -> Failure {
         return failure.hint(format!("it redirects to `{to}`; use that URL"));
     }
     let said = reply.excerpt().await;
-    match asks_for_tls(reply.status.as_u16(), &said) {
-        true => Diagnosis::expects_tls().failure(&format!("`{}`", bare_url(url))),
-        false => failure.with_detail(&said),
+    if asks_for_tls(reply.status.as_u16(), &said) {
+        Diagnosis::expects_tls().failure(&format!("`{}`", bare_url(url)))
+    } else {
+        failure.with_detail(&said)
     }
 }
 

@@ -87,9 +87,10 @@ pub(super) fn request_failed(callee: &str, error: &Error) -> Failure {
             .unwrap_or("check that it is running at its URL"),
     };
     let failure = diagnosis.failure(&format!("`{callee}`"));
-    let failure = match kgents_types::is_label(callee) {
-        true => failure.hint(format!("{fix}; see `kgents agents show {callee}`")),
-        false => failure.hint(fix),
+    let failure = if kgents_types::is_label(callee) {
+        failure.hint(format!("{fix}; see `kgents agents show {callee}`"))
+    } else {
+        failure.hint(fix)
     };
     Failure {
         is_undelivered: !error.was_sent(),

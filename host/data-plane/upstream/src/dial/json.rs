@@ -75,9 +75,12 @@ impl UpstreamClient {
             // Every A2A agent has this method in one of the versions.
             let is_other_protocol = matches!(operation, Operation::SendMessage(_))
                 && matches!(&retried, Err(failure) if failure.codes().rpc_code == FailureKind::UnknownMethod.codes().rpc_code);
-            return outcome.map_err(|failure| match is_other_protocol {
-                true => failure.caused_by(Cause::WrongProtocol),
-                false => failure,
+            return outcome.map_err(|failure| {
+                if is_other_protocol {
+                    failure.caused_by(Cause::WrongProtocol)
+                } else {
+                    failure
+                }
             });
         }
         if retried.is_ok() {

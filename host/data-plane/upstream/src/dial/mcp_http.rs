@@ -145,9 +145,10 @@ impl ServerClient {
     fn received(&self, reply: Reply) -> Result<Sending, Fault> {
         if let Some(to) = redirect::target(&reply) {
             // Only the caller who registers a server gets the address. Its name is then its URL.
-            let failure = match kgents_types::is_label(&self.name) {
-                true => self.unreachable("it redirects; register the URL that it redirects to"),
-                false => self.unreachable(&format!("it redirects to `{to}`; register that URL")),
+            let failure = if kgents_types::is_label(&self.name) {
+                self.unreachable("it redirects; register the URL that it redirects to")
+            } else {
+                self.unreachable(&format!("it redirects to `{to}`; register that URL"))
             };
             let failure = failure.with_detail(&format!("it redirects to {to}"));
             return Err(Fault::unreachable(failure.caused_by(Cause::WrongPath)));

@@ -71,9 +71,10 @@ impl Wire for HttpTransport {
             {
                 return state.negotiate(outgoing).await;
             }
-            match state.is_sse.load(Ordering::Relaxed) {
-                true => state.send_in_session(outgoing).await,
-                false => state.streamable.send(outgoing).await,
+            if state.is_sse.load(Ordering::Relaxed) {
+                state.send_in_session(outgoing).await
+            } else {
+                state.streamable.send(outgoing).await
             }
         })
     }
@@ -100,12 +101,11 @@ impl State {
             _ => false,
         };
         let mut session = self.session.lock().await;
-        *session = match is_rejected {
-            true => {
-                self.connect(received.status == StatusCode::METHOD_NOT_ALLOWED)
-                    .await?
-            }
-            false => None,
+        *session = if is_rejected {
+            self.connect(received.status == StatusCode::METHOD_NOT_ALLOWED)
+                .await?
+        } else {
+            None
         };
         self.is_sse.store(session.is_some(), Ordering::Relaxed);
         Ok(received)

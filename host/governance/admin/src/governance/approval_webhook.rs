@@ -51,9 +51,10 @@ impl Webhook {
                     }
                 }
             }
-            match has_failed {
-                true => service.context.clock().sleep(RETRY_DELAY).await,
-                false => drop(changes.changed().await),
+            if has_failed {
+                service.context.clock().sleep(RETRY_DELAY).await
+            } else {
+                drop(changes.changed().await)
             }
         }
     }
@@ -104,9 +105,10 @@ fn text(approval: &Approval) -> String {
         Kind::Call => format!("`{}` wants to call {target}{origin}", plain(caller)),
         Kind::Tool => format!("The tool {target} is new or has changed"),
     };
-    let warning = match approval.is_repeated() {
-        true => " again, after an identical call has run",
-        false => "",
+    let warning = if approval.is_repeated() {
+        " again, after an identical call has run"
+    } else {
+        ""
     };
     format!("{event}{warning}. Review it with `kgents approvals show {id}`.")
 }

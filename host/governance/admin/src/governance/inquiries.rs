@@ -147,9 +147,10 @@ impl Governance {
     /// Without `audit`, a caller reads its own events only; the anonymous caller has none.
     fn events_owner(&self, principal: &Principal) -> Result<Option<String>, Failure> {
         let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
-        let owner = match principal.is_identified() {
-            true => principal.svid(),
-            false => "none",
+        let owner = if principal.is_identified() {
+            principal.svid()
+        } else {
+            "none"
         };
         Ok((!self.context.may(principal, audit)?).then(|| owner.to_owned()))
     }

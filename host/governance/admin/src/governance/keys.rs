@@ -58,9 +58,10 @@ impl KeyService {
     ) -> Result<bool, Failure> {
         let decision = self.context.administrator_decision(principal)?;
         let is_administrator = decision.allowed;
-        interaction.set_decision(match is_administrator {
-            true => decision,
-            false => mesh_decision(true),
+        interaction.set_decision(if is_administrator {
+            decision
+        } else {
+            mesh_decision(true)
         });
         Ok(is_administrator)
     }
@@ -103,9 +104,10 @@ impl KeyService {
         key: &ApiKey,
     ) -> Result<(), Failure> {
         interaction.set_target(&key.id);
-        interaction.set_operation(match key.groups.is_empty() {
-            true => key.subject.clone(),
-            false => format!("{} in {}", key.subject, key.groups.join(" ")),
+        interaction.set_operation(if key.groups.is_empty() {
+            key.subject.clone()
+        } else {
+            format!("{} in {}", key.subject, key.groups.join(" "))
         });
         let audit = &self.context.exchange.audit;
         audit

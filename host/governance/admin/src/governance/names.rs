@@ -94,9 +94,10 @@ impl NameService {
             ));
         }
         let is_registered = registry.reservation(name).is_none();
-        match is_registered {
-            true => drop(agents.authorize(interaction, principal, name)?),
-            false => interaction.set_target(name),
+        if is_registered {
+            drop(agents.authorize(interaction, principal, name)?);
+        } else {
+            interaction.set_target(name);
         }
         let access = if request.keep_access { "kept" } else { "ended" };
         let next = request.to_namespace.as_deref().unwrap_or("any agent");

@@ -274,9 +274,10 @@ impl Budgets {
     ) -> (Vec<BudgetView>, usize) {
         let ledger = self.ledger();
         let own = ledger.payer(caller);
-        let mut users = match shows_all {
-            true => ledger.default_users(now_ms),
-            false => Vec::from_iter(user_of(&own).map(|user| (user, 0.0))),
+        let mut users = if shows_all {
+            ledger.default_users(now_ms)
+        } else {
+            Vec::from_iter(user_of(&own).map(|user| (user, 0.0)))
         };
         users.sort_by(|a, b| b.1.total_cmp(&a.1));
         let views = users.iter().take(USERS_LISTED_MAX).filter_map(|(user, _)| {

@@ -138,9 +138,10 @@ impl Monitor {
             tokens: (is_default.then_some(account.spent))
                 .or(account.consumers.get(caller).copied())
                 .or(is_complete.then_some(0)),
-            cost: money(match is_default {
-                true => account.cost_spent,
-                false => rows.map(|row| row.cost_micros).fold(0, u64::saturating_add),
+            cost: money(if is_default {
+                account.cost_spent
+            } else {
+                rows.map(|row| row.cost_micros).fold(0, u64::saturating_add)
             }),
             is_default,
             limit: shows_limits.then(|| account.allocated()),

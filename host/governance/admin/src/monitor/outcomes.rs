@@ -92,9 +92,10 @@ impl Outcomes {
         self.counter.add(event, at_ms, now_ms);
         // Another cluster could make up any number of callers.
         let is_local = spec.agent.cluster == cluster;
-        let caller = match is_local {
-            true => caller_of(event).clone(),
-            false => format_smolstr!("cluster:{}", spec.agent.cluster),
+        let caller = if is_local {
+            caller_of(event).clone()
+        } else {
+            format_smolstr!("cluster:{}", spec.agent.cluster)
         };
         let fault = match spec.decision.fault.as_deref().and_then(AgentFault::of_name) {
             Some(AgentFault::Unreachable) => Some(Fault::Unreachable),

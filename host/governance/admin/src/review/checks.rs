@@ -71,12 +71,13 @@ pub(crate) fn resource(handles: &Handles, target: &Target, text: &str) -> Result
         }
         Kind::Policy | Kind::Scale | Kind::Image => target.name.clone(),
     };
-    match name == target.name {
-        true => Ok("valid".to_owned()),
-        false => Err(format!(
+    if name == target.name {
+        Ok("valid".to_owned())
+    } else {
+        Err(format!(
             "the content is about `{name}`, but the target is `{}`",
             target.name
-        )),
+        ))
     }
 }
 

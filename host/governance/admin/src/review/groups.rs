@@ -29,9 +29,10 @@ pub(crate) fn memberships<'a>(
     for rest in texts.flat_map(after_type) {
         let rest = rest.trim_start();
         let Some(id) = rest.strip_prefix("::") else {
-            match rest.starts_with("//") {
-                true => return None,
-                false => continue,
+            if rest.starts_with("//") {
+                return None;
+            } else {
+                continue;
             }
         };
         let (name, _) = id.trim_start().strip_prefix('"')?.split_once('"')?;

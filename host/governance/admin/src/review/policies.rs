@@ -355,8 +355,9 @@ fn request<'a>(
 
 /// A principal's SPIFFE ID, or `anonymous`.
 fn label(principal: &Principal) -> String {
-    match principal.is_identified() {
-        true => principal.svid().to_owned(),
-        false => principal.name().to_owned(),
+    if principal.is_identified() {
+        principal.svid().to_owned()
+    } else {
+        principal.name().to_owned()
     }
 }

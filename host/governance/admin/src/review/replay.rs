@@ -120,9 +120,12 @@ pub(crate) fn replay(
             Finding::Changed((action, resource), decision) => {
                 replayed.compared += count;
                 replayed.changed += count;
-                let name = |svid: &String| match svid.is_empty() {
-                    true => "anonymous".to_owned(),
-                    false => svid.clone(),
+                let name = |svid: &String| {
+                    if svid.is_empty() {
+                        "anonymous".to_owned()
+                    } else {
+                        svid.clone()
+                    }
                 };
                 replayed.changes.push(Change {
                     caller: name(&request.caller),

@@ -70,9 +70,10 @@ pub fn segment(
     let mut bytes = Vec::new();
     let mut table = columns::Table::new(&mut bytes)?;
     trails.scan_records(earlier..records.end, |row| {
-        match records.contains(&row.index) {
-            true => Ok(table.push(row)?),
-            false => Ok(()),
+        if records.contains(&row.index) {
+            Ok(table.push(row)?)
+        } else {
+            Ok(())
         }
     })?;
     table.close()?;

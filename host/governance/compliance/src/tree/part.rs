@@ -130,9 +130,10 @@ impl Part {
         // An MCP client that is refused when it connects never gets to its call.
         let is_refusal = origin.is_some() && is_refusal(event);
         let is_mcp = action.kind == "DESCRIBE" && action.method != "DescribeAgent";
-        let refused = is_refusal.then_some(match is_mcp {
-            true => CallKind::Tool,
-            false => CallKind::Agent,
+        let refused = is_refusal.then_some(if is_mcp {
+            CallKind::Tool
+        } else {
+            CallKind::Agent
         });
         let kind = kind_of(&action.kind, tool.is_some()).or(refused);
         let caller_event = Self::caller_event_of(event).map(short);

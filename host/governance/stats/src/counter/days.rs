@@ -85,9 +85,10 @@ impl Days {
     pub fn change(&mut self, number: u64, today: u64) -> Result<&mut Day, Error> {
         if !self.is_open(number) {
             // After a crash during a save, a day can be stored without being in the index.
-            let mut day = match self.index.ends.contains_key(&number) {
-                true => read_day(&self.documents, number)?,
-                false => read(&self.documents, &name_of(number))?.unwrap_or_default(),
+            let mut day = if self.index.ends.contains_key(&number) {
+                read_day(&self.documents, number)?
+            } else {
+                read(&self.documents, &name_of(number))?.unwrap_or_default()
             };
             if number + 1 < today {
                 day.drop_minutes();

@@ -111,10 +111,12 @@ impl Reader {
         let Some(key) = key.filter(|_| totals != Totals::default()) else {
             return Ok(());
         };
-        let groups = match key.is_delegated {
-            _ if event.metadata.caller_unverified => Recorded::Unknown,
-            true => of_origin,
-            false => own,
+        let groups = if event.metadata.caller_unverified {
+            Recorded::Unknown
+        } else if key.is_delegated {
+            of_origin
+        } else {
+            own
         };
         let mut unknown = None;
         let groups = match self.lists.iter().find_map(|lists| lists.resolve(&groups)) {

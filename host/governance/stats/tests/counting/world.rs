@@ -60,9 +60,10 @@ impl DocumentStore for Store {
         self.memory.read(path)
     }
     fn write(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        match self.writes_left.fetch_sub(1, Relaxed) > 0 {
-            true => self.memory.write(path, bytes),
-            false => Err(io::ErrorKind::StorageFull.into()),
+        if self.writes_left.fetch_sub(1, Relaxed) > 0 {
+            self.memory.write(path, bytes)
+        } else {
+            Err(io::ErrorKind::StorageFull.into())
         }
     }
     fn create(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
@@ -227,15 +228,16 @@ pub fn svid(kind: &str, name: &str) -> String {
 pub fn event_of(call: &Call, latency_ms: u64) -> Value {
     let identity = |kind, name| json!({ "name": name, "svid": svid(kind, name), "cluster": "eu" });
     let (user, groups) = (identity("users", call.user), groups(call.user));
-    let (caller, metadata) = match call.is_delegated {
-        true => (
+    let (caller, metadata) = if call.is_delegated {
+        (
             identity("agents", call.caller),
             json!({ "name": call.event, "groupCount": 0, "chain": { "request": "evt-first", "onBehalfOf": user, "originGroups": groups } }),
-        ),
-        false => (
+        )
+    } else {
+        (
             user,
             json!({ "name": call.event, "groupCount": groups.len(), "groups": groups }),
-        ),
+        )
     };
     let (kind, target) = match call.model {
         Some(model) => ("INFER", format!("model:{model}")),

@@ -145,9 +145,10 @@ fn usable(declared: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
     {
         let Some(binding) = Binding::of_name(&binding) else {
             let problem = format!("is {}", clip(&binding, 32));
-            match at.is_empty() {
-                true => top_level = Some(("`preferredTransport`", problem)),
-                false => unusable.push(format!("{at} {problem}")),
+            if at.is_empty() {
+                top_level = Some(("`preferredTransport`", problem));
+            } else {
+                unusable.push(format!("{at} {problem}"));
             }
             continue;
         };
@@ -159,14 +160,13 @@ fn usable(declared: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
         };
         if !is_supported {
             let version = clip(&version, 16);
-            match at.is_empty() {
-                true => {
-                    top_level = Some((
-                        "`protocolVersion`",
-                        format!("is {version} with {}", binding.name()),
-                    ))
-                }
-                false => unusable.push(format!("{at} has version {version}")),
+            if at.is_empty() {
+                top_level = Some((
+                    "`protocolVersion`",
+                    format!("is {version} with {}", binding.name()),
+                ))
+            } else {
+                unusable.push(format!("{at} has version {version}"));
             }
             continue;
         }

@@ -118,9 +118,10 @@ fn camel_case_below(text: &str, depth: usize) -> String {
         } else {
             camel(name)
         };
-        match NESTED.contains(&name.as_str()) {
-            true => format!("{}:{}", json!(name), camel_case_below(value.get(), depth)),
-            false => format!("{}:{}", json!(name), value.get()),
+        if NESTED.contains(&name.as_str()) {
+            format!("{}:{}", json!(name), camel_case_below(value.get(), depth))
+        } else {
+            format!("{}:{}", json!(name), value.get())
         }
     };
     format!(

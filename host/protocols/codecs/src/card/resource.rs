@@ -55,9 +55,10 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
     });
     // A server's tools have their own schemas, which a policy may hide.
     let first = resource.spec.interfaces.first();
-    let card = match first.is_some_and(|it| it.binding != Binding::Mcp) {
-        true => input_schemas::add(card, &resource.spec),
-        false => card,
+    let card = if first.is_some_and(|it| it.binding != Binding::Mcp) {
+        input_schemas::add(card, &resource.spec)
+    } else {
+        card
     };
     let card = Card::parse(card).map_err(with_resource_names)?;
     card.with_resource(raw, resource)

@@ -234,9 +234,10 @@ fn rest_api<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>,
     for operation in NucleusOperation::ALL {
         let row = operation.route();
         if let Some(name) = matched(row) {
-            let target = match row.path.starts_with(AGENT_PREFIX) {
-                true => agent(&name).map_err(|failure| Refusal::new(failure, rest_shape()))?,
-                false => Target::Mesh,
+            let target = if row.path.starts_with(AGENT_PREFIX) {
+                agent(&name).map_err(|failure| Refusal::new(failure, rest_shape()))?
+            } else {
+                Target::Mesh
             };
             return Ok(route(target, Endpoint::Nucleus(*operation, name)));
         }

@@ -341,15 +341,14 @@ async fn listen(session: &Session, sender: &mpsc::Sender<ReplyMessage>) {
             continues
         };
         tokio::select! {
-            continues = following => match continues {
-                true => continue,
-                // The client must reconnect with a fresh token, or start a new session.
-                false => return,
-            },
-            changed = watched.changed() => if changed.is_err() {
-                return;
-            }
-        }
+                    continues = following => if continues { continue; } else {
+        // The client must reconnect with a fresh token, or start a new session.
+        return;
+        },
+                    changed = watched.changed() => if changed.is_err() {
+                        return;
+                    }
+                }
         // Debounces bursts of subscriptions, and lets a server that allows one stream per
         // session notice that the old one closed.
         tokio::time::sleep(PAUSE).await;
@@ -388,9 +387,10 @@ async fn follow(
                 Some(Event::End(Ok(result))) if requires_input(&result) => break result,
                 // The client may have sent a fresh token since.
                 Some(Event::End(Err(fault))) if fault.is_unauthenticated() => {
-                    match Arc::ptr_eq(&service, &session.service()) {
-                        true => return false,
-                        false => continue 'anew,
+                    if Arc::ptr_eq(&service, &session.service()) {
+                        return false;
+                    } else {
+                        continue 'anew;
                     }
                 }
                 Some(Event::End(Err(fault))) if session.acknowledged.borrow().is_none() => {

@@ -120,9 +120,10 @@ impl Session {
 
     fn of(id: String, record: Record, file: Option<SessionFile>, serving: &Serving) -> Self {
         let is_resumed = file.is_some();
-        let first = match is_resumed {
-            true => first_number(SystemTime::now()),
-            false => 0,
+        let first = if is_resumed {
+            first_number(SystemTime::now())
+        } else {
+            0
         };
         Self {
             id,
@@ -181,9 +182,10 @@ impl Session {
             return None;
         }
         self.watched.send_if_modified(|watched| {
-            let is_changed = match on {
-                true => watched.uris.insert(uri),
-                false => watched.uris.remove(&uri),
+            let is_changed = if on {
+                watched.uris.insert(uri)
+            } else {
+                watched.uris.remove(&uri)
             };
             watched.changes += u64::from(is_changed);
             is_changed

@@ -106,9 +106,10 @@ impl Service for Passthrough {
             return ask::once(Err(tasks::missing()));
         }
         let lists = ask.method == "tools/list";
-        let decode = match ask.method == "tools/call" {
-            true => exchange_adapter::tool_event,
-            false => exchange_adapter::event,
+        let decode = if ask.method == "tools/call" {
+            exchange_adapter::tool_event
+        } else {
+            exchange_adapter::event
         };
         let running = self.run(ask);
         let server = self.clone();

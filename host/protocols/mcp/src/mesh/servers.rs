@@ -203,9 +203,10 @@ pub(super) fn pass(server: &Passthrough, agent: String, ask: Ask, not_found: Eve
             if piece.as_ref().is_err_and(is_not_found) {
                 return stream::iter(not_found.take()).flatten().left_stream();
             }
-            let event = match is_tool {
-                true => exchange_adapter::tool_event(piece),
-                false => exchange_adapter::event(piece),
+            let event = if is_tool {
+                exchange_adapter::tool_event(piece)
+            } else {
+                exchange_adapter::event(piece)
             };
             let event = match event {
                 Event::End(Ok(result)) => {

@@ -118,9 +118,10 @@ pub fn agent_part(agent: &str) -> &str {
 /// digits, `-` and `_`.
 pub(super) fn name(agent: &str, skill: &str) -> String {
     let long = long_name(agent, skill);
-    match long.len() <= TOOL_CHARS_MAX {
-        true => long,
-        false => name_within(TOOL_CHARS_MAX, agent, skill),
+    if long.len() <= TOOL_CHARS_MAX {
+        long
+    } else {
+        name_within(TOOL_CHARS_MAX, agent, skill)
     }
 }
 

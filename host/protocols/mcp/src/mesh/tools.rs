@@ -274,12 +274,11 @@ impl Mesh {
             Err(fault) => return Ok(a2a_content::tool_error(&fault.message)),
         };
         let takes_tasks = tasks::client_supports_tasks(&ask.client);
-        let replied = match takes_tasks {
-            true => {
-                let operation = tasks::return_immediately(operation);
-                self.exchange.run(call(target, operation)).await
-            }
-            false => self.call_blocking(target, operation).await,
+        let replied = if takes_tasks {
+            let operation = tasks::return_immediately(operation);
+            self.exchange.run(call(target, operation)).await
+        } else {
+            self.call_blocking(target, operation).await
         };
         // A hidden agent must look the same as a missing one.
         let is_hidden = matches!(
@@ -289,9 +288,10 @@ impl Mesh {
         if is_hidden && !is_builtin {
             return Err(unknown_tool());
         }
-        match takes_tasks {
-            true => self.result_or_task(replied).await,
-            false => a2a_content::result(replied).await,
+        if takes_tasks {
+            self.result_or_task(replied).await
+        } else {
+            a2a_content::result(replied).await
         }
     }
 }

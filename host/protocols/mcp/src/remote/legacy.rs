@@ -428,9 +428,10 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
     };
     let is_delegated = super::delegated::is_delegated(&ask.client.session);
     let has_whole_stream = !is_delegated || !session.has_id();
-    let notifications = match server.keeps_session(&ask.client) && has_whole_stream {
-        true => server.lists.recording_changes(notifications),
-        false => server.lists.joined(notifications),
+    let notifications = if server.keeps_session(&ask.client) && has_whole_stream {
+        server.lists.recording_changes(notifications)
+    } else {
+        server.lists.joined(notifications)
     };
     Ok(Work {
         session,
@@ -445,13 +446,15 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
 async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Messages), Fault> {
     // A session has only one such stream, so a per-request session cannot be used.
     for is_last in [false, true] {
-        let session = match server.keeps_session(client) {
-            true => session(server, client).await?,
-            false => open_session(server, client).await?,
+        let session = if server.keeps_session(client) {
+            session(server, client).await?
+        } else {
+            open_session(server, client).await?
         };
-        let opened = match client.lacks_standalone_stream && client.is_legacy && session.has_id() {
-            true => notification_stream::updates(server, &session).await,
-            false => notification_stream::whole(server, &session).await,
+        let opened = if client.lacks_standalone_stream && client.is_legacy && session.has_id() {
+            notification_stream::updates(server, &session).await
+        } else {
+            notification_stream::whole(server, &session).await
         };
         match opened {
             Ok((status, notifications)) if is_last || !session.is_gone(status) => {

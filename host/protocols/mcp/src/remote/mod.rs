@@ -277,9 +277,10 @@ impl Server {
 
     /// Returns the client description to open a session with.
     fn in_session<'a>(&self, client: &'a Client) -> Cow<'a, Client> {
-        match self.wire.is_shared() {
-            true => Cow::Owned(Client::with_elicitation()),
-            false => Cow::Borrowed(client),
+        if self.wire.is_shared() {
+            Cow::Owned(Client::with_elicitation())
+        } else {
+            Cow::Borrowed(client)
         }
     }
 

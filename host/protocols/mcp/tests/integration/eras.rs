@@ -533,15 +533,17 @@ impl Http for WrongId {
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
         let request: Value = serde_json::from_slice(&body).unwrap();
         let is_call = headers["mcp-method"] == "tools/call";
-        let id = match is_call {
-            true => json!(99),
-            false => request["id"].clone(),
+        let id = if is_call {
+            json!(99)
+        } else {
+            request["id"].clone()
         };
         let result = json!({ "supportedVersions": ["2026-07-28"], "content": [] });
         let response = json!({ "jsonrpc": "2.0", "id": id, "result": result });
-        let (kind, response) = match self.streams {
-            true => ("text/event-stream", format!("data: {response}\n\n")),
-            false => ("application/json", response.to_string()),
+        let (kind, response) = if self.streams {
+            ("text/event-stream", format!("data: {response}\n\n"))
+        } else {
+            ("application/json", response.to_string())
         };
         let kind = HeaderValue::from_static(kind);
         let answer = Sending {

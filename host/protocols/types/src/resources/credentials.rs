@@ -68,9 +68,10 @@ impl CredentialList {
 impl<'de> Deserialize<'de> for CredentialList {
     fn deserialize<D: serde::Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         let value = serde_json::Value::deserialize(source)?;
-        let list = match value.is_array() {
-            true => serde_json::from_value(value).map(Self::Many),
-            false => serde_json::from_value(value).map(Self::One),
+        let list = if value.is_array() {
+            serde_json::from_value(value).map(Self::Many)
+        } else {
+            serde_json::from_value(value).map(Self::One)
         };
         list.map_err(serde::de::Error::custom)
     }

@@ -124,9 +124,10 @@ impl Remote for RemoteDecider {
     }
 
     fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
-        match self.is_silent() {
-            true => Err("its latest probes timed out".to_owned()),
-            false => self.http.ask(path, body),
+        if self.is_silent() {
+            Err("its latest probes timed out".to_owned())
+        } else {
+            self.http.ask(path, body)
         }
     }
 

@@ -40,12 +40,11 @@ impl Replica {
             || head.author.0 == self.id
             || head.author.1 == self.folder().digest()
             || head.epoch + 1 != epoch;
-        let has_new_settings = match self.adopts_folder {
-            true => self.started_ms >= head.settings_ms,
-            false => {
-                self.base.edits(self.sides()).contains(&MESH_FILE.into())
-                    && (are_edits_meant || !self.is_outdated())
-            }
+        let has_new_settings = if self.adopts_folder {
+            self.started_ms >= head.settings_ms
+        } else {
+            self.base.edits(self.sides()).contains(&MESH_FILE.into())
+                && (are_edits_meant || !self.is_outdated())
         };
         self.new_settings.take_if(|_| !has_new_settings);
         if self.is_source() || self.is_newest() {

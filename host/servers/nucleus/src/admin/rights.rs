@@ -136,9 +136,10 @@ impl Admin {
             .map(skill)
             .collect();
         let is_server = agent.card.is_server();
-        let offer = match is_server && invoke {
-            true => self.visible_offer(principal, agent)?,
-            false => None,
+        let offer = if is_server && invoke {
+            self.visible_offer(principal, agent)?
+        } else {
+            None
         };
         let awaits_login =
             || is_server && invoke && self.upstream.server_status(agent).awaits_login;

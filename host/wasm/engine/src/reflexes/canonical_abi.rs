@@ -189,9 +189,10 @@ pub(super) fn read(memory: &[u8], at: u32, bytes_max: usize) -> Decoded<Result<R
         0 => Ok(Ok(Reaction {
             fired: reader.flag(at + 4)?,
             actions: reader.list(at + 8, ACTION_BYTES, Reader::action)?,
-            memory: match reader.flag(at + 16)? {
-                true => Some(reader.list(at + 20, ENTRY_BYTES, Reader::entry)?),
-                false => None,
+            memory: if reader.flag(at + 16)? {
+                Some(reader.list(at + 20, ENTRY_BYTES, Reader::entry)?)
+            } else {
+                None
             },
         })),
         1 => Ok(Err(Fault {
@@ -259,9 +260,10 @@ impl Reader<'_> {
         payload_offset: usize,
         read: impl FnOnce(&mut Self, usize) -> Decoded<T>,
     ) -> Decoded<Option<T>> {
-        match self.flag(at)? {
-            true => read(self, at + payload_offset).map(Some),
-            false => Ok(None),
+        if self.flag(at)? {
+            read(self, at + payload_offset).map(Some)
+        } else {
+            Ok(None)
         }
     }
 

@@ -130,9 +130,10 @@ impl ReflexEngine {
     }
 
     fn compiled(&self, code: Code<'_>) -> wasmtime::Result<Compiled> {
-        match code.is_component() {
-            true => code.load(&self.wasmtime).map(Compiled::Foreign),
-            false => code.load_module(&self.wasmtime).map(Compiled::Core),
+        if code.is_component() {
+            code.load(&self.wasmtime).map(Compiled::Foreign)
+        } else {
+            code.load_module(&self.wasmtime).map(Compiled::Core)
         }
     }
 

@@ -310,11 +310,12 @@ impl Manifest {
             {
                 let manifest: Self =
                     serde_json::from_slice(json).map_err(|e| Error::Unclear(e.to_string()))?;
-                return match is_label(&manifest.name) {
-                    true => Ok(manifest),
-                    false => Err(Error::Unclear(
+                return if is_label(&manifest.name) {
+                    Ok(manifest)
+                } else {
+                    Err(Error::Unclear(
                         "the name is not an RFC 1123 label".to_owned(),
-                    )),
+                    ))
                 };
             }
         }

@@ -109,12 +109,15 @@ impl RemoteReflex {
         let body = to_json(request).map_err(|error| failed(&*self.remote, error.to_string()))?;
         let path = format!("{PATH}/{}", self.manifest.name);
         let response = self.remote.ask(&path, Some(body));
-        let response = response.map_err(|detail| match self.remote.is_silent() {
-            true => Error::Silent {
-                url: self.remote.url().to_owned(),
-                detail,
-            },
-            false => failed(&*self.remote, detail),
+        let response = response.map_err(|detail| {
+            if self.remote.is_silent() {
+                Error::Silent {
+                    url: self.remote.url().to_owned(),
+                    detail,
+                }
+            } else {
+                failed(&*self.remote, detail)
+            }
         })?;
         from_json(&response).map_err(|error| {
             failed(

@@ -455,12 +455,15 @@ fn a_router_that_refuses_the_context_decides_without_it_but_a_failing_one_fails(
         ("400 Bad Request", true),
         ("503 Service Unavailable", false),
     ] {
-        let remote = mock_remote(move |body| match body.contains("decideInContext") {
-            true => Err(format!(
-                "{}{status}: no",
-                kgents_engine::deciders::ERROR_STATUS
-            )),
-            false => Ok(r#"{"decide":{"need":"exact"}}"#.to_owned()),
+        let remote = mock_remote(move |body| {
+            if body.contains("decideInContext") {
+                Err(format!(
+                    "{}{status}: no",
+                    kgents_engine::deciders::ERROR_STATUS
+                ))
+            } else {
+                Ok(r#"{"decide":{"need":"exact"}}"#.to_owned())
+            }
         });
         let outcome = router_at(remote).decide_in_context(&question(), &searched, &context);
         let expected = is_decided.then_some(router::Step::Need(router::Rung::Exact));

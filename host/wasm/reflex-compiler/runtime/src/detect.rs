@@ -235,9 +235,10 @@ impl Reader<'_> {
     pub fn indents(&self, (word, at): Range) -> impl Iterator<Item = (Option<usize>, usize)> {
         let behind = self.behind(at);
         // `contains` is much faster than a search by byte.
-        let line = match behind.contains(&b'\n') {
-            true => at - behind.iter().rev().take_while(|it| **it != b'\n').count(),
-            false => at - behind.len(),
+        let line = if behind.contains(&b'\n') {
+            at - behind.iter().rev().take_while(|it| **it != b'\n').count()
+        } else {
+            at - behind.len()
         };
         let is_whole = at - line < BEHIND_BYTES_MAX;
         let indent = line + trim_end(self.slice((line, word)), const { BLANK.and(b"-") }).len();

@@ -77,13 +77,12 @@ pub(crate) fn may_be_secret(text: &[u8]) -> bool {
 
 /// Returns the kind of the name with which `text` ends, if that name is secret.
 pub(crate) fn kind(text: &[u8]) -> Option<Kind> {
-    let name = match may_be_secret(text).then(|| is_constant(text))? {
-        true => {
-            let name = trim_end(text, const { Class::DIGIT.and(b"_") });
-            let stage = strip_any(name, STAGES);
-            trim_end(stage.unwrap_or(name), const { Class::NONE.and(b"_") })
-        }
-        false => text,
+    let name = if may_be_secret(text).then(|| is_constant(text))? {
+        let name = trim_end(text, const { Class::DIGIT.and(b"_") });
+        let stage = strip_any(name, STAGES);
+        trim_end(stage.unwrap_or(name), const { Class::NONE.and(b"_") })
+    } else {
+        text
     };
     let found = find(name, &ENDINGS, strip);
     let (before, kind) = found.or_else(|| find(name, &WORDS, strip_word))?;

@@ -69,10 +69,12 @@ impl Cache {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_ours =
                 name.ends_with(EXTENSION) || PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-            let removed = match is_ours {
-                true if path.is_dir() => fs::remove_dir_all(&path),
-                true => fs::remove_file(&path),
-                false => Ok(()),
+            let removed = if !is_ours {
+                Ok(())
+            } else if path.is_dir() {
+                fs::remove_dir_all(&path)
+            } else {
+                fs::remove_file(&path)
             };
             if let Err(error) = removed {
                 tracing::warn!(path = %path.display(), %error, "cannot delete an unused cache entry");

@@ -37,9 +37,10 @@ impl StepWriter<'_, '_> {
                 }
             }
             Change::CapOutput { tokens, is_default } => {
-                let field = match is_default {
-                    true => "set.default_output_tokens",
-                    false => "set.max_output_tokens",
+                let field = if is_default {
+                    "set.default_output_tokens"
+                } else {
+                    "set.max_output_tokens"
                 };
                 let tokens = self.value(field, tokens, Constraint::Tokens);
                 quote!(CallChange::CapOutput(OutputCap { tokens: #tokens, is_default: #is_default }))

@@ -127,9 +127,10 @@ fn react(writer: &mut Writer<'_>) -> TokenStream {
     let (mut kept, mut updated, mut changed) = (quote!(&[]), quote!(Maybe::None), quote!());
     if !actions.is_empty() {
         before.push(actions.bound_to(&quote!(actions)));
-        kept = match actions.is_conditional() {
-            true => quote!(actions),
-            false => quote!(ctx.arena.keep(actions).at("then")?),
+        kept = if actions.is_conditional() {
+            quote!(actions)
+        } else {
+            quote!(ctx.arena.keep(actions).at("then")?)
         };
     }
     if !memory.is_empty() {

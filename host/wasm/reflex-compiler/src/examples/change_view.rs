@@ -26,9 +26,10 @@ impl ActionView {
                     views.push(view.with(name, value));
                 }
                 Change::CapOutput(cap) => {
-                    let name = match cap.is_default {
-                        true => "default_output_tokens",
-                        false => "max_output_tokens",
+                    let name = if cap.is_default {
+                        "default_output_tokens"
+                    } else {
+                        "max_output_tokens"
                     };
                     views.push(
                         Self::of("set").with(name, Some(ViewValue::Whole(cap.tokens.into()))),

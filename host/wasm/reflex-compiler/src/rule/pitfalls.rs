@@ -56,9 +56,10 @@ impl Reader<'_> {
         program: &Program,
         manifest: &Manifest,
     ) {
-        let effect = match manifest.is_guard() {
-            true => "the call is then denied",
-            false => "no action then runs",
+        let effect = if manifest.is_guard() {
+            "the call is then denied"
+        } else {
+            "no action then runs"
         };
         for (place, assumption) in assumed::untested(program) {
             let (case, test) = describe(assumption, program);

@@ -89,9 +89,10 @@ async fn add_as_given(
                      cards",
             )
         })?;
-        let warnings = match parsed.is_server() {
-            true => wait_for_tools(name, &path, timeout, context).await?,
-            false => problems_of(name, context).await?,
+        let warnings = if parsed.is_server() {
+            wait_for_tools(name, &path, timeout, context).await?
+        } else {
+            problems_of(name, context).await?
         };
         let revision = agent.get("revision").cloned().unwrap_or_default();
         Ok(Registered {

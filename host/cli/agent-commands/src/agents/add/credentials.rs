@@ -139,9 +139,10 @@ async fn find(url: &str, headers: &HeaderMap, ca_file: Option<&Path>) -> Result<
             return Ok(card);
         }
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            hint = match headers.is_empty() {
-                true => "the agent requires credentials; pass --bearer-file or --header",
-                false => "the agent rejected these credentials",
+            hint = if headers.is_empty() {
+                "the agent requires credentials; pass --bearer-file or --header"
+            } else {
+                "the agent rejected these credentials"
             };
         }
         tried.push(format!("`{candidate}` returned {}", status.as_u16()));

@@ -74,9 +74,10 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         .map(|file| context.environment.current_dir.join(file));
     let trail = own_trail(&context.data_dir)?;
     // Fetch the checkpoints first, so that verification covers every record they include.
-    let witnessed: Option<Vec<_>> = match args.witnesses {
-        true => Some(super::federation::send(&Command::Witnessed, context).await?),
-        false => None,
+    let witnessed: Option<Vec<_>> = if args.witnesses {
+        Some(super::federation::send(&Command::Witnessed, context).await?)
+    } else {
+        None
     };
     let mut report = report(&trail, key_file.as_deref())?;
     explain_restores(&mut report, &trail, context)?;

@@ -84,9 +84,10 @@ fn mesh_folder(plan: &Plan) -> Vec<String> {
         return Vec::from_iter((plan.backup.mesh_files > 0).then(|| line.to_owned()));
     };
     let path = one_line(&folder.path.to_string_lossy());
-    let mut lines = vec![match folder.is_written {
-        true => format!("The mesh folder `{path}` is written from the backup."),
-        false => format!("The mesh folder `{path}` stays as it is, with its policies and grants."),
+    let mut lines = vec![if folder.is_written {
+        format!("The mesh folder `{path}` is written from the backup.")
+    } else {
+        format!("The mesh folder `{path}` stays as it is, with its policies and grants.")
     }];
     if !folder.left_out.is_empty() {
         lines.push(

@@ -33,8 +33,9 @@ fn finding(problem: Problem) -> Finding {
         Subject::Disk => "disk",
         Subject::Credentials => "expiry",
     };
-    match problem.is_error {
-        true => Finding::fail(subject, problem.message, problem.fix),
-        false => Finding::warn(subject, problem.message, problem.fix),
+    if problem.is_error {
+        Finding::fail(subject, problem.message, problem.fix)
+    } else {
+        Finding::warn(subject, problem.message, problem.fix)
     }
 }

@@ -150,10 +150,7 @@ impl Template {
         }
         spec.insert("initContainers".to_owned(), containers.into());
         spec.insert("volumes".to_owned(), volumes.into());
-        notes.push(match upstream.is_empty() {
-            true => format!("{kind} `{name}`: makes calls; to take calls too, annotate its pods with kgents.io/upstream"),
-            false => format!("{kind} `{name}`: takes calls for {upstream}; its Service needs `targetPort: 8423`"),
-        });
+        notes.push(if upstream.is_empty() { format!("{kind} `{name}`: makes calls; to take calls too, annotate its pods with kgents.io/upstream") } else { format!("{kind} `{name}`: takes calls for {upstream}; its Service needs `targetPort: 8423`") });
         Ok(())
     }
 }
@@ -162,10 +159,10 @@ fn read(path: &Path) -> Result<Vec<Value>, Failure> {
     let failed =
         |why: &dyn std::fmt::Display| invalid(format!("cannot read `{}`: {why}", path.display()));
     let mut bytes = Vec::new();
-    let read = match path == Path::new("-") {
-        true => std::io::stdin().take(BYTES_MAX + 1).read_to_end(&mut bytes),
-        false => std::fs::File::open(path)
-            .and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes)),
+    let read = if path == Path::new("-") {
+        std::io::stdin().take(BYTES_MAX + 1).read_to_end(&mut bytes)
+    } else {
+        std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes))
     };
     if read.map_err(|error| failed(&error))? as u64 > BYTES_MAX {
         return Err(failed(&"it is larger than 16 MiB"));

@@ -37,10 +37,11 @@ pub fn component(folder: &Path, manifest: &Manifest) -> Result<Vec<u8>, Failure>
         _ => failure(format!("cannot run cargo: {error}")),
     })?;
     if !output.status.success() {
-        return Err(match lacks_target(folder) {
-            true => failure("rustc has no WebAssembly target installed")
-                .hint(format!("run `rustup target add {TARGET}`")),
-            false => failure(format!("cargo cannot build `{}`", manifest.name)),
+        return Err(if lacks_target(folder) {
+            failure("rustc has no WebAssembly target installed")
+                .hint(format!("run `rustup target add {TARGET}`"))
+        } else {
+            failure(format!("cargo cannot build `{}`", manifest.name))
         });
     }
     let path = last_module(&String::from_utf8_lossy(&output.stdout)).ok_or_else(|| {

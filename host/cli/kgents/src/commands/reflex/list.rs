@@ -90,9 +90,10 @@ fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
 /// `deny 2, redact:secret 5`, or `-`.
 pub fn matches(matched: &BTreeMap<String, u64>) -> String {
     let counts = matched.iter().map(|(what, runs)| format!("{what} {runs}"));
-    match matched.is_empty() {
-        true => "-".to_owned(),
-        false => safe(&counts.collect::<Vec<_>>().join(", ")),
+    if matched.is_empty() {
+        "-".to_owned()
+    } else {
+        safe(&counts.collect::<Vec<_>>().join(", "))
     }
 }
 

@@ -58,9 +58,10 @@ impl ReflexFile {
     /// Reads a file that the command line names, or the reflex file of a Rust crate.
     fn read(file: &Path, context: &Context) -> Result<Self, Failure> {
         let folder = &context.environment.current_dir;
-        let file = &match is_rust_reflex(&folder.join(file)) {
-            true => file.join(RUST_REFLEX),
-            false => file.to_owned(),
+        let file = &if is_rust_reflex(&folder.join(file)) {
+            file.join(RUST_REFLEX)
+        } else {
+            file.to_owned()
         };
         let shown = file.display().to_string();
         // Read YAML files as the mesh does, which requires a regular file. Other paths may

@@ -76,9 +76,10 @@ pub async fn run(args: StatsArgs, context: &Context) -> Result<Exit, Failure> {
 
 /// The mesh checks the arguments, so a parameter that it refuses is a usage error.
 fn as_usage(failure: Failure) -> Failure {
-    match failure.code == FailureKind::InvalidParams.code() {
-        true => Failure::new(Exit::Usage, "USAGE", failure.message),
-        false => failure,
+    if failure.code == FailureKind::InvalidParams.code() {
+        Failure::new(Exit::Usage, "USAGE", failure.message)
+    } else {
+        failure
     }
 }
 

@@ -32,9 +32,10 @@ impl Deployed {
         let is_out_of_memory = fault.is_memory();
         let outcome = Outcome::from(fault);
         if let Some(suppressed) = self.supervisor.faulted(activation.now.steady) {
-            let then = match is_request && version.may_deny() {
-                true => "the request is denied",
-                false => "no action is taken",
+            let then = if is_request && version.may_deny() {
+                "the request is denied"
+            } else {
+                "no action is taken"
             };
             tracing::warn!(reflex = &*self.name, reason = %outcome, then, untold = suppressed, "reflex evaluation failed");
         }
@@ -108,9 +109,10 @@ impl Deployed {
         let reason = error.to_string();
         if let Some(suppressed) = self.supervisor.unanswered(activation.now.steady) {
             let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
-            let then = match is_request && version.may_deny() {
-                true => "the request is denied",
-                false => "no action is taken",
+            let then = if is_request && version.may_deny() {
+                "the request is denied"
+            } else {
+                "no action is taken"
             };
             let reflex = &*self.name;
             tracing::warn!(

@@ -32,9 +32,10 @@ pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<Matche
 }
 
 pub(super) fn check_declared(manifest: &Manifest, action: ReflexAction) -> Result<(), Refusal> {
-    match manifest.may.contains(&action) {
-        true => Ok(()),
-        false => Err(Refusal::violation(format!("undeclared action {action:?}"))),
+    if manifest.may.contains(&action) {
+        Ok(())
+    } else {
+        Err(Refusal::violation(format!("undeclared action {action:?}")))
     }
 }
 

@@ -53,9 +53,10 @@ impl Exchange {
     /// The caller whose account pays. Callers from other clusters have none here.
     pub fn payer<'a>(&self, principal: &'a Principal) -> &'a Principal {
         let origin = principal.origin();
-        match self.delegation.settings.charges_origin && origin.home_cluster().is_none() {
-            true => origin,
-            false => principal,
+        if self.delegation.settings.charges_origin && origin.home_cluster().is_none() {
+            origin
+        } else {
+            principal
         }
     }
 

@@ -27,9 +27,10 @@ impl Exchange {
             .as_ref()
             .is_some_and(|it| it.end == End::Cancelled);
         let is_work = matches!(context.kind, ActionType::Invoke | ActionType::Infer);
-        match is_cancelled && is_work && self.delegation.role == Role::Outbound {
-            true => Err(ended(End::Cancelled)),
-            false => Ok(()),
+        if is_cancelled && is_work && self.delegation.role == Role::Outbound {
+            Err(ended(End::Cancelled))
+        } else {
+            Ok(())
         }
     }
 
@@ -162,9 +163,10 @@ fn needs_act_alone(presented: &Presented, is_enforced: bool) -> Result<bool, Ref
     let is_finished = end.map_or(flags.is_some_and(|it| it.is_finished), |end| {
         end == End::Finished
     });
-    match invalid == Invalid::Ended && is_finished {
-        true => Ok(true),
-        false => Err(invalid_chain(invalid)),
+    if invalid == Invalid::Ended && is_finished {
+        Ok(true)
+    } else {
+        Err(invalid_chain(invalid))
     }
 }
 

@@ -61,9 +61,10 @@ impl Exchange {
         }
         let is_elsewhere = !tasks.is_empty() || is_vouched || self.waits_in(principal, task);
         // The agent would take the id for its own task, if it has one.
-        match is_elsewhere && !has_target(&self.catalog.records(ANY_CALLER, task)?) {
-            true => Ok(()),
-            false => Err(not_found(task)),
+        if is_elsewhere && !has_target(&self.catalog.records(ANY_CALLER, task)?) {
+            Ok(())
+        } else {
+            Err(not_found(task))
         }
     }
 

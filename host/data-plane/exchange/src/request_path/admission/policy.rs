@@ -175,8 +175,9 @@ pub fn denied(
 /// Names the caller that a decision denies, as the subject of a sentence.
 pub(crate) fn denied_caller(principal: &Principal, decision: Option<&PolicyDecision>) -> String {
     let (name, origin) = (principal.name(), principal.origin().name());
-    match decision.is_some_and(|decision| decision.denies_origin) {
-        true => format!("`{origin}`, on whose behalf `{name}` calls,"),
-        false => format!("`{name}`"),
+    if decision.is_some_and(|decision| decision.denies_origin) {
+        format!("`{origin}`, on whose behalf `{name}` calls,")
+    } else {
+        format!("`{name}`")
     }
 }

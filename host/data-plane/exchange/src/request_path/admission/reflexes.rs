@@ -61,9 +61,10 @@ impl Exchange {
         call: &Call,
     ) -> Result<Option<Box<Call>>, Refusal> {
         let target = interaction.context.target.clone();
-        let skill = match self.interceptor.needs_skill(principal, call, &target) {
-            true => Some(self.routed_skill(call, &target).await?),
-            false => None,
+        let skill = if self.interceptor.needs_skill(principal, call, &target) {
+            Some(self.routed_skill(call, &target).await?)
+        } else {
+            None
         };
         let server = self.catalog.directory().agent(&target).cloned();
         let mut named = None;

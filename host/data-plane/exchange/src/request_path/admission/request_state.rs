@@ -54,9 +54,10 @@ impl Exchange {
         message: Payload,
     ) -> Payload {
         // Avoids parsing the many messages that have no state.
-        match std::str::from_utf8(message.as_bytes()).is_ok_and(|text| text.contains(STATE)) {
-            true => self.seal(principal, server, replica).close(message),
-            false => message,
+        if std::str::from_utf8(message.as_bytes()).is_ok_and(|text| text.contains(STATE)) {
+            self.seal(principal, server, replica).close(message)
+        } else {
+            message
         }
     }
 

@@ -131,9 +131,10 @@ impl Exchange {
     ) -> Result<Arc<OpenCall>, (Invalid, Option<Box<Ended>>)> {
         let call = self.control.find_call(self, token).await;
         let call = call.ok_or((Invalid::Ended, None))?;
-        let checked = match call.callee.is(principal) {
-            true => self.check_open(&call).await,
-            false => Err(Invalid::Foreign),
+        let checked = if call.callee.is(principal) {
+            self.check_open(&call).await
+        } else {
+            Err(Invalid::Foreign)
         };
         match checked {
             Ok(()) => Ok(call),
@@ -170,11 +171,14 @@ impl Exchange {
             return Err(Invalid::Ended);
         }
         let age_ms = self.clock.now_ms().saturating_sub(call.opened_ms);
-        let end = match age_ms > self.delegation.settings.age_ms_max {
-            true => End::Revoked,
-            false if self.has_finished(call).await => End::Finished,
-            false if call.is_unchecked() => return Err(Invalid::Unchecked),
-            false => return Ok(()),
+        let end = if age_ms > self.delegation.settings.age_ms_max {
+            End::Revoked
+        } else if self.has_finished(call).await {
+            End::Finished
+        } else if call.is_unchecked() {
+            return Err(Invalid::Unchecked);
+        } else {
+            return Ok(());
         };
         self.delegation.calls.close_as(call.token, end);
         Err(Invalid::Ended)

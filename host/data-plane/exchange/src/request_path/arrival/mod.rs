@@ -214,9 +214,10 @@ impl Exchange {
             activity.clone_from(forwarded);
         }
         interaction.is_resumed = credential.is_resumed;
-        let ready = match credential.is_stale {
-            true => Err(interaction.refuse(shared_session::refusal(call))),
-            false => Ok(()),
+        let ready = if credential.is_stale {
+            Err(interaction.refuse(shared_session::refusal(call)))
+        } else {
+            Ok(())
         };
         interaction.reauthorization =
             Reauthorization::of(self, &interaction.context, call, credential);

@@ -35,18 +35,20 @@ impl Interaction {
         let is_needed = self.open_call.as_ref().is_some_and(|guard| {
             (is_stream || guard.call.hop.subject().is_some()) && guard.call.task().is_some()
         });
-        match is_needed {
-            true => self.exchange.audit.chains_durable().await,
-            false => Ok(()),
+        if is_needed {
+            self.exchange.audit.chains_durable().await
+        } else {
+            Ok(())
         }
     }
 
     /// Has a message's restrictions apply to the task that it continues, before the agent gets it.
     pub(crate) async fn restrict_task(&self, task: &str) -> Result<(), Failure> {
         let (calls, open) = (&self.exchange.delegation.calls, self.open_call.as_ref());
-        match open.is_some_and(|it| calls.restrict_task(&it.call.callee.name, task, &it.call.hop)) {
-            true => (self.exchange.audit.chains_durable().await).map_err(Failure::undelivered),
-            false => Ok(()),
+        if open.is_some_and(|it| calls.restrict_task(&it.call.callee.name, task, &it.call.hop)) {
+            (self.exchange.audit.chains_durable().await).map_err(Failure::undelivered)
+        } else {
+            Ok(())
         }
     }
 
@@ -89,9 +91,10 @@ impl Interaction {
         if self.context.reserved.is_some() || self.chain_effects.call.is_some() {
             self.chain_effects.accounts = self.accounts();
         }
-        match self.exchange.delegation.settings.charges_origin {
-            true => tokens,
-            false => used,
+        if self.exchange.delegation.settings.charges_origin {
+            tokens
+        } else {
+            used
         }
     }
 

@@ -78,9 +78,10 @@ pub(super) async fn find(
 
 impl Found {
     fn add(&mut self, part: Option<Part>, is_named: bool) {
-        match self.parts.len() < PARTS_MAX + usize::from(is_named) * NAMED_MAX {
-            true => self.parts.extend(part),
-            false => self.truncated |= part.is_some(),
+        if self.parts.len() < PARTS_MAX + usize::from(is_named) * NAMED_MAX {
+            self.parts.extend(part);
+        } else {
+            self.truncated |= part.is_some();
         }
     }
 }
@@ -173,14 +174,16 @@ fn running(handles: &Handles, call: &OpenCall) -> Option<Part> {
         caller: caller.name().to_owned(),
         svid: caller.svid().to_owned(),
         target: call.callee.name.clone(),
-        kind: Some(match agent.is_some_and(|agent| agent.card.is_server()) {
-            true => CallKind::Tool,
-            false => CallKind::Agent,
+        kind: Some(if agent.is_some_and(|agent| agent.card.is_server()) {
+            CallKind::Tool
+        } else {
+            CallKind::Agent
         }),
         source: Source::OpenCall,
-        outcome: match call.is_held() {
-            true => CallOutcome::Held,
-            false => CallOutcome::Running,
+        outcome: if call.is_held() {
+            CallOutcome::Held
+        } else {
+            CallOutcome::Running
         },
         start_ms: call.opened_ms,
         duration_ms: Some(handles.context.now_ms().saturating_sub(call.opened_ms)),

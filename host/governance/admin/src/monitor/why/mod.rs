@@ -82,12 +82,13 @@ impl<'a> Asker<'a> {
                     requests::tree(handles, interaction, self.principal, id, asks_peers).await;
                 // The error must not tell another caller's event from none.
                 let is_own = |tree: &Tree| self.has_own_call(&tree.calls, id);
-                match self.is_operator {
-                    true => (id.to_owned(), tree?),
-                    false => (
+                if self.is_operator {
+                    (id.to_owned(), tree?)
+                } else {
+                    (
                         id.to_owned(),
                         tree.ok().filter(is_own).ok_or_else(|| self.not_found(id))?,
-                    ),
+                    )
                 }
             }
             (None, Some(id)) => return Err(self.not_found(id)),

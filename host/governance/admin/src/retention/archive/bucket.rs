@@ -166,9 +166,10 @@ impl Bucket {
             _ => false,
         };
         if may_be_absent {
-            let mode = match self.is_conditional {
-                true => PutMode::Create,
-                false => PutMode::Overwrite,
+            let mode = if self.is_conditional {
+                PutMode::Create
+            } else {
+                PutMode::Overwrite
             };
             match self
                 .store

@@ -67,9 +67,10 @@ impl ReviewService {
                 let after = before.clone().unwrap_or_else(|| grant.cedar());
                 self.store(interaction, target, before, Some(after)).await?;
             }
-            let expected = match grant.approval {
-                true => Verdict::Approval,
-                false => Verdict::Allowed,
+            let expected = if grant.approval {
+                Verdict::Approval
+            } else {
+                Verdict::Allowed
             };
             notes.extend(exceptions(viewer, &grant, expected).await);
         }

@@ -151,9 +151,10 @@ impl Grant {
             );
             return format!("{scope}\nwhen {{ {models}.contains(context.model) }};\n");
         };
-        let approval = match self.approval {
-            true => "@approval(\"this access was granted on condition of approval\")\n",
-            false => "",
+        let approval = if self.approval {
+            "@approval(\"this access was granted on condition of approval\")\n"
+        } else {
+            ""
         };
         let resource = format!(" == Agent::{}", string(agent));
         let scope = permit(id, approval, "in Action::\"use\"", &resource);

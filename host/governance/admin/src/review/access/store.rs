@@ -91,12 +91,13 @@ fn in_folder(
     }
     folder::write(handles, target, to, from).map_err(|error| refused(target, error))?;
     folder::reload(handles);
-    let message = match problems.is_empty() {
-        true => format!("nothing was changed, because {target} was changed at the same time"),
-        false => format!(
+    let message = if problems.is_empty() {
+        format!("nothing was changed, because {target} was changed at the same time")
+    } else {
+        format!(
             "nothing was changed, because the policies do not load: {}",
             listed(problems)
-        ),
+        )
     };
     Err(Failure::new(FailureKind::Refused, message).hint("run `kgents check`, and try again"))
 }

@@ -49,9 +49,10 @@ impl ReviewService {
         let has_prefix = prefixes.any(|prefix| name.starts_with(prefix));
         let prefixed =
             || (viewer.prefixes()).map(|prefix| format!("{prefix}{}", escape_name(name)));
-        let names: BTreeSet<String> = match !has_prefix && name.contains('@') {
-            true => prefixed().chain([local_user(name)]).collect(),
-            false => [viewer.user(name)?.entity().1.to_owned()].into(),
+        let names: BTreeSet<String> = if !has_prefix && name.contains('@') {
+            prefixed().chain([local_user(name)]).collect()
+        } else {
+            [viewer.user(name)?.entity().1.to_owned()].into()
         };
         let mut svids = Vec::new();
         for name in &names {

@@ -176,9 +176,10 @@ impl Viewer {
             |holder: &Principal| holder.groups().iter().chain(groups).cloned().collect();
         let sets: BTreeSet<BTreeSet<String>> = keys.map(with_groups).collect();
         let login = |set: BTreeSet<String>| self.principal_of(caller, &Vec::from_iter(set));
-        match sets.is_empty() {
-            true => Ok(vec![bare]),
-            false => sets.into_iter().map(login).collect(),
+        if sets.is_empty() {
+            Ok(vec![bare])
+        } else {
+            sets.into_iter().map(login).collect()
         }
     }
 

@@ -19,11 +19,12 @@ impl Context<'_> {
         question: &Question,
     ) -> Result<Principal, Failure> {
         let Some(origin) = &question.on_behalf_of else {
-            return match question.via.is_empty() && question.on_behalf_of_groups.is_empty() {
-                true => Ok(caller),
-                false => Err(invalid(
+            return if question.via.is_empty() && question.on_behalf_of_groups.is_empty() {
+                Ok(caller)
+            } else {
+                Err(invalid(
                     "`via` and `on_behalf_of_groups` need `on_behalf_of`",
-                )),
+                ))
             };
         };
         let origin = self.principal(origin)?;
@@ -49,9 +50,10 @@ impl Context<'_> {
             .iter()
             .chain([&caller])
             .any(|one| self.enforces(one));
-        let check = match is_enforced {
-            true => OriginCheck::Always,
-            false => OriginCheck::IfLabelled,
+        let check = if is_enforced {
+            OriginCheck::Always
+        } else {
+            OriginCheck::IfLabelled
         };
         caller.acting_for(earlier, check)
     }

@@ -347,9 +347,10 @@ impl<'a> Comparison<'a> {
 
 /// The possible groups of the caller and of the original caller. The first membership is the empty one.
 fn pairs<'a>(request: &Request, memberships: &'a [Vec<String>]) -> Vec<[&'a [String]; 2]> {
-    let count = match request.earlier.is_empty() {
-        true => 1,
-        false => memberships.len(),
+    let count = if request.earlier.is_empty() {
+        1
+    } else {
+        memberships.len()
     };
     let each = || memberships.iter().map(Vec::as_slice);
     let with_origin = |origin| each().map(move |own| [own, origin]);

@@ -56,9 +56,10 @@ impl Needs {
                 let is_routed = spec.routing.as_ref().map_or(agent.is_none(), |routing| {
                     routing.latency_us.is_some() || routing.method != "exact"
                 });
-                match is_routed {
-                    true => self.routed(agent),
-                    false => self.require(&[A::Invoke, A::List], target),
+                if is_routed {
+                    self.routed(agent);
+                } else {
+                    self.require(&[A::Invoke, A::List], target);
                 }
                 self.acts_on = agent.map(str::to_owned);
                 self.built_in(target, spec.action.operation.as_deref())?;

@@ -95,9 +95,10 @@ pub(super) fn since(
     let mut tally = Tally::default();
     for item in log.replay(Position::at(first.unwrap_or(0))) {
         if let (_, Record::Outcome(outcome)) = item.map_err(unavailable)? {
-            match outcome.event.spec.timestamp >= since {
-                true => tally.add(&outcome.event, handles.context.cluster()),
-                false => _ = tally.lists.read(&outcome.event),
+            if outcome.event.spec.timestamp >= since {
+                tally.add(&outcome.event, handles.context.cluster());
+            } else {
+                _ = tally.lists.read(&outcome.event);
             }
         }
     }

@@ -47,9 +47,10 @@ pub(super) fn operations() -> Vec<Operation> {
 fn describe_row((route, request, response): Description) -> Operation {
     let mut described = operation(route.method, route.path, route.name);
     described.action = route.action;
-    described.query = match route.name == NucleusOperation::SensePheromones.route().name {
-        true => sense(),
-        false => route.query.iter().map(parameter).collect(),
+    described.query = if route.name == NucleusOperation::SensePheromones.route().name {
+        sense()
+    } else {
+        route.query.iter().map(parameter).collect()
     };
     if let Some(request) = request {
         described = described.request(Body::Typed(request));

@@ -323,9 +323,10 @@ impl Mailbox {
 
 impl Notifies for Mailbox {
     fn admits(&self, url: &str) -> Result<(), Failure> {
-        match url.contains("inside") {
-            true => Err(Failure::new(FailureKind::InvalidParams, "`url`: not there")),
-            false => Ok(()),
+        if url.contains("inside") {
+            Err(Failure::new(FailureKind::InvalidParams, "`url`: not there"))
+        } else {
+            Ok(())
         }
     }
 

@@ -444,9 +444,10 @@ async fn a_push_config_in_a_message_is_not_forwarded_to_the_agent() {
                     !String::from_utf8_lossy(message.params.as_bytes()).contains("ada.example")
                 );
                 let task = task("t1", &format!("TASK_STATE_{last}"));
-                match streams {
-                    true => AgentBehavior::Stream(vec![Event::Say(task), Event::Hang]),
-                    false => AgentBehavior::Answer(task),
+                if streams {
+                    AgentBehavior::Stream(vec![Event::Say(task), Event::Hang])
+                } else {
+                    AgentBehavior::Answer(task)
                 }
             }
             Operation::GetTask(get) => {
@@ -462,9 +463,10 @@ async fn a_push_config_in_a_message_is_not_forwarded_to_the_agent() {
             "message": {}, "configuration": { "taskPushNotificationConfig": config },
         }));
         message.push = Some(super::world::json(config));
-        let reply = match streams {
-            true => world.ask("helper", Operation::StreamMessage(message)).await,
-            false => world.ask("helper", Operation::SendMessage(message)).await,
+        let reply = if streams {
+            world.ask("helper", Operation::StreamMessage(message)).await
+        } else {
+            world.ask("helper", Operation::SendMessage(message)).await
         };
         if let ReplyBody::Events(mut events) = reply.body {
             events.next().await.unwrap().unwrap();

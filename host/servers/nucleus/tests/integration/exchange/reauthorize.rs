@@ -137,9 +137,10 @@ async fn a_stream_outlives_its_token_and_its_agent_but_not_a_revocation() {
     let revoked = Arc::clone(&is_revoked);
     world.exchange.add_stream_check(move |principal, agent| {
         assert_eq!((principal.name(), &*agent.unwrap().name), ("ada", "helper"));
-        match revoked.load(Ordering::SeqCst) {
-            true => Err(Failure::new(FailureKind::Unauthenticated, "revoked")),
-            false => Ok(()),
+        if revoked.load(Ordering::SeqCst) {
+            Err(Failure::new(FailureKind::Unauthenticated, "revoked"))
+        } else {
+            Ok(())
         }
     });
     world.agent.set_behavior(AgentBehavior::Stream(vec![

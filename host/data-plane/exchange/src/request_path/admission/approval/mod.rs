@@ -276,14 +276,15 @@ impl Grant {
     pub async fn consume(&self, exchange: &Exchange) -> Result<(), Failure> {
         let (Self { approvals, id, .. }, now_ms) = (self.clone(), exchange.clock.now_ms());
         blocking(move || {
-            match approvals
+            if approvals
                 .consume(&id, now_ms)
                 .map_err(Failure::undelivered)?
             {
-                true => Ok(()),
-                false => Err(approvals
+                Ok(())
+            } else {
+                Err(approvals
                     .ticket(&id, now_ms)
-                    .map_or_else(|| bug(), |ticket| refusal(&ticket.approval))),
+                    .map_or_else(|| bug(), |ticket| refusal(&ticket.approval)))
             }
         })
         .await

@@ -75,9 +75,10 @@ impl Held {
 
     /// The response to the message that was just held.
     pub(crate) async fn wait_in_task(self, is_stream: bool) -> Result<Done, Failure> {
-        Ok(match is_stream {
-            true => Done::Events(self.task_events()),
-            false => Done::Once(wrap("task", self.task().await?)),
+        Ok(if is_stream {
+            Done::Events(self.task_events())
+        } else {
+            Done::Once(wrap("task", self.task().await?))
         })
     }
 

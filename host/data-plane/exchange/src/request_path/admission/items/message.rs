@@ -81,9 +81,10 @@ impl Exchange {
         if named.is_none_or(|name| self.tool(server, &name).is_none()) {
             self.refresh_tools(server).await?;
         }
-        let tools = match is_governed(interaction, server) {
-            true => self.permitted_tools(principal, server)?,
-            false => Vec::from_iter(self.tools(server).unwrap_or_default().values().cloned()),
+        let tools = if is_governed(interaction, server) {
+            self.permitted_tools(principal, server)?
+        } else {
+            Vec::from_iter(self.tools(server).unwrap_or_default().values().cloned())
         };
         let tools: Vec<Object> = tools.iter().map(|tool| tool.fields()).collect();
         let data = message_to_tool_call::select(&tools, selected).and_then(|tool| {
@@ -129,9 +130,10 @@ fn tool_data(tool: &str, arguments: Payload) -> Payload {
 
 fn with_message(call: &Call, message: Message) -> Call {
     Call {
-        operation: match call.operation.streams() {
-            true => Operation::StreamMessage(message),
-            false => Operation::SendMessage(message),
+        operation: if call.operation.streams() {
+            Operation::StreamMessage(message)
+        } else {
+            Operation::SendMessage(message)
         },
         ..call.clone()
     }

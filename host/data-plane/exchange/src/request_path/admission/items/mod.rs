@@ -104,9 +104,10 @@ impl Exchange {
             return Ok(());
         }
         // Each new leader starts the program again, which can take long.
-        let timeout = match !is_known && server.card.program.is_some() {
-            true => self.limits.answer,
-            false => REFRESH_TIMEOUT,
+        let timeout = if !is_known && server.card.program.is_some() {
+            self.limits.answer
+        } else {
+            REFRESH_TIMEOUT
         };
         match tokio::time::timeout(timeout, self.upstream.read_offer(server)).await {
             Ok(Err(failure)) if !is_known && failure.kind == FailureKind::Unreachable => {
@@ -262,11 +263,12 @@ impl Exchange {
             FailureKind::InvalidParams,
             format!("unknown tool `{}`", recorded(name)),
         );
-        match server.card.is_pinned() {
-            true => failure.hint(
+        if server.card.is_pinned() {
+            failure.hint(
                 "a new or changed tool of this server needs approval: kgents approvals list --all",
-            ),
-            false => failure,
+            )
+        } else {
+            failure
         }
     }
 

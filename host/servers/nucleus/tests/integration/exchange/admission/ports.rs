@@ -95,9 +95,10 @@ impl Ports {
 
 impl Identity for Ports {
     fn identify(&self, _: Option<&str>, _: u64) -> Result<Principal, Failure> {
-        match self.refuses(Step::Identity) {
-            true => Err(Failure::new(FailureKind::Unauthenticated, "bad credential")),
-            false => Ok(self.caller.clone()),
+        if self.refuses(Step::Identity) {
+            Err(Failure::new(FailureKind::Unauthenticated, "bad credential"))
+        } else {
+            Ok(self.caller.clone())
         }
     }
 }
@@ -118,9 +119,10 @@ impl Policy for Ports {
                 Action::ActAlone => false,
                 _ => true,
             },
-            depends_on: match self.refuses(Step::ItemPolicy) {
-                true => DependsOn::Item,
-                false => DependsOn::Agent,
+            depends_on: if self.refuses(Step::ItemPolicy) {
+                DependsOn::Item
+            } else {
+                DependsOn::Agent
             },
             approval: self.refuses(Step::Approval).then(|| "ask first".into()),
             ..PolicyDecision::none()
@@ -170,12 +172,13 @@ impl Interceptor for Ports {
 
     fn check_rate_limit(&self, _: LimitedCall<'_>, _: &Principal) -> Result<(), Throttled> {
         self.has_used_permit.store(true, Ordering::SeqCst);
-        match self.refuses(Step::RateLimit) {
-            true => Err(Throttled {
+        if self.refuses(Step::RateLimit) {
+            Err(Throttled {
                 reflex: "limit".into(),
                 wait: Duration::from_secs(1),
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 }

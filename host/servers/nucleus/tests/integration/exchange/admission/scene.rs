@@ -195,9 +195,10 @@ fn principal(path: &str) -> Principal {
 
 /// The call that the calling agent is serving.
 fn hop(steps: &[Step]) -> Option<Hop> {
-    let mut origin = match steps.contains(&Step::LoneOrigin) {
-        true => principal("agents/cron"),
-        false => principal("users/ada"),
+    let mut origin = if steps.contains(&Step::LoneOrigin) {
+        principal("agents/cron")
+    } else {
+        principal("users/ada")
     };
     if steps.contains(&Step::OriginKey) {
         origin = origin.with_api_key("revoked");
