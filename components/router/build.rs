@@ -50,7 +50,8 @@ fn conversation() -> Result<String, String> {
     let root: Map<String, Value> =
         serde_json::from_str(&read(source)?).map_err(|e| format!("{source}: {e}"))?;
     let literal = |key| literal("Weights", &root, key).map_err(|e| format!("{source}: {e}"));
-    let (encoder, lexical) = (literal("encoder")?, literal("lexical")?);
+    let encoder = literal("encoder")?;
+    let lexical = literal("lexical")?;
     Ok(format!(
         "#[allow(clippy::approx_constant, reason = \"fitted\")] static ENCODER: Weights = {encoder};\n\
          #[allow(clippy::approx_constant, reason = \"fitted\")] static LEXICAL: Weights = {lexical};\n"

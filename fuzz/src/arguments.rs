@@ -11,7 +11,8 @@ forbid (principal, action, resource) when { context has tool && (context.args.x 
     context.args.x == "b@a.example" || context.lowercase.x like "*.env") };"#;
 
 static SET: LazyLock<Option<PolicySet>> = LazyLock::new(|| {
-    let (name, text) = (String::new(), POLICIES.to_owned());
+    let name = String::new();
+    let text = POLICIES.to_owned();
     PolicySet::load(&[Source { name, text }]).ok()
 });
 

@@ -37,7 +37,8 @@ fn filter(
     events: &[Payload],
     rule: fn(&Text) -> Edits,
 ) -> Option<Vec<Payload>> {
-    let (mut filter, mut sent) = (ResponseFilter::new(protocol, delivery), Vec::new());
+    let mut filter = ResponseFilter::new(protocol, delivery);
+    let mut sent = Vec::new();
     let mut scan = |text, _| Ok(rule(&text));
     for event in events {
         sent.extend(filter.push(event.clone(), false, &mut scan).ok()?);

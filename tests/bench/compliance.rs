@@ -35,7 +35,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
             ),
             ("audit export, Parquet", "audit export - --format parquet"),
         ] {
-            let (began, mut peak) = (Instant::now(), 0);
+            let began = Instant::now();
+            let mut peak = 0;
             let mut child = Command::new(binary()?)
                 .args(words.split(' '))
                 .arg("--data")

@@ -155,7 +155,8 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
         count_case(counter, &runtime, case, &target, pids).with_context(|| case.name)
     };
     let [two_sidecars, named, routed, tool, large, token_stream] = CASES;
-    let (agent, launcher) = (Agent::start()?, counter.launcher());
+    let agent = Agent::start()?;
+    let launcher = counter.launcher();
     let folders = MeshFolders::new(work)?;
     add_provider(&folders, &agent)?;
     let mut mesh = folders.up()?;
@@ -176,7 +177,8 @@ fn measure<C: Counter>(counter: &C, work: &Path) -> Result<Vec<C::Counts>> {
     if !launcher.is_empty() {
         mesh = mesh.stop()?.up_with(&launcher)?;
     }
-    let (authority, token) = (mesh.authority.as_str(), mesh.token()?);
+    let authority = mesh.authority.as_str();
+    let token = mesh.token()?;
     for (case, target) in [
         (
             named,

@@ -57,7 +57,9 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
             ..Setup::default()
         })
     };
-    let (agent, embedded, leader) = (Agent::start()?, Mesh::start(), replica());
+    let agent = Agent::start()?;
+    let embedded = Mesh::start();
+    let leader = replica();
     let registration = agent.registration(agent::NAME)?;
     for mesh in [&embedded, &leader] {
         let added = mesh.client().post("/v1/agents", &registration);
@@ -168,10 +170,12 @@ fn fail_over(mut leader: Mesh, mut standby: Mesh, times: usize) -> Table {
             answer.is_ok_and(|answer| answer.text().contains(r#""result":"#))
         };
         until("the standby to serve", || call().then_some(()));
-        let (began, mut failed) = (Instant::now(), 0_u32);
+        let began = Instant::now();
+        let mut failed = 0_u32;
         leader.signal(signal);
         let took = until("a call under the next leader", || {
-            let (succeeded, took) = (call(), began.elapsed());
+            let succeeded = call();
+            let took = began.elapsed();
             failed += u32::from(!succeeded);
             // The old leader may serve a call before it handles the signal.
             (succeeded && leads(&standby)).then_some(took)

@@ -92,7 +92,8 @@ fn text_of(encoder: &Encoder, tokens: usize) -> Result<String> {
     let mut text = String::new();
     for word in WORDS.split(' ').cycle() {
         let longer = format!("{text} {word}");
-        let (now, next) = (encoder.tokens(&text).len(), encoder.tokens(&longer).len());
+        let now = encoder.tokens(&text).len();
+        let next = encoder.tokens(&longer).len();
         if now == tokens {
             return Ok(text);
         }

@@ -82,7 +82,8 @@ fn calls(is_quick: bool) -> Result<Table> {
     until("the remote agent", || {
         (us.cli(&["agents", "show", "plain--eu"]).code == 0).then_some(())
     });
-    let (authority, token) = (us.url().trim_start_matches("http://"), us.token(&[]));
+    let authority = us.url().trim_start_matches("http://");
+    let token = us.token(&[]);
     let cases = [
         (
             "one hop",

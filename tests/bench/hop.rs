@@ -169,7 +169,8 @@ fn cells(connections: usize, direct: Side, hop: Side) -> Vec<Cell> {
     let rates = (direct.rate(), hop.rate());
     let mesh = hop.per_request(hop.mesh);
     let agent = direct.per_request(direct.agent);
-    let (direct, hop) = (Times::of(direct.nanoseconds), Times::of(hop.nanoseconds));
+    let direct = Times::of(direct.nanoseconds);
+    let hop = Times::of(hop.nanoseconds);
     vec![
         Cell::text(connections.to_string()),
         Cell::Number(rates.0, 0),

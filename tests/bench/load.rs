@@ -144,7 +144,8 @@ impl Target {
         let Some(at) = self.serial_at else {
             return Cow::Borrowed(&self.request);
         };
-        let (number, width) = (SENT.fetch_add(1, Ordering::Relaxed), SERIAL.len());
+        let number = SENT.fetch_add(1, Ordering::Relaxed);
+        let width = SERIAL.len();
         let mut request = self.request.to_vec();
         request.splice(at..at + width, format!("{number:0width$}").into_bytes());
         Cow::Owned(request)
@@ -201,7 +202,8 @@ impl Load {
         };
         let mut running = JoinSet::new();
         for connection in self.connections.drain(..) {
-            let (target, left) = (self.target.clone(), Arc::clone(&left));
+            let target = self.target.clone();
+            let left = Arc::clone(&left);
             running.spawn(connection.work(target, left, end));
         }
         let mut round = Round::default();
@@ -332,7 +334,8 @@ mod tests {
     #[test]
     fn a_serial_makes_each_request_new_and_keeps_its_length() {
         let target = Target::question("mesh", "token", &format!("ticket {SERIAL}"));
-        let (first, second) = (target.next_request(), target.next_request());
+        let first = target.next_request();
+        let second = target.next_request();
         assert_ne!(first, second);
         assert_eq!([first.len(), second.len()], [target.request.len(); 2]);
     }

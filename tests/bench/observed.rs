@@ -79,10 +79,8 @@ fn first_token_ms(provider: &Scripted, mesh: &Mesh, body: &str, calls: u32) -> R
 }
 
 fn tracing(scale: u32) -> Result<Vec<(&'static str, f64)>> {
-    let (agent, collector) = (
-        Agent::start()?,
-        Scripted::start(|_, reply| reply.head(200, &[])),
-    );
+    let agent = Agent::start()?;
+    let collector = Scripted::start(|_, reply| reply.head(200, &[]));
     let on = vec![(
         "OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(),
         collector.url.clone(),
@@ -133,7 +131,8 @@ fn tracing(scale: u32) -> Result<Vec<(&'static str, f64)>> {
 }
 
 fn views(scale: u32) -> Result<Vec<(&'static str, f64)>> {
-    let (agent, mesh) = (Agent::start()?, Mesh::start());
+    let agent = Agent::start()?;
+    let mesh = Mesh::start();
     let client = mesh.client();
     for number in 0..1000 * scale {
         let added = client.post(

@@ -63,7 +63,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     };
     let clinc = Clinc::read(folder, settings.quick)?;
     let mut quality = clinc::table(settings.quick);
-    let (mut repeats, mut costs) = (trace::table(), cost::table());
+    let mut repeats = trace::table();
+    let mut costs = cost::table();
     for tier in [Tier::Full, Tier::Static] {
         if tier == Tier::Full && mesh.encoder.is_none() {
             quality.note("full: skipped, as no sentence encoder is installed.");

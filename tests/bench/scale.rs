@@ -56,7 +56,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         model: has_encoder,
         ..Setup::default()
     });
-    let (client, agent) = (mesh.client(), Agent::start()?);
+    let client = mesh.client();
+    let agent = Agent::start()?;
     let mut fleet = Fleet {
         mesh,
         client,
@@ -110,9 +111,11 @@ impl Fleet {
                 "peak MiB",
             ],
         );
-        let (few, half) = (agents / 20, agents / 2);
+        let few = agents / 20;
+        let half = agents / 2;
         self.settle()?;
-        let (began, before) = (Instant::now(), process::cpu(self.mesh.pid()));
+        let began = Instant::now();
+        let before = process::cpu(self.mesh.pid());
         for (pauses, numbers) in [(1, 0..few), (2, few..half)] {
             let cards = numbers.end;
             for number in numbers {
@@ -208,10 +211,8 @@ impl Fleet {
             output.stdout.trim().to_owned()
         };
         let tokens: Vec<String> = (0..count).map(token).collect();
-        let (authority, began) = (
-            self.mesh.url().trim_start_matches("http://"),
-            Instant::now(),
-        );
+        let authority = self.mesh.url().trim_start_matches("http://");
+        let began = Instant::now();
         let sidecars = Sidecars::start(authority, tokens, agents)?;
         let took = Cell::Number(began.elapsed().as_secs_f64(), 1);
         table.row([Cell::text("all sidecars have all cards, s"), took]);
@@ -220,13 +221,17 @@ impl Fleet {
 
     /// Asks a new question for each of some agents. Fails unless most rank their agent first.
     fn route(&self, agents: usize, table: &mut Table) -> Result<()> {
-        let (mut times, mut first, mut accepted) = (Vec::new(), 0_usize, 0_usize);
+        let mut times = Vec::new();
+        let mut first = 0_usize;
+        let mut accepted = 0_usize;
         for number in (0..agents).step_by(agents / QUESTIONS + 1) {
-            let (question, began) = (json!({ "text": cards::question(number)? }), Instant::now());
+            let question = json!({ "text": cards::question(number)? });
+            let began = Instant::now();
             let answer = self.client.post("/v1/route", &question);
             times.push(nanoseconds(began.elapsed()));
             ensure!(answer.status == 200, "cannot route: {}", answer.text());
-            let (decision, name) = (answer.json(), cards::name(number));
+            let decision = answer.json();
+            let name = cards::name(number);
             let agent = |path: &str| decision.pointer(path).and_then(Value::as_str);
             let chosen = agent("/agent");
             accepted += usize::from(chosen == Some(name.as_str()));
@@ -255,7 +260,8 @@ impl Fleet {
     fn change_cards(&self, sidecars: &Sidecars, table: &mut Table) -> Result<()> {
         let mut times = Vec::new();
         for number in 0..CHANGES {
-            let (note, began) = (format!(", with discount {number}"), Instant::now());
+            let note = format!(", with discount {number}");
+            let began = Instant::now();
             self.register(number, &note)?;
             times.push(sidecars.wait_for_card(&note)?.duration_since(began));
         }

@@ -67,7 +67,8 @@ impl Fixture {
     }
 
     fn measure(mut self, table: &mut Table) -> Result<()> {
-        let (skills, vectors) = (self.skills, self.vectors.len());
+        let skills = self.skills;
+        let vectors = self.vectors.len();
         let mut row = |name: &str, vectors: usize, times: Times| {
             table.row([
                 Cell::text(format!("{skills} skills: {name}")),

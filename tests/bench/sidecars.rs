@@ -27,7 +27,8 @@ const SETTLE: Duration = Duration::from_millis(500);
 pub async fn run(settings: &Settings) -> Result<Vec<Table>> {
     let work = settings.work.join("sidecars");
     let workload = Workload::start(&binary()?, &work)?;
-    let (mesh, [caller, _]) = (&workload.mesh, &workload.sidecars);
+    let mesh = &workload.mesh;
+    let [caller, _] = &workload.sidecars;
     let nginx = nginx(&work, &workload.agent.authority)?;
     until_idle(&[mesh.pid()])?;
     let idle = idle(&[

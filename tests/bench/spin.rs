@@ -203,7 +203,8 @@ impl Usage {
                 Cell::Number(cpu.as_secs_f64() * 1e6 / count, 1)
             })
         };
-        let (own, behind) = (each(self.own), each(self.behind));
+        let own = each(self.own);
+        let behind = each(self.behind);
         let rate = count / self.took.as_secs_f64();
         let times = Times::of(self.nanoseconds);
         vec![
@@ -229,7 +230,8 @@ fn starts(env: &Environment, settings: &Settings) -> Result<Table> {
         .enable_all()
         .build()?;
     for variant in variants().iter().filter(|variant| variant.reuse.is_none()) {
-        let (mut cold, mut warm) = (Vec::new(), Vec::new());
+        let mut cold = Vec::new();
+        let mut warm = Vec::new();
         for _ in 0..times {
             let state = tempfile::tempdir_in(&env.work)?;
             for found in [&mut cold, &mut warm] {

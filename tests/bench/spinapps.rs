@@ -86,7 +86,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
                 &suite::UNUSED_VARIABLES,
                 &["--component-id", id],
             )?;
-            let (path, body) = (kgents_decide_wire::path(decider), largest_request(decider)?);
+            let path = kgents_decide_wire::path(decider);
+            let body = largest_request(decider)?;
             row(
                 id,
                 measure(&app, || post_at_once(&app, &path, &body, count))?,
@@ -113,7 +114,8 @@ fn measure(app: &App, load: impl FnOnce() -> Result<u32> + Send) -> Result<[Cell
     let pid = children.first().copied().unwrap_or(app.pid());
     let memory = || process::memory(pid).context("no /proc");
     let charged = || memory().map(|memory| memory.anonymous + memory.page_tables);
-    let (start, idle) = (memory()?.peak, charged()?);
+    let start = memory()?.peak;
+    let idle = charged()?;
     let mut full = idle;
     let answered = thread::scope(|threads| {
         let load = threads.spawn(load);

@@ -32,8 +32,9 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let (mut first, mut again, mut killed) =
-        (Starts::default(), Starts::default(), Starts::default());
+    let mut first = Starts::default();
+    let mut again = Starts::default();
+    let mut killed = Starts::default();
     for number in 0..times {
         let folders = MeshFolders::new(&settings.work.join(format!("first-{number}")))?;
         let mesh = runtime.block_on(first.start(folders))?;

@@ -35,17 +35,14 @@ const QUESTIONS: [(&str, &str); 7] = [
 
 /// Writes a week of calls by 500 users, each to 10 of 100 agents and to 5 models.
 fn write_week(mesh: &Mesh, events: u64) -> Result<()> {
-    let (mut trail, mut rng) = (
-        TrailWriter::open(&mesh.data(), "eu"),
-        fastrand::Rng::with_seed(1),
-    );
+    let mut trail = TrailWriter::open(&mesh.data(), "eu");
+    let mut rng = fastrand::Rng::with_seed(1);
     let now_ms = SystemTime::UNIX_EPOCH.elapsed()?.as_millis() as u64;
     for number in 0..events {
-        let (user, age_ms) = (rng.u32(..500), 7 * DAY_MS * (events - number) / events);
-        let (caller, agent) = (
-            format!("user-{user}"),
-            format!("agent-{}", (user + rng.u32(..10)) % 100),
-        );
+        let user = rng.u32(..500);
+        let age_ms = 7 * DAY_MS * (events - number) / events;
+        let caller = format!("user-{user}");
+        let agent = format!("agent-{}", (user + rng.u32(..10)) % 100);
         trail.call(now_ms - age_ms, (&caller, &agent), |spec| {
             spec.decision.latency_ms = rng.u64(20..2000);
             spec.processing.tokens = Some(rng.u64(..4000));
@@ -91,7 +88,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         let memory = process::memory(mesh.pid()).context("no memory figure");
         memory.map(|it| it.resident as f64 / 1e6)
     };
-    let (mut empty, mut mesh) = (Mesh::folders(setup()), Mesh::folders(setup()));
+    let mut empty = Mesh::folders(setup());
+    let mut mesh = Mesh::folders(setup());
     write_week(&mesh, events)?;
     let mut figures = vec![
         ("calls", events as f64),
@@ -103,7 +101,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     }
     start(&mut empty);
     for (name, path) in QUESTIONS {
-        let (client, path) = (mesh.client(), format!("/v1/{path}"));
+        let client = mesh.client();
+        let path = format!("/v1/{path}");
         let times = Times::try_measure(5, || {
             let answer = client.get(&path);
             ensure!(answer.status == 200, "{}", answer.text());

@@ -54,7 +54,8 @@ pub struct Call {
 impl Workload {
     /// Starts the processes from `binary`, with their folders below `work`.
     pub fn start(binary: &Path, work: &Path) -> Result<Self> {
-        let (agent, folders) = (Agent::start()?, MeshFolders::of(binary, work)?);
+        let agent = Agent::start()?;
+        let folders = MeshFolders::of(binary, work)?;
         add_provider(&folders, &agent)?;
         std::fs::create_dir_all(folders.folder().join("reflexes"))?;
         std::fs::write(folders.folder().join("reflexes/mask-secrets.yaml"), RULE)?;
@@ -66,7 +67,8 @@ impl Workload {
         let (callee, ..) = sidecar(&mesh, work, &[agent::NAME, "--upstream", &upstream], &[])?;
         let (caller, outbound, sidecar_ready_after) = sidecar(&mesh, work, &["caller"], &[])?;
 
-        let (at, token) = (mesh.authority.as_str(), mesh.token()?);
+        let at = mesh.authority.as_str();
+        let token = mesh.token()?;
         let named = |path| Target::message(at, path, Some(&token));
         let question = |text: &str| Target::question(at, &token, text);
         let masked = |model, turns| Target::masked_completion(at, &token, model, turns);

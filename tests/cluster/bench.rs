@@ -43,7 +43,8 @@ fn memory_mib(argument: &str) -> usize {
 
 pub fn run(cluster: &Cluster) {
     cluster.namespace("bench");
-    let (forward, port) = (Forward::to("kgents", 8420), free_port());
+    let forward = Forward::to("kgents", 8420);
+    let port = free_port();
     let mesh = Client::new(&forward.url, Some(cluster.kgents(&["token"]).trim()));
     let _proxy = Daemon::start(&mut kubectl(&format!("proxy --port {port}")));
     let api = Client::new(&format!("http://127.0.0.1:{port}"), None);
@@ -93,7 +94,8 @@ pub fn run(cluster: &Cluster) {
         "one card routable after {:.0?} (median), {:.0?} (worst)",
         times[10], times[20]
     ));
-    let (began, mut created) = (Instant::now(), times.len());
+    let began = Instant::now();
+    let mut created = times.len();
     for total in [1_000, 3_000, 10_000] {
         std::thread::scope(|threads| {
             for first in 0..4 {

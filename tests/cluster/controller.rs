@@ -33,7 +33,8 @@ struct Proxy {
 
 impl Proxy {
     fn start() -> Self {
-        let (upstream, listener) = (free_port(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let upstream = free_port();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let account = "system:serviceaccount:kgents:kgents-controller";
         let proxy = Self {
             port: listener.local_addr().unwrap().port(),
@@ -45,7 +46,8 @@ impl Proxy {
         };
         let connect = move || TcpStream::connect(("127.0.0.1", upstream));
         eventually(|| connect().map_err(|error| error.to_string()));
-        let (fault, open) = (Arc::clone(&proxy.fault), Arc::clone(&proxy.open));
+        let fault = Arc::clone(&proxy.fault);
+        let open = Arc::clone(&proxy.open);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 match (fault.load(Ordering::Relaxed), connect()) {
@@ -100,7 +102,8 @@ struct Local {
 impl Local {
     fn new(cluster: &Cluster) -> Self {
         cluster.kubectl("-n kgents scale deployment kgents-controller --replicas 0");
-        let (proxy, folder) = (Proxy::start(), tempfile::tempdir().unwrap());
+        let proxy = Proxy::start();
+        let folder = tempfile::tempdir().unwrap();
         let config = json!({
             "clusters": [{ "name": "proxy", "cluster": { "server": format!("http://127.0.0.1:{}", proxy.port) } }],
             "contexts": [{ "name": "proxy", "context": { "cluster": "proxy" } }],

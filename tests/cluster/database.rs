@@ -105,9 +105,11 @@ fn import(cluster: &Cluster, postgres: &Postgres) {
 fn expose(target: &str) -> SocketAddr {
     let node = std::env::var("NODE_IP").unwrap();
     let listener = TcpListener::bind(format!("{node}:0")).unwrap();
-    let (address, target) = (listener.local_addr().unwrap(), target.to_owned());
+    let address = listener.local_addr().unwrap();
+    let target = target.to_owned();
     let copy = |from: &TcpStream, to: &TcpStream| {
-        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        let mut from = from.try_clone().unwrap();
+        let mut to = to.try_clone().unwrap();
         thread::spawn(move || {
             let _ = to.set_nodelay(true);
             let _ = io::copy(&mut from, &mut to);
@@ -139,7 +141,8 @@ fn call(client: &Client) -> Result<String, String> {
 
 /// Calls for as long as `meanwhile` takes. All calls must succeed; returns their events.
 fn under_load(client: &Client, meanwhile: impl FnOnce()) -> Vec<String> {
-    let (results, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+    let results = Mutex::new(Vec::new());
+    let stop = AtomicBool::new(false);
     thread::scope(|threads| {
         let _stop = Stop(&stop);
         for _ in 0..2 {

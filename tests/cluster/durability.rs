@@ -47,11 +47,9 @@ pub fn restart(cluster: &Cluster) {
     let forward = Forward::to("kgents", 8420);
     let pod = Client::new(&forward.url, Some(&cluster.pod_token(namespace, "default")));
     let admin = Client::new(&forward.url, Some(cluster.kgents(&["token"]).trim()));
-    let (events, cards, stop) = (
-        Mutex::new(Vec::new()),
-        Mutex::new(Vec::new()),
-        AtomicBool::new(false),
-    );
+    let events = Mutex::new(Vec::new());
+    let cards = Mutex::new(Vec::new());
+    let stop = AtomicBool::new(false);
     let repeat = |attempt: &(dyn Fn(usize) + Sync), pause| {
         for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
             attempt(number);
@@ -124,7 +122,8 @@ pub fn restart(cluster: &Cluster) {
         more_calls();
     });
     let trail = cluster.kubectl("-n kgents exec kgents-0 -- kgents audit tail -n 1000000 -o json");
-    let (events, cards) = (events.into_inner().unwrap(), cards.into_inner().unwrap());
+    let events = events.into_inner().unwrap();
+    let cards = cards.into_inner().unwrap();
     let lost: Vec<&String> = events
         .iter()
         .filter(|event| !trail.contains(*event))

@@ -101,7 +101,8 @@ fn main() -> ExitCode {
         let prepared = prepare(name, is_existing);
         prepared.map_err(|why| skipped.push(why)).is_ok()
     });
-    let (file, mut results) = (tempfile::NamedTempFile::new().unwrap(), Results::new());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut results = Results::new();
     let why_stopped = loop {
         // The installation has failed if the cluster does not even start.
         results.insert(INSTALL.0.to_owned(), false);
@@ -204,7 +205,8 @@ fn summary(results: &Results, skipped: &[String]) -> ExitCode {
         println!("skipped: {why}");
     }
     let passed = results.values().filter(|has_passed| **has_passed).count();
-    let (failed, ignored) = (results.len() - passed, skipped.len());
+    let failed = results.len() - passed;
+    let ignored = skipped.len();
     let result = verdict(failed == 0);
     println!("test result: {result}. {passed} passed; {failed} failed; {ignored} ignored");
     ExitCode::from(u8::from(failed > 0))

@@ -95,7 +95,8 @@ pub struct Forward {
 
 impl Forward {
     pub fn to(service: &str, port: u16) -> Self {
-        let (local, stop) = (free_port(), Arc::new(AtomicBool::new(false)));
+        let local = free_port();
+        let stop = Arc::new(AtomicBool::new(false));
         let mut command = Command::new("kubectl");
         command.args([
             "-n",
@@ -108,7 +109,8 @@ impl Forward {
         let url = format!("http://127.0.0.1:{local}");
         let probe = kgents_tests::http::Client::new(&url, None);
         let thread = thread::spawn(move || {
-            let (mut daemon, mut answered) = (Daemon::start(&mut command), Instant::now());
+            let mut daemon = Daemon::start(&mut command);
+            let mut answered = Instant::now();
             while !stopped.load(Ordering::Relaxed) {
                 thread::sleep(Duration::from_millis(200));
                 if probe.request("GET", "/healthz").try_send().is_ok() {

@@ -11,10 +11,8 @@ use crate::process::{assert_has, eventually, has, run as try_run, succeed};
 
 /// The chart installs into a namespace that enforces the restricted Pod Security Standard.
 pub fn install(cluster: &Cluster) {
-    let (rendered, bases) = (
-        tempfile::tempdir().unwrap(),
-        root().join("spinkube/kustomize"),
-    );
+    let rendered = tempfile::tempdir().unwrap();
+    let bases = root().join("spinkube/kustomize");
     succeed(Command::new(bases.join("render.sh")).arg(rendered.path()));
     for base in ["crds", "mesh", "spinkube"] {
         let read = |folder: &std::path::Path| {

@@ -10,17 +10,16 @@ use crate::manifests::{budget, card, filter, policy, reflexes_may, resource};
 use crate::process::{Forward, assert_has, eventually, has, run as try_run};
 
 pub fn run(cluster: &Cluster) {
-    let (owner, other) = (cluster.namespace("owner"), cluster.namespace("other"));
+    let owner = cluster.namespace("owner");
+    let other = cluster.namespace("other");
     cluster.deploy_agent(owner, "ledger");
     let forward = Forward::to("kgents", 8420);
     let status = |token: &str| {
         let request = Client::new(&forward.url, Some(token)).request("GET", "/v1/agents/ledger");
         request.send().status
     };
-    let (own_pod, other_pod) = (
-        cluster.pod_token(owner, "default"),
-        cluster.pod_token(other, "default"),
-    );
+    let own_pod = cluster.pod_token(owner, "default");
+    let other_pod = cluster.pod_token(other, "default");
     assert_eq!((status(&own_pod), status(&other_pod)), (200, 404));
     let for_the_api_server = cluster.kubectl("-n owner create token default");
     assert_eq!(status(for_the_api_server.trim()), 401);

@@ -72,7 +72,8 @@ impl std::fmt::Display for Share {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Round down, so that 100 % means that every check passed.
         let tenths = (self.held * 1000).checked_div(self.of).unwrap_or(1000);
-        let (whole, tenth) = (tenths / 10, tenths % 10);
+        let whole = tenths / 10;
+        let tenth = tenths % 10;
         write!(f, "{} of {}, {whole}.{tenth} %", self.held, self.of)
     }
 }
@@ -88,7 +89,8 @@ impl Comparison {
         };
         let names: BTreeSet<&String> = direct.keys().chain(self.mesh.keys()).collect();
         let both = names.into_iter().map(|name| {
-            let (direct, mesh) = (direct.get(name), self.mesh.get(name));
+            let direct = direct.get(name);
+            let mesh = self.mesh.get(name);
             (name.as_str(), direct, mesh)
         });
         let outcome = |check: Option<&Check>| check.map(|check| check.outcome);

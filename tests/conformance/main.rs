@@ -96,7 +96,8 @@ fn main() -> ExitCode {
 }
 
 fn parse(words: &[String]) -> Result<Arguments> {
-    let (mut suites, mut settings) = (Vec::new(), Settings::default());
+    let mut suites = Vec::new();
+    let mut settings = Settings::default();
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
         let mut folder = || {

@@ -287,8 +287,10 @@ fn check_valid_requests(runtime: &str, app: &App) {
 fn check_invalid_requests(runtime: &str, app: &App) {
     let client = app.client(None);
     for case in table("bad") {
-        let (method, target) = (case["method"].as_str(), case["path"].as_str());
-        let (method, target) = (method.unwrap(), target.unwrap());
+        let method = case["method"].as_str();
+        let target = case["path"].as_str();
+        let method = method.unwrap();
+        let target = target.unwrap();
         let below = target.strip_prefix(kgents_decide_wire::PATH).unwrap();
         // Other paths are not routed to the component.
         if !below.is_empty() && !below.starts_with('/') {
@@ -352,10 +354,8 @@ fn check_remote_deciders(runtime: &str, app: &App) {
         .with_remotes(|_| Some(Arc::clone(&transport)));
     for decider in NAMES {
         for (name, body, _) in valid_cases(decider) {
-            let (here, there) = (
-                ask(&IN_PROCESS, decider, &body),
-                ask(&remote, decider, &body),
-            );
+            let here = ask(&IN_PROCESS, decider, &body);
+            let there = ask(&remote, decider, &body);
             assert_eq!(here, there, "{runtime}: {decider}: {name}");
         }
     }

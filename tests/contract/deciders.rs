@@ -465,7 +465,8 @@ fn a_wrong_policy_is_named_and_the_set_in_use_stays() {
 
 #[test]
 fn two_sets_of_policies_do_not_disturb_each_other() {
-    let (open, closed) = (loaded(PERMIT), loaded(FORBID));
+    let open = loaded(PERMIT);
+    let closed = loaded(FORBID);
     assert!(invoke(&open, "b-gent").allowed);
     assert!(!invoke(&closed, "echo").allowed);
 }

@@ -104,7 +104,8 @@ fn the_map_lists_every_crate_in_its_folder() {
 /// One order for all folders leaves no room for a cycle between them.
 #[test]
 fn a_folder_depends_only_on_earlier_folders() {
-    let (crates, map) = (crates(), map());
+    let crates = crates();
+    let map = map();
     let layer = |krate: &Crate| {
         let layer = map.iter().position(|(folder, _)| *folder == krate.folder);
         layer.unwrap_or_else(|| panic!("the map lacks `{}`", krate.folder))

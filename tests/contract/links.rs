@@ -28,7 +28,8 @@ fn is_page(path: &Path) -> bool {
 
 /// The lines outside code blocks.
 fn prose(page: &str) -> Vec<&str> {
-    let (mut lines, mut is_code) = (Vec::new(), false);
+    let mut lines = Vec::new();
+    let mut is_code = false;
     for line in page.lines() {
         if line.trim_start().starts_with("```") {
             is_code = !is_code;

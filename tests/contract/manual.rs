@@ -12,7 +12,8 @@ const PAGE_WORDS_MAX: usize = 2_000;
 
 /// The pages below docs/: each one's path from there, and its text.
 fn pages() -> Vec<(String, String)> {
-    let (docs, mut files) = (root().join("docs"), Vec::new());
+    let docs = root().join("docs");
+    let mut files = Vec::new();
     collect_pages(&docs, &mut files);
     let pages = files.iter().map(|file| {
         let path = file.strip_prefix(&docs).unwrap().display().to_string();

@@ -16,11 +16,13 @@ fn is_concrete(schema: &Value) -> bool {
 
 #[test]
 fn every_operation_has_a_typed_request_and_typed_responses() {
-    let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut names = BTreeSet::new();
     for (path, method, operation) in operations() {
         let id = operation["operationId"].as_str().unwrap();
         assert!(ids.insert(id), "two operations are named {id}");
-        let (request, responses) = (operation.get("requestBody"), &operation["responses"]);
+        let request = operation.get("requestBody");
+        let responses = &operation["responses"];
         assert_eq!(request.is_some(), method == "post", "{id}");
         assert!(responses.get("200").is_some(), "{id}");
         let responses = responses.as_object().unwrap().iter();

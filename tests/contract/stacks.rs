@@ -125,7 +125,8 @@ fn the_policy_decider_loads_evaluates_lints_and_formats_the_deepest_policies() {
     };
     let mut allowed = 0;
     for text in deepest_policies() {
-        let (sources, request) = ([source(&text)], evaluate(&text));
+        let sources = [source(&text)];
+        let request = evaluate(&text);
         DECIDERS.policy.format(&text).expect(&text).expect(&text);
         DECIDERS.policy.lint(&sources, &mesh).expect(&text);
         DECIDERS.policy.tool_rules(&sources).expect(&text);
@@ -200,9 +201,11 @@ fn the_deciders_answer_the_deepest_and_longest_requests() {
 
 #[test]
 fn the_gateway_answers_the_deepest_documents_as_the_native_listener_does() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
-    let (key, token) = (mesh.token(&["--gateway", "edge"]), mesh.token(&[]));
+    let key = mesh.token(&["--gateway", "edge"]);
+    let token = mesh.token(&[]);
     let mut params = message("hello");
     params["message"]["parts"] = json!([{ "text": "hello" }, { "data": "DEEP" }]);
     params["metadata"] = json!({ "deep": "DEEP" });

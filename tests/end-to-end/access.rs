@@ -159,7 +159,8 @@ fn an_agent_one_may_not_see_looks_like_none_and_is_audited_as_denied() {
 
 #[test]
 fn a_caller_is_routed_only_to_agents_it_may_call() {
-    let (agent, other) = (Agent::start(), Agent::named("second-parrot"));
+    let agent = Agent::start();
+    let other = Agent::named("second-parrot");
     let mesh = Mesh::start();
     mesh.json(&["agents", "add", &agent.card_url()]);
     mesh.add(&other);

@@ -11,7 +11,8 @@ use crate::governance::{assert_has, setup};
 
 /// Fails three calls to a mock agent, and waits until the mesh has noticed.
 pub fn fail_calls(mesh: &Mesh, name: &str) {
-    let (client, path) = (mesh.client(), format!("/agents/{name}"));
+    let client = mesh.client();
+    let path = format!("/agents/{name}");
     (0..3).for_each(|_| drop(client.say(&path, "garbage")));
     until("the failed calls to show", || {
         let agent = mesh.json(&["agents", "show", name]);
@@ -22,10 +23,8 @@ pub fn fail_calls(mesh: &Mesh, name: &str) {
 /// Adds an MCP server that the mesh runs as a program. Needs python3.
 pub fn add_program(mesh: &Mesh, name: &str, options: &[&str]) {
     let script = root().join("tests/peers/tools.py").display().to_string();
-    let (add, program) = (
-        ["agents", "add", "--mcp", "--name", name],
-        ["--", "python3", &script, "[]"],
-    );
+    let add = ["agents", "add", "--mcp", "--name", name];
+    let program = ["--", "python3", &script, "[]"];
     mesh.cli(&[&add, options, &program].concat()).ended(0);
 }
 
@@ -42,7 +41,8 @@ fn row(mesh: &Mesh, name: &str) -> String {
 
 #[test]
 fn the_commands_show_an_agents_calls_and_speak_of_failures_only_after_one() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     mesh.client().say("/agents/parrot", "hello");
     until("the call to show", || {
@@ -75,7 +75,8 @@ fn the_commands_show_an_agents_calls_and_speak_of_failures_only_after_one() {
 
 #[test]
 fn a_paused_agent_shows_as_paused_and_gets_no_calls_until_it_is_resumed() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     assert_has(
         text(&mesh, &["agents", "pause", "parrot"]),
@@ -108,7 +109,8 @@ fn a_paused_agent_shows_as_paused_and_gets_no_calls_until_it_is_resumed() {
 
 #[test]
 fn l_gent_describes_a_paused_agent_as_paused() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     text(&mesh, &["agents", "pause", "parrot"]);
     assert_has(
@@ -136,7 +138,8 @@ fn a_program_takes_a_timeout_and_can_be_restarted() {
 
 #[test]
 fn an_explained_route_marks_the_steering_that_replaced_its_agent() {
-    let (mesh, agent) = (Mesh::with(setup("", &[])), Agent::start());
+    let mesh = Mesh::with(setup("", &[]));
+    let agent = Agent::start();
     mesh.add(&agent);
     text(
         &mesh,
@@ -155,7 +158,8 @@ fn an_explained_route_marks_the_steering_that_replaced_its_agent() {
 
 #[test]
 fn invalid_call_settings_add_nothing() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     fs::write(mesh.scratch().join("empty.pem"), "").unwrap();
     for (options, exit, message) in [
         (["--call-timeout", "2h"], 2, "at most `1h`"),
@@ -184,7 +188,8 @@ fn an_added_agent_is_called_with_its_own_ca_timeout_and_headers() {
         .current_dir(mesh.scratch())
         .args(certificate.split(' ')))
     .unwrap();
-    let (log, mut python) = (mesh.scratch().join("agent.log"), Command::new("python3"));
+    let log = mesh.scratch().join("agent.log");
+    let mut python = Command::new("python3");
     python
         .current_dir(mesh.scratch())
         .arg(root().join("tests/peers/tls_agent.py"));

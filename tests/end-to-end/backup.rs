@@ -28,7 +28,8 @@ fn gaps(mesh: &Mesh) -> usize {
 #[test]
 fn a_backup_under_load_restores_every_earlier_call_and_leaves_a_gap() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     let is_done = AtomicBool::new(false);
     let (earlier, backup) = std::thread::scope(|scope| {
@@ -63,7 +64,8 @@ fn a_backup_under_load_restores_every_earlier_call_and_leaves_a_gap() {
 #[test]
 fn a_restore_says_what_it_undoes_and_changes_nothing_until_confirmed() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.json(&["backup", "mesh.tar"]);
     mesh.add(&agent);
     let later = call(&mesh, "use 40");
@@ -102,7 +104,8 @@ fn a_restore_says_what_it_undoes_and_changes_nothing_until_confirmed() {
 #[test]
 fn a_restore_says_what_the_calls_that_were_running_are_charged() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     let reserved = |mesh: &Mesh, file: &str| {
         mesh.json(&["backup", file]);
@@ -128,7 +131,8 @@ fn a_restore_says_what_the_calls_that_were_running_are_charged() {
 #[test]
 fn a_stopped_mesh_is_backed_up_and_restored_through_standard_streams() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     mesh.kill();
     let archive = mesh.scratch().join("mesh.tar");
@@ -151,7 +155,8 @@ fn a_stopped_mesh_is_backed_up_and_restored_through_standard_streams() {
 #[test]
 fn a_conversation_that_began_after_the_backup_keeps_its_owner() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::with(crate::sidecars::setup("")), Agent::start());
+    let mut mesh = Mesh::with(crate::sidecars::setup(""));
+    let agent = Agent::start();
     mesh.add(&agent);
     let folder = tempfile::tempdir().unwrap();
     let archive = folder.path().join("mesh.tar").display().to_string();

@@ -17,7 +17,8 @@ fn card_at(agent: &Agent, url: &str) -> Value {
 /// Invalid registrations, and the text that each error must contain.
 fn refused_registrations(agent: &Agent) -> Vec<(Value, &'static str)> {
     let card = |url| json!({ "card": card_at(agent, url) });
-    let (mut no_interfaces, mut nameless) = (agent.card(), agent.card());
+    let mut no_interfaces = agent.card();
+    let mut nameless = agent.card();
     no_interfaces["supportedInterfaces"] = json!([]);
     nameless["name"] = json!("???");
     let absent = format!("http://{}/nothing", agent.address());

@@ -268,7 +268,8 @@ fn invalid_http_does_not_affect_other_connections() {
 fn an_error_has_the_a2a_media_type_if_the_caller_asks_for_it() {
     let mesh = Mesh::start();
     let client = mesh.client();
-    let (a2a, plain) = ("application/a2a+json", "application/json");
+    let a2a = "application/a2a+json";
+    let plain = "application/json";
     for (header, value, expected) in [
         ("accept", "*/*", plain),
         ("accept", "application/a2a+json;q=0.0", plain),

@@ -147,7 +147,8 @@ fn kind_of(event: &Value) -> String {
 fn a_task_belongs_to_the_caller_that_began_it() {
     for bindings in [JSONRPC_ONLY, HTTP_JSON_ONLY] {
         let (mesh, agent) = mesh_with(bindings);
-        let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+        let ada = mesh.client_of("ada");
+        let eve = mesh.client_of("eve");
         let created = ada.say("/agents/parrot", "begin").json();
         let id = created["result"]["task"]["id"].as_str().unwrap().to_owned();
         let params = json!({ "id": id });

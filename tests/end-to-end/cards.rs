@@ -111,7 +111,8 @@ fn generate_key(file: &Path) -> bool {
 /// Covers signing, publishing the key, verification, and a policy on the signer.
 #[test]
 fn keys_are_fetched_from_signers_and_below_issuers_and_nowhere_else() {
-    let (agent, signing) = (Agent::start(), Mesh::folders(Setup::default()));
+    let agent = Agent::start();
+    let signing = Mesh::folders(Setup::default());
     let file = |name: &str| signing.scratch().join(name);
     if !generate_key(&file("card.key")) {
         println!("skipped: openssl: not installed, or too old for Ed25519");
@@ -120,7 +121,8 @@ fn keys_are_fetched_from_signers_and_below_issuers_and_nowhere_else() {
     fs::write(file("card.json"), agent.card().to_string()).unwrap();
     let sign = |jku: &str| {
         let card = file("card.json");
-        let (key, jwks) = (file("card.key"), file("jwks.json"));
+        let key = file("card.key");
+        let jwks = file("jwks.json");
         let [card, key, jwks] = [&card, &key, &jwks].map(|path| path.to_str().unwrap());
         let args = [
             "card", "sign", card, "--key", key, "--jku", jku, "--jwks", jwks,
@@ -178,7 +180,9 @@ fn keys_are_fetched_from_signers_and_below_issuers_and_nowhere_else() {
 
 #[test]
 fn a_moved_agent_is_followed_but_cannot_be_replaced_by_another() {
-    let (old, new, other) = (Agent::start(), Agent::start(), Agent::named("other"));
+    let old = Agent::start();
+    let new = Agent::start();
+    let other = Agent::named("other");
     let mesh = Mesh::start();
     for (name, next) in [("moved", &new), ("taken", &other)] {
         let card = Arc::new(Mutex::new(old.card().to_string()));
@@ -221,7 +225,8 @@ fn cards_without_legacy_fields_have_valid_signatures() {
         let mut card = get(&format!("{base}/.well-known/agent-card.json")).json();
         let file = mesh.scratch().join("card.json");
         fs::write(&file, card.to_string()).unwrap();
-        let (file, keys) = (file.to_str().unwrap(), keys.to_str().unwrap());
+        let file = file.to_str().unwrap();
+        let keys = keys.to_str().unwrap();
         mesh.cli(&["card", "verify", file, "--key", keys]).ended(0);
         let interfaces = card["supportedInterfaces"].take();
         let versions = interfaces.as_array().unwrap().iter();
@@ -238,7 +243,8 @@ fn cards_without_legacy_fields_have_valid_signatures() {
 
 #[test]
 fn an_agent_of_the_mesh_folder_is_not_replaced_from_outside() {
-    let (from_folder, other) = (Agent::named("filed"), Agent::start());
+    let from_folder = Agent::named("filed");
+    let other = Agent::start();
     let card = from_folder.card();
     let mesh = Mesh::with(Setup {
         files: vec![("agents/filed.json".into(), card.to_string())],

@@ -32,10 +32,8 @@ fn script(python: &Path, name: &str, mesh: &Mesh) -> Vec<Value> {
         .env("NO_PROXY", "*")
         .output()
         .unwrap();
-    let (out, err) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{out}\n{err}");
     out.lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -52,7 +50,8 @@ fn the_official_python_client_verifies_the_cards_that_the_mesh_signs() {
             return;
         }
     };
-    let (agent, mesh) = (Agent::start(), Mesh::start());
+    let agent = Agent::start();
+    let mesh = Mesh::start();
     mesh.add(&agent);
     let results = script(&python, "signed_cards.py", &mesh);
     let steps: Vec<&str> = results
@@ -114,7 +113,8 @@ fn the_official_python_mcp_client_works_with_both_revisions() {
             return;
         }
     };
-    let (agent, mesh) = (Agent::start(), Mesh::start());
+    let agent = Agent::start();
+    let mesh = Mesh::start();
     mesh.add(&agent);
     let results = script(&python, "mcp_python.py", &mesh);
     let steps = results.iter().map(|step| {

@@ -57,7 +57,8 @@ fn load_and_kill(mesh: &mut Mesh, acknowledged: &mut Acknowledged) {
     let callers: Vec<Acknowledged> = thread::scope(|scope| {
         let callers: Vec<_> = (0..CALLERS)
             .map(|caller| {
-                let (client, answered) = (client.clone(), &answered);
+                let client = client.clone();
+                let answered = &answered;
                 let is_gateway_orphaned = &is_gateway_orphaned;
                 scope.spawn(move || load(&client, caller, answered, is_gateway_orphaned))
             })
@@ -154,7 +155,8 @@ fn assert_nothing_lost(mesh: &Mesh, acknowledged: &Acknowledged, round: usize) {
             .json();
         assert_eq!(got["result"]["id"], json!(task), "round {round}: {got}");
     }
-    let (mesh_account, translation) = (account(&client, "mesh"), account(&client, "translation"));
+    let mesh_account = account(&client, "mesh");
+    let translation = account(&client, "translation");
     for figures in [&mesh_account, &translation] {
         let number = |name: &str| figures[name].as_u64().unwrap();
         let sum = number("spent") + number("reserved") + number("free");
@@ -182,7 +184,8 @@ fn account(client: &Client, name: &str) -> Value {
 
 #[test]
 fn acknowledged_changes_of_every_store_survive_a_kill() {
-    let (agent, receiver) = (Agent::start(), Agent::named("receiver"));
+    let agent = Agent::start();
+    let receiver = Agent::named("receiver");
     let mut mesh = Mesh::with(crate::governance::setup(
         "notifications: { allow: [loopback] }",
         &[],

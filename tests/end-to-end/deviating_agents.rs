@@ -209,7 +209,8 @@ fn check_names_a_variable_that_the_mesh_lacks() {
 #[test]
 fn a_redirect_is_followed_within_the_origin_only() {
     let other = Scripted::start(complete_task);
-    let (elsewhere, is_first) = (other.url.clone(), AtomicBool::new(true));
+    let elsewhere = other.url.clone();
+    let is_first = AtomicBool::new(true);
     let agent = agent(
         CARD,
         card(&json!({"url": "/rpc"})),
@@ -302,7 +303,8 @@ fn keep_alive_comments_outlast_the_timeout_before_and_between_events() {
 
 #[test]
 fn a_stream_of_several_messages_completes_or_reports_an_error() {
-    let (first, second) = (message("high tide"), message("is at noon"));
+    let first = message("high tide");
+    let second = message("is at noon");
     for (events, code) in [
         (
             vec![
@@ -335,7 +337,8 @@ fn a_stream_of_several_messages_completes_or_reports_an_error() {
 
 #[test]
 fn a_call_waits_for_its_task_and_tasks_can_be_listed_watched_and_canceled() {
-    let (polls, is_canceled) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let polls = AtomicUsize::new(0);
+    let is_canceled = AtomicBool::new(false);
     let agent = agent(CARD, card(&json!({})), move |request, reply| {
         let method = request.json()["method"].take();
         let canceled = is_canceled.fetch_or(method == "tasks/cancel", Ordering::SeqCst)

@@ -235,10 +235,8 @@ fn the_store_works_again_after_a_commit_found_the_disk_full() {
     // Only the store is on the small disk, so that the audit trail does not refuse the request first.
     mesh.up();
     mesh.stop();
-    let (link, file) = (
-        mesh.data().join("state.redb"),
-        disk.path().join("state.redb"),
-    );
+    let link = mesh.data().join("state.redb");
+    let file = disk.path().join("state.redb");
     fs::copy(&link, &file).unwrap();
     fs::remove_file(&link).unwrap();
     std::os::unix::fs::symlink(&file, &link).unwrap();
@@ -296,7 +294,8 @@ fn assert_audited(mesh: &Mesh, agent: &Agent, acknowledged: &[String]) {
         let target = one.pointer("/spec/action/target").or(one.get("target"));
         target.is_some_and(|target| target == "parrot")
     });
-    let (recorded, calls) = (recorded.count(), agent.seen().len());
+    let recorded = recorded.count();
+    let calls = agent.seen().len();
     assert!(
         recorded >= calls,
         "{calls} calls reached the agent, but {recorded} are audited"

@@ -56,10 +56,8 @@ fn moving_a_policy_subfolder_in_or_out_reloads_the_policies() {
         "policies/other/deny.CEDAR",
         r#"forbid (principal == User::"x", action, resource);"#,
     )]);
-    let (outside, inside) = (
-        mesh.scratch().join("team"),
-        mesh.dir().join("policies/team.v2"),
-    );
+    let outside = mesh.scratch().join("team");
+    let inside = mesh.dir().join("policies/team.v2");
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("deny.CEDAR"), format!("\u{feff}{NO_ECHO}\r\n")).unwrap();
     std::fs::rename(&outside, &inside).unwrap();
@@ -127,7 +125,8 @@ fn files_from_kubernetes_load_and_metadata_labels_count_for_policies() {
 
 #[test]
 fn a_card_with_capabilities_and_no_endpoint_asks_for_one() {
-    let (agent, mesh) = (agent(), Mesh::start());
+    let agent = agent();
+    let mesh = Mesh::start();
     let spec = "name: Budget Agent, capabilities: [{ name: check_budget, description: \"Checks\\nsigned by   acme\", input_schema: { ... } }], mcp_tools: [a], protocols: [a2a/v1, mcp/1.0]";
     let file = mesh.scratch().join("card.YAML");
     let utf16 = format!("\u{feff}{}", card("budget", "", spec));
@@ -166,7 +165,8 @@ fn a_card_with_capabilities_and_no_endpoint_asks_for_one() {
 
 #[test]
 fn no_agent_is_registered_when_its_policy_cannot_be_written() {
-    let (agent, mesh) = (agent(), Mesh::start());
+    let agent = agent();
+    let mesh = Mesh::start();
     let file = mesh.scratch().join("card.yaml");
     std::fs::write(
         &file,

@@ -57,7 +57,8 @@ fn a_key_carries_its_groups_is_audited_and_is_stored_nowhere() {
     let printed = printed.ended(0);
     let listed = || mesh.json(&["keys", "list"])["keys"][0].take();
     assert_eq!(listed()["last_used_ms"], Value::Null);
-    let (key, id) = (printed.stdout.trim(), listed()["id"].take());
+    let key = printed.stdout.trim();
+    let id = listed()["id"].take();
     let id = id.as_str().unwrap();
     assert_has(&printed.stderr, id);
 
@@ -90,10 +91,12 @@ fn only_an_administrator_with_a_token_creates_keys() {
     let mesh = start();
     let admin = Key::create(&mesh, &["--user", "root2", "--group", "admins"]);
     let own = Key::create(&mesh, &["--user", "sam"]);
-    let (sam, request) = (mesh.client_of("sam"), json!({ "user": "sam" }));
+    let sam = mesh.client_of("sam");
+    let request = json!({ "user": "sam" });
     let robot = mesh.token(&["--agent", "sam", "--group", "admins"]);
     let robot = Client::new(mesh.url(), Some(&robot));
-    let (officer, with_key) = (mesh.client_of("officer"), admin.client(&mesh));
+    let officer = mesh.client_of("officer");
+    let with_key = admin.client(&mesh);
     // A suite's gateway has a key too.
     let all = 2 + usize::from(mesh.has_suite());
     for (client, visible) in [(&sam, 1), (&robot, 0), (&officer, 0), (&with_key, all)] {
@@ -109,7 +112,8 @@ fn only_an_administrator_with_a_token_creates_keys() {
 
 #[test]
 fn revoking_a_key_ends_its_streams() {
-    let (mesh, agent) = (start(), Agent::start());
+    let mesh = start();
+    let agent = Agent::start();
     mesh.add(&agent);
     let key = Key::create(&mesh, &["--user", "sam"]);
     let client = key.client(&mesh);
@@ -132,7 +136,8 @@ fn revoking_a_key_ends_its_streams() {
 #[test]
 fn an_expired_key_ends_its_stream() {
     let clock = TestClock::new();
-    let (mesh, agent) = (clock.start(setup("", &[])), Agent::start());
+    let mesh = clock.start(setup("", &[]));
+    let agent = Agent::start();
     mesh.add(&agent);
     let client = Key::create(&mesh, &["--user", "sam", "--ttl", "10m"]).client(&mesh);
     let request = client.rpc_request(PARROT, "SendStreamingMessage", &message("stream"));
@@ -145,12 +150,11 @@ fn an_expired_key_ends_its_stream() {
 
 #[test]
 fn the_webhook_of_a_revoked_key_is_dropped() {
-    let (mesh, agent) = (start(), Agent::start());
+    let mesh = start();
+    let agent = Agent::start();
     mesh.add(&agent);
-    let (sam, key) = (
-        mesh.client_of("sam"),
-        Key::create(&mesh, &["--user", "sam"]),
-    );
+    let sam = mesh.client_of("sam");
+    let key = Key::create(&mesh, &["--user", "sam"]);
     let task = sam.say(PARROT, "begin").json()["result"]["task"]["id"].take();
     let set_webhook = |client: &Client, name: &str| {
         let config = json!({ "taskId": task, "url": format!("http://{}/{name}", agent.address()) });

@@ -272,7 +272,8 @@ fn every_binding_and_version_reaches_every_other() {
 
 #[test]
 fn a_caller_of_grpc_may_name_an_agents_own_tenant_and_no_other() {
-    let (agent, mesh) = (Agent::start(), Mesh::start());
+    let agent = Agent::start();
+    let mesh = Mesh::start();
     let mut card = agent.card();
     for interface in card["supportedInterfaces"].as_array_mut().unwrap() {
         interface["tenant"] = "acme".into();

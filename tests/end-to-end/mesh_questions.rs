@@ -18,7 +18,8 @@ when { context has tool && context.tool == "origami_crane" };
 
 /// Starts a mesh with the agent `parrot` and the MCP server `paper`, and waits for its classifier.
 fn start(model: bool) -> (Mesh, Agent, Server) {
-    let (agent, server) = (Agent::start(), Server::of("origami_crane"));
+    let agent = Agent::start();
+    let server = Server::of("origami_crane");
     let mesh = Mesh::with(Setup {
         files: vec![("policies/questions.cedar".to_owned(), POLICIES.to_owned())],
         model,
@@ -85,7 +86,8 @@ fn the_built_in_agents_answer_without_the_encoder() {
 #[test]
 fn an_answer_about_the_mesh_shows_only_what_the_caller_may_see() {
     let (mesh, _agent, _server) = start(false);
-    let (bob, eve) = (mesh.client_of("bob"), mesh.client_of("eve"));
+    let bob = mesh.client_of("bob");
+    let eve = mesh.client_of("eve");
     mesh.client()
         .say("/agents/b-gent", "charge 300 tokens to mesh");
     for client in [&bob, &eve, &mesh.client()] {
@@ -188,7 +190,9 @@ fn held_out_questions_about_the_mesh_are_answered_and_others_are_not() {
     }
     mesh.until_trained(|model| model["encoder"].is_string());
     let client = mesh.client();
-    let (mut in_scope, mut missed, mut taken) = (0, Vec::new(), Vec::new());
+    let mut in_scope = 0;
+    let mut missed = Vec::new();
+    let mut taken = Vec::new();
     for line in HELD_OUT.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
         let query = case["query"].as_str().unwrap();

@@ -54,7 +54,8 @@ fn delete(mesh: &Mesh) {
 fn a_removal_ends_grants_credentials_and_approvals_and_names_what_stays() {
     let own = r#"@id("own") permit (principal == User::"eve", action in Action::"use", resource == Agent::"parrot");"#;
     let mesh = Mesh::with(setup("", &[("policies/own.cedar", own)]));
-    let (old, new) = (Agent::start(), Agent::start());
+    let old = Agent::start();
+    let new = Agent::start();
     mesh.add(&old);
     let on_it = grant(&mesh, "--user ada --agent parrot --approval");
     let to_it = grant(&mesh, "--calling-agent parrot --agent echo");
@@ -96,7 +97,9 @@ fn a_removal_ends_grants_credentials_and_approvals_and_names_what_stays() {
 #[test]
 #[ignore = "slow"]
 fn tasks_conversations_and_feedback_do_not_lead_to_the_next_agent() {
-    let (mut mesh, old, new) = (Mesh::start(), Agent::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let old = Agent::start();
+    let new = Agent::start();
     mesh.add(&old);
     let begun = mesh.client().say("/agents/parrot", "begin").json();
     let task = json!({ "id": begun["result"]["task"]["id"] });
@@ -135,14 +138,16 @@ fn tasks_conversations_and_feedback_do_not_lead_to_the_next_agent() {
 fn an_update_keeps_the_grants_and_so_does_an_administrator_who_says_so() {
     let remover = r#"@id("r") permit (principal == User::"bo", action in [Action::"list", Action::"remove"], resource);"#;
     let mesh = Mesh::with(setup("", &[("policies/bo.cedar", remover)]));
-    let (first, second) = (Agent::start(), Agent::start());
+    let first = Agent::start();
+    let second = Agent::start();
     add(&mesh, &first);
     let id = grant(&mesh, "--user ada --agent parrot");
     let ada = mesh.client_of("ada");
     assert_has(add(&mesh, &second)["named_by"].to_string(), &id);
     assert_eq!(status(&ada, "parrot"), 200);
 
-    let (path, keep) = ("/v1/agents/parrot/retire", json!({ "keep_access": true }));
+    let path = "/v1/agents/parrot/retire";
+    let keep = json!({ "keep_access": true });
     assert_eq!(mesh.client_of("bo").post(path, &keep).status, 403);
     let elsewhere = mesh.client().post(path, &json!({ "to_namespace": "team" }));
     assert_has(elsewhere.text(), "needs Kubernetes");
@@ -162,7 +167,9 @@ fn an_update_keeps_the_grants_and_so_does_an_administrator_who_says_so() {
 #[test]
 #[ignore = "slow"]
 fn a_card_file_keeps_its_grants_until_another_agent_takes_its_name() {
-    let (mut mesh, first, second) = (Mesh::start(), Agent::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let first = Agent::start();
+    let second = Agent::start();
     let ada = |mesh: &Mesh| status(&mesh.client_of("ada"), "parrot");
     save(&mesh, &first);
     grant(&mesh, "--user ada --agent parrot");
@@ -200,7 +207,9 @@ fn a_card_file_keeps_its_grants_until_another_agent_takes_its_name() {
 #[test]
 #[ignore = "slow"]
 fn a_name_stays_reserved_while_its_grants_cannot_be_revoked() {
-    let (mesh, old, new) = (Mesh::start(), Agent::start(), Agent::start());
+    let mesh = Mesh::start();
+    let old = Agent::start();
+    let new = Agent::start();
     add(&mesh, &old);
     grant(&mesh, "--user ada --agent parrot");
     let until_policies = |are_valid: bool| {
@@ -238,7 +247,8 @@ fn on_postgresql_a_name_stays_reserved_across_a_failover() {
         setup.args = server.arguments(&server.url());
         Mesh::with(setup)
     });
-    let (old, new) = (Agent::start(), Agent::start());
+    let old = Agent::start();
+    let new = Agent::start();
     save(&mesh, &old);
     let id = grant(&mesh, "--user ada --agent parrot");
     delete(&mesh);

@@ -115,10 +115,8 @@ fn client_credentials_name_an_audience_or_a_default_scope_instead_of_a_resource(
         ("audience", "api", "audience=api"),
         ("scope", "api/.default", "scope=api%2F.default"),
     ] {
-        let (tokens, server) = (
-            Scripted::start(|_, reply| reply.head(400, &[])),
-            Scripted::start(|_, _| {}),
-        );
+        let tokens = Scripted::start(|_, reply| reply.head(400, &[]));
+        let server = Scripted::start(|_, _| {});
         let client = json!({"clientCredentials": {"tokenUrl": tokens.url, "clientId": "c", "secretFile": "key", name: value}});
         let files = vec![
             card_with(&server.url, &client, "MCP"),

@@ -28,9 +28,11 @@ fn adding_leaves_no_failure_in_the_trail_and_warns_of_a_program_that_is_given_th
     if !has("python3") {
         return;
     }
-    let (mesh, agent) = (Mesh::start(), kgents_tests::Agent::start());
+    let mesh = Mesh::start();
+    let agent = kgents_tests::Agent::start();
     let add = |arguments: &[&str]| mesh.cli(&[&["agents", "add"], arguments].concat()).ended(0);
-    let (script, tools) = (script(), json!([tool("write", "path", false)]).to_string());
+    let script = script();
+    let tools = json!([tool("write", "path", false)]).to_string();
     add(&[&agent.card_url(), "--allow", "everyone"]);
     let settings =
         json!({ "mcpServers": { "imported": { "command": "python3", "args": [script, tools] } } });
@@ -193,7 +195,8 @@ fn a_program_gets_its_folder_and_variables_from_the_mesh_and_from_files() {
     if !has("python3") {
         return;
     }
-    let (script, tools) = (script(), json!([tool("search", "query", true)]).to_string());
+    let script = script();
+    let tools = json!([tool("search", "query", true)]).to_string();
     let server = |more: Value| {
         let mut server = json!({"command": "python3", "args": [script, tools]});
         server

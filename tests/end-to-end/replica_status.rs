@@ -23,7 +23,8 @@ fn the_status_names_the_replicas_and_warns_of_what_is_missing() {
             ..Setup::default()
         })
     };
-    let (leader, mut standby) = (replica(), replica());
+    let leader = replica();
+    let mut standby = replica();
     let status = status_with(&standby, 2);
     for listed in status["database"]["replicas"].as_array().unwrap() {
         let is_leader = leader

@@ -25,7 +25,8 @@ fn start<const COUNT: usize>(
     setup: Setup,
     users: [&str; COUNT],
 ) -> (Mesh, Agent, [(Key, String); COUNT]) {
-    let (mesh, agent) = (Mesh::with(setup), Agent::start());
+    let mesh = Mesh::with(setup);
+    let agent = Agent::start();
     mesh.json(&["agents", "add", &agent.card_url()]);
     let key = |user| Key::create(&mesh, &["--user", user]);
     let users = users.map(|user| (key(user), grant(&mesh, user, &[])));
@@ -123,7 +124,8 @@ fn a_restore_keeps_later_revocations_and_removals_also_if_it_is_repeated() {
             fs::remove_dir_all(mesh.dir()).unwrap();
         }
         let restored = mesh.json(&RESTORE);
-        let (kept, unknown) = (&restored["kept"], "are_revocations_unknown");
+        let kept = &restored["kept"];
+        let unknown = "are_revocations_unknown";
         assert_eq!(restored["undone"][unknown], is_folder_lost, "{restored}");
         assert_eq!(kept["agents_removed"], json!(["gone"]), "{kept}");
         assert_eq!(kept["agents_paused"], json!(["paused"]), "{kept}");
@@ -145,7 +147,8 @@ fn a_restore_keeps_later_revocations_and_removals_also_if_it_is_repeated() {
 fn the_webhook_of_a_user_who_was_removed_after_the_backup_stays_deleted() {
     let _folder = keep_state_in_folder();
     let setup = crate::governance::setup("notifications: { allow: [loopback] }", &[]);
-    let (mut mesh, agent) = (Mesh::with(setup), Agent::start());
+    let mut mesh = Mesh::with(setup);
+    let agent = Agent::start();
     mesh.add(&agent);
     let tasks = ["ada", "eve"].map(|user| {
         let client = mesh.client_of(user);
@@ -178,7 +181,8 @@ fn the_webhook_of_a_user_who_was_removed_after_the_backup_stays_deleted() {
 fn a_webhook_that_was_deleted_after_the_backup_stays_deleted() {
     let _folder = keep_state_in_folder();
     let setup = crate::governance::setup("notifications: { allow: [loopback] }", &[]);
-    let (mut mesh, agent) = (Mesh::with(setup), Agent::start());
+    let mut mesh = Mesh::with(setup);
+    let agent = Agent::start();
     mesh.add(&agent);
     let rpc = |mesh: &Mesh, method: &str, params: &Value| {
         mesh.client_of("ada").rpc("/agents/parrot", method, params)
@@ -207,7 +211,8 @@ fn a_webhook_that_was_deleted_after_the_backup_stays_deleted() {
 #[test]
 fn restoring_an_older_backup_by_mistake_removes_nothing_from_a_newer_one() {
     let _folder = keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     mesh.json(&["backup", "old.tar"]);
     mesh.json(&["agents", "remove", "parrot"]);

@@ -128,7 +128,8 @@ fn assert_contain_none(words: &[&str], places: &[(String, Vec<u8>)]) {
         for (place, bytes) in places {
             let mut parts = bytes.windows(word.len());
             let around = parts.position(|part| part == word.as_bytes()).map(|at| {
-                let (from, to) = (at.saturating_sub(300), (at + 100).min(bytes.len()));
+                let from = at.saturating_sub(300);
+                let to = (at + 100).min(bytes.len());
                 String::from_utf8_lossy(&bytes[from..to]).into_owned()
             });
             assert_eq!(around, None, "`{word}` is in {place}");

@@ -29,7 +29,9 @@ fn number(value: &Value) -> u64 {
 
 fn check(mesh: &Mesh) {
     let found = stats(&mesh.client(), "by=user");
-    let (total, trail, report) = (&found["total"], mesh.trail(), report(mesh, &[]));
+    let total = &found["total"];
+    let trail = mesh.trail();
+    let report = report(mesh, &[]);
     let account = mesh.json(&["budget", "show", "mesh"]);
     let tokens = |it: &Value| number(&it["agent_tokens"]) + number(&it["model_tokens"]);
     assert_eq!(
@@ -81,13 +83,12 @@ fn check(mesh: &Mesh) {
 
 #[test]
 fn totals_agree_with_the_trail_the_budget_and_the_report_through_kills_and_rebuilds() {
-    let (provider, agent) = (Scripted::start(answer), Agent::start());
+    let provider = Scripted::start(answer);
+    let agent = Agent::start();
     let mut mesh = Mesh::with(serving(&[&provider], "tokens: 10000000, window: total"));
     mesh.add(&agent);
-    let (tokens, mut rng) = (
-        USERS.map(|it| mesh.token(&["--user", it])),
-        fastrand::Rng::with_seed(7),
-    );
+    let tokens = USERS.map(|it| mesh.token(&["--user", it]));
+    let mut rng = fastrand::Rng::with_seed(7);
     for round in 0..4 {
         for _ in 0..25 {
             let client = Client::new(mesh.url(), rng.choice(&tokens).map(String::as_str));
@@ -121,7 +122,8 @@ fn totals_agree_with_the_trail_the_budget_and_the_report_through_kills_and_rebui
 
 #[test]
 fn a_member_gets_her_own_figures_and_calls_and_cannot_rebuild() {
-    let (provider, agent) = (Scripted::start(answer), Agent::start());
+    let provider = Scripted::start(answer);
+    let agent = Agent::start();
     let mut setup = serving(&[&provider], "tokens: 100000");
     setup.yaml.push_str("currency: EUR\n");
     let mesh = Mesh::with(setup);

@@ -68,7 +68,8 @@ fn stats_prints_a_table_json_and_csv_in_which_a_formula_stays_text() {
             .concat(),
         )
     };
-    let (rows, steps) = (csv(&[]), csv(&["--since", "3h", "--step", "1h"]));
+    let rows = csv(&[]);
+    let steps = csv(&["--since", "3h", "--step", "1h"]);
     assert_has(&rows, &format!("\r\n\"'{FORMULA}\","));
     assert!(rows.ends_with(&format!(",{cost},\"EUR\"\r\n")), "{rows}");
     assert!(steps.matches(FORMULA).count() >= 3, "{steps}");
@@ -99,7 +100,8 @@ impl Drop for Demo {
 #[ignore = "slow"]
 fn the_live_demo_starts_with_a_labelled_week_that_verifies() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, mut command) = (dir.path().join("demo.log"), Command::new(binary()));
+    let log = dir.path().join("demo.log");
+    let mut command = Command::new(binary());
     command
         .args(["demo", "--live", "-o", "json"])
         .env("TMPDIR", dir.path())

@@ -106,7 +106,8 @@ fn is_slow(number: usize) -> bool {
 
 /// Waits until backpressure blocks the agent.
 fn wait_for_backpressure(agent: &Agent) {
-    let (mut counted, mut idle_polls) = (0, 0);
+    let mut counted = 0;
+    let mut idle_polls = 0;
     until("the agent to be blocked", || {
         let now = agent.counted();
         idle_polls = if now == counted { idle_polls + 1 } else { 0 };

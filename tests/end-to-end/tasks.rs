@@ -43,14 +43,17 @@ fn ids(page: &Value) -> Vec<&str> {
 fn a_callers_tasks_are_listed_over_all_agents_also_after_a_restart() {
     let agents = agents();
     let mut mesh = mesh_with(&agents, "");
-    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    let ada = mesh.client_of("ada");
+    let eve = mesh.client_of("eve");
     let mut mine: Vec<String> = (0..12).map(|_| begin(&ada, "herald")).collect();
     begin(&eve, "herald");
     mine.push(begin(&ada, "parrot"));
     mine.sort();
     for round in 0..2 {
-        let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
-        let (mut seen, mut token) = (Vec::new(), String::new());
+        let ada = mesh.client_of("ada");
+        let eve = mesh.client_of("eve");
+        let mut seen = Vec::new();
+        let mut token = String::new();
         loop {
             let query = format!("/tasks?pageSize=5&pageToken={token}");
             let answer = ada.rest("GET", &query, None);
@@ -90,7 +93,8 @@ fn a_task_can_be_resubscribed_after_a_restart_until_it_ends() {
     let mut mesh = mesh_with(&agents, "");
     let task = begin(&mesh.client_of("ada"), "parrot");
     mesh.restart();
-    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    let ada = mesh.client_of("ada");
+    let eve = mesh.client_of("eve");
     let subscribe = |client: &Client| {
         let path = format!("/tasks/{task}:subscribe");
         client.request("GET", &path).header("a2a-version", "1.0")
@@ -121,10 +125,12 @@ fn a_task_can_be_resubscribed_after_a_restart_until_it_ends() {
 
 #[test]
 fn a_webhook_is_notified_when_its_task_ends() {
-    let (agents, receiver) = (agents(), Agent::named("receiver"));
+    let agents = agents();
+    let receiver = Agent::named("receiver");
     let hook = format!("http://{}/hook", receiver.address());
     let mesh = mesh_with(&agents, YAML);
-    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    let ada = mesh.client_of("ada");
+    let eve = mesh.client_of("eve");
     for (agent, name) in agents.iter().zip(["herald", "parrot"]) {
         let task = begin(&ada, name);
         let path = format!("/tasks/{task}/pushNotificationConfigs");
@@ -171,7 +177,8 @@ fn a_webhook_is_notified_when_its_task_ends() {
 
 #[test]
 fn a_webhook_without_a_shared_secret_gets_a_signed_token() {
-    let (agents, receiver) = (agents(), Agent::named("receiver"));
+    let agents = agents();
+    let receiver = Agent::named("receiver");
     let hook = format!("http://{}/hook", receiver.address());
     let mesh = mesh_with(&agents, YAML);
     let ada = mesh.client_of("ada");
@@ -218,7 +225,8 @@ fn a_webhook_without_a_shared_secret_gets_a_signed_token() {
 
 #[test]
 fn a_push_config_in_a_message_must_be_on_the_allowlist() {
-    let (agents, receiver) = (agents(), Agent::named("receiver"));
+    let agents = agents();
+    let receiver = Agent::named("receiver");
     let mesh = mesh_with(&agents, "");
     let ada = mesh.client_of("ada");
     let send = |client: &Client, url: &str| {
@@ -307,7 +315,8 @@ fn cards_are_cacheable_and_the_extended_card_needs_authentication() {
 fn an_expired_owner_lets_no_other_caller_in() {
     let agents = [Agent::start()];
     let mesh = mesh_with(&agents, "owners: { retention: 2s }\n");
-    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    let ada = mesh.client_of("ada");
+    let eve = mesh.client_of("eve");
     let succeeds = |client: &Client, method: &str, params: &Value| {
         client
             .rpc("/agents/parrot", method, params)

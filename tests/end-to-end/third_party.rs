@@ -57,7 +57,8 @@ fn llama() -> (Mesh, Killed, String) {
         run(python().arg(folder().join("model.py")).arg(&model)).unwrap();
     }
     drop(converting);
-    let (address, mut server) = (free_address(), conda("llama-server"));
+    let address = free_address();
+    let mut server = conda("llama-server");
     let url = format!("http://{address}");
     let providers = json!({
         "local": { "url": format!("{url}/v1"), "models": ["smol"] },
@@ -165,7 +166,9 @@ fn one_trace_runs_through_two_clusters_to_the_agent() {
     if !has("go") {
         return;
     }
-    let (grpc, http, dir) = (free_address(), free_address(), tempfile::tempdir().unwrap());
+    let grpc = free_address();
+    let http = free_address();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("spans");
     let _receiver = Killed::start(go("receiver").args([&grpc, &http]), &file);
     until("the receiver", || TcpStream::connect(&http).ok());
@@ -199,13 +202,16 @@ fn the_collector_receives_one_trace_over_both_protocols() {
     if !has("go") {
         return;
     }
-    let (grpc, http, dir) = (free_address(), free_address(), tempfile::tempdir().unwrap());
+    let grpc = free_address();
+    let http = free_address();
+    let dir = tempfile::tempdir().unwrap();
     let _receiver = Killed::start(
         go("receiver").args([&grpc, &http]),
         &dir.path().join("spans"),
     );
     until("the receiver", || TcpStream::connect(&http).ok());
-    let (provider, agent) = (Scripted::start(inference::generate), Agent::start());
+    let provider = Scripted::start(inference::generate);
+    let agent = Agent::start();
     let mut setup = inference::serving(&[&provider], "tokens: 10000");
     setup.env = variables("grpc", &grpc);
     let mesh = Mesh::with(setup);
@@ -271,7 +277,8 @@ fn segments_reach_seaweedfs_before_they_expire_and_duckdb_reads_them() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let (s3, mut weed) = (free_address(), conda("weed"));
+    let s3 = free_address();
+    let mut weed = conda("weed");
     let keys = [
         ("AWS_ACCESS_KEY_ID", "test"),
         ("AWS_SECRET_ACCESS_KEY", "test-secret"),
@@ -379,10 +386,8 @@ fn the_foundation_sdk_accepts_the_dashboard() {
     if !has("go") {
         return;
     }
-    let (file, changed) = (
-        root().join("spinkube/chart/files/dashboard.json"),
-        tempfile::NamedTempFile::new().unwrap(),
-    );
+    let file = root().join("spinkube/chart/files/dashboard.json");
+    let changed = tempfile::NamedTempFile::new().unwrap();
     run(go("dashboard").arg(&file)).unwrap_or_else(|output| panic!("{output}"));
     fs::write(
         &changed,

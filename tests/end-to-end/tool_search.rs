@@ -83,7 +83,8 @@ fn a_forbidden_tool_is_on_no_card_list_or_route() {
             client.post("/v1/route", &route),
         ]
     };
-    let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
     for (client, is_shown) in [(&ada, true), (&bob, false)] {
         for answer in views(client) {
             let text = answer.text();

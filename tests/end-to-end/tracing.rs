@@ -22,7 +22,8 @@ fn traced(client: Client) -> Client {
 #[test]
 fn a_stalled_collector_blocks_no_request_and_dropped_spans_are_counted() {
     let gate = Arc::new(RwLock::new(()));
-    let (closed, shared) = (gate.write().unwrap(), Arc::clone(&gate));
+    let closed = gate.write().unwrap();
+    let shared = Arc::clone(&gate);
     let collector = Scripted::start(move |_, reply| {
         drop(shared.read());
         reply.head(200, &[]);
@@ -77,10 +78,8 @@ fn a_stalled_collector_blocks_no_request_and_dropped_spans_are_counted() {
 
 #[test]
 fn invalid_variables_warn_and_metrics_come_in_the_accepted_format() {
-    let (collector, agent) = (
-        Scripted::start(|_, reply| reply.head(200, &[])),
-        Agent::start(),
-    );
+    let collector = Scripted::start(|_, reply| reply.head(200, &[]));
+    let agent = Agent::start();
     let mut setup = setup("", &[]);
     setup.env = [
         ("EXPORTER_OTLP_ENDPOINT", &*collector.url),
@@ -148,7 +147,8 @@ fn without_an_exporter_trace_context_passes_unchanged_on_every_path() {
         };
         reply.json(&json!({ "jsonrpc": "2.0", "id": call["id"], "result": result }));
     });
-    let (provider, agent) = (Scripted::start(inference::generate), Agent::start());
+    let provider = Scripted::start(inference::generate);
+    let agent = Agent::start();
     let mut setup = inference::serving(&[&provider], "tokens: 1000000");
     setup.yaml += &format!("mcp: {{ files: {{ url: '{}/mcp' }} }}\n", server.url);
     let mesh = Mesh::with(setup);

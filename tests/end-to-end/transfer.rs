@@ -40,7 +40,8 @@ fn a_mesh_moves_to_a_database_and_back_and_runs_in_one_place() {
     let Some(database) = Postgres::start() else {
         return;
     };
-    let (agent, mut mesh) = (Agent::named("parrot"), Mesh::start());
+    let agent = Agent::named("parrot");
+    let mut mesh = Mesh::start();
     mesh.add(&agent);
     let token = mesh.token(&["--user", "alice"]);
     let call = |mesh: &Mesh| {
@@ -49,7 +50,8 @@ fn a_mesh_moves_to_a_database_and_back_and_runs_in_one_place() {
     };
     call(&mesh);
     stop(&mut mesh);
-    let (events, head) = (mesh.trail(), mesh.verified()["head"].take());
+    let events = mesh.trail();
+    let head = mesh.verified()["head"].take();
 
     let imported = run(&mesh, "import", &database).ended(0).json();
     assert_eq!(imported["root"], head["root"]);

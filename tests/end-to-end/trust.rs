@@ -11,7 +11,8 @@ use crate::governance::{assert_has, setup};
 
 #[test]
 fn the_admin_listener_shows_status_and_changes_nothing() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     let run: Value =
         serde_json::from_slice(&fs::read(mesh.data().join("run.json")).unwrap()).unwrap();
     for token in [None, Some(mesh.token(&[]))] {
@@ -33,7 +34,8 @@ fn the_admin_listener_shows_status_and_changes_nothing() {
 
 #[test]
 fn a_card_from_the_api_cannot_name_a_secret_a_program_or_a_builtin_agent() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     let secret = mesh.scratch().join("secret");
     fs::write(&secret, "of the operator").unwrap();
     let interfaces = json!([{ "url": format!("http://{}/rpc", agent.address()) }]);

@@ -43,7 +43,8 @@ impl Prometheus {
         let targets: Vec<String> = meshes.iter().map(admin).collect();
         let config = json!({ "global": { "scrape_interval": "1s" }, "scrape_configs": [{ "job_name": "kgents", "static_configs": [{ "targets": targets }] }] });
         fs::write(dir.join("prometheus.yml"), config.to_string()).unwrap();
-        let (address, mut command) = (free_address(), Command::new("prometheus"));
+        let address = free_address();
+        let mut command = Command::new("prometheus");
         command.current_dir(dir).args([
             "--config.file=prometheus.yml",
             "--storage.tsdb.path=tsdb",
@@ -223,11 +224,9 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
     let Some(panels) = browse(&mesh, "panels") else {
         return;
     };
-    let (terminal, status, queries) = (
-        Terminal::open(&mesh),
-        mesh.json(&["status"]),
-        dashboard_queries(),
-    );
+    let terminal = Terminal::open(&mesh);
+    let status = mesh.json(&["status"]);
+    let queries = dashboard_queries();
     // A frame reaches the terminal in parts, from the top. This panel is below all the figures.
     let screen = terminal.press(&["1"], "Cross-cluster traffic");
     let figure = |legend: &str, pointer: &str| {
@@ -298,7 +297,9 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
 #[test]
 #[ignore = "slow"]
 fn the_console_and_the_terminal_show_failing_and_paused_agents() {
-    let (mesh, parrot, idle) = (Mesh::start(), Agent::start(), Agent::named("idle"));
+    let mesh = Mesh::start();
+    let parrot = Agent::start();
+    let idle = Agent::named("idle");
     mesh.add(&parrot);
     mesh.add(&idle);
     mesh.client().say("/agents/parrot", "hello");
@@ -370,7 +371,8 @@ fn a_policys_text_is_listed_only_for_its_possible_approvers() {
         let policy = policies.find(|policy| policy["name"] == name).unwrap();
         json!([policy["target"], policy["text"]])
     };
-    let (operator, ada) = (mesh.client(), mesh.client_of("ada"));
+    let operator = mesh.client();
+    let ada = mesh.client_of("ada");
     assert_eq!(listed(&ada, "team.cedar"), json!(["Policy/team", rights]));
     assert_eq!(listed(&ada, "team/other.cedar"), json!([null, null]));
     assert_eq!(listed(&operator, "team/other.cedar"), json!([null, other]));
@@ -396,7 +398,8 @@ struct LiveDemo {
 impl LiveDemo {
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (log, mut command) = (dir.path().join("demo.log"), Command::new(binary()));
+        let log = dir.path().join("demo.log");
+        let mut command = Command::new(binary());
         command
             .args(["demo", "--live", "-o", "json"])
             .env("TMPDIR", dir.path())
@@ -464,7 +467,8 @@ fn every_query_of_the_dashboard_has_data_from_the_live_demo_and_a_model() {
     let provider = Scripted::start(generate);
     let mut setup = serving(&[&provider], "tokens: 100000");
     setup.yaml.push_str("health: { every: 200ms }\n");
-    let (with_model, agent) = (Mesh::with(setup), Agent::start());
+    let with_model = Mesh::with(setup);
+    let agent = Agent::start();
     // The panels of agents need one with failed calls, and one that fails its probes.
     with_model.add(&agent);
     fail_calls(&with_model, "parrot");

@@ -117,7 +117,8 @@ fn a_gateway_with_an_invalid_token_hides_the_cause_from_callers() {
 #[test]
 fn a_gateway_without_a_nucleus_says_that_the_mesh_is_unavailable() {
     let mesh = Mesh::start();
-    let (caller, gateway) = (mesh.token(&[]), mesh.token(&["--gateway", "edge"]));
+    let caller = mesh.token(&[]);
+    let gateway = mesh.token(&["--gateway", "edge"]);
     let url = mesh.url().to_owned();
     drop(mesh);
     let app = listeners::gateway(&kgents_tests::Runtime::Ours, &url, &gateway);

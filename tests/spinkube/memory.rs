@@ -45,7 +45,8 @@ fn bytes(quantity: &Value) -> u64 {
 }
 
 fn assert_fits(component: &Component, memories_expected: usize, resources: &Value) {
-    let (id, sizes) = (&component.id, memories(component));
+    let id = &component.id;
+    let sizes = memories(component);
     assert_eq!(sizes.len(), memories_expected, "{id}: {sizes:?}");
     let idle = bytes(&resources["requests"]["memory"]);
     let needed = idle + u64::from(INSTANCES) * sizes.iter().sum::<u64>();

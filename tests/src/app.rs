@@ -104,7 +104,8 @@ impl App {
             let name = format!("SPIN_VARIABLE_{}", name.to_uppercase());
             command.env(name, value);
         }
-        let (stdout, stderr) = (folder.path().join("out"), folder.path().join("log"));
+        let stdout = folder.path().join("out");
+        let stderr = folder.path().join("log");
         command.stdout(File::create(&stdout).unwrap());
         command.stderr(File::create(stderr).unwrap());
         command.stdin(Stdio::null());

@@ -204,7 +204,8 @@ impl Request {
         if cfg!(debug_assertions)
             && let Err(problem) = openapi::check(&self.method, &self.path, &answer)
         {
-            let (line, body) = (format!("{} {}", self.method, self.path), answer.text());
+            let line = format!("{} {}", self.method, self.path);
+            let body = answer.text();
             panic!("{line} does not match docs/openapi.json: {problem}\n{body}");
         }
         Ok(answer)

@@ -144,7 +144,8 @@ impl Mesh {
     pub fn refuses_to_start(&self) -> CommandOutput {
         let mut command = self.up_command();
         command.args(["--output", "json"]);
-        let (stdout, stderr) = (self.scratch().join("out"), self.scratch().join("err"));
+        let stdout = self.scratch().join("out");
+        let stderr = self.scratch().join("err");
         command.stdout(File::create(&stdout).unwrap());
         command.stderr(File::create(&stderr).unwrap());
         let mut child = Killed(command.spawn().unwrap());

@@ -142,6 +142,7 @@ pub fn assert_nothing_lost(mesh: &crate::Mesh) {
 #[track_caller]
 fn assert_none(what: &str, problems: impl Iterator<Item = String>) {
     let problems: Vec<String> = problems.collect();
-    let (count, list) = (problems.len(), problems.join("\n"));
+    let count = problems.len();
+    let list = problems.join("\n");
     assert!(problems.is_empty(), "{count} {what}:\n{list}");
 }

@@ -87,7 +87,8 @@ impl Postgres {
         };
         let mut server = Self::without_data(programs);
         if let Err(error) = run(server.command("postgres").arg("--version")) {
-            let (folder, why) = (server.programs.display(), error.trim());
+            let folder = server.programs.display();
+            let why = error.trim();
             println!("skipped: postgres: an ordinary user cannot run it in {folder}: {why}");
             return None;
         }

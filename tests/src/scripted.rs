@@ -97,12 +97,14 @@ impl Scripted {
             received: Arc::default(),
             is_stopped: Arc::default(),
         };
-        let (answer, is_stopped) = (Arc::new(answer), Arc::clone(&server.is_stopped));
+        let answer = Arc::new(answer);
+        let is_stopped = Arc::clone(&server.is_stopped);
         let received = Arc::clone(&server.received);
         thread::spawn(move || {
             let running = |_: &TcpStream| !is_stopped.load(Ordering::SeqCst);
             for stream in listener.incoming().flatten().take_while(running) {
-                let (answer, received) = (Arc::clone(&answer), Arc::clone(&received));
+                let answer = Arc::clone(&answer);
+                let received = Arc::clone(&received);
                 thread::spawn(move || {
                     if let Some(request) = read(&stream) {
                         received.lock().unwrap().push(request.clone());

@@ -82,10 +82,8 @@ impl Sidecar {
 
     /// Starts it without waiting.
     pub fn start(&mut self) {
-        let (out, log) = (
-            self.folder.path().join("out"),
-            self.folder.path().join("log"),
-        );
+        let out = self.folder.path().join("out");
+        let log = self.folder.path().join("log");
         let (kgents, deciders) = match &self.release {
             Some(kgents) => (kgents.clone(), kgents.with_file_name("components")),
             None => (binary(), components()),

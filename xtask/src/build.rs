@@ -227,7 +227,8 @@ mod tests {
     #[test]
     fn an_unchanged_component_is_not_written_again() {
         let folder = tempfile::tempdir().unwrap();
-        let (module, component) = (folder.path().join("m"), folder.path().join("c"));
+        let module = folder.path().join("m");
+        let component = folder.path().join("c");
         fs::write(&module, EMPTY).unwrap();
         wrap(&module, &component).unwrap();
         let mut permissions = fs::metadata(&component).unwrap().permissions();

@@ -90,7 +90,8 @@ fn lint_and_test(workspace: &Workspace, packages: &[&Package]) -> Result<TestRep
 
 /// Cargo's arguments for the unit tests of the libraries, and for all other test targets.
 fn selections<'a>(packages: &[&'a Package]) -> Vec<Vec<&'a str>> {
-    let (mut libraries, mut named) = (Vec::new(), Vec::new());
+    let mut libraries = Vec::new();
+    let mut named = Vec::new();
     for package in packages {
         if package.has_lib_tests {
             libraries.extend(["-p", &package.name]);

@@ -105,7 +105,8 @@ fn resolve(page: &str, link: &str) -> String {
 
 /// Replaces the path of each relative link and image outside code blocks. Anchors stay.
 fn map_links(page: &str, mut replace: impl FnMut(&str) -> String) -> String {
-    let (mut result, mut is_code) = (String::new(), false);
+    let mut result = String::new();
+    let mut is_code = false;
     for line in page.split_inclusive('\n') {
         is_code ^= line.trim_start().starts_with("```");
         let mut pieces = line.split("](");

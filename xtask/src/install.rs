@@ -74,7 +74,8 @@ mod tests {
     #[test]
     fn an_older_binary_is_replaced_and_nothing_else_is_left() {
         let folder = tempfile::tempdir().unwrap();
-        let (binary, bin) = (folder.path().join("kgents"), folder.path().join("bin"));
+        let binary = folder.path().join("kgents");
+        let bin = folder.path().join("bin");
         for content in ["old", "new"] {
             fs::write(&binary, content).unwrap();
             let installed = copy(&binary, &bin).unwrap();

@@ -106,7 +106,8 @@ fn record(workspace: &Workspace, profile: &Path) -> Result<()> {
     let work = tempfile::tempdir_in(&workspace.target)
         .with_context(|| format!("cannot write to `{}`", workspace.target.display()))?;
     // Without a `kgents-sidecar` beside it, the binary also runs the sidecars.
-    let (kgents, raw) = (work.path().join("kgents"), work.path().join("raw"));
+    let kgents = work.path().join("kgents");
+    let raw = work.path().join("raw");
     fs::copy(built.join("kgents"), &kgents).context("cannot copy the instrumented binary")?;
     let instrumented = |program: &Path| {
         let mut command = Command::new(program);

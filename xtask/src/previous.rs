@@ -120,7 +120,8 @@ fn build_one(workspace: &Workspace, commit: &str, scratch: &Path) -> Result<()> 
         (cargo("build").arg("--workspace")).args(BINARIES.map(|name| format!("--bin={name}"))),
     )?;
     // The folder appears at once, so an interrupted build is never taken for a whole one.
-    let (staged, kept) = (scratch.join("staged"), folder(workspace).join(commit));
+    let staged = scratch.join("staged");
+    let kept = folder(workspace).join(commit);
     remove(&staged)?;
     remove(&kept)?;
     let keep = || -> io::Result<()> {

@@ -36,7 +36,9 @@ impl TestReport {
         let mut report = Self::default();
         let mut reader = quick_xml::Reader::from_str(xml);
         reader.config_mut().expand_empty_elements = true;
-        let (mut name, mut output, mut has_failed) = (String::new(), String::new(), false);
+        let mut name = String::new();
+        let mut output = String::new();
+        let mut has_failed = false;
         loop {
             match reader.read_event()? {
                 Event::Start(tag) => match tag.name().as_ref() {
@@ -152,7 +154,9 @@ fn skip(line: &str) -> Option<&str> {
 
 impl std::fmt::Display for TestReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (passed, failed, skipped) = (self.passed, self.failures.len(), self.skipped);
+        let passed = self.passed;
+        let failed = self.failures.len();
+        let skipped = self.skipped;
         write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }

@@ -96,7 +96,8 @@ fn shared_ejection(streaks: &[Streak]) -> Option<(Ejection, String)> {
 fn own_ejections(streaks: &[Streak]) -> Assessment {
     let mut assessment = Assessment::default();
     let answered_ms = streaks.iter().filter_map(|one| one.answered_ms);
-    let (latest_ms, second_ms) = (answered_ms.clone().max(), second_latest(answered_ms));
+    let latest_ms = answered_ms.clone().max();
+    let second_ms = second_latest(answered_ms);
     for (index, streak) in (0..).zip(streaks) {
         let Some(last) = (streak.faults.last()).filter(|_| streak.faults.len() >= OWN_FAULTS)
         else {

@@ -22,7 +22,9 @@ pub(crate) fn declare(
     context: &mut HashMap<String, RestrictedExpression>,
 ) -> Option<Party> {
     let entity = |kind, id: &str| RestrictedExpression::new_entity_uid(vocabulary.uid(kind, id));
-    let (mut user, mut groups, mut attributes) = (None, Vec::new(), Vec::new());
+    let mut user = None;
+    let mut groups = Vec::new();
+    let mut attributes = Vec::new();
     for Attribute { name, value } in &query.context {
         let expression = match (name.as_str(), value) {
             (USER, Value::Text(id)) => entity(Kind::User, user.insert(id.clone())),

@@ -146,7 +146,8 @@ impl View {
                     || (is_denylist && is_path_like(&folded_text(), &folded_pattern()))
             }
             (_, true) => {
-                let (text, pattern) = (folded(text), each(folded));
+                let text = folded(text);
+                let pattern = each(folded);
                 is_like(&text, &pattern) || is_like(text.trim(), &pattern)
             }
             (_, false) => is_like(text, &each(str::to_lowercase)),

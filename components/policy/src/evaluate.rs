@@ -172,7 +172,8 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Request, SchemaMismatch> {
         let context =
             Context::from_pairs(context).map_err(|error| SchemaMismatch::cedar(&error))?;
-        let (principal, resource) = (self.subject.uid.clone(), resource.uid.clone());
+        let principal = self.subject.uid.clone();
+        let resource = resource.uid.clone();
         Request::new(principal, action.uid.clone(), resource, context, schema)
             .map_err(|error| SchemaMismatch::cedar(&error))
     }

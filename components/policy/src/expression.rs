@@ -75,7 +75,8 @@ pub(crate) fn reads(expression: &Value, names: &[&str]) -> bool {
 
 /// The view and the path of each argument that an expression reads. An empty path stands for all.
 pub(crate) fn argument_paths(expression: &Value) -> Vec<(View, Vec<String>)> {
-    let (mut paths, mut pending) = (Vec::new(), vec![expression]);
+    let mut paths = Vec::new();
+    let mut pending = vec![expression];
     while let Some(value) = pending.pop() {
         if let Some(path) = context_path(value) {
             let split = path.split_first();
@@ -148,7 +149,8 @@ pub(crate) fn comparison(expression: &Value) -> Option<(Vec<String>, Logic<Test>
 
 /// Reads a formula whose atoms all compare the same argument, or the URI.
 pub(crate) fn of_call(formula: &Logic<Value>, strict_result: bool) -> Option<Comparison> {
-    let (mut compared, mut needs_list) = (None, false);
+    let mut compared = None;
+    let mut needs_list = false;
     let tests = formula.try_map(&mut |atom| {
         let (path, test) = comparison(atom)?;
         needs_list |= is_search(atom) || atom.get("containsAll").is_some();

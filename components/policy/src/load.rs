@@ -249,7 +249,8 @@ fn admit<'a>(
             policies.insert(id, placed);
             continue;
         };
-        let (file, line) = (&first.source.name, first.line());
+        let file = &first.source.name;
+        let line = first.line();
         let message = format!("the id `{id}` is already used by the policy at {file}:{line}");
         let hint = "ids identify policies in audit events: give each policy a unique `@id`";
         let mut problem = Problem::new(placed.source, Some(placed.line()), message, hint);

@@ -101,7 +101,8 @@ fn uri_spellings(text: &str) -> Vec<String> {
     let bare = text.split(['?', '#']).next().unwrap_or_default();
     let mut spellings = Vec::new();
     for Uri(scheme, authority, path) in [text.as_str(), bare].into_iter().filter_map(Uri::parse) {
-        let (scheme, host) = (scheme.to_lowercase(), authority.to_lowercase());
+        let scheme = scheme.to_lowercase();
+        let host = authority.to_lowercase();
         spellings.push(format!("{scheme}:{authority}{path}"));
         spellings.push(format!("{scheme}:{host}{path}"));
         spellings.extend((scheme == "file" && host.is_empty()).then(|| format!("file:///{path}")));

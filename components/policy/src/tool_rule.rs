@@ -239,7 +239,8 @@ impl Rewriter {
 
     fn result_of(&mut self, comparison: Comparison) -> Condition {
         // A missing result fails the policy with this name, so it says which value is missing.
-        let (path, number) = (comparison.path.join("."), self.comparisons.len());
+        let path = comparison.path.join(".");
+        let number = self.comparisons.len();
         let name = format!("{path} ({} #{number})", self.id);
         let result = attribute(attribute(context(), RESULTS), &name);
         self.comparisons.push((name, comparison));

@@ -59,7 +59,8 @@ impl UnknownGroups {
 
     /// Rewrites policies whose scope can match her request.
     pub fn bounds(&self, policies: &PolicySet) -> Result<Bounds, SchemaMismatch> {
-        let (mut certain, mut possible) = (PolicySet::new(), PolicySet::new());
+        let mut certain = PolicySet::new();
+        let mut possible = PolicySet::new();
         for policy in policies.policies() {
             let is_affected = policy.entity_literals().iter().any(|it| self.includes(it));
             let add = |set: &mut PolicySet, is_upper| {
@@ -103,7 +104,8 @@ impl UnknownGroups {
             Logic::Any(operands) => return Logic::Any(each(operands)),
             Logic::Atom(atom) => atom,
         };
-        let (mut is_affected, mut tests) = (false, 0);
+        let mut is_affected = false;
+        let mut tests = 0;
         walk(atom, |value| {
             tests += usize::from(value.get("in").is_some());
             let group = value.get("__entity");

@@ -156,7 +156,8 @@ impl Model {
         let (best, best_logit) = *ranked.first()?;
         let best = self.tables.routes.get(best as usize)?;
         let count = (best.examples as usize / 2).clamp(1, NEIGHBOURS_MAX);
-        let (mut ranges, mut examples) = (Vec::with_capacity(ROUTES_COMPARED), 0);
+        let mut ranges = Vec::with_capacity(ROUTES_COMPARED);
+        let mut examples = 0;
         for (route, logit) in ranked.iter().take(ROUTES_COMPARED) {
             let is_rival = question.sentence.is_some() && best_logit - logit < RIVAL_LOGITS;
             if examples < EXAMPLES_ENOUGH || is_rival {

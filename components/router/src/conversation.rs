@@ -94,7 +94,8 @@ impl Conversation<'_> {
     /// answered yet, and none is more likely than that no agent fits.
     #[must_use]
     pub fn after_miss(&self, near: &NearMisses) -> Option<Decision> {
-        let (misses, in_scope) = (near.misses.clone(), near.in_scope);
+        let misses = near.misses.clone();
+        let in_scope = near.in_scope;
         let rival = self.rival(near);
         let stricter = log_odds(self.stages.question.accept) - log_odds(FITTED_ACCEPT);
         if let Some((rival, moving)) = rival

@@ -121,10 +121,8 @@ fn find(text: &str) -> Vec<Excerpt> {
     all.extend(outermost(lines().rev()).map(closing));
     let mut kept: Vec<Excerpt> = Vec::new();
     for excerpt in all {
-        let (length, rest) = (
-            excerpt.text.len(),
-            text.len().saturating_sub(excerpt.text.len()),
-        );
+        let length = excerpt.text.len();
+        let rest = text.len().saturating_sub(excerpt.text.len());
         let rest_min = match excerpt.layout {
             Layout::Sentence | Layout::Line => PASTE_BYTES_MIN.max(2 * length),
             Layout::Label | Layout::Introduction => REST_BYTES_MIN.max(length),
@@ -197,7 +195,8 @@ fn around_quotation(text: &str) -> Option<Excerpt> {
         }
     };
     for (open, close) in QUOTES {
-        let (mut start, mut previous) = (None, ' ');
+        let mut start = None;
+        let mut previous = ' ';
         for (at, mark) in text.char_indices() {
             match start {
                 Some(from) if mark == close => {

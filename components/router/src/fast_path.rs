@@ -51,7 +51,8 @@ impl Model {
             similar.probability
         });
         evidence.classifier = None;
-        let (mut step, mut routes) = (decide(question, &evidence), Vec::new());
+        let mut step = decide(question, &evidence);
+        let mut routes = Vec::new();
         if matches!(step, Step::Need(_)) {
             let classified;
             (classified, routes) = match among {

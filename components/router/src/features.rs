@@ -168,7 +168,8 @@ fn score<'a>(
 }
 
 fn by_name(a: &Scored<'_>, b: &Scored<'_>) -> Ordering {
-    let (a, b) = (a.candidate, b.candidate);
+    let a = a.candidate;
+    let b = b.candidate;
     (&a.agent, &a.cluster).cmp(&(&b.agent, &b.cluster))
 }
 

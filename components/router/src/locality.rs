@@ -66,7 +66,8 @@ pub fn localize(
     let other_side = other_side
         .filter(|_| !is_pinned && !decision.fallback)
         .map(|other| {
-            let (agent, confidence) = (&other.agent, probability(other.confidence));
+            let agent = &other.agent;
+            let confidence = probability(other.confidence);
             let reason = format!("{}; `{agent}` does the same work", decision.reason);
             Decision {
                 agent: Some(agent.clone()),

@@ -194,7 +194,8 @@ impl Topic {
         if !self.required.iter().all(has) {
             return None;
         }
-        let (mut names, mut previous) = (Vec::new(), "");
+        let mut names = Vec::new();
+        let mut previous = "";
         for (index, word) in words.iter().copied().enumerate() {
             let mut lists = self.required.iter().chain(self.optional);
             if !is_in(FILLER, word) && !lists.any(|list| is_in(list, word)) {

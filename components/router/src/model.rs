@@ -226,7 +226,8 @@ fn head(field: &str, head: &Head, routes: usize) -> Result<usize, String> {
         ));
     }
     let dimensions = dimensions as usize;
-    let (weights, biases) = (format!("{field}.weights"), format!("{field}.biases"));
+    let weights = format!("{field}.weights");
+    let biases = format!("{field}.biases");
     size(&weights, head.weights.len(), routes, dimensions, "route")?;
     size(&biases, head.biases.len(), routes, 1, "route")?;
     finite(&weights, &head.weights)?;
@@ -235,7 +236,8 @@ fn head(field: &str, head: &Head, routes: usize) -> Result<usize, String> {
 }
 
 fn vectors(field: &str, table: &Examples, count: usize, dimensions: usize) -> Result<(), String> {
-    let (steps, scales) = (format!("{field}.steps"), format!("{field}.scales"));
+    let steps = format!("{field}.steps");
+    let scales = format!("{field}.scales");
     size(&steps, table.steps.len(), count, dimensions, "example")?;
     size(&scales, table.scales.len(), count, 1, "example")?;
     finite(&scales, &table.scales)?;

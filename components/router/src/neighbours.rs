@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn rescoring_uses_only_the_same_examples() {
-        let (near, far) = ([127, 0, 0], [0, 127, 0]);
+        let near = [127, 0, 0];
+        let far = [0, 127, 0];
         let mut one = vec![far; 20];
         one[2..7].fill(near);
         one[12..].fill(near);

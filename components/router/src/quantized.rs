@@ -162,8 +162,8 @@ mod blocks {
         ($vector:expr, $question:expr, $eight:ident) => {{
             // Hide both from the optimiser, which would otherwise try to keep the whole question in
             // registers and run out of them.
-            let (vector, question): (&[_; BLOCK], &[i16; BLOCK]) =
-                (black_box($vector), black_box($question));
+            let vector: &[_; BLOCK] = black_box($vector);
+            let question: &[i16; BLOCK] = black_box($question);
             let eights = vector
                 .as_chunks::<8>()
                 .0
@@ -251,7 +251,8 @@ mod tests {
     #[test]
     fn products_match_the_float_products() {
         for dimensions in [1, 63, 64, 384, 1_024] {
-            let (row, question) = (vector(dimensions + 7), vector(dimensions));
+            let row = vector(dimensions + 7);
+            let question = vector(dimensions);
             let row = &row[7..];
             let exact: f32 = row.iter().zip(&question).map(|(a, b)| a * b).sum();
             let products = Rows::of(row, dimensions).products(&Quantized::of(&question).unwrap());

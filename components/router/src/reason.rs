@@ -13,7 +13,8 @@ const QUOTE_CHARS_MAX: usize = 60;
 
 /// Explains an exact match.
 pub fn exact(chosen: &Named) -> String {
-    let (agent, via) = (&chosen.agent, &chosen.via);
+    let agent = &chosen.agent;
+    let via = &chosen.via;
     match via.as_str() {
         "name" => format!("the request names agent `{agent}`"),
         "example" => format!("an operator's example assigns this exact text to agent `{agent}`"),
@@ -37,7 +38,8 @@ pub fn unknown_target(target: &str) -> String {
 
 /// Explains a cache hit.
 pub fn cached(found: &Remembered, confidence: f32) -> String {
-    let (agent, confidence) = (&found.agent, percent(confidence));
+    let agent = &found.agent;
+    let confidence = percent(confidence);
     match &found.instead_of {
         Some(old) => format!(
             "the same request went to `{old}` before, with {confidence} confidence; \
@@ -82,7 +84,8 @@ pub fn classified(best: &Classed, all: &Classified) -> String {
 
 /// Explains that the conversation's agent is also the best match.
 pub fn conversation_matches(holder: &Holder, confidence: f32) -> String {
-    let (agent, confidence) = (&holder.agent, percent(confidence));
+    let agent = &holder.agent;
+    let confidence = percent(confidence);
     format!("the conversation stays with `{agent}`, which matches with {confidence} confidence")
 }
 
@@ -113,7 +116,8 @@ pub fn conversation_continues(holder: &Holder, rival: Option<&Alternative>) -> S
 
 /// Explains that the message and the earlier turns together choose an agent that no stage accepted.
 pub fn conversation_moves(chosen: &Holder, confidence: f32, holder: Option<&Holder>) -> String {
-    let (agent, confidence) = (&chosen.agent, percent(confidence));
+    let agent = &chosen.agent;
+    let confidence = percent(confidence);
     let reason =
         format!("`{agent}` is the most likely agent for this conversation, at {confidence}");
     match holder {
@@ -130,8 +134,10 @@ pub fn conversation_left(reason: &str, holder: &Holder) -> String {
 
 /// Explains a decision made by the search.
 pub fn searched(best: &Judgement) -> String {
-    let (agent, skill) = (&best.agent, on_skill(&best.skill));
-    let (confidence, scores) = (percent(best.confidence), scores(best));
+    let agent = &best.agent;
+    let skill = on_skill(&best.skill);
+    let confidence = percent(best.confidence);
+    let scores = scores(best);
     format!("`{agent}` matches{skill} with {confidence} confidence{scores}")
 }
 
@@ -148,8 +154,10 @@ pub fn builtin(agent: &str) -> String {
 
 /// Explains the choice among several agents that share a name.
 pub fn disambiguated(question: &Question, shared_by: usize, best: &Judgement) -> String {
-    let (name, agent) = (quoted_name(question), &best.agent);
-    let (confidence, scores) = (percent(best.confidence), scores(best));
+    let name = quoted_name(question);
+    let agent = &best.agent;
+    let confidence = percent(best.confidence);
+    let scores = scores(best);
     format!(
         "{shared_by} agents share `{name}`; `{agent}` matches with {confidence} confidence{scores}"
     )
@@ -200,7 +208,8 @@ pub fn no_match(question: &Question, near: &NearMisses) -> String {
 fn tie(near: &NearMisses) -> Option<String> {
     let (last, others) = near.ambiguous.split_last()?;
     let others: Vec<String> = others.iter().map(with_confidence).collect();
-    let (others, last) = (others.join(", "), with_confidence(last));
+    let others = others.join(", ");
+    let last = with_confidence(last);
     Some(format!(
         "the request is ambiguous between {others} and {last}"
     ))

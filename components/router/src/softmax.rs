@@ -34,7 +34,8 @@ fn exponential(x: f32) -> f32 {
     let bounded = if x < -87.0 { -87.0 } else { x };
     let rounded = bounded * (core::f32::consts::LOG2_E * (1 << POINT) as f32) + ROUNDING;
     let power = (rounded.to_bits().wrapping_sub(ROUNDING.to_bits())).cast_signed();
-    let (whole, rest) = (power >> POINT, power & ((1 << POINT) - 1));
+    let whole = power >> POINT;
+    let rest = power & ((1 << POINT) - 1);
     let [a, b, c, d] = SERIES;
     let next = |series: i32, term: i32| ((series * rest) >> POINT) + term;
     let fraction = (next(next(next(a, b), c), d) * rest) >> 8;
@@ -51,7 +52,8 @@ mod tests {
     fn the_approximation_matches_exp() {
         for step in 0..87_000_u32 {
             let x = -(step as f32) / 1_000.0;
-            let (found, exact) = (exponential(x), f64::from(x).exp());
+            let found = exponential(x);
+            let exact = f64::from(x).exp();
             let error = (f64::from(found) - exact).abs() / exact;
             assert!(error < 1e-4, "{x}: {found} for {exact}");
         }

@@ -58,7 +58,8 @@ pub fn steer(contenders: &[Contender], accept: f32) -> Steered {
         }
     }
     let (index, chosen) = best;
-    let (name, trouble) = (&first.agent, first.trouble());
+    let name = &first.agent;
+    let trouble = first.trouble();
     let why = match index {
         0 if first.ejection == Ejection::TrialDue => {
             format!("`{name}` gets a trial call after its failures")

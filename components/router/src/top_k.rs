@@ -106,13 +106,15 @@ mod fours {
     #[target_feature(enable = "simd128")]
     #[inline]
     pub(super) fn range(strides: &[Stride]) -> (f32, f32) {
-        let (mut min, mut max) = (f32x4_splat(f32::INFINITY), f32x4_splat(f32::NEG_INFINITY));
+        let mut min = f32x4_splat(f32::INFINITY);
+        let mut max = f32x4_splat(f32::NEG_INFINITY);
         for stride in strides {
             for four in fours(stride) {
                 (min, max) = (f32x4_pmin(min, four), f32x4_pmax(max, four));
             }
         }
-        let ([a, b, c, d], [e, f, g, h]) = (lanes(min), lanes(max));
+        let [a, b, c, d] = lanes(min);
+        let [e, f, g, h] = lanes(max);
         let less = |a: f32, b: f32| if b < a { b } else { a };
         (
             less(less(a, b), less(c, d)),

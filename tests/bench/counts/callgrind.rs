@@ -102,7 +102,8 @@ impl Counter for Callgrind {
         self.send(pids, "zero")?;
         work()?;
         self.send(pids, "dump")?;
-        let (mut sum, mut dumps) = (Profile::default(), self.dumps.borrow_mut());
+        let mut sum = Profile::default();
+        let mut dumps = self.dumps.borrow_mut();
         for (index, pid) in pids.iter().enumerate() {
             let dump = dumps.entry(*pid).or_default();
             *dump += 1;
@@ -123,7 +124,9 @@ impl Counter for Callgrind {
 /// Parses a profile with uncompressed names. `None` if it has no totals.
 fn parse(text: &str) -> Option<Profile> {
     let is_mimalloc = |name: &str| name.trim_start_matches('_').starts_with("mi_");
-    let (mut caller, mut callee, mut allocations) = ("", "", 0);
+    let mut caller = "";
+    let mut callee = "";
+    let mut allocations = 0;
     for line in text.lines() {
         if let Some(name) = line.strip_prefix("fn=") {
             caller = name;

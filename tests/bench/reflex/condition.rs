@@ -93,7 +93,8 @@ pub fn run(settings: &Settings, times: usize) -> Result<Table> {
         let component = compiled(settings, &rule(condition))?;
         anyhow::Ok(engine.load(&component, None)?)
     };
-    let (looped, baseline) = (load(&repeated(CONDITION))?, load("sensed.size() > 1000")?);
+    let looped = load(&repeated(CONDITION))?;
+    let baseline = load("sensed.size() > 1000")?;
     for count in [3, 30] {
         let mut stimulus = Stimulus {
             group: None,
@@ -109,8 +110,11 @@ pub fn run(settings: &Settings, times: usize) -> Result<Table> {
             one.intensity = if index < 2 { 0.9 } else { 0.4 };
         }
         let members = sensed.iter().map(|one| {
-            let (kind, source, target) = (&one.kind, &one.source, one.target.as_deref());
-            let (target, intensity) = (target.unwrap_or_default(), one.intensity);
+            let kind = &one.kind;
+            let source = &one.source;
+            let target = one.target.as_deref();
+            let target = target.unwrap_or_default();
+            let intensity = one.intensity;
             format!(
                 "{{\"type\": \"{kind}\", \"source\": \"{source}\", \"target\": \"{target}\", \
                  \"intensity\": {intensity:?}}}"

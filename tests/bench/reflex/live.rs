@@ -35,7 +35,8 @@ pub fn run(settings: &Settings, count: usize) -> Result<Table> {
         let (name, text) = rules.get_mut(index).context("no rules found")?;
         let fresh = format!("{name}-{number}");
         let text = text.replace(&format!("name: {name} "), &format!("name: {fresh} "));
-        let (began, before) = (Instant::now(), spent()?);
+        let began = Instant::now();
+        let before = spent()?;
         std::fs::write(folder.join(format!("{fresh}.yaml")), text)?;
         while !is_live(&mesh, &token, &fresh)? {
             ensure!(

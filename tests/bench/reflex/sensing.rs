@@ -157,7 +157,8 @@ impl Mesh {
     /// CPU use of this process, in cores.
     fn cores(&self) -> Result<f64> {
         let spent = || process::cpu(std::process::id()).context("no /proc");
-        let (began, before) = (Instant::now(), spent()?);
+        let began = Instant::now();
+        let before = spent()?;
         std::thread::sleep(DURATION);
         Ok((spent()? - before).as_secs_f64() / began.elapsed().as_secs_f64())
     }

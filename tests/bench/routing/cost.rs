@@ -56,7 +56,8 @@ pub fn table() -> Table {
 pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table) -> Result<()> {
     let times = if settings.quick { 5_000 } else { 50_000 };
     let texts = in_scope(clinc);
-    let (cached, uncached) = (trial.routing(ENTRIES)?, trial.routing(0)?);
+    let cached = trial.routing(ENTRIES)?;
+    let uncached = trial.routing(0)?;
     // The first run fills the cache, and the second confirms the hit.
     let mut known = Vec::new();
     for text in texts.iter().take(QUESTIONS) {
@@ -155,10 +156,8 @@ pub fn steady_state(
         }
     }
     for (_, name, taken, baseline_times) in stages {
-        let (questions, baseline_times) = (
-            taken.len() / rounds,
-            Times::of(baseline_times).quantile(0.99),
-        );
+        let questions = taken.len() / rounds;
+        let baseline_times = Times::of(baseline_times).quantile(0.99);
         latency_cells(trial, &name, taken, questions, Some(baseline_times), table);
     }
     Ok(())
@@ -197,7 +196,8 @@ fn measure_non_blocking(
         Ok((routed, state))
     };
     let baseline = BusyLoop::of(Times::try_measure(texts.len(), &mut decide)?.median());
-    let (mut taken, mut baseline_times) = (Vec::new(), Vec::new());
+    let mut taken = Vec::new();
+    let mut baseline_times = Vec::new();
     for _ in 0..times.div_ceil(BATCH_SIZE) {
         for _ in 0..BATCH_SIZE {
             let began = Instant::now();

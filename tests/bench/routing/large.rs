@@ -40,7 +40,8 @@ pub fn run(settings: &Settings, mesh: &Mesh) -> Result<Table> {
     };
     let trial = trial.trial(fleet::of_descriptions(&agents)?, Tier::Search, &[])?;
     let questions = if settings.quick { 100 } else { 1_000 };
-    let (mut total_ns, mut without_encoder_ns) = (Vec::new(), Vec::new());
+    let mut total_ns = Vec::new();
+    let mut without_encoder_ns = Vec::new();
     trial.decide(&cards.question())?;
     for _ in 0..questions {
         let (_, times) = trial.decide(&cards.question())?;

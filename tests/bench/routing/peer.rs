@@ -144,7 +144,8 @@ impl Clinc {
 }
 
 fn ours(train: &[Labelled], queries: &[Labelled], trial: &Trial) -> Result<[Cell; 5]> {
-    let (mut right, mut spent) = (0, Vec::with_capacity(queries.len()));
+    let mut right = 0;
+    let mut spent = Vec::with_capacity(queries.len());
     for line in queries {
         let (decision, times) = trial.decide(&line.query)?;
         right += usize::from(is_right(&decision, line));

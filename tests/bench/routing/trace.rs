@@ -61,7 +61,8 @@ struct Counts {
 pub fn run(clinc: &Clinc, trial: &Trial, table: &mut Table) -> Result<()> {
     let requests = drawn(clinc);
     let routing = trial.routing(ENTRIES)?;
-    let (mut counts, mut seen) = (Counts::default(), HashSet::new());
+    let mut counts = Counts::default();
+    let mut seen = HashSet::new();
     for (number, (text, route)) in requests.iter().enumerate() {
         let (routed, times) = trial.decide_in(&routing, text)?;
         let is_new = seen.insert(normalise(text));
@@ -89,10 +90,8 @@ pub fn run(clinc: &Clinc, trial: &Trial, table: &mut Table) -> Result<()> {
 impl Counts {
     fn cells(self, name: &str) -> [Cell; 10] {
         let counted = self.exact + self.similar + self.miss_ns.len();
-        let (hits, wrong) = (
-            self.exact + self.similar,
-            self.exact_wrong + self.similar_wrong,
-        );
+        let hits = self.exact + self.similar;
+        let wrong = self.exact_wrong + self.similar_wrong;
         let share = |part: usize, of: usize| match of {
             0 => Cell::Missing,
             of => Cell::Number(part as f64 / of as f64, 4),
@@ -133,7 +132,8 @@ fn drawn(clinc: &Clinc) -> Vec<Request<'_>> {
     let request = |_| {
         let drawn = random.share() * sum;
         let index = up_to.partition_point(|share| *share <= drawn);
-        let ((route, all), left) = (routes.get(index)?, left.get_mut(index)?);
+        let (route, all) = routes.get(index)?;
+        let left = left.get_mut(index)?;
         if left.is_empty() {
             left.clone_from(all);
         }

@@ -43,11 +43,13 @@ pub struct Sidecars {
 impl Sidecars {
     /// Starts one sidecar for each join token, and waits until each has at least `cards` cards.
     pub fn start(authority: &str, tokens: Vec<String>, cards: usize) -> Result<Self> {
-        let (runtime, count) = (Runtime::new()?, tokens.len());
+        let runtime = Runtime::new()?;
+        let count = tokens.len();
         let (sender, events) = channel();
         let starting = Arc::new(Semaphore::new(STARTING_MAX));
         for token in tokens {
-            let (authority, starting) = (authority.to_owned(), Arc::clone(&starting));
+            let authority = authority.to_owned();
+            let starting = Arc::clone(&starting);
             let sender = sender.clone();
             runtime.spawn(async move {
                 if let Err(error) = follow(&authority, &token, &starting, &sender).await {
@@ -133,10 +135,8 @@ fn cards(update: &Update<'_>) -> Vec<Received> {
 
 /// Gets an SVID, and returns a client that presents it to the nucleus.
 async fn join(authority: &str, token: &str, mesh_key: PublicKey) -> Result<MtlsClient> {
-    let (client, challenge) = (
-        MtlsClient::new(Credentials::anonymous_client(&[], "")?)?,
-        nonce(),
-    );
+    let client = MtlsClient::new(Credentials::anonymous_client(&[], "")?)?;
+    let challenge = nonce();
     let url = format!("http://{authority}{}", messages::TRUST);
     let signed = post(&client, url, json(&challenge)).await?;
     let trust: Trust = mesh_key.verify(messages::trust_scope(&challenge), &signed)?;

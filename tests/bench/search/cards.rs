@@ -139,8 +139,11 @@ impl Cards {
 
     /// Generates an agent with a new random card.
     pub fn agent(&mut self, name: &str) -> AgentDoc {
-        let (domain, thing) = (self.one(&DOMAINS), self.one(&THINGS));
-        let (one, other, last) = (self.rare(), self.rare(), self.rare());
+        let domain = self.one(&DOMAINS);
+        let thing = self.one(&THINGS);
+        let one = self.rare();
+        let other = self.rare();
+        let last = self.rare();
         let about = format!(
             "The {domain} agent for {thing} work at {one}: it knows the {other} rules and the \
              {last} systems of the company"
@@ -154,9 +157,13 @@ impl Cards {
     }
 
     fn skill(&mut self, about: &str) -> SkillDoc {
-        let (verb, thing) = (self.one(&VERBS), self.one(&THINGS));
-        let (also, part, kind) = (self.one(&VERBS), self.one(&THINGS), self.rare());
-        let (first, second) = (self.question(), self.question());
+        let verb = self.one(&VERBS);
+        let thing = self.one(&THINGS);
+        let also = self.one(&VERBS);
+        let part = self.one(&THINGS);
+        let kind = self.rare();
+        let first = self.question();
+        let second = self.question();
         let name = format!("{verb} {thing}");
         let text = format!(
             "{about}. {name}. {verb} and {also} a {kind} {thing} with the {part} that belongs to \
@@ -172,8 +179,11 @@ impl Cards {
 
     /// A query of about ten words, a third of them common.
     pub fn question(&mut self) -> String {
-        let (polite, verb, thing) = (self.one(&POLITE), self.one(&VERBS), self.one(&THINGS));
-        let (kind, domain) = (self.rare(), self.one(&DOMAINS));
+        let polite = self.one(&POLITE);
+        let verb = self.one(&VERBS);
+        let thing = self.one(&THINGS);
+        let kind = self.rare();
+        let domain = self.one(&DOMAINS);
         match self.below(4) {
             0 => format!("{polite} {verb} the {kind} {thing} for {domain} by Friday"),
             1 => format!("{verb} {thing}"),

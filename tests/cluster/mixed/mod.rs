@@ -37,7 +37,8 @@ pub fn start(cluster: &Cluster, url: &str) -> Traffic {
 
     let token = cluster.pod_token("mixed", "default");
     let in_pod = "-n mixed exec -i caller -c app -- python3 /code/load.py";
-    let (mut direct, mut injected) = (script("load.py"), kubectl(in_pod));
+    let mut direct = script("load.py");
+    let mut injected = kubectl(in_pod);
     let callers = [direct.args([url, "--token", &token]), injected.arg(SIDECAR)];
     let reviewer = cluster.kgents(&["token"]);
     Traffic::start(callers, [url, reviewer.trim()])

@@ -33,7 +33,8 @@ pub fn run(cluster: &Cluster) {
 
 /// Runs load.py for as long as `meanwhile` takes, and returns its flows.
 fn load(workloads: &Workloads<'_>, meanwhile: impl FnOnce()) -> Vec<Value> {
-    let (namespace, mesh) = (workloads.namespace, workloads.mesh);
+    let namespace = workloads.namespace;
+    let mesh = workloads.mesh;
     let agents = workloads.agents.join(" ");
     let mut command = kubectl(&format!(
         "-n {namespace} exec -i caller -c app -- python3 /code/load.py {mesh} {agents}"
@@ -59,7 +60,8 @@ fn failed(flows: &[Value]) -> Vec<&Value> {
 #[track_caller]
 fn assert_none(what: &str, failures: &[&Value]) {
     let first: Vec<String> = failures.iter().take(12).map(ToString::to_string).collect();
-    let (count, first) = (failures.len(), first.join("\n"));
+    let count = failures.len();
+    let first = first.join("\n");
     assert!(
         failures.is_empty(),
         "{what}: {count} flows failed:\n{first}"

@@ -46,7 +46,8 @@ pub struct Workloads<'a> {
 
 impl<'a> Workloads<'a> {
     pub fn deploy(cluster: &'a Cluster, has_sidecars: bool) -> Self {
-        let (packages, folder) = (packages().unwrap(), root().join("tests/cluster"));
+        let packages = packages().unwrap();
+        let folder = root().join("tests/cluster");
         succeed(Command::new(folder.join("python-image.sh")).args(&packages));
         let (namespace, mesh, port) = if has_sidecars {
             ("injected", "127.0.0.1:8422", "kgents-mtls")

@@ -19,11 +19,10 @@ fn rolled_out(deployment: &str) {
 }
 
 pub fn run(cluster: &Cluster) {
-    let (node, ip) = (
-        std::env::var("NODE_DIR").unwrap(),
-        std::env::var("NODE_IP").unwrap(),
-    );
-    let (node, registry) = (Path::new(&node), format!("{ip}:5000"));
+    let node = std::env::var("NODE_DIR").unwrap();
+    let ip = std::env::var("NODE_IP").unwrap();
+    let node = Path::new(&node);
+    let registry = format!("{ip}:5000");
     let config = format!(
         "version: 0.1\nstorage: {{filesystem: {{rootdirectory: registry}}}}\n\
          http: {{addr: '{registry}', tls: {{certificate: tls.crt, key: tls.key}}}}\n"
@@ -98,7 +97,8 @@ pub fn run(cluster: &Cluster) {
     let pod =
         || cluster.kubectl("-n kgents get pods -l app.kubernetes.io/component=gateway -o name");
     let secret = || cluster.json("-n kgents get secret kgents-gateway-token")["data"].clone();
-    let (old_pod, old_secret) = (pod(), secret());
+    let old_pod = pod();
+    let old_secret = secret();
     cluster.kubectl("-n kgents annotate --overwrite secret kgents-gateway-token kgents.io/token-expires=2020-01-01T00:00:00Z");
     eventually(|| {
         has(pod(), &old_pod)

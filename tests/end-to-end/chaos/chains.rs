@@ -211,12 +211,12 @@ impl Drop for EndOnDrop<'_> {
 }
 
 fn play(mut replicas: Vec<Mesh>, relays: Vec<Relay>, mut sidecars: Vec<Sidecar>) {
-    let (seed, steps) = (number("SEED", 1), number("STEPS", 10));
-    let (first, mut random) = (&replicas[0], fastrand::Rng::with_seed(seed));
-    let (user, urls) = (
-        first.token(&["--user", "ada"]),
-        replicas.iter().map(|it| it.url().to_owned()),
-    );
+    let seed = number("SEED", 1);
+    let steps = number("STEPS", 10);
+    let first = &replicas[0];
+    let mut random = fastrand::Rng::with_seed(seed);
+    let user = first.token(&["--user", "ada"]);
+    let urls = replicas.iter().map(|it| it.url().to_owned());
     let tokens = NAMES.iter().take(if sidecars.is_empty() { 2 } else { 0 });
     let agents = &Agents {
         relays,

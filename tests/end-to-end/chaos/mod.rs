@@ -128,16 +128,15 @@ fn until_all_serve(load: &Load) {
 #[ignore = "slow"]
 fn through_random_faults_every_call_is_recorded_and_the_budget_holds() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (seed, steps) = (number("SEED", 1), number("STEPS", 10));
+    let seed = number("SEED", 1);
+    let steps = number("STEPS", 10);
     let budget = BUDGET_PER_STEP * steps;
     let Some(mut world) = World::start(budget) else {
         println!("skipped: full-disk: `mount` is missing, or may not mount a tmpfs");
         return;
     };
-    let (load, token) = (
-        Arc::new(Load::default()),
-        world.mesh.token(&["--agent", "planner"]),
-    );
+    let load = Arc::new(Load::default());
+    let token = world.mesh.token(&["--agent", "planner"]);
     load.connect(&world, &token);
     until_all_serve(&load);
     let stop = StopOnDrop(Arc::clone(&load));
@@ -181,7 +180,8 @@ fn through_random_faults_every_call_is_recorded_and_the_budget_holds() {
             random.u64(200..2_500)
         });
         println!("SEED={seed}: {fault:?} {process:?} for {duration:?}");
-        let (acknowledged_before, used_before) = (load.acknowledged(), real_use(&world));
+        let acknowledged_before = load.acknowledged();
+        let used_before = real_use(&world);
         match fault {
             Fault::Pause => {
                 world.pause(process, true);
@@ -297,11 +297,10 @@ fn check_budget(world: &World, load: &Load, allowed: &Allowed, budget: u64) {
         .iter()
         .find(|account| account["account"] == "planner")
         .unwrap();
-    let (charged, used) = (account["used"].as_u64().unwrap(), real_use(world));
-    let (forfeited, cut_off) = (
-        sidecars_sum(world, "forfeitedTokens"),
-        load.cut_off.load(SeqCst),
-    );
+    let charged = account["used"].as_u64().unwrap();
+    let used = real_use(world);
+    let forfeited = sidecars_sum(world, "forfeitedTokens");
+    let cut_off = load.cut_off.load(SeqCst);
     let figures = format!(
         "budget {budget}, used {used}, charged {charged}, forfeited {forfeited} of at most {}, forgotten {}, {cut_off} calls cut off",
         allowed.forfeited, allowed.forgotten

@@ -75,16 +75,15 @@ impl World {
         for index in 0..SIDECARS {
             let name = if index < CALLERS { "planner" } else { "parrot" };
             let token = world.mesh.cli(&["identity", "join", name]).ended(0).stdout;
-            let (to_nucleus, inbound) = (
-                Link::to(&world.mesh.nucleus_url()["http://".len()..]),
-                Link::to(""),
-            );
+            let to_nucleus = Link::to(&world.mesh.nucleus_url()["http://".len()..]);
+            let inbound = Link::to("");
             let card = world.agent.card_url();
             let mut arguments = vec!["--join", token.trim()];
             if index >= CALLERS {
                 arguments.extend(["--upstream", &card, "--advertise", &inbound.address]);
             }
-            let (mut sidecar, disk) = (Sidecar::new(&world.mesh, &arguments), disk()?);
+            let mut sidecar = Sidecar::new(&world.mesh, &arguments);
+            let disk = disk()?;
             sidecar.set_argument("--server", &format!("http://{}", to_nucleus.address));
             std::os::unix::fs::symlink(disk.path().join("data"), sidecar.data()).unwrap();
             if index >= CALLERS {

@@ -105,7 +105,8 @@ fn an_operators_commands_in_an_old_mesh_raise_no_anomaly() {
         mesh.cli(&Vec::from_iter(command.split(' '))).ended(0);
     }
     let day = |ms: u64| kgents_audit::timestamp(ms)[..10].to_owned();
-    let (start, end) = (day(now_ms() - DAY_MS), day(now_ms() + DAY_MS));
+    let start = day(now_ms() - DAY_MS);
+    let end = day(now_ms() + DAY_MS);
     mesh.restart();
     let report = mesh.json(&["compliance", "report", "--start", &start, "--end", &end]);
     assert_eq!(texts(&report), [""; 0]);

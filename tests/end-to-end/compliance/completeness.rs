@@ -17,7 +17,8 @@ fn a_call_without_an_outcome_is_a_gap_only_after_its_process_died() {
     let mut setup = setup("", &[("policies/agents.cedar", policy)]);
     setup.listen = Some(free_address());
     let mut mesh = Mesh::with(setup);
-    let (direct, behind_sidecar) = (Agent::named("direct"), Agent::start());
+    let direct = Agent::named("direct");
+    let behind_sidecar = Agent::start();
     mesh.add(&direct);
     let mut parrot = Sidecar::join(&mesh, "parrot", Some(&behind_sidecar.card_url()));
     let mut planner = Sidecar::join(&mesh, "planner", None);

@@ -304,13 +304,11 @@ fn every_kind_of_anomaly_and_gap_is_found_and_names_are_escaped() {
 
 #[test]
 fn declared_data_classes_are_audited_searchable_and_exported() {
-    let (mesh, agent) = (
-        Mesh::with(Setup {
-            yaml: "region: us-west-1\nupstreams: { allow: [loopback] }\n".to_owned(),
-            ..Setup::default()
-        }),
-        Agent::start(),
-    );
+    let mesh = Mesh::with(Setup {
+        yaml: "region: us-west-1\nupstreams: { allow: [loopback] }\n".to_owned(),
+        ..Setup::default()
+    });
+    let agent = Agent::start();
     mesh.add(&agent);
     let client = mesh
         .client()

@@ -73,16 +73,15 @@ fn a_repeated_report_has_the_figures_of_a_full_one_also_after_the_trail_has_grow
 #[ignore = "slow"]
 fn a_changed_truncated_or_replaced_segment_is_noticed() {
     let (mesh, first) = reported_mesh();
-    let (path, other) = (first_segment(&mesh), mesh.data().join("other"));
+    let path = first_segment(&mesh);
+    let other = mesh.data().join("other");
     let original = fs::read(&path).unwrap();
     let mut changed = original.clone();
     changed[original.len() - 10] ^= 1;
     let truncated = original[..original.len() - 10].to_vec();
     for (bytes, is_replaced) in [(&changed, false), (&truncated, false), (&changed, true)] {
-        let (modified, file) = (
-            path.metadata().unwrap().modified().unwrap(),
-            if is_replaced { &other } else { &path },
-        );
+        let modified = path.metadata().unwrap().modified().unwrap();
+        let file = if is_replaced { &other } else { &path };
         fs::write(file, bytes).unwrap();
         let opened = fs::File::options().write(true).open(file).unwrap();
         opened.set_modified(modified).unwrap();

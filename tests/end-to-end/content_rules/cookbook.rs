@@ -31,7 +31,8 @@ fn granted(name: &str) -> World {
 #[ignore = "slow"]
 fn redact_secrets_keeps_secrets_out_of_answers() {
     let world = World::start(&[shipped("redact-secrets")]);
-    let (ada, text) = (&world.ada, "it is $SECRET");
+    let ada = &world.ada;
+    let text = "it is $SECRET";
     let check = |script: Value, call: &dyn Fn() -> String| {
         world.upstream.answer_with(&script);
         check_redacted(&call(), "secret").unwrap();
@@ -80,7 +81,8 @@ fn mask_personal_data_masks_it_for_models_only() {
 #[ignore = "slow"]
 fn block_by_argument_refuses_one_tool_for_one_folder() {
     let world = World::start(&[shipped("block-by-argument")]);
-    let (ada, system) = (&world.ada, json!({ "path": "/etc/hosts" }));
+    let ada = &world.ada;
+    let system = json!({ "path": "/etc/hosts" });
     let refused = world.stopped(|| call_tool(ada, "delete_file", &system));
     assert_tool_error(&refused, "block-by-argument");
     let refused = world.stopped(|| send_tool_message(ada, "delete_file", &system));
@@ -126,7 +128,9 @@ fn force_argument_forces_one_argument_and_defaults_another() {
 fn limit_tool_gives_each_caller_ten_calls_of_one_tool() {
     let world = granted("limit-tool");
     until_running(&world.mesh, "limit-tool");
-    let (ada, bob, arguments) = (&world.ada, world.mesh.client_of("bob"), json!({}));
+    let ada = &world.ada;
+    let bob = world.mesh.client_of("bob");
+    let arguments = json!({});
     for _ in 0..10 {
         world.passed(|| call_tool(ada, "lookup", &arguments));
         world.passed(|| call_tool(ada, "send_email", &arguments));

@@ -16,7 +16,8 @@ fn state(world: &World, name: &str) -> Value {
 #[ignore = "slow"]
 fn an_inactive_rule_prints_the_command_that_grants_only_what_it_needs() {
     let world = World::start(&[file("policies/rules.cedar", "")]);
-    let (mesh, command) = (&world.mesh, "kgents access grant --reflex slow");
+    let mesh = &world.mesh;
+    let command = "kgents access grant --reflex slow";
     let spec = json!({
         "io_pattern": "mesh-only",
         "trigger": { "request": { "calls": ["messages"], "to": "teller" } },

@@ -84,7 +84,8 @@ fn stream(path: &str, texts: [&str; 2], tool: &str, random: &mut fastrand::Rng) 
             _ => json!({ "type": "content_block_start", "index": 1,
                 "content_block": { "type": "tool_use", "id": "c", "name": tool, "input": {} } }),
         }));
-        let (mut rest, length_max) = (text.chars().peekable(), random.usize(1..40));
+        let mut rest = text.chars().peekable();
+        let length_max = random.usize(1..40);
         while rest.peek().is_some() {
             let piece: String = rest.by_ref().take(random.usize(..=length_max)).collect();
             events.push(match (path, index) {
@@ -141,7 +142,8 @@ pub fn answers(
     (tool, text): (&str, &str),
     random: &mut fastrand::Rng,
 ) -> [Answer; 2] {
-    let (input, mut request) = (json!({ "content": text }), request(path, &[prompt]));
+    let input = json!({ "content": text });
+    let mut request = request(path, &[prompt]);
     (world.upstream).answer_with(&json!({ "body": whole(path, text, tool, &input).0 }));
     let unstreamed = world.ada.post(path, &request);
     let events = stream(path, [text, &input.to_string()], tool, random);
@@ -235,14 +237,10 @@ fn a_placeholder_stays_the_same_for_one_caller_and_gives_no_other_caller_the_val
 #[ignore = "slow"]
 fn a_restored_value_is_masked_in_the_history_and_earlier_turns_stay_as_they_were() {
     let world = World::start(&[shipped("mask-secrets")]);
-    let (file, later) = (
-        format!("DB_PASSWORD={PASSWORD}"),
-        concat!("w4Xn", "8kT2", "vB7c"),
-    );
-    let (first, bare) = (
-        format!("{file}\nbuild {later}"),
-        format!("It is {PASSWORD}."),
-    );
+    let file = format!("DB_PASSWORD={PASSWORD}");
+    let later = concat!("w4Xn", "8kT2", "vB7c");
+    let first = format!("{file}\nbuild {later}");
+    let bare = format!("It is {PASSWORD}.");
     let turns = [
         &*first,
         &bare,
@@ -289,10 +287,8 @@ fn a_tool_call_fails_if_its_placeholder_cannot_or_may_not_be_restored() {
     let redact = json!({ "detect": ["email"], "restore": true, "restore_in": ["send_*"], "allow_in": ["note"] });
     let spec = json!({ "trigger": { "request": { "calls": ["models"] } }, "then": [{ "redact": redact }] });
     let world = World::start(&[rule("mask", &spec)]);
-    let (own, mut random) = (
-        masked(&world, &world.ada, ADDRESS),
-        fastrand::Rng::with_seed(1),
-    );
+    let own = masked(&world, &world.ada, ADDRESS);
+    let mut random = fastrand::Rng::with_seed(1);
     let miscopied = &own[..own.len() - 2];
     for path in [CHAT, RESPONSES, MESSAGES] {
         for (prompt, tool, text, expected) in [
@@ -334,7 +330,8 @@ fn a_tool_call_fails_if_its_placeholder_cannot_or_may_not_be_restored() {
 fn a_restored_value_keeps_an_answer_in_json_valid() {
     let redact = json!({ "pattern": "Ann .Nan. Lee", "restore": true });
     let spec = json!({ "trigger": { "request": { "calls": ["models"] } }, "then": [{ "redact": redact }] });
-    let (world, name) = (World::start(&[rule("mask", &spec)]), r#"Ann "Nan" Lee"#);
+    let world = World::start(&[rule("mask", &spec)]);
+    let name = r#"Ann "Nan" Lee"#;
     let content = json!({ "name": masked(&world, &world.ada, name) }).to_string();
     let answer = json!({ "choices": [{ "message": { "content": content } }] });
     world.upstream.answer_with(&json!({ "body": answer }));

@@ -133,7 +133,8 @@ fn redacting_rules() -> [File; 2] {
 }
 
 fn until_running(mesh: &Mesh, name: &str) {
-    let (operator, path) = (mesh.client(), format!("/v1/reflexes/{name}"));
+    let operator = mesh.client();
+    let path = format!("/v1/reflexes/{name}");
     let file = mesh.dir().join(format!("reflexes/{name}.yaml"));
     // An invalid rule fails the test now, and not after the long wait.
     mesh.cli(&["reflex", "check", file.to_str().unwrap()])

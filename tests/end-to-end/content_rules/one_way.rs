@@ -131,7 +131,8 @@ fn redact_secrets_leaves_written_code_json_and_pictures_intact() {
 #[ignore = "slow"]
 fn truncate_results_cuts_long_texts_and_a_cut_text_cannot_be_written_back() {
     let world = World::start(&[shipped("truncate-results")]);
-    let (kept, mark) = ("é".repeat(50_000), "[TRUNCATED at 50000 characters]");
+    let kept = "é".repeat(50_000);
+    let mark = "[TRUNCATED at 50000 characters]";
     assert_eq!(text_of(&world, &kept), kept);
     let cut = text_of(&world, &format!("{kept}!"));
     assert_eq!(cut, format!("{kept}{mark}"));

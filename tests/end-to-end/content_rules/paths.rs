@@ -36,7 +36,8 @@ fn path(name: &'static str, client: &Client, suffix: &'static str) -> Path {
 
 /// Waits until the path reaches its targets. It does not wait for the rules to apply.
 fn until_open(path: &Path) {
-    let (client, suffix) = (&path.client, path.suffix);
+    let client = &path.client;
+    let suffix = path.suffix;
     until(&format!("the tools through {}", path.name), || {
         let tools = client.mcp("/mcp", "tools/list", &json!({})).send().text();
         let names = [

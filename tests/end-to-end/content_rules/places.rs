@@ -214,7 +214,8 @@ fn build(
     method: &str,
     params: &Value,
 ) -> Request {
-    let (agent, mut params) = (format!("/agents/{target}"), params.clone());
+    let agent = format!("/agents/{target}");
+    let mut params = params.clone();
     let post = |path: &str| {
         client
             .request("POST", path)

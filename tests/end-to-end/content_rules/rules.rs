@@ -25,10 +25,8 @@ fn denying(phase: &str, trigger: &Value, word: &str) -> Value {
 #[test]
 #[ignore = "slow"]
 fn a_rule_in_audit_mode_changes_nothing_and_is_recorded() {
-    let (calls, redact) = (
-        json!({ "calls": ["models"] }),
-        json!({ "redact": { "detect": ["secret"] } }),
-    );
+    let calls = json!({ "calls": ["models"] });
+    let redact = json!({ "redact": { "detect": ["secret"] } });
     let changes =
         json!([redact, { "set": { "max_output_tokens": 20 } }, { "route": { "model": "medium" } }]);
     let rules = [

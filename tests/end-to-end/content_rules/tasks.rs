@@ -11,7 +11,8 @@ use super::upstream::{Upstream, chunk};
 
 /// Begins a task, and reads it with each task call and through a webhook.
 pub fn read_in_every_way(run: &Run<'_>, upstream: &Upstream, path: &Path) {
-    let (client, agent) = (&path.client, format!("/agents/teller{}", path.suffix));
+    let client = &path.client;
+    let agent = format!("/agents/teller{}", path.suffix);
     let check = |way: &str, text: &str| {
         let label = format!("{}, {way}", path.name);
         run.note(&label, check_redacted(text, "secret"));

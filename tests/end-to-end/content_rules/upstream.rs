@@ -205,7 +205,8 @@ impl State {
     }
 
     fn answer_as_agent(&self, agent: &str, call: &Value) -> Value {
-        let (method, params) = (call["method"].as_str().unwrap(), &call["params"]);
+        let method = call["method"].as_str().unwrap();
+        let params = &call["params"];
         if SCRIPTED.contains(&method) && params["message"]["parts"][0]["text"] != "begin" {
             let parts = json!([{ "text": "fine" }]);
             let message = json!({ "messageId": "a-1", "role": "ROLE_AGENT", "parts": parts });

@@ -131,7 +131,8 @@ mod replicas {
         let Some(server) = Postgres::start() else {
             return;
         };
-        let (mut first, mut second) = (started(&server, &[], &[]), folders(&server, &[]));
+        let mut first = started(&server, &[], &[]);
+        let mut second = folders(&server, &[]);
         fs::remove_dir_all(second.dir()).unwrap();
         std::os::unix::fs::symlink(first.dir(), second.dir()).unwrap();
         second.up();
@@ -238,7 +239,8 @@ mod replicas {
         let Some(server) = Postgres::start() else {
             return;
         };
-        let (agent, mut first) = (kgents_tests::Agent::start(), started(&server, &[], &[]));
+        let agent = kgents_tests::Agent::start();
+        let mut first = started(&server, &[], &[]);
         first.json(&["agents", "add", &agent.card_url()]);
         let mut differing = started(&server, &[], &[("mesh.yaml", SMALL_BODIES)]);
         until("the standby to serve a call", || {
@@ -270,7 +272,8 @@ mod replicas {
         };
         let pod = |files: &[(&str, &str)]| started(&server, &["--adopt-folder"], files);
         let is_lenient = |pod: &Mesh| [allows(pod, "eve"), takes_large_bodies(pod, "echo")];
-        let (mut first, mut old) = (pod(&[]), pod(&[]));
+        let mut first = pod(&[]);
+        let mut old = pod(&[]);
         let mut new = pod(&[(BAN, &forbid("eve")), ("mesh.yaml", SMALL_BODIES)]);
         old.signal("STOP");
         hand_over(&mut first, &new);

@@ -36,7 +36,8 @@ fn a_conversations_agent_survives_a_failover() {
     let Some(server) = Postgres::start() else {
         return;
     };
-    let (agent, agents) = (Agent::start(), Agents::start());
+    let agent = Agent::start();
+    let agents = Agents::start();
     let setup = || {
         agents.with(
             replica(&server, &server.url(), 3 * TOKENS),
@@ -123,7 +124,8 @@ fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop(
 /// Stops the leader during calls through the standby, which must all succeed. Returns their events.
 fn stop_under_load(leader: &mut Mesh, standby: &Mesh) -> Vec<String> {
     let client = standby.client();
-    let (results, is_stopped) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+    let results = Mutex::new(Vec::new());
+    let is_stopped = AtomicBool::new(false);
     let until_more_calls = || {
         let count = || results.lock().unwrap().len();
         let enough = count() + 3;

@@ -16,7 +16,8 @@ fn a_replica_starts_and_takes_over_on_a_full_disk() {
     let Some(server) = Postgres::start() else {
         return;
     };
-    let (agent, setup) = (Agent::start(), || replica(&server, &server.url(), 1000));
+    let agent = Agent::start();
+    let setup = || replica(&server, &server.url(), 1000);
     let [mut leader] = start(&agent, setup);
     let mut standby = Mesh::with(Setup {
         data: Some(disk.path().join("data")),

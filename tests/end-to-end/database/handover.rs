@@ -73,7 +73,8 @@ fn cart() -> Scripted {
         if request.method != "POST" {
             return reply.head(if request.path == "/mcp" { 405 } else { 404 }, &[]);
         }
-        let (call, mut counts) = (request.json(), counts.lock().unwrap());
+        let call = request.json();
+        let mut counts = counts.lock().unwrap();
         let mut session = request.header("mcp-session-id").to_owned();
         if call["method"] == "initialize" {
             session = counts.len().to_string();
@@ -176,7 +177,8 @@ fn deny_rules_and_mcp_sessions_follow_the_leader_and_its_old_caches_are_cleared(
         return;
     };
     let is_up = Arc::new(AtomicBool::new(true));
-    let (app, cart) = (application(Arc::clone(&is_up)), cart());
+    let app = application(Arc::clone(&is_up));
+    let cart = cart();
     let with_rule = |rule: &str| {
         let yaml = format!("reflexes: {{ elsewhere: ['{}'] }}\n", app.url);
         let files = [

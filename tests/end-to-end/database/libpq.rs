@@ -276,7 +276,8 @@ fn a_crl_acts_as_in_psql() {
 #[ignore = "slow"]
 fn hosts_variables_and_password_files_act_as_in_psql() {
     let Some(mut rig) = Rig::start() else { return };
-    let (bare, absent) = ("postgres://kgents@{ip}:{port}/postgres", free_address());
+    let bare = "postgres://kgents@{ip}:{port}/postgres";
+    let absent = free_address();
     rig.shell(r"printf '*:1:*:*:no\r\n{ip}:{port}:postgres:kgents:{password}\r\n' > pass; cp pass open; chmod 644 open");
     rig.both(bare, "password");
     rig.both(
@@ -360,7 +361,8 @@ fn client_certificates_act_as_in_psql_and_rotate_with_their_ca() {
     );
     rig.kgents("?sslmode=require&sslcertmode=disable", "client certificate");
 
-    let (url, home) = (rig.server.url(), rig.mesh.scratch().display());
+    let url = rig.server.url();
+    let home = rig.mesh.scratch().display();
     let url = format!("{url}?sslrootcert={home}/ca.crt&sslcert={home}/me.crt&sslkey={home}/me.key");
     let (database, _lease) = lead(&rig.server, &url);
     rig.present(issue);

@@ -73,7 +73,8 @@ mod replicas {
         let Some(mut primary) = Postgres::start() else {
             return;
         };
-        let (mut lagging, agent) = (primary.standby(), Agent::start());
+        let mut lagging = primary.standby();
+        let agent = Agent::start();
         let url = Postgres::url_of(&[primary.address(), lagging.address()]);
         let [mut leader, standby] = start(&agent, || replica(&primary, &url, 1_000));
         let client = standby.client();
@@ -109,7 +110,8 @@ mod replicas {
         let Some(server) = Postgres::start() else {
             return;
         };
-        let (file, agent) = (tempfile::NamedTempFile::new().unwrap(), Agent::start());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let agent = Agent::start();
         fs::write(&file, format!("*:*:*:*:{PASSWORD}")).unwrap();
         let url = format!(
             "postgres://kgents@{}/postgres?passfile={}",

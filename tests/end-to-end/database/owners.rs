@@ -63,10 +63,8 @@ fn owners() -> Vec<TaskOwner> {
 fn check(tables: &Arc<dyn Tables>) {
     let folder = tempfile::tempdir().unwrap();
     let store = Arc::new(Store::in_database(tables.clone(), folder.path()));
-    let (tasks, calls) = (
-        Arc::new(Tasks::new(store.clone())),
-        Arc::new(OpenCalls::new().unwrap()),
-    );
+    let tasks = Arc::new(Tasks::new(store.clone()));
+    let calls = Arc::new(OpenCalls::new().unwrap());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     // Returns the rows that are left.
     let sweep = |day: u64, tombstones| -> Vec<String> {

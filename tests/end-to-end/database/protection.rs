@@ -82,7 +82,8 @@ fn rows_and_chunks_that_were_altered_in_the_database_are_refused() {
         return;
     };
     let (database, _lease) = lead(&server, &server.url());
-    let (tables, trail) = (database.tables(), database.writable_trail().unwrap());
+    let tables = database.tables();
+    let trail = database.writable_trail().unwrap();
     for change in [
         "value = set_byte(value, 0, get_byte(value, 0) # 1)",
         "value = (select value from kgents_rows where key = 'b')",
@@ -212,7 +213,8 @@ mod replicas {
             return;
         };
         let setup = || replica(&server, &server.url(), 1_000);
-        let (mut first, mut copy) = (Mesh::with(setup()), Mesh::folders(setup()));
+        let mut first = Mesh::with(setup());
+        let mut copy = Mesh::folders(setup());
         fs::create_dir_all(copy.data()).unwrap();
         fs::copy(
             first.data().join("state.json"),

@@ -179,7 +179,8 @@ mod replicas {
         let files = [(); 3].map(|()| tempfile::NamedTempFile::new().unwrap());
         let [mut leader, late, mut current] = files.each_ref().map(|file| {
             fs::write(file, format!("*:*:*:*:{PASSWORD}")).unwrap();
-            let (address, file) = (server.address(), file.path().display());
+            let address = server.address();
+            let file = file.path().display();
             started(
                 &server,
                 &format!("postgres://kgents@{address}/postgres?passfile={file}"),
@@ -255,7 +256,8 @@ mod replicas {
             yaml.clone_into(&mut setup.yaml);
             Mesh::folders(setup)
         };
-        let (mut first, mut old) = (pod(""), pod(""));
+        let mut first = pod("");
+        let mut old = pod("");
         let mut new = pod("sidecars: { trust: [tls.crt] }\n");
         write_certificate(&new);
         for replica in [&mut first, &mut old, &mut new] {

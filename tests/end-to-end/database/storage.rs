@@ -27,7 +27,8 @@ fn postgres_passes_the_storage_suite() {
         return;
     };
     let (database, _lease) = lead(&server, &server.url());
-    let (folder, tables) = (tempfile::tempdir().unwrap(), database.tables());
+    let folder = tempfile::tempdir().unwrap();
+    let tables = database.tables();
     check(&State::in_database(folder.path(), database), &*tables);
 }
 
@@ -78,7 +79,8 @@ fn check_tables(tables: &dyn Tables) {
     let mut random = fastrand::Rng::with_seed(1);
     let noise: String = (0..6_000).map(|_| random.alphanumeric()).collect();
     let long = format!("l{}{noise}", "é".repeat(300));
-    let (long_a, long_b) = (format!("{long}a"), format!("{long}b"));
+    let long_a = format!("{long}a");
+    let long_b = format!("{long}b");
     let mut keys = [
         "",
         "a",
@@ -124,7 +126,9 @@ fn check_tables(tables: &dyn Tables) {
 
 /// Reads a whole file, in pieces that do not match its chunks.
 pub fn content(disk: &dyn Disk, name: &str) -> std::io::Result<Vec<u8>> {
-    let (file, mut bytes, mut buffer) = (disk.open(name)?, Vec::new(), [0; 3]);
+    let file = disk.open(name)?;
+    let mut bytes = Vec::new();
+    let mut buffer = [0; 3];
     loop {
         match file.read(bytes.len() as u64, &mut buffer)? {
             0 => return Ok(bytes),

@@ -36,7 +36,8 @@ fn a_user_cannot_have_agents_do_what_the_user_may_not() {
             .find(|event| event["spec"]["agent"]["name"] == name)
             .unwrap()
     };
-    let (first, refused) = (by("bob"), by("helper"));
+    let first = by("bob");
+    let refused = by("helper");
     let chain = &refused["metadata"]["chain"];
     assert_eq!(refused["spec"]["decision"]["policy"], "payments");
     assert_eq!(chain["request"], first["metadata"]["name"]);
@@ -79,7 +80,8 @@ fn a_label_enforces_delegation_for_one_agent_also_through_a_third() {
         },
     });
     mesh.write("agents/payments.yaml", &card.to_string());
-    let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
     until("the card", || {
         (say(&ada, "planner", "call payments paid") == "paid").then_some(())
     });
@@ -100,10 +102,8 @@ fn policies_see_the_user_its_groups_the_agents_between_and_the_first_data_class(
     let mesh = Mesh::with(setup("", policies));
     let _agents = agents(&mesh, ["planner", "helper", "payments", "abroad"]);
     let token = mesh.token(&["--user", "bob", "--group", "finance"]);
-    let (member, other) = (
-        kgents_tests::Client::new(mesh.url(), Some(&token)),
-        mesh.client_of("bob"),
-    );
+    let member = kgents_tests::Client::new(mesh.url(), Some(&token));
+    let other = mesh.client_of("bob");
     let script = "call helper call payments paid";
     assert_eq!(say(&member, "planner", script), "paid");
     assert_eq!(say(&other, "planner", script), "DENIED");

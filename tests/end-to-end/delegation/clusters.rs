@@ -56,7 +56,8 @@ fn another_clusters_policies_and_trail_see_the_chain_its_data_class_and_its_subj
         forbid (principal, action == Action::"invoke", resource == Agent::"c")
         when { context has data_class && context.data_class == "secret" };"#;
     let it = clusters("", policies);
-    let (ada, script) = (it.us.client_of("ada"), "call b--eu call c done");
+    let ada = it.us.client_of("ada");
+    let script = "call b--eu call c done";
     let about_sam = ada.clone().with("x-kgents-subject", "sam");
     let answer = about_sam.say("/agents/a", script);
     assert_eq!(outcome(&answer), "done");
@@ -65,10 +66,8 @@ fn another_clusters_policies_and_trail_see_the_chain_its_data_class_and_its_subj
     let [first, second] = ["b", "c"].map(|target| call_to(&it.eu, target));
     let trace_of = |event: &Value| event["spec"]["trace"]["trace_id"].clone();
     assert_eq!(trace_of(&second), trace_of(&event(&it.us, &answer)));
-    let (a, b) = (
-        "spiffe://us.example/agents/a",
-        "spiffe://eu.example/agents/b",
-    );
+    let a = "spiffe://us.example/agents/a";
+    let b = "spiffe://eu.example/agents/b";
     let user = json!({"name": "ada", "svid": "spiffe://us.example/users/ada", "cluster": "us"});
     assert_eq!(
         first["metadata"]["chain"],
@@ -95,7 +94,8 @@ fn enforcement_goes_along_and_a_request_that_comes_back_has_its_user_while_its_c
     let it = clusters(ENFORCE, "");
     let [_here, there] = [&it.us, &it.eu].map(|mesh| Relay::join(mesh, "payments"));
     until_health(&it.eu, "payments--us", "healthy");
-    let (ada, bob) = (it.us.client_of("ada"), it.us.client_of("bob"));
+    let ada = it.us.client_of("ada");
+    let bob = it.us.client_of("bob");
     // `eu` enforces nothing itself, and its `ada` is another user.
     assert_eq!(
         say(&it.eu.client_of("bob"), "b", "call payments paid"),

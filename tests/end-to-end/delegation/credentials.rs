@@ -117,7 +117,9 @@ fn the_act_claim_of_an_svid_names_the_callers_with_the_latest_outermost() {
 
 #[test]
 fn a_token_is_exchanged_once_for_each_user_and_audience_until_it_expires() {
-    let (login, files, mail) = (Login::start(), Relay::start("files"), Relay::start("mail"));
+    let login = Login::start();
+    let files = Relay::start("files");
+    let mail = Relay::start("mail");
     let cards = [("files", &files), ("mail", &mail)]
         .map(|(name, agent)| agent_card(name, agent, login.exchange(json!({"audience": name}))));
     let mesh = Mesh::with(login.setup(cards.into()));
@@ -148,7 +150,8 @@ fn a_token_is_exchanged_once_for_each_user_and_audience_until_it_expires() {
 
 #[test]
 fn the_users_token_is_exchanged_behind_two_sidecars() {
-    let (login, files) = (Login::start(), Relay::start("files"));
+    let login = Login::start();
+    let files = Relay::start("files");
     let credentials = login.exchange(json!({"audience": "files"}));
     let mesh = Mesh::with(login.setup(vec![agent_card("files", &files, credentials)]));
     let [(planner, _a), (helper, _b)] = pods(&mesh, ["planner", "helper"]);
@@ -162,7 +165,8 @@ fn the_users_token_is_exchanged_behind_two_sidecars() {
 
 #[test]
 fn each_grant_has_its_own_request_form() {
-    let (login, agent) = (Login::start(), Relay::start("files"));
+    let login = Login::start();
+    let agent = Relay::start("files");
     let standard = json!({"audience": "files", "scope": "read write"});
     let entra =
         json!({"grant": "onBehalfOf", "clientAuth": "post", "scope": "api://files/.default"});
@@ -175,7 +179,8 @@ fn each_grant_has_its_own_request_form() {
     }
     assert_eq!(bearers(&agent), ["ada-for-files", "ada-for-scope"]);
 
-    let (requests, urn) = (login.http.received(), "urn%3Aietf%3Aparams%3Aoauth%3A");
+    let requests = login.http.received();
+    let urn = "urn%3Aietf%3Aparams%3Aoauth%3A";
     assert_eq!(
         requests[0].body,
         format!(
@@ -197,7 +202,8 @@ fn each_grant_has_its_own_request_form() {
 
 #[test]
 fn without_an_exchanged_token_a_call_is_not_sent_and_the_error_says_why() {
-    let (login, files) = (Login::start(), Relay::start("files"));
+    let login = Login::start();
+    let files = Relay::start("files");
     let credentials = login.exchange(json!({"audience": "files", "clientAuth": "post"}));
     let mesh = Mesh::with(login.setup(vec![agent_card("files", &files, credentials)]));
     let [(ada, ada_token), (eve, eve_token)] = ["ada", "eve"].map(|name| login.user(&mesh, name));
@@ -234,7 +240,8 @@ fn without_an_exchanged_token_a_call_is_not_sent_and_the_error_says_why() {
 
 #[test]
 fn a_token_url_outside_the_allowlist_gets_no_users_token() {
-    let (login, files) = (Login::on("127.0.0.2:0"), Relay::start("files"));
+    let login = Login::on("127.0.0.2:0");
+    let files = Relay::start("files");
     let mut setup = login.setup(vec![agent_card("files", &files, login.exchange(json!({})))]);
     setup.yaml = setup.yaml.replace("[loopback]", "[127.0.0.1/32]");
     let mesh = Mesh::with(setup);
@@ -249,7 +256,9 @@ fn a_token_url_outside_the_allowlist_gets_no_users_token() {
 
 #[test]
 fn a_task_uses_its_owners_newest_token_and_gives_no_rights_while_it_cannot_be_checked() {
-    let (login, far, files) = (Login::start(), Relay::start("far"), Relay::start("files"));
+    let login = Login::start();
+    let far = Relay::start("far");
+    let files = Relay::start("files");
     let cards = [("far", &far), ("files", &files)]
         .map(|(name, agent)| agent_card(name, agent, login.exchange(json!({"audience": name}))));
     let mut mesh = Mesh::with(Setup {

@@ -142,7 +142,8 @@ fn check_later_restrictions(mesh: &mut Mesh, planner: &Relay) {
 #[test]
 #[ignore = "slow"]
 fn the_class_and_the_cap_of_a_later_message_apply_to_the_tasks_first_chain() {
-    let (mut mesh, names) = (start(""), ["planner", "home", "abroad"]);
+    let mut mesh = start("");
+    let names = ["planner", "home", "abroad"];
     let agents = names.map(|it| Relay::join(&mesh, it));
     check_later_restrictions(&mut mesh, &agents[0]);
     let mut mesh = start("");
@@ -154,7 +155,8 @@ fn the_class_and_the_cap_of_a_later_message_apply_to_the_tasks_first_chain() {
 #[ignore = "slow"]
 fn a_cancellation_and_a_streamed_task_outlast_a_crash() {
     for yaml in ["", "delegation: {charge: origin}"] {
-        let (mut mesh, parrot) = (start(yaml), kgents_tests::Agent::start());
+        let mut mesh = start(yaml);
+        let parrot = kgents_tests::Agent::start();
         let [planner, worker, _home] =
             ["planner", "worker", "home"].map(|it| Relay::join(&mesh, it));
         mesh.json(&["agents", "add", &parrot.card_url()]);

@@ -96,7 +96,8 @@ fn real_agents_call_a_tool_only_for_the_permitted_one_of_two_concurrent_users() 
     let providers = json!({"mock": {"url": provider.url, "models": ["small"]}});
     let yaml = format!("delegation: {{enforce: true}}\nproviders: {providers}");
     let mesh = Mesh::with(setup(&yaml, ""));
-    let (mut command, refunds) = (Command::new(&python), mesh.scratch().join("payments"));
+    let mut command = Command::new(&python);
+    let refunds = mesh.scratch().join("payments");
     command.arg(root().join(FOLDER).join("payments.py"));
     let (_payments, url) = serve(command, &refunds);
     mesh.cli(&["agents", "add", "--mcp", &format!("{url}/mcp")])
@@ -153,7 +154,8 @@ fn a_real_orchestrator_passes_a_conversation_and_a_task_between_workers_for_two_
     let plan = |city: &str, fields: [Value; 2]| {
         thread::scope(|scope| {
             let requests = [0, 1].map(|index| {
-                let ((user, client), fields) = (&users[index], &fields[index]);
+                let (user, client) = &users[index];
+                let fields = &fields[index];
                 scope.spawn(move || send(client, "planner", &format!("{user}-{city}"), fields))
             });
             requests.map(|request| request.join().unwrap())
@@ -164,8 +166,10 @@ fn a_real_orchestrator_passes_a_conversation_and_a_task_between_workers_for_two_
     let trips = plan("rome", [json!({"contextId": "trip"}), json!({})]);
     let tasks = (trips.each_ref()).map(|trip| trip.json()["result"]["task"].clone());
     for (index, (user, client)) in users.iter().enumerate() {
-        let (task, others) = (&tasks[index], &tasks[1 - index]);
-        let (id, context) = (&task["id"], &task["contextId"]);
+        let task = &tasks[index];
+        let others = &tasks[1 - index];
+        let id = &task["id"];
+        let context = &task["contextId"];
         let planned: Value = serde_json::from_str(&text(&trips[index])).unwrap();
         let history = json!([format!("{user}-rome")]);
         let seen =

@@ -40,7 +40,8 @@ fn a_report_attributes_a_whole_request_to_its_original_caller() {
     );
     let mesh = Mesh::with(setup(&yaml, ""));
     let _agents = ["planner", "writer"].map(|name| Relay::join(&mesh, name));
-    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    let ada = mesh.client_of("ada");
+    let eve = mesh.client_of("eve");
     assert_eq!(
         say(&ada, "planner", "use 3 call writer use 4 model m"),
         "200"
@@ -130,7 +131,8 @@ fn residency_and_erasure_cover_every_call_of_a_chain() {
 fn a_request_in_a_loop_raises_one_anomaly_and_an_alert_that_names_it() {
     let mesh = Mesh::with(setup("delegation: { max_visits: 2 }", ""));
     let _agents = ["ping", "pong"].map(|name| Relay::join(&mesh, name));
-    let (ada, operator) = (mesh.client_of("ada"), mesh.client());
+    let ada = mesh.client_of("ada");
+    let operator = mesh.client();
     for count in [1, 2] {
         let answer = ada.say("/agents/ping", "fan 2 pong");
         assert_eq!(outcome(&answer), "LOOP_DETECTED");
@@ -169,7 +171,8 @@ fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
     let yaml = format!("approvals: {{ webhook: '{}' }}", webhook.url);
     let mesh = Mesh::with(setup(&yaml, policies));
     let [planner, payments] = ["planner", "payments"].map(|name| Relay::join(&mesh, name));
-    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    let ada = mesh.client_of("ada");
+    let eve = mesh.client_of("eve");
     // Each open task keeps a chain valid.
     let first = ada.say("/agents/planner", "task");
     say(&eve, "planner", "task");

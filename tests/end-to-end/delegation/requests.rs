@@ -30,7 +30,9 @@ fn tree(mesh: &Mesh, event: &str) -> Value {
 /// The calls below `node`, each as `caller>target OUTCOME(calls)`, sorted.
 fn outline(node: &Value) -> String {
     let show = |call: &Value| {
-        let (caller, target, outcome) = (&call["caller"], &call["target"], &call["outcome"]);
+        let caller = &call["caller"];
+        let target = &call["target"];
+        let outcome = &call["outcome"];
         format!("{caller}>{target} {outcome}({})", outline(call)).replace('"', "")
     };
     let mut calls: Vec<_> = node["calls"].as_array().unwrap().iter().map(show).collect();
@@ -159,7 +161,8 @@ fn a_tree_needs_audit_and_a_stop_of_anothers_request_needs_stop_request() {
         let path = format!("/v1/requests/{event}/stop");
         client.post(&path, &json!({})).status
     };
-    let (first, unknown) = (requests[0].as_str(), "evt-2025-12-11-143052-b7d9f0a1c2");
+    let first = requests[0].as_str();
+    let unknown = "evt-2025-12-11-143052-b7d9f0a1c2";
     for client in [&bob, &a.client(&a.baggage(0))] {
         assert_eq!([stop(client, first), stop(client, unknown)], [403, 403]);
     }
@@ -218,7 +221,8 @@ fn a_tree_has_waits_and_refused_connections_and_a_stop_withdraws_the_approval() 
     let policies = r#"
         @id("held") @approval("money") permit (principal is Agent, action == Action::"invoke", resource == Agent::"payments");"#;
     let mesh = Mesh::with(setup("delegation: {enforce: true}", policies));
-    let (server, planner) = (mcp_server(), Relay::join(&mesh, "planner"));
+    let server = mcp_server();
+    let planner = Relay::join(&mesh, "planner");
     let url = format!("{}/mcp", server.url);
     let interface = json!({"url": url, "binding": "MCP"});
     let (path, text) = card("payments", interface, json!("svid"));

@@ -90,14 +90,13 @@ fn a_chain_keeps_its_rights_limits_payer_and_end_across_replicas() {
         provider.url
     );
     let [leader, first, second] = &replicas::<3>(&database, &yaml);
-    let (planner, helper) = (
-        join(leader, "planner", second),
-        join(leader, "helper", first),
-    );
+    let planner = join(leader, "planner", second);
+    let helper = join(leader, "helper", first);
     let _payments = Relay::join(leader, "payments");
     let [ada, bob] = ["ada", "bob"].map(|name| user(leader, name, first));
 
-    let (script, before) = ("call helper call payments paid", interactions(first));
+    let script = "call helper call payments paid";
+    let before = interactions(first);
     assert_eq!(say(&ada, "planner", script), "paid");
     assert_eq!(say(&bob, "planner", script), "DENIED");
     assert_eq!(interactions(first) - before, 2, "it serves the first calls");
@@ -179,7 +178,8 @@ fn stopping_a_request_ends_its_stream_and_its_task_on_a_standby() {
         return;
     };
     let [leader, standby] = &replicas::<2>(&database, ENFORCE);
-    let (planner, parrot) = (join(leader, "planner", standby), Agent::start());
+    let planner = join(leader, "planner", standby);
+    let parrot = Agent::start();
     let _payments = Relay::join(leader, "payments");
     leader.json(&["agents", "add", &parrot.card_url()]);
     let ada = user(leader, "ada", standby);

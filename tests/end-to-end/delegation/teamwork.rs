@@ -74,7 +74,8 @@ impl<'a> Team<'a> {
         let planned = say(&for_ada, "flights", "task");
         assert_eq!(self.refer(&for_ada, &planned), "on");
         say(&for_ada, "helper", "task");
-        let (below, alone) = (acting(self.helper), self.planner.client(""));
+        let below = acting(self.helper);
+        let alone = self.planner.client("");
         for allowed in [ada, &for_ada, &below] {
             assert_eq!(self.refer(allowed, &flight), "on");
         }
@@ -198,7 +199,8 @@ fn a_shared_conversation_outlasts_a_crash_and_is_routed_to_the_users_agent() {
     mesh.up();
     planner.connect(mesh.url(), Some(&mesh.token(&["--agent", "planner"])));
     assert_eq!(talk(&acting(&planner), "hotels", "on", "hers"), "on");
-    let (ada, text) = (mesh.client_of("ada"), "lead hers hotels");
+    let ada = mesh.client_of("ada");
+    let text = "lead hers hotels";
     assert_eq!(
         send(&ada, "/agents/planner", text, "taskId", json!(task)),
         "on"
@@ -219,7 +221,8 @@ fn a_shared_conversation_outlasts_a_crash_and_is_routed_to_the_users_agent() {
 fn references_and_conversations_are_shared_between_sidecars() {
     let mut mesh = Mesh::with(setup("", ""));
     let agents = pods(&mesh, NAMES);
-    let (planner, helper) = (&agents[0].0, &agents[3].0);
+    let planner = &agents[0].0;
+    let helper = &agents[3].0;
     let team = Team::new(&mesh, planner, helper, "hotels");
     team.check_references();
     team.check_conversations();
@@ -273,7 +276,8 @@ fn references_and_conversations_are_shared_with_another_cluster() {
     team.check_conversations();
 
     // Only `eu` knows the tasks and conversations of its own users.
-    let (ada, local) = (&team.users[0], eu.client_of("ada"));
+    let ada = &team.users[0];
+    let local = eu.client_of("ada");
     let flight = say(ada, "flights", "task");
     assert_eq!(team.refer(ada, &flight), "on");
     assert_eq!(talk(&local, "hotels", "task", "local"), flight);

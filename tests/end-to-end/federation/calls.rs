@@ -14,7 +14,8 @@ use crate::servers::Server;
 use crate::sidecars::identity::{authorities, now_ms, post_bytes, svid};
 
 fn with_parrot() -> (Mesh, Mesh, Agent) {
-    let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
+    let [us, eu] = federation(["us", "eu"]);
+    let agent = Agent::start();
     eu.cli(&["agents", "add", &agent.card_url()]).ended(0);
     until_health(&us, "parrot--eu", "healthy");
     (us, eu, agent)
@@ -259,7 +260,8 @@ fn a_call_loop_is_stopped_after_eight_hops() {
 #[test]
 fn a_member_that_misbehaves_is_refused_and_named() {
     let [us, mut eu, apac] = federation(["us", "eu", "apac"]);
-    let (private, agent) = (Agent::named("private"), Agent::start());
+    let private = Agent::named("private");
+    let agent = Agent::start();
     [&private, &agent]
         .into_iter()
         .for_each(|agent| us.add(agent));
@@ -363,12 +365,15 @@ fn a_webhook_can_be_added_to_a_task_of_another_cluster() {
     setup
         .yaml
         .push_str("notifications: { allow: [loopback] }\n");
-    let (us, eu) = (Mesh::with(setup), cluster("eu", ""));
-    let (agent, receiver) = (Agent::start(), Agent::named("receiver"));
+    let us = Mesh::with(setup);
+    let eu = cluster("eu", "");
+    let agent = Agent::start();
+    let receiver = Agent::named("receiver");
     eu.add(&agent);
     join(&eu, &us);
     until_health(&us, "parrot--eu", "healthy");
-    let (client, path) = (us.client(), "/agents/parrot--eu");
+    let client = us.client();
+    let path = "/agents/parrot--eu";
     let begun = answered(client.say(path, "begin")).json();
     let task = begun["result"]["task"]["id"].as_str().unwrap();
     let config = json!({ "taskId": task, "url": format!("http://{}/hook", receiver.address()) });

@@ -8,7 +8,8 @@ use crate::governance::{assert_has, report};
 
 #[test]
 fn a_report_and_an_erasure_cover_every_cluster_or_say_which_is_missing() {
-    let ([west, mut east], agent) = (federation(["west", "east"]), Agent::start());
+    let [west, mut east] = federation(["west", "east"]);
+    let agent = Agent::start();
     east.add(&agent);
     until_health(&west, "parrot--east", "healthy");
     let client = west.client().with("x-kgents-subject", "customer-1842");

@@ -23,7 +23,8 @@ fn cluster(name: &str) -> (Mesh, Agent) {
     setup
         .files
         .push(("policies/twins.cedar".to_owned(), POLICY.to_owned()));
-    let (mesh, agent) = (Mesh::with(setup), Agent::start());
+    let mesh = Mesh::with(setup);
+    let agent = Agent::start();
     let card = agent.card();
     add_gdpr_agent(
         &mesh,

@@ -18,10 +18,8 @@ use crate::sidecars::identity::now_ms;
 #[test]
 #[ignore = "slow"]
 fn an_invitation_works_once_and_nothing_is_shared_by_default() {
-    let ([mut us, eu, apac, same_name], agent) = (
-        ["us", "eu", "apac", "eu"].map(|name| cluster(name, "")),
-        Agent::start(),
-    );
+    let [mut us, eu, apac, same_name] = ["us", "eu", "apac", "eu"].map(|name| cluster(name, ""));
+    let agent = Agent::start();
     let refused = |mesh: &Mesh, token: &str, cause: &str| {
         let stderr = mesh.cli(&["federation", "join", token]).ended(1).stderr;
         assert!(stderr.contains(cause), "{stderr}");
@@ -59,11 +57,9 @@ fn an_invitation_works_once_and_nothing_is_shared_by_default() {
 fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
     // Behind by the period of reading the file, so that the restart does not set the time back.
     let eu_clock = TestClock::at(now_ms() - 5000);
-    let (mut us, mut eu, agent) = (
-        cluster("us", "expire_after: 6s"),
-        eu_clock.start(setup("eu", "join_file: token")),
-        Agent::start(),
-    );
+    let mut us = cluster("us", "expire_after: 6s");
+    let mut eu = eu_clock.start(setup("eu", "join_file: token"));
+    let agent = Agent::start();
     eu.add(&agent);
     eu.write("token", &format!("\u{feff}{}\r\n", invite(&us)));
     eu_clock.advance(Duration::from_secs(5));
@@ -102,7 +98,8 @@ fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
 #[test]
 #[ignore = "slow"]
 fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again() {
-    let ([us, eu, apac], agent) = (federation(["us", "eu", "apac"]), Agent::start());
+    let [us, eu, apac] = federation(["us", "eu", "apac"]);
+    let agent = Agent::start();
     [&us, &eu, &apac]
         .into_iter()
         .for_each(|mesh| mesh.add(&agent));
@@ -110,7 +107,8 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
     until_health(&apac, "parrot--us", "healthy");
     until_health(&apac, "parrot--eu", "healthy");
     let streams = [(&eu, "parrot--apac"), (&apac, "parrot--eu")].map(|(mesh, agent)| {
-        let (client, path) = (mesh.client(), format!("/agents/{agent}"));
+        let client = mesh.client();
+        let path = format!("/agents/{agent}");
         let request = client.rpc_request(&path, "SendStreamingMessage", &message("linger"));
         let mut stream = request.open();
         assert!(stream.event().unwrap().get("result").is_some());
@@ -166,10 +164,12 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
 #[test]
 #[ignore = "slow"]
 fn a_forbid_of_export_ends_the_open_streams_of_other_clusters() {
-    let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
+    let [us, eu] = federation(["us", "eu"]);
+    let agent = Agent::start();
     eu.add(&agent);
     until_health(&us, "parrot--eu", "healthy");
-    let (client, path) = (us.client(), "/agents/parrot--eu");
+    let client = us.client();
+    let path = "/agents/parrot--eu";
     let request = client.rpc_request(path, "SendStreamingMessage", &message("linger"));
     let mut stream = request.open();
     assert!(stream.event().unwrap().get("result").is_some());

@@ -208,10 +208,8 @@ fn with_tls_required_only_this_machine_may_use_plaintext() {
     }
     let namespace = Namespace::new(UNSHARE);
     namespace.run("ip link set lo up; ip address add 10.25.0.1/32 dev lo");
-    let (launcher, listen) = (
-        split_words(&namespace.enter()),
-        Some("0.0.0.0:8420".to_owned()),
-    );
+    let launcher = split_words(&namespace.enter());
+    let listen = Some("0.0.0.0:8420".to_owned());
     let mesh = Mesh::with(Setup {
         yaml: "tls: { required: true }".to_owned(),
         launcher,

@@ -42,7 +42,8 @@ fn registrations(mesh: &Mesh) -> Vec<Value> {
 
 #[test]
 fn an_agent_that_is_added_at_a_replica_stays_there_and_is_served_without_the_primary() {
-    let ([mut us, mut eu], agent) = (with_distant_primary(), Agent::start());
+    let [mut us, mut eu] = with_distant_primary();
+    let agent = Agent::start();
     us.cli(&["agents", "add", &agent.card_url()]).ended(1);
     let added = eu.json(&["agents", "add", &agent.card_url()]);
     assert_eq!(added["name"], "parrot");
@@ -79,7 +80,8 @@ fn an_agent_that_is_added_at_a_replica_stays_there_and_is_served_without_the_pri
 #[test]
 fn the_primary_authorizes_each_kind_of_registration_by_the_agents_name() {
     let [us, eu] = with_distant_primary();
-    let (agent, server) = (Agent::named("banned"), Server::of("shout"));
+    let agent = Agent::named("banned");
+    let server = Server::of("shout");
     let sources = [
         ("url", json!(agent.card_url())),
         ("card", agent.card()),
@@ -114,7 +116,9 @@ fn the_primary_authorizes_each_kind_of_registration_by_the_agents_name() {
 
 #[test]
 fn an_agent_that_an_earlier_replica_left_at_the_primary_is_served_until_it_is_removed() {
-    let ([us, eu], earlier, own) = (with_replica(primary()), Agent::start(), Agent::start());
+    let [us, eu] = with_replica(primary());
+    let earlier = Agent::start();
+    let own = Agent::start();
     // An earlier release forwards the whole registration.
     let operation = json!({ "register_agent": { "url": earlier.card_url() } });
     let call = json!({ "target": "mesh", "request": { "other": operation },

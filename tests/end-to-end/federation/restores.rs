@@ -37,7 +37,9 @@ fn a_cluster_that_is_restored_to_before_a_ca_rotation_recovers_by_itself() {
         .yaml
         .push_str("sidecars: { svid_ttl: 6s, max_age: 2s }\n");
     let clock = TestClock::new();
-    let (us, mut eu, agent) = (cluster("us", ""), clock.start(short_lived), Agent::start());
+    let us = cluster("us", "");
+    let mut eu = clock.start(short_lived);
+    let agent = Agent::start();
     eu.add(&agent);
     join(&eu, &us);
     back_up(&mut eu);
@@ -61,7 +63,9 @@ fn a_cluster_that_is_restored_to_before_a_ca_rotation_recovers_by_itself() {
 #[ignore = "slow"]
 fn the_status_names_the_commands_for_a_cluster_that_is_restored_to_before_its_join() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (us, mut eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
+    let us = cluster("us", "");
+    let mut eu = cluster("eu", "");
+    let agent = Agent::start();
     eu.add(&agent);
     back_up(&mut eu);
     eu.up();
@@ -81,7 +85,9 @@ fn the_status_names_the_commands_for_a_cluster_that_is_restored_to_before_its_jo
 #[ignore = "slow"]
 fn both_sides_name_the_void_key_of_a_cluster_that_is_restored_to_before_a_rotation() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (us, mut eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
+    let us = cluster("us", "");
+    let mut eu = cluster("eu", "");
+    let agent = Agent::start();
     let status = |mesh: &Mesh| mesh.json(&["federation", "status"]);
     let is_named = |mesh: &Mesh| status(mesh).to_string().contains("`eu` uses a void key");
     join(&eu, &us);
@@ -114,7 +120,9 @@ fn both_sides_name_the_void_key_of_a_cluster_that_is_restored_to_before_a_rotati
 #[test]
 fn a_restore_does_not_readmit_an_evicted_cluster() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (mut us, eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
+    let mut us = cluster("us", "");
+    let eu = cluster("eu", "");
+    let agent = Agent::start();
     eu.add(&agent);
     join(&eu, &us);
     until_answered(&us, "/agents/parrot--eu");
@@ -134,7 +142,9 @@ fn a_restore_does_not_readmit_an_evicted_cluster() {
 #[test]
 fn a_restore_keeps_a_rotated_key_and_a_used_invitation_of_the_federation() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (us, mut eu, agent) = (cluster("us", ""), cluster("eu", ""), Agent::start());
+    let us = cluster("us", "");
+    let mut eu = cluster("eu", "");
+    let agent = Agent::start();
     let key = |mesh: &Mesh| mesh.json(&["federation", "status"])["key"].take();
     let invitation = eu.cli(&["federation", "invite"]).ended(0).stdout;
     let join = ["federation", "join", invitation.trim()];

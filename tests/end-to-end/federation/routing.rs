@@ -28,7 +28,8 @@ fn until_routed(mesh: &Mesh, arguments: &[&str], agent: &str) -> Value {
 #[test]
 #[ignore = "slow"]
 fn a_query_is_routed_locally_to_another_cluster_or_to_a_twin_on_failure() {
-    let ([us, eu, apac], remote) = (federation(["us", "eu", "apac"]), Agent::start());
+    let [us, eu, apac] = federation(["us", "eu", "apac"]);
+    let remote = Agent::start();
     add_gdpr_agent(&eu, "compliance-gent", &url(&remote));
     let route = until_routed(&us, &["--explain", QUESTION], "compliance-gent--eu");
     assert_eq!(
@@ -79,7 +80,8 @@ fn a_query_is_routed_locally_to_another_cluster_or_to_a_twin_on_failure() {
 #[test]
 #[ignore = "slow"]
 fn eu_data_stays_in_the_eu() {
-    let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
+    let [us, eu] = federation(["us", "eu"]);
+    let agent = Agent::start();
     let manual = std::fs::read_to_string(root().join("docs/operate/federation.md")).unwrap();
     let recipe = manual
         .split("```")

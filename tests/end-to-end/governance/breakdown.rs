@@ -40,9 +40,11 @@ fn a_budgets_breakdown_adds_up_in_every_ancestor_also_after_a_kill() {
             budget("ada", "tokens: 50000, parent: mesh"),
         ),
     ]);
-    let (mut mesh, agent) = (Mesh::with(setup), Agent::start());
+    let mut mesh = Mesh::with(setup);
+    let agent = Agent::start();
     mesh.add(&agent);
-    let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
     ada.say("/agents/parrot", "use 1000");
     for (client, model, is_stream, status) in [
         (&ada, "m-1", true, 200),

@@ -9,10 +9,8 @@ use super::{assert_has, is_stored, report, setup};
 fn an_erased_subject_is_unlinked_everywhere_and_proofs_still_verify() {
     let policy =
         r#"permit (principal is Agent, action in [Action::"use", Action::"ask"], resource);"#;
-    let (mesh, agent) = (
-        Mesh::with(setup("", &[("policies/agents.cedar", policy)])),
-        Agent::start(),
-    );
+    let mesh = Mesh::with(setup("", &[("policies/agents.cedar", policy)]));
+    let agent = Agent::start();
     mesh.add(&agent);
     let sidecar = Sidecar::join(&mesh, "planner", None);
     let client_for = |subject: &str| sidecar.client().with("x-kgents-subject", subject);
@@ -112,10 +110,8 @@ fn an_erasure_reaches_pheromones_reflexes_webhooks_and_caches() {
         ("reflexes/copier.yaml", COPIER),
         ("policies/copier.cedar", policy),
     ];
-    let (mut mesh, agent) = (
-        Mesh::with(setup("notifications: { allow: [loopback] }", &files)),
-        Agent::start(),
-    );
+    let mut mesh = Mesh::with(setup("notifications: { allow: [loopback] }", &files));
+    let agent = Agent::start();
     mesh.add(&agent);
     let client_for = |mesh: &Mesh, subject: &str| mesh.client().with("x-kgents-subject", subject);
     let pheromones = |mesh: &Mesh| mesh.client().get("/v1/pheromones").text();
@@ -169,10 +165,8 @@ fn an_erasure_reaches_pheromones_reflexes_webhooks_and_caches() {
 fn an_erasure_that_is_cut_off_is_finished_by_the_next_and_the_model_forgets() {
     let _folder = kgents_tests::keep_state_in_folder();
     let mut mesh = Mesh::with(setup("", &[]));
-    let (text, subject) = (
-        "Mallory wants a quokka",
-        mesh.client().with("x-kgents-subject", "c-1"),
-    );
+    let text = "Mallory wants a quokka";
+    let subject = mesh.client().with("x-kgents-subject", "c-1");
     subject.post(
         "/v1/pheromones",
         &json!({ "type": "WARNING", "payload": { "who": "Mallory" } }),
@@ -187,10 +181,8 @@ fn an_erasure_that_is_cut_off_is_finished_by_the_next_and_the_model_forgets() {
     mesh.until_trained(|model| model["version"] != base_version);
 
     // Make the store's rewrite fail after the rows are deleted.
-    let (erase, obstacle) = (
-        ["compliance", "erase", "--subject", "c-1"],
-        mesh.data().join("state.new"),
-    );
+    let erase = ["compliance", "erase", "--subject", "c-1"];
+    let obstacle = mesh.data().join("state.new");
     std::fs::create_dir(&obstacle).unwrap();
     mesh.cli(&erase).ended(5);
     mesh.kill();

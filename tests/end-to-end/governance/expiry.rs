@@ -33,7 +33,8 @@ fn a_key_in_use_raises_an_alert_near_its_expiry_until_it_is_revoked() {
     let clock = TestClock::new();
     let mesh = clock.start(setup("", &[]));
     let create = || Key::create(&mesh, &["--user", "sam", "--ttl", "20m"]);
-    let (used, unused) = (create(), create());
+    let used = create();
+    let unused = create();
     assert_eq!(used.client(&mesh).get("/v1/keys").status, 200);
     assert!(!problems(&mesh).contains(&used.id));
     clock.advance(Duration::from_secs(16 * 60));

@@ -81,7 +81,8 @@ fn a_hundred_concurrent_streams_never_exceed_a_small_budget() {
         generate(request, reply);
     });
     let mesh = Mesh::with(serving(&[&provider], "tokens: 3000"));
-    let (client, start) = (mesh.client_of("ada"), Barrier::new(100));
+    let client = mesh.client_of("ada");
+    let start = Barrier::new(100);
     let statuses: Vec<u16> = thread::scope(|scope| {
         let call = || (start.wait(), ask(&client, "m-1", true).status).1;
         let calls: Vec<_> = (0..100).map(|_| scope.spawn(call)).collect();
@@ -116,9 +117,8 @@ fn a_fault_is_failed_over_or_estimated_and_no_secret_is_stored() {
     let mut setup = serving(&[&busy, &provider], "tokens: 100000");
     setup.env.push(("KGENTS_LOG".into(), "trace".into()));
     let mesh = Mesh::with(setup);
-    let (client, used) = (mesh.client_of("ada"), || {
-        account(&mesh, "mesh")["used"].as_u64().unwrap()
-    });
+    let client = mesh.client_of("ada");
+    let used = || account(&mesh, "mesh")["used"].as_u64().unwrap();
     assert_eq!(
         ask(&client, "m-1", false).json()["usage"]["completion_tokens"],
         100

@@ -51,7 +51,8 @@ fn rotations(mesh: &Mesh) -> Vec<Value> {
 #[ignore = "slow"]
 fn records_proofs_and_reports_still_verify_after_the_audit_key_is_rotated() {
     let mut mesh = Mesh::with(Setup::default());
-    let (old_proof, old_report) = (proof_of_a_call(&mesh), report(&mesh, &[]));
+    let old_proof = proof_of_a_call(&mesh);
+    let old_report = report(&mesh, &[]);
     let first = old_proof["key"].clone();
     let rotated = mesh.json(&["audit", "rotate-key"]);
     assert_eq!(rotated["active"], true);

@@ -15,7 +15,8 @@ const POLICY: &str = r#"permit (principal, action == Action::"infer", resource);
 fn provider() -> Scripted {
     let count = AtomicU32::new(0);
     Scripted::start(move |request, reply| {
-        let (body, number) = (request.json(), count.fetch_add(1, Ordering::Relaxed));
+        let body = request.json();
+        let number = count.fetch_add(1, Ordering::Relaxed);
         let item = json!({ "id": format!("msg_{number}"), "type": "message" });
         let tokens = body["metadata"]["tokens"].as_u64().unwrap_or(10);
         let response = json!({
@@ -36,7 +37,8 @@ fn provider() -> Scripted {
 }
 
 fn mesh_with(provider: &Scripted, keys: &str, budgets: &[(&str, &str)]) -> Mesh {
-    let (url, prices) = (&provider.url, "{ m: { input: 2 } }");
+    let url = &provider.url;
+    let prices = "{ m: { input: 2 } }";
     let yaml =
         format!("providers: {{ p: {{ url: '{url}', models: [m], prices: {prices}, {keys} }} }}");
     let mut setup = setup(&yaml, &[("policies/all.cedar", POLICY)]);
@@ -136,7 +138,8 @@ fn stored_state_stays_with_the_caller_that_got_its_id_also_after_a_kill() {
     mesh.kill();
     mesh.up();
     for number in 0..2 {
-        let (response, item) = (format!("resp_{number}"), format!("msg_{number}"));
+        let response = format!("resp_{number}");
+        let item = format!("msg_{number}");
         for body in [
             json!({ "previous_response_id": response }),
             json!({ "input": [{ "id": item }], "stream": true }),

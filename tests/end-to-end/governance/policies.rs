@@ -36,16 +36,14 @@ fn policies_are_checked_formatted_and_tested_without_a_mesh() {
 fn decisions_are_explained_shadowed_and_replayed() {
     let more = r#"@id("no-ada") @shadow forbid (principal == User::"ada", action == Action::"invoke", resource);
         @id("watched") @audit permit (principal == User::"bob", action == Action::"invoke", resource);"#;
-    let (mesh, agent) = (
-        Mesh::with(setup(
-            "",
-            &[
-                ("policies/eve.cedar", NO_EVE),
-                ("policies/more.cedar", more),
-            ],
-        )),
-        Agent::start(),
-    );
+    let mesh = Mesh::with(setup(
+        "",
+        &[
+            ("policies/eve.cedar", NO_EVE),
+            ("policies/more.cedar", more),
+        ],
+    ));
+    let agent = Agent::start();
     mesh.add(&agent);
     let decision = |user: &str| {
         let answer = mesh.client_of(user).say("/agents/parrot", "hello");
@@ -119,12 +117,11 @@ fn decisions_are_explained_shadowed_and_replayed() {
 #[test]
 fn n_gent_shows_only_a_callers_own_events_without_the_audit_permission() {
     let policy = r#"permit (principal, action in Action::"use", resource == Agent::"n-gent");"#;
-    let (mesh, agent) = (
-        Mesh::with(setup("", &[("policies/n.cedar", policy)])),
-        Agent::start(),
-    );
+    let mesh = Mesh::with(setup("", &[("policies/n.cedar", policy)]));
+    let agent = Agent::start();
     mesh.add(&agent);
-    let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
     let task = ada.say("/agents/parrot", "begin").json()["result"]["task"]["id"].clone();
     ada.rpc("/", "CancelTask", &json!({ "id": task }));
     let question = format!("what happened to task {}?", task.as_str().unwrap());
@@ -157,10 +154,8 @@ fn n_gent_shows_only_a_callers_own_events_without_the_audit_permission() {
 #[test]
 fn a_replay_covers_every_action_that_a_request_needed() {
     let all = "permit (principal, action, resource);";
-    let (mesh, agent) = (
-        Mesh::with(setup("", &[("policies/all.cedar", all)])),
-        Agent::start(),
-    );
+    let mesh = Mesh::with(setup("", &[("policies/all.cedar", all)]));
+    let agent = Agent::start();
     mesh.add(&agent);
     // Returns the changed decisions as `ACTION RESOURCE`, and the number of requests that the
     // replay cannot reproduce.

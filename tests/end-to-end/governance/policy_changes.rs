@@ -50,7 +50,8 @@ fn line(signed_name: &str, text: &str) -> String {
 #[test]
 fn each_change_of_the_folders_policies_is_one_event_also_while_stopped_and_after_a_restore() {
     let _folder = kgents_tests::keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
     let save = |mesh: &Mesh, text: &str| {
         fs::write(mesh.scratch().join("draft"), text).unwrap();
         fs::rename(

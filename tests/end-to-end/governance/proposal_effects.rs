@@ -193,11 +193,9 @@ fn only_tests_that_exercise_a_change_lower_its_risk() {
 #[test]
 #[ignore = "slow"]
 fn a_target_that_a_rollback_could_not_restore_is_refused() {
-    let (listed, added, late) = (
-        Agent::named("listed"),
-        Agent::named("added"),
-        Agent::named("late"),
-    );
+    let listed = Agent::named("listed");
+    let added = Agent::named("added");
+    let late = Agent::named("late");
     let down = kgents_tests::process::free_address().to_string();
     let dead = |name| card(name, &down, "Down", &[]);
     let policy = resource("policy", "Policy", "shared", &json!({ "cedar": "// none" }));

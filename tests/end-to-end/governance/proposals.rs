@@ -102,10 +102,8 @@ fn risk_decides_how_many_others_must_approve() {
 fn a_merge_keeps_the_link_and_the_mode_of_its_file() {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
     let mesh = start();
-    let (file, link) = (
-        mesh.scratch().join("ada.yaml"),
-        mesh.dir().join("budgets/ada.yaml"),
-    );
+    let file = mesh.scratch().join("ada.yaml");
+    let link = mesh.dir().join("budgets/ada.yaml");
     fs::write(&file, budget("ada", "tokens: 7")).unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
     symlink(&file, &link).unwrap();
@@ -127,7 +125,8 @@ fn a_merge_keeps_the_link_and_the_mode_of_its_file() {
 #[test]
 fn a_bad_or_overtaken_change_leaves_the_folder_as_it_was() {
     let mesh = start();
-    let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
     mesh.write(
         "policies/review.test.yaml",
         "tests: [{ name: bob reviews, request: { as: bob, action: approve }, expect: allow }]",

@@ -67,7 +67,8 @@ fn until_alerts(viewer: &Client, expected: &[&str]) {
 
 #[test]
 fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
-    let (provider, agent) = (Scripted::start(generate), Agent::start());
+    let provider = Scripted::start(generate);
+    let agent = Agent::start();
     let mut mesh = Mesh::with(setup(&provider, "tokens: 1000000, window: total"));
     mesh.add(&agent);
     let keys = [0, 1].map(|_| mesh.cli(&["keys", "create", "--user", "ada@example.com"]));
@@ -116,7 +117,8 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
 fn concurrent_model_calls_never_exceed_a_users_default() {
     let provider = Scripted::start(generate);
     let mesh = Mesh::with(setup(&provider, &spec("{tokens: 100000, cost: 3}")));
-    let (ada, start) = (mesh.client_of("ada"), Barrier::new(40));
+    let ada = mesh.client_of("ada");
+    let start = Barrier::new(40);
     thread::scope(|scope| {
         for _ in 0..40 {
             scope.spawn(|| (start.wait(), ask(&ada)));
@@ -139,7 +141,8 @@ fn concurrent_model_calls_never_exceed_a_users_default() {
 
 #[test]
 fn one_alert_counts_the_budgets_with_80_percent_used_and_names_none() {
-    let (provider, agent) = (Scripted::start(generate), Agent::start());
+    let provider = Scripted::start(generate);
+    let agent = Agent::start();
     let mut setup = setup(&provider, &spec("{tokens: 1000}"));
     let soft = budget(
         "kim",
@@ -209,7 +212,8 @@ fn a_forecast_is_for_the_end_of_the_budgets_own_window() {
 #[test]
 fn an_agent_spends_the_users_default_if_the_original_caller_pays() {
     for (charge, expected) in [("caller", 0), ("origin", 400)] {
-        let (provider, agent) = (Scripted::start(generate), Agent::start());
+        let provider = Scripted::start(generate);
+        let agent = Agent::start();
         let mut setup = setup(&provider, &spec("{tokens: 1000}"));
         setup.yaml += &format!("delegation: {{charge: {charge}}}\n");
         let mesh = Mesh::with(setup);
@@ -249,7 +253,8 @@ fn the_default_budget_holds_on_a_standby_and_after_a_failover() {
     let Some(database) = Postgres::start() else {
         return;
     };
-    let (provider, agent) = (Scripted::start(generate), Agent::start());
+    let provider = Scripted::start(generate);
+    let agent = Agent::start();
     let [mut leader, standby] = [0, 1].map(|_| {
         Mesh::with(Setup {
             args: database.arguments(&database.url()),

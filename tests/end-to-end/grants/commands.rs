@@ -232,10 +232,8 @@ fn only_an_administrator_grants_and_concurrent_grants_all_count() {
     });
     assert_eq!(grant_files(&mesh), 4);
 
-    let (grace, with_key) = (
-        mesh.client_of("grace"),
-        key(&mesh, "--user root2 --group admins"),
-    );
+    let grace = mesh.client_of("grace");
+    let with_key = key(&mesh, "--user root2 --group admins");
     for client in [&clients[0], &grace, &with_key] {
         assert_eq!(client.post(GRANTS, &request("mallory")).status, 403);
     }

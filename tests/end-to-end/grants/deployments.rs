@@ -115,10 +115,8 @@ fn with_controller(cluster: &Cluster, request: impl FnOnce() -> Answer + Send) -
 #[test]
 #[ignore = "slow"]
 fn a_tenant_grants_and_sees_only_within_its_namespace() {
-    let (cluster, agent) = (
-        Cluster::start("proposals: [team, rival]", ""),
-        Agent::start(),
-    );
+    let cluster = Cluster::start("proposals: [team, rival]", "");
+    let agent = Agent::start();
     let apply = |key: &Key, spec: &Value| cluster.apply(key, &cluster.prepare(key, spec), 1);
     let address = agent.address();
     let (_, port) = address.rsplit_once(':').unwrap();
@@ -131,7 +129,8 @@ fn a_tenant_grants_and_sees_only_within_its_namespace() {
         &Key::new("Policy", MESH, "tenant-admins"),
         &json!({ "cedar": TENANT_ADMINS }),
     );
-    let (admin, worker) = (cluster.pod("team", "admin"), cluster.pod("team", "worker"));
+    let admin = cluster.pod("team", "admin");
+    let worker = cluster.pod("team", "worker");
     let request = |agent: &str| json!({ "group": "namespace.team", "agent": agent });
     let grant =
         |client: &Client, agent| with_controller(&cluster, || client.post(GRANTS, &request(agent)));
@@ -178,7 +177,8 @@ fn a_tenant_grants_and_sees_only_within_its_namespace() {
 #[test]
 #[ignore = "slow"]
 fn a_grant_outlasts_its_agent_card_until_the_name_is_released() {
-    let (cluster, agent) = (Cluster::start("proposals: [team]", ""), Agent::start());
+    let cluster = Cluster::start("proposals: [team]", "");
+    let agent = Agent::start();
     let address = agent
         .address()
         .replace("127.0.0.1", "own.team.svc.localhost");

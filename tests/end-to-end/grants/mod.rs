@@ -30,7 +30,8 @@ fn serve(request: &Received, reply: &mut Reply) {
     if request.path != "/mcp" {
         return generate(request, reply);
     }
-    let (body, text) = (request.json(), json!({ "type": "text", "text": DONE }));
+    let body = request.json();
+    let text = json!({ "type": "text", "text": DONE });
     let schema = json!({ "type": "object", "properties": { "amount": { "type": "integer" } } });
     let tool = |name| json!({ "name": name, "description": "A tool", "inputSchema": schema });
     let resource = |uri| json!({ "name": "a file", "uri": uri });

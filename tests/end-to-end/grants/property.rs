@@ -58,7 +58,8 @@ fn random_grant(random: &mut fastrand::Rng) -> Value {
     } else {
         json!({ "group": random.choice(GROUPS) })
     };
-    let (kind, count) = (random.u8(..6), random.usize(1..3));
+    let kind = random.u8(..6);
+    let count = random.usize(1..3);
     if kind == 0 {
         grant["models"] = json!(random.choose_multiple(MODELS, count));
         return grant;
@@ -167,7 +168,8 @@ impl World {
 
     /// Calls or reads a thing.
     fn attempt(&mut self, caller: usize, thing: &Thing, may_be_held: bool) -> Option<&'static str> {
-        let (client, (agent, kind, name)) = (&self.clients[caller], thing);
+        let client = &self.clients[caller];
+        let (agent, kind, name) = thing;
         let path = format!("/agents/{agent}/mcp");
         let request = match kind.as_str() {
             "model" => {
@@ -192,7 +194,8 @@ impl World {
     }
 
     fn listed(&self, caller: usize) -> BTreeSet<Thing> {
-        let (client, mut listed) = (&self.clients[caller], BTreeSet::new());
+        let client = &self.clients[caller];
+        let mut listed = BTreeSet::new();
         let mut add = |agent: &str, kind: &str, list: &Value, key: &str| {
             let names = list
                 .as_array()
@@ -273,7 +276,8 @@ impl World {
 #[test]
 #[ignore = "slow"]
 fn after_random_grants_and_revocations_access_show_says_exactly_what_can_be_used() {
-    let (server, parrot) = (Scripted::start(serve), Agent::start());
+    let server = Scripted::start(serve);
+    let parrot = Agent::start();
     let mesh = start(shop(&server, POLICIES));
     mesh.json(&["agents", "add", &parrot.card_url()]);
     let client = |(field, name, groups): (&str, &str, &[&str])| {
@@ -289,7 +293,8 @@ fn after_random_grants_and_revocations_access_show_says_exactly_what_can_be_used
         messages: 0,
     };
     let seed = number("SEED", 1);
-    let (mut random, mut grants) = (fastrand::Rng::with_seed(seed), BTreeMap::new());
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut grants = BTreeMap::new();
     for step in 0..number("STEPS", 16) {
         if random.usize(..12) < grants.len() {
             let id: String = random.choice(grants.keys()).cloned().unwrap();

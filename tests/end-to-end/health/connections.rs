@@ -96,10 +96,8 @@ fn an_mcp_server_gets_the_listed_headers_and_its_429_has_the_delay() {
 
 /// Writes `NAME.pem` and `NAME.key`: a certificate for 127.0.0.1 and [`HOSTED`] that signs itself.
 fn certificate(dir: &Path, name: &str) -> Arc<rustls::ServerConfig> {
-    let (pem, key) = (
-        dir.join(format!("{name}.pem")),
-        dir.join(format!("{name}.key")),
-    );
+    let pem = dir.join(format!("{name}.pem"));
+    let key = dir.join(format!("{name}.key"));
     let made = Command::new("openssl")
         .args(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN=agent"
@@ -143,10 +141,8 @@ fn read_request(stream: &mut impl Read) -> Option<String> {
 /// of the requests that it got as a proxy.
 fn serve(tls: Arc<rustls::ServerConfig>, is_proxy: bool) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, heads) = (
-        listener.local_addr().unwrap().to_string(),
-        Arc::<Mutex<Vec<_>>>::default(),
-    );
+    let address = listener.local_addr().unwrap().to_string();
+    let heads = Arc::<Mutex<Vec<_>>>::default();
     let said = json!({"messageId": "m", "role": "ROLE_AGENT", "parts": [{"text": "done"}]});
     let body = json!({"jsonrpc": "2.0", "id": 1, "result": {"message": said}}).to_string();
     let response = format!(

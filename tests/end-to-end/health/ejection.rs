@@ -84,7 +84,9 @@ fn check_each_fault(mesh: &Mesh, client: &Client, pairs: &[[Flaky; 2]]) {
         let is_first = || (answerer(&ask(client, topic)) == Some(&first.name)).then_some(());
         until(&first.name, is_first);
         first.set(mode);
-        let (mut failed, mut calls, mut last_failure) = (0, 0, Instant::now());
+        let mut failed = 0;
+        let mut calls = 0;
+        let mut last_failure = Instant::now();
         while calls < 40 || last_failure.elapsed() < Duration::from_secs(3) {
             let answer = ask(client, topic);
             match answerer(&answer) {

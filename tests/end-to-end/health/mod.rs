@@ -50,10 +50,8 @@ struct Flaky {
 
 impl Flaky {
     fn start((topic, examples): Topic, suffix: &str) -> Self {
-        let (name, mode) = (
-            format!("{topic}-{suffix}"),
-            Arc::new(Mutex::new(Mode::Works)),
-        );
+        let name = format!("{topic}-{suffix}");
+        let mode = Arc::new(Mutex::new(Mode::Works));
         let current = Arc::clone(&mode);
         let server = Scripted::start(move |request, reply| {
             let mode = *current.lock().unwrap();

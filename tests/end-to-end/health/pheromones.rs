@@ -97,7 +97,8 @@ fn the_warning_about_a_failed_agent_does_not_keep_it_away_after_its_recovery() {
     };
     let mesh = Mesh::with(with_agents(setup, [&first, &second]));
     mesh.until_trained(|_| true);
-    let (ada, operator) = (mesh.client_of("ada"), mesh.client());
+    let ada = mesh.client_of("ada");
+    let operator = mesh.client();
     first.set(Mode::Hangs);
     let warnings = || operator.get("/v1/pheromones?type=WARNING").text();
     until("the warning", || {

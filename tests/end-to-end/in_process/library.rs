@@ -43,9 +43,12 @@ fn tokens_used(url: &str, token: &str) -> u64 {
 
 #[test]
 fn each_mesh_in_a_process_follows_its_own_clock() {
-    let (a, b) = (TestClock::at(START_MS), TestClock::at(START_MS));
-    let (mut mesh_a, mesh_b) = (a.start(Setup::default()), b.start(Setup::default()));
-    let (token_a, token_b) = (token(&mesh_a, &a), token(&mesh_b, &b));
+    let a = TestClock::at(START_MS);
+    let b = TestClock::at(START_MS);
+    let mut mesh_a = a.start(Setup::default());
+    let mesh_b = b.start(Setup::default());
+    let token_a = token(&mesh_a, &a);
+    let token_b = token(&mesh_b, &b);
     assert_eq!(status(mesh_a.url(), &token_a), 200);
     assert_eq!(status(mesh_b.url(), &token_a), 401);
     spend_300_tokens(mesh_a.url(), &token_a);
@@ -64,7 +67,8 @@ fn each_mesh_in_a_process_follows_its_own_clock() {
 
 #[test]
 fn advancing_the_clock_fires_timers() {
-    let (clock, agent) = (TestClock::new(), Agent::start());
+    let clock = TestClock::new();
+    let agent = Agent::start();
     let mesh = clock.start(Setup {
         yaml: "health: { every: 1h }".into(),
         files: vec![("agents/parrot.json".into(), agent.card().to_string())],
@@ -85,11 +89,13 @@ fn advancing_the_clock_fires_timers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_a_mesh_releases_its_data_folder_and_ports() {
     let _folder = keep_state_in_folder();
-    let (clock, folders) = (TestClock::at(START_MS), Mesh::folders(Setup::default()));
+    let clock = TestClock::at(START_MS);
+    let folders = Mesh::folders(Setup::default());
     let mut config = config(&folders, &Setup::default());
     let options = clock.options(&folders);
     let server = kgents_mesh::start(&config, options.clone()).await.unwrap();
-    let (url, token) = (server.run().listen.clone(), token(&folders, &clock));
+    let url = server.run().listen.clone();
+    let token = token(&folders, &clock);
     spend_300_tokens(&url, &token);
     let Err(Error::Failure(failure)) = kgents_mesh::start(&config, options.clone()).await else {
         panic!("a second mesh must not start on the same data folder");

@@ -58,7 +58,8 @@ impl TestClock {
     pub fn up(&self, mesh: &mut Mesh) {
         mesh.up_with(|mesh, setup| {
             let runtime = logging_runtime(mesh);
-            let (config, mut options) = (config(mesh, setup), self.options(mesh));
+            let config = config(mesh, setup);
+            let mut options = self.options(mesh);
             let mut apps = Vec::new();
             if mesh.has_suite() {
                 apps.push(start_deciders(mesh, setup, &mut options));

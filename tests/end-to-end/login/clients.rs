@@ -5,10 +5,8 @@ use super::*;
 
 #[test]
 fn without_registration_the_client_is_preset_or_a_metadata_document() {
-    let (hosted, mesh) = (
-        Hosted::start(),
-        Mesh::with(setup("public_url: https://mesh.example", "")),
-    );
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("public_url: https://mesh.example", ""));
     hosted.state().metadata = json!({"registration_endpoint": null});
     let refused = mesh.cli(&["agents", "add", "--mcp", &hosted.url(), "--name", "tickets"]);
     let redirect_uri = "https://mesh.example/login/callback/tickets";
@@ -54,7 +52,8 @@ fn without_registration_the_client_is_preset_or_a_metadata_document() {
 
 #[test]
 fn a_client_that_the_server_has_forgotten_is_registered_again() {
-    let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
     add(&mesh, &hosted.url(), &[]);
     let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
     connect(&ada, &hosted, "ada");
@@ -69,16 +68,15 @@ fn a_client_that_the_server_has_forgotten_is_registered_again() {
 
 #[test]
 fn a_server_of_the_older_transport_is_recognised() {
-    let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
     add(&mesh, &format!("{}/sse", hosted.http.url), &[]);
 }
 
 #[test]
 fn another_account_does_not_continue_the_session_of_the_first() {
-    let (issuer, server) = (
-        Hosted::start(),
-        crate::delegation::credentials::servers::mcp_server(),
-    );
+    let issuer = Hosted::start();
+    let server = crate::delegation::credentials::servers::mcp_server();
     let mesh = Mesh::with(setup("notifications: {allow: [loopback]}", ""));
     add(&mesh, &server.url, &["--issuer", &issuer.http.url]);
     let ada = mesh.client_of("ada");
@@ -96,8 +94,11 @@ fn another_account_does_not_continue_the_session_of_the_first() {
 
 #[test]
 fn a_servers_metadata_and_card_cannot_redirect_requests_or_tokens() {
-    let (hosted, internal, mesh) = (Hosted::start(), Hosted::start(), Mesh::with(setup("", "")));
-    let (operator, ada) = (mesh.client(), mesh.client_of("ada"));
+    let hosted = Hosted::start();
+    let internal = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
+    let operator = mesh.client();
+    let ada = mesh.client_of("ada");
     for endpoint in ["authorization", "token", "registration", "revocation"] {
         hosted.state().metadata = json!({format!("{endpoint}_endpoint"): internal.url()});
         let refused = operator.post("/v1/agents", &json!({"mcp": hosted.url()}));

@@ -12,7 +12,8 @@ use crate::in_process::TestClock;
 
 #[test]
 fn a_users_first_call_returns_a_link_that_works_for_nobody_else() {
-    let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
     add(&mesh, &hosted.url(), &[]);
     let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
     until_listed(&ada, "tickets__connect");
@@ -61,7 +62,8 @@ fn a_users_first_call_returns_a_link_that_works_for_nobody_else() {
 
 #[test]
 fn a_token_is_refreshed_once_and_only_a_revoked_grant_leads_back_to_the_link() {
-    let (hosted, clock) = (Hosted::start(), TestClock::new());
+    let hosted = Hosted::start();
+    let clock = TestClock::new();
     let mesh = clock.start(setup("", ""));
     add(&mesh, &hosted.url(), &[]);
     let ada = Client::new(
@@ -111,7 +113,8 @@ fn a_token_is_refreshed_once_and_only_a_revoked_grant_leads_back_to_the_link() {
 
 #[test]
 fn a_spell_of_401s_does_not_delete_a_token_that_cannot_be_refreshed() {
-    let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
     hosted.state().has_refresh_tokens = false;
     add(&mesh, &hosted.url(), &[]);
     let ada = mesh.client_of("ada");
@@ -129,12 +132,14 @@ fn tokens_survive_a_kill_are_never_shown_and_are_deleted_on_request() {
     verbose
         .env
         .push(("KGENTS_LOG".into(), "info,kgents=trace".into()));
-    let (hosted, mut mesh) = (Hosted::start(), Mesh::with(verbose));
+    let hosted = Hosted::start();
+    let mut mesh = Mesh::with(verbose);
     add(&mesh, &hosted.url(), &[]);
     connect(&mesh.client(), &hosted, "operator");
     hosted.expire();
     assert_has(call(&mesh.client(), "debug"), "Bearer ****");
-    let (page, log) = (begin(&mesh.client_of("ada")), mesh.log());
+    let page = begin(&mesh.client_of("ada"));
+    let log = mesh.log();
     mesh.kill();
     hosted.expire();
     mesh.up();
@@ -176,12 +181,15 @@ fn tokens_survive_a_kill_are_never_shown_and_are_deleted_on_request() {
 #[test]
 fn a_refreshed_token_that_could_not_be_stored_is_stored_at_the_stop() {
     let _folder = keep_state_in_folder();
-    let (hosted, mut mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    let hosted = Hosted::start();
+    let mut mesh = Mesh::with(setup("", ""));
     add(&mesh, &hosted.url(), &[]);
     connect(&mesh.client(), &hosted, "operator");
     // With a file in the place of the folder, writes fail as on a full disk.
-    let (folder, moved) = (mesh.data().join("connections"), mesh.data().join("moved"));
-    let (from, to) = (folder.clone(), moved.clone());
+    let folder = mesh.data().join("connections");
+    let moved = mesh.data().join("moved");
+    let from = folder.clone();
+    let to = moved.clone();
     hosted.state().on_token_request = Some(Box::new(move || {
         fs::rename(&from, to).unwrap();
         fs::write(from, "").unwrap();
@@ -230,7 +238,8 @@ fn a_refreshed_token_is_stored_at_a_stop_on_a_full_disk() {
 
 #[test]
 fn the_connection_of_a_user_who_lost_her_permission_lists_no_tools() {
-    let (hosted, mut mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    let hosted = Hosted::start();
+    let mut mesh = Mesh::with(setup("", ""));
     add(&mesh, &hosted.url(), &[]);
     let token = mesh.token(&["--user", "ada", "--group", "interns"]);
     connect(&Client::new(mesh.url(), Some(&token)), &hosted, "admin");
@@ -250,7 +259,8 @@ fn the_connection_of_a_user_who_lost_her_permission_lists_no_tools() {
 fn an_agent_uses_the_connection_of_the_user_that_it_acts_for() {
     let hidden =
         r#"@id("hidden") forbid (principal == User::"bob", action, resource == Agent::"tickets");"#;
-    let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", hidden)));
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", hidden));
     add(&mesh, &hosted.url(), &[]);
     let planner = Relay::join(&mesh, "planner");
     let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
@@ -285,7 +295,8 @@ fn policies_approvals_pins_and_search_work_on_a_server_with_logins() {
     let policies = r#"
 @id("no-debug") forbid (principal, action == Action::"invoke", resource) when { context has tool && context.tool == "debug" };
 @id("held") @approval("Bob is new") permit (principal == User::"bob", action == Action::"invoke", resource) when { context has tool };"#;
-    let (hosted, clock) = (Hosted::start(), TestClock::new());
+    let hosted = Hosted::start();
+    let clock = TestClock::new();
     let mesh = clock.start(setup("approvals: {wait: 1h}", policies));
     add(&mesh, &hosted.url(), &["--pin"]);
     let [ada, bob, operator] = [mesh.client_of("ada"), mesh.client_of("bob"), mesh.client()];

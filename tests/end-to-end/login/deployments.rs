@@ -24,10 +24,8 @@ fn replicas_refresh_a_token_once_and_keep_it_through_a_kill_and_a_handover() {
     });
     let hosted = Hosted::start();
     add(&first, &hosted.url(), &[]);
-    let ([at_first, at_second], bob) = (
-        [&first, &second].map(|it| it.client_of("ada")),
-        second.client_of("bob"),
-    );
+    let [at_first, at_second] = [&first, &second].map(|it| it.client_of("ada"));
+    let bob = second.client_of("bob");
     link_in(&call(&at_second, "whoami"));
     connect(&at_second, &hosted, "ada");
     hosted.expire();
@@ -67,7 +65,8 @@ fn a_stopping_leader_serves_until_a_slow_refresh_is_stored() {
     });
     let hosted = Hosted::start();
     add(&leader, &hosted.url(), &[]);
-    let (ada, operator) = (standby.client_of("ada"), standby.client());
+    let ada = standby.client_of("ada");
+    let operator = standby.client();
     connect(&ada, &hosted, "ada");
     let (arrive, arrived) = std::sync::mpsc::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
@@ -98,7 +97,8 @@ fn a_stopping_leader_serves_until_a_slow_refresh_is_stored() {
 #[test]
 #[ignore = "slow"]
 fn a_users_connection_is_used_behind_two_sidecars() {
-    let (hosted, mesh) = (Hosted::start(), Mesh::with(setup("", "")));
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
     add(&mesh, &hosted.url(), &[]);
     let [(_planner, _a), (helper, sidecar)] = pods(&mesh, ["planner", "helper"]);
     for (index, name) in ["ada", "bob"].into_iter().enumerate() {

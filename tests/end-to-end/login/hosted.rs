@@ -98,7 +98,8 @@ impl Hosted {
 
     /// Logs `user` in at an authorization URL, and returns the parameters of the redirect.
     pub fn log_in(&self, url: &str, user: &str) -> Value {
-        let (request, mut state) = (form(url.split_once("/authorize?").unwrap().1), self.state());
+        let request = form(url.split_once("/authorize?").unwrap().1);
+        let mut state = self.state();
         assert_eq!(request["code_challenge_method"], "S256");
         let code = format!("{SECRET}-{}-0", state.grants.len());
         let redirect = json!({"code": code, "state": request["state"], "iss": self.http.url});
@@ -231,10 +232,8 @@ impl State {
     }
 
     fn mcp(&self, request: &Received, reply: &mut Reply, base: &str) {
-        let (body, token) = (
-            request.json(),
-            request.header("authorization").strip_prefix("Bearer "),
-        );
+        let body = request.json();
+        let token = request.header("authorization").strip_prefix("Bearer ");
         let is_valid = |grant: &&Grant| !grant.is_revoked && token == Some(&grant.access_token);
         let Some(Grant {
             user,

@@ -161,7 +161,8 @@ impl Mock {
     }
 
     fn mcp(&self, request: &Received, reply: &mut Reply) {
-        let (name, body) = (self.vendor.name, request.json());
+        let name = self.vendor.name;
+        let body = request.json();
         let method = body["method"].as_str().unwrap_or_default();
         let is_open = name == "google" && method != "tools/call";
         let error = |message: &str| json!({ "jsonrpc": "2.0", "id": null, "error": { "code": -32600, "message": message } });
@@ -205,7 +206,8 @@ fn check(vendor: &Vendor) {
         .unwrap();
     let mesh = Mesh::with(setup("notifications: {allow: [loopback]}", ""));
     mesh.write("secret", SECRET);
-    let (secret, issuer) = (mesh.dir().join("secret"), mock.fill(vendor.named));
+    let secret = mesh.dir().join("secret");
+    let issuer = mock.fill(vendor.named);
     let preset = [
         "--client-id",
         "client-preset",

@@ -83,7 +83,8 @@ fn refreshed(mesh: &Mesh, session: &Value) -> Value {
 
 fn log_in(mesh: &Mesh, provider: &Provider) -> String {
     with_browser(mesh, "ada", &["login", mesh.url()], |url| {
-        let (code, state) = (provider.authorize(query(url)), &query(url)["state"]);
+        let code = provider.authorize(query(url));
+        let state = &query(url)["state"];
         let loopback = Client::new(&format!("http://127.0.0.1:{}", provider.port), None);
         loopback.get(&format!("/callback?code={code}&state={state}"));
     })
@@ -203,7 +204,8 @@ fn check_warns_of_an_issuer_that_lets_the_public_in() {
         "keys.json",
         &Provider::start(Dex).state().key_set().to_string(),
     );
-    let (google, entra) = ("accounts.google.com", "login.microsoftonline.com");
+    let google = "accounts.google.com";
+    let entra = "login.microsoftonline.com";
     for (issuer, more, is_public) in [
         (google, "", true),
         (google, "required_claims: {email_verified: true}", true),

@@ -66,16 +66,16 @@ fn assert_status(urls: &[String], credentials: &[(&str, String)], expected: u16)
 
 /// Removes a user of `meshes`, which are replicas, and tries all that she had at each of `urls`.
 fn assert_no_credential_works(meshes: &mut [Mesh], issuer: &Hosted, urls: &[String]) {
-    let (agent, mesh) = (Agent::start(), &meshes[0]);
+    let agent = Agent::start();
+    let mesh = &meshes[0];
     mesh.add(&agent);
     let [(planner, _a), (helper, _b), (_last, _c)] = pods(mesh, ["planner", "helper", "last"]);
-    let (old, bob) = (
-        credentials(mesh, issuer),
-        [("bob", mesh.token(&["--user", "bob"]))],
-    );
+    let old = credentials(mesh, issuer);
+    let bob = [("bob", mesh.token(&["--user", "bob"]))];
     assert_status(urls, &old, 200);
     // The nucleus knows the planner's chains. Only sidecars know the helper's.
-    let (mut acting, mut streams) = (Vec::new(), Vec::new());
+    let mut acting = Vec::new();
+    let mut streams = Vec::new();
     for (index, (_, secret)) in old.iter().chain(&bob).enumerate() {
         let user = Client::new(&urls[0], Some(secret));
         user.say("/agents/planner", "task");
@@ -175,7 +175,9 @@ fn no_credential_of_a_removed_user_works_at_a_standby() {
 
 #[test]
 fn a_removal_lists_and_revokes_all_that_she_has_in_one_event() {
-    let (issuer, hosted, agent) = (Hosted::start(), Hosted::start(), Agent::start());
+    let issuer = Hosted::start();
+    let hosted = Hosted::start();
+    let agent = Agent::start();
     let mut setup = trusting(&issuer, Vec::new());
     let by_hand =
         r#"@id("hers") permit (principal == User::"ada_40acme.example", action, resource);"#;
@@ -297,10 +299,8 @@ fn only_an_administrator_removes_others_and_a_key_readmits_nobody() {
     let admins = r#"@id("admins") permit (principal in Group::"admins", action, resource);"#;
     let mesh = Mesh::with(setup("", admins));
     let key = mesh.json(&["keys", "create", "--user", "eve", "--group", "admins"]);
-    let (with_key, bob) = (
-        Client::new(mesh.url(), key["key"].as_str()),
-        mesh.client_of("bob"),
-    );
+    let with_key = Client::new(mesh.url(), key["key"].as_str());
+    let bob = mesh.client_of("bob");
     for (client, verb, user, status) in [
         (&bob, "remove", "ada", 403),
         (&with_key, "remove", "eve", 422),
@@ -323,7 +323,8 @@ fn a_restore_does_not_readmit_a_user() {
     let _folder = kgents_tests::keep_state_in_folder();
     let issuer = Hosted::start();
     let mut mesh = Mesh::with(trusting(&issuer, Vec::new()));
-    let (old, urls) = (credentials(&mesh, &issuer), [mesh.url().to_owned()]);
+    let old = credentials(&mesh, &issuer);
+    let urls = [mesh.url().to_owned()];
     mesh.json(&["backup", "mesh.tar"]);
     mesh.json(&REMOVE);
     mesh.kill();
@@ -338,7 +339,8 @@ fn an_address_locks_out_a_user_whom_the_issuer_names_by_a_number() {
     let mut setup = trusting(&issuer, Vec::new());
     setup.yaml = setup.yaml.replace(r#""email""#, r#""sub""#);
     let mesh = Mesh::with(setup);
-    let (old, urls) = (credentials(&mesh, &issuer), [mesh.url().to_owned()]);
+    let old = credentials(&mesh, &issuer);
+    let urls = [mesh.url().to_owned()];
     assert_has(mesh.json(&REMOVE)["notes"].to_string(), "claim `sub`");
     assert_status(&urls, &old, 401);
     // The mesh has now seen her id beside her address.

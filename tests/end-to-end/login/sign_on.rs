@@ -77,7 +77,8 @@ fn a_removed_user_cannot_log_in() {
 
 #[test]
 fn commands_use_and_refresh_the_saved_login_until_it_ends() {
-    let (issuer, hosted) = (Hosted::start(), Hosted::start());
+    let issuer = Hosted::start();
+    let hosted = Hosted::start();
     issuer.state().signs = true;
     issuer.state().lifetime_seconds = 1;
     let mesh = Mesh::with(trusting(&issuer, "mesh"));
@@ -167,7 +168,8 @@ fn a_member_sees_her_own_spending_and_no_one_elses() {
         "budgets/kim.yaml".into(),
         crate::governance::budget("kim", "tokens: 5000"),
     ));
-    let (agent, mesh) = (Agent::start(), Mesh::with(members));
+    let agent = Agent::start();
+    let mesh = Mesh::with(members);
     mesh.add(&agent);
     for (user, tokens, account, limit) in [
         ("ada", 10, "mesh", None),

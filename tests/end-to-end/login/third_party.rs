@@ -31,7 +31,8 @@ fn install_browser(home: &Path) -> Option<PathBuf> {
         .all(has)
         .then_some(())?;
     let (script, packages) = install_script("login.mjs")?;
-    let (node, file) = (node::program(&packages), home.join("bin/xdg-open"));
+    let node = node::program(&packages);
+    let file = home.join("bin/xdg-open");
     fs::create_dir(home.join("bin")).unwrap();
     fs::write(
         &file,
@@ -45,7 +46,8 @@ fn install_browser(home: &Path) -> Option<PathBuf> {
 #[test]
 #[ignore = "third-party"]
 fn the_login_guide_goes_from_an_empty_mesh_to_two_connected_users() {
-    let (home, keycloak) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let home = tempfile::tempdir().unwrap();
+    let keycloak = tempfile::tempdir().unwrap();
     if install_browser(home.path()).is_none() {
         return;
     }
@@ -80,7 +82,8 @@ fn revoke_adas_grant(keycloak: &Keycloak) {
 /// Starts oidc-provider for the mesh at `url`. Returns it with the mesh's `oauth`.
 fn start_oidc_provider(home: &Path, url: &str) -> (Killed, Value) {
     let (script, packages) = install_script("oidc-provider.mjs").unwrap();
-    let (port, mut node) = (free_port(), Command::new(node::program(&packages)));
+    let port = free_port();
+    let mut node = Command::new(node::program(&packages));
     node.arg(script).args([&port.to_string(), url]);
     let provider = Killed::start(&mut node, &home.join("oidc-provider.log"));
     until("oidc-provider", || {
@@ -119,7 +122,8 @@ fn two_users_stay_themselves(is_oidc_provider: bool) {
         &["login/acme-realm.json", "login/tickets-realm.json"],
         &[("TOKEN_SECONDS", "20")],
     );
-    let (address, mut server) = (free_address(), Command::new(python()));
+    let address = free_address();
+    let mut server = Command::new(python());
     server
         .arg(fixture("tickets.py"))
         .args([&address, &keycloak.url]);
@@ -127,10 +131,8 @@ fn two_users_stay_themselves(is_oidc_provider: bool) {
     until("the MCP server", || TcpStream::connect(&address).ok());
 
     // Browsers use the standby. The realm allows any port, but only on 127.0.0.1.
-    let (addresses, issuer) = (
-        [(); 2].map(|()| format!("127.0.0.1:{}", free_port())),
-        format!("{}/realms/acme", keycloak.url),
-    );
+    let addresses = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let issuer = format!("{}/realms/acme", keycloak.url);
     let oauth = json!({
         "issuer": issuer, "keys": format!("{issuer}/protocol/openid-connect/certs"), "audience": "mesh",
         "subject": "preferred_username", "login": {"client_id": "kgents"},

@@ -92,7 +92,8 @@ impl Provider {
     #[track_caller]
     pub fn authorize(&self, request: Fields) -> String {
         let mut state = self.state();
-        let (vendor, redirect) = (state.vendor, request["redirect_uri"].as_str());
+        let vendor = state.vendor;
+        let redirect = request["redirect_uri"].as_str();
         let loopback = format!("http://127.0.0.1:{}/callback", self.port);
         assert!(
             [&loopback, "https://mesh.example/login/callback"].contains(&redirect),
@@ -145,7 +146,8 @@ impl State {
     }
 
     fn tokens(&self, request: &Fields, base: &str) -> Result<Value, (&'static str, &'static str)> {
-        let (vendor, is_refresh) = (self.vendor, request.contains_key("refresh_token"));
+        let vendor = self.vendor;
+        let is_refresh = request.contains_key("refresh_token");
         let code = &request[if is_refresh { "refresh_token" } else { "code" }];
         let login = &self.logins[code.parse::<usize>().unwrap()];
         if self.needs_secret {

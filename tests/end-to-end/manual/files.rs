@@ -49,7 +49,8 @@ fn check_document(text: &str) -> Result<(), String> {
         _ => kind.to_lowercase(),
     };
     let schema = serde_json::from_str(&read(&format!("docs/schemas/{file}.json"))).unwrap();
-    let (mut schemas, mut compiler) = (boon::Schemas::new(), boon::Compiler::new());
+    let mut schemas = boon::Schemas::new();
+    let mut compiler = boon::Compiler::new();
     compiler.add_resource("urn:schema", schema).unwrap();
     let index = compiler.compile("urn:schema", &mut schemas).unwrap();
     let result = schemas.validate(&value, index);

@@ -110,7 +110,8 @@ fn an_emoji_that_a_provider_splits_between_events_arrives_whole() {
 fn only_the_caller_for_whom_a_provider_made_a_file_can_send_it() {
     let server = Scripted::start(scripted);
     let mesh = start(&settings(&server, "estimate"), DEFAULT_LIMIT);
-    let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
     let block = |id: &str| {
         let output = json!({ "type": "code_execution_output", "file_id": id });
         json!({ "type": "code_execution_tool_result", "content": { "content": [output] } })

@@ -19,7 +19,8 @@ fn a_cap_changes_only_for_the_budget_or_the_operator_and_a_header_says_so() {
     });
     let mesh = start(&json!({ "providers": providers }), "tokens: 100000");
     let client = mesh.client_of("ada");
-    let (old, new) = ("max_tokens", "max_completion_tokens");
+    let old = "max_tokens";
+    let new = "max_completion_tokens";
     // The model, the caller's cap, the field and range of the provider's cap, and whether the header is set.
     #[rustfmt::skip]
     let cases = [

@@ -47,7 +47,8 @@ struct Books {
 fn serve(limit: Limit, books: &Mutex<Books>, request: &Received, reply: &mut Reply) {
     let body = request.json();
     let id = body["metadata"]["name"].as_str().unwrap();
-    let (fault, is_stream) = (body["metadata"]["fault"].as_str(), body["stream"] == true);
+    let fault = body["metadata"]["fault"].as_str();
+    let is_stream = body["stream"] == true;
     match fault {
         Some("error") => return refuse(reply, 500, "Internal error"),
         Some("close") => return,
@@ -122,7 +123,8 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn call_until_refused(&self, mut rng: Rng) {
-        let (mut previous, mut refusals) = (None::<String>, 0);
+        let mut previous = None::<String>;
+        let mut refusals = 0;
         while refusals < REFUSALS {
             let id = format!("resp_{}", rng.u64(..));
             let mut body = random_call(&mut rng, &id);
@@ -181,11 +183,13 @@ fn check(limit: Limit) {
     };
     thread::scope(|scope| {
         for caller in 0..CALLERS {
-            let (run, rng) = (&run, Rng::with_seed(seed * CALLERS + caller));
+            let run = &run;
+            let rng = Rng::with_seed(seed * CALLERS + caller);
             scope.spawn(move || run.call_until_refused(rng));
         }
     });
-    let (total, first) = (limit.total, *run.served_at_first_refusal.get().unwrap());
+    let total = limit.total;
+    let first = *run.served_at_first_refusal.get().unwrap();
     assert!(first * 10 >= total * 9, "refused at {first} of {total}");
     let served = books.lock().unwrap().served;
     let used = (limit.used)(&settled(&mesh));

@@ -30,7 +30,8 @@ fn a_failure_without_output_is_free_and_a_missing_usage_is_a_marked_estimate() {
     });
     let settings = json!({ "providers": { "p": entry(&server, &json!({})) } });
     let mesh = start(&settings, DEFAULT_LIMIT);
-    let (client, mut total) = (mesh.client_of("ada"), 0_u64);
+    let client = mesh.client_of("ada");
+    let mut total = 0_u64;
     // The model, the audited outcome, the tokens, and whether they are an estimate.
     let cases = [
         ("refuses", "FAILED", 0..=0_u64, false),
@@ -82,7 +83,8 @@ fn cached_input_cache_writes_reasoning_and_tiers_have_their_own_prices() {
         &json!({ "providers": providers }),
         "tokens: 1000000, cost: 10",
     );
-    let (client, mut total) = (mesh.client_of("ada"), 0_u32);
+    let client = mesh.client_of("ada");
+    let mut total = 0_u32;
     let plain = json!({ "prompt_tokens": 100, "completion_tokens": 10 });
     // The route, the tier that the caller asks for, the answer, and its cost in millionths.
     #[rustfmt::skip]

@@ -41,7 +41,8 @@ fn a_key_is_masked_in_the_answer_of_every_route() {
         reply.write(&body.to_string().replace('/', r"\/").replace('+', r"\u002B"));
     });
     let mesh = mesh(&server);
-    let (ada, sidecar) = (mesh.client_of("ada"), Sidecar::join(&mesh, "writer", None));
+    let ada = mesh.client_of("ada");
+    let sidecar = Sidecar::join(&mesh, "writer", None);
     let input = json!({ "model": "m", "input": "hi" });
     for answer in [
         ada.post(CHAT, &chat("m", &json!({}))),

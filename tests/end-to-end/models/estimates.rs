@@ -117,7 +117,8 @@ fn an_interrupted_call_is_charged_its_likely_input_and_not_for_a_tool_that_never
     let server = Scripted::start(scripted);
     let delta = json!({ "type": "response.output_text.delta", "delta": "word " });
     let body = |words: usize, answer: &Value| {
-        let (input, tools) = ("the ".repeat(words), json!([{ "type": "web_search" }]));
+        let input = "the ".repeat(words);
+        let tools = json!([{ "type": "web_search" }]);
         json!({ "model": "m", "input": input, "tools": tools, "metadata": answer })
     };
     let mesh = start(&settings(&server, "estimate"), "tokens: 1000000");

@@ -49,7 +49,8 @@ fn a_call_fails_over_until_its_first_token_and_the_provider_is_ejected() {
         ("fails-late", false, true),
         ("invalid", false, false),
     ];
-    let (faulty, healthy) = (Scripted::start(fail), Scripted::start(answer));
+    let faulty = Scripted::start(fail);
+    let healthy = Scripted::start(answer);
     let mut providers = Map::new();
     for (fault, ..) in cases {
         let mut keys = json!({ "models": [fault] });
@@ -132,7 +133,8 @@ fn a_stream_is_kept_alive_before_its_first_token_and_can_still_fail_over() {
 
 #[test]
 fn an_alias_tries_its_models_in_order_except_those_that_are_forbidden() {
-    let (faulty, healthy) = (Scripted::start(fail), Scripted::start(answer));
+    let faulty = Scripted::start(fail);
+    let healthy = Scripted::start(answer);
     let settings = json!({
         "providers": {
             "down": entry(&faulty, &json!({ "models": ["overloaded"] })),
@@ -171,7 +173,8 @@ fn a_stored_response_stays_with_its_provider_and_its_caller() {
     let providers = json!({ "a": entry(&first, &json!({})), "b": entry(&second, &json!({})) });
     // Too little for a follow-up of unknown size.
     let mesh = start(&json!({ "providers": providers }), "tokens: 2000");
-    let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
     let mut body = json!({ "model": "m", "input": "hi" });
     assert_eq!(ada.post(RESPONSES, &body).json()["id"], "resp_1");
     body["previous_response_id"] = json!("resp_1");

@@ -37,7 +37,8 @@ fn every_model_that_a_request_names_is_authorized_and_priced() {
     ];
     for mode in ["worst-case", "estimate"] {
         let mesh = start(&settings(&server, mode), "tokens: 10000000, cost: 100");
-        let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
+        let ada = mesh.client_of("ada");
+        let bob = mesh.client_of("bob");
         let before = server.received().len();
         for (path, fields) in ways("large") {
             assert_eq!(bob.post(path, &chat("m", &fields)).status, 403, "{fields}");

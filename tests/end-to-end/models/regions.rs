@@ -44,7 +44,8 @@ fn stay_in_eu(mesh: &Mesh) {
 
 #[test]
 fn a_report_counts_a_model_call_in_the_worst_region_that_received_it() {
-    let (up, failing) = (Scripted::start(answer), Scripted::start(absent));
+    let up = Scripted::start(answer);
+    let failing = Scripted::start(absent);
     let mut closed = provider(&up, Some("us-east-1"), 0, &["us-closed"]);
     closed["url"] = json!(format!("http://{}", free_address()));
     let in_eu = ["eu", "eu-eu", "us-eu", "unknown-eu", "us-closed"];

@@ -115,7 +115,8 @@ fn an_api_key_works_in_each_vendors_header_and_never_reaches_the_provider() {
     });
     let mesh = start(&json!({ "providers": providers }), DEFAULT_LIMIT);
     let created = mesh.cli(&["keys", "create", "--user", "ada"]).ended(0);
-    let (key, bearer) = (created.stdout.trim(), format!("Bearer {KEY}"));
+    let key = created.stdout.trim();
+    let bearer = format!("Bearer {KEY}");
     let azure = "/openai/deployments/m/chat/completions?api-version=2024-10-21";
     // The caller's header and route, and the provider's header with its value.
     let cases = [

@@ -63,7 +63,8 @@ fn sentences(line: &str) -> Vec<String> {
     if let Some((value, meaning)) = line.strip_prefix("- ").and_then(|it| it.split_once(':')) {
         return vec![format!("`{value}`: {meaning}")];
     }
-    let (mut rest, mut sentences) = (line, Vec::new());
+    let mut rest = line;
+    let mut sentences = Vec::new();
     while let Some((before, note)) = rest.strip_suffix(']').and_then(|it| it.rsplit_once('[')) {
         let sentence = match note.split_once(": ") {
             Some(("env", names)) => format!("Environment: {}", names.trim_end_matches('=')),
@@ -113,7 +114,8 @@ fn commands(parent: &str, lines: &[String]) -> String {
 }
 
 fn section(name: &str) -> String {
-    let (help, level) = (Help::of(name), "#".repeat(name.split(' ').count() + 1));
+    let help = Help::of(name);
+    let level = "#".repeat(name.split(' ').count() + 1);
     let about: Vec<String> = help.about.split("\n\n").map(|it| prose(name, it)).collect();
     let head = format!("{level} {name}\n\n{}\n\n", about.join("\n\n"));
     let subcommands = help.lines(|heading| heading == "Commands");

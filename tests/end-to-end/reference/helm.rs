@@ -16,7 +16,9 @@ struct Entry<'a> {
 }
 
 fn entries(values: &str) -> Vec<Entry<'_>> {
-    let (mut entries, mut path, mut comment) = (Vec::new(), Vec::new(), String::new());
+    let mut entries = Vec::new();
+    let mut path = Vec::new();
+    let mut comment = String::new();
     for line in values.lines() {
         let text = line.trim_start();
         if let Some(text) = text.strip_prefix('#') {

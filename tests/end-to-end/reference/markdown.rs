@@ -3,7 +3,8 @@
 /// Joins the lines of a description, and escapes what is not in backticks.
 pub fn inline(text: &str) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (mut escaped, mut is_code) = (String::new(), false);
+    let mut escaped = String::new();
+    let mut is_code = false;
     for letter in text.chars() {
         is_code ^= letter == '`';
         if !is_code && "<>*[]$\\".contains(letter) {

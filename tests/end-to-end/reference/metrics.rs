@@ -35,14 +35,16 @@ fn collect(path: &Path, metrics: &mut BTreeMap<String, String>) {
 
 /// Scrapes a nucleus and a sidecar that have served some calls.
 fn scrape() -> String {
-    let (provider, agent) = (Scripted::start(inference::generate), Agent::start());
+    let provider = Scripted::start(inference::generate);
+    let agent = Agent::start();
     let mesh = Mesh::with(serving(&[&provider], "tokens: 1000000"));
     mesh.add(&agent);
     mesh.client().say("/", "how many tokens are left?");
     fail_calls(&mesh, "parrot");
     let user = mesh.client_of("kim");
     user.post("/v1/chat/completions", &chat("m-1", true));
-    let (admin, token) = (free_address(), mesh.cli(&["identity", "join", "caller"]));
+    let admin = free_address();
+    let token = mesh.cli(&["identity", "join", "caller"]);
     let mut sidecar = Sidecar::new(&mesh, &["--join", token.stdout.trim(), "--admin", &admin]);
     sidecar.up();
     let sidecar_admin = Client::new(&format!("http://{admin}"), None);
@@ -76,7 +78,8 @@ fn check(scrape: &str, slots: &BTreeMap<String, Vec<String>>) {
 
 #[test]
 fn the_page_of_metrics_is_current_and_agrees_with_a_scrape() {
-    let (mut left, mut slots) = (BTreeMap::new(), BTreeMap::new());
+    let mut left = BTreeMap::new();
+    let mut slots = BTreeMap::new();
     collect(&root().join("host"), &mut left);
     generate("metrics", |slot| {
         let [name, kind, labels @ ..] = slot else {

@@ -148,7 +148,8 @@ fn is_selected(key: &str, patterns: &[&str]) -> bool {
 
 /// Generates a page, and returns its YAML examples.
 fn generate_fields(page: &str) -> Vec<String> {
-    let (mut schemas, mut shown) = (BTreeMap::new(), BTreeSet::new());
+    let mut schemas = BTreeMap::new();
+    let mut shown = BTreeSet::new();
     let text = generate(page, |slot| {
         let omitted = slot.strip_prefix(&["omit"]);
         let [name, parent, patterns @ ..] = omitted.unwrap_or(slot) else {
@@ -199,7 +200,8 @@ fn the_page_of_resources_is_current_and_its_examples_are_valid() {
             "RoutingExamples" => "routing-examples".to_owned(),
             kind => kind.to_lowercase(),
         };
-        let (mut schemas, mut compiler) = (boon::Schemas::new(), boon::Compiler::new());
+        let mut schemas = boon::Schemas::new();
+        let mut compiler = boon::Compiler::new();
         compiler.add_resource("urn:schema", load(&name)).unwrap();
         let index = compiler.compile("urn:schema", &mut schemas).unwrap();
         let result = schemas.validate(&value, index);

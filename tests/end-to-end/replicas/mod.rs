@@ -143,7 +143,8 @@ fn follow_up(client: &Client, field: &str, id: &Value) -> Value {
 fn tasks_and_conversations_stay_with_their_replica_also_after_a_restart() {
     for path in [Path::Card, Path::Sidecars] {
         let mut fleet = Fleet::agents(path, 3);
-        let (before, client) = (fleet.calls(), fleet.client());
+        let before = fleet.calls();
+        let client = fleet.client();
         let mut tasks: Vec<_> = (0..12).map(|_| task_of(&fleet.say())).collect();
         for (now, before) in fleet.calls().iter().zip(before) {
             assert!(
@@ -235,7 +236,8 @@ fn a_dead_replica_fails_no_call_and_returns_when_it_is_back() {
     for path in [Path::Card, Path::Sidecars] {
         let mut fleet = Fleet::agents(path, 2);
         let client = fleet.client();
-        let (private, shared) = (fleet.task_at(&client, 0), fleet.task_at(&client, 0));
+        let private = fleet.task_at(&client, 0);
+        let shared = fleet.task_at(&client, 0);
         let other = Arc::clone(&fleet.replicas[1].state.lock().unwrap().tasks);
         other.lock().unwrap().push(shared.clone());
         fleet.replicas[0].stop();
@@ -265,7 +267,9 @@ fn a_failing_replica_is_ejected_and_no_delivered_message_is_sent_again() {
         let fleet = Fleet::agents(path, 2);
         fleet.replicas[0].set_mode(mode);
         let before = fleet.calls();
-        let (mut sent, mut failed, mut in_a_row) = (0, 0, 0);
+        let mut sent = 0;
+        let mut failed = 0;
+        let mut in_a_row = 0;
         until("the failures to end", || {
             let has_failed = fleet.say().json().get("error").is_some();
             sent += 1;
@@ -288,7 +292,8 @@ fn a_failing_replica_is_ejected_and_no_delivered_message_is_sent_again() {
 fn a_hanging_replica_holds_only_a_few_calls() {
     let fleet = Fleet::agents(Path::Card, 2);
     fleet.replicas[0].set_mode(Mode::Hang);
-    let (before, client) = (fleet.calls(), fleet.client());
+    let before = fleet.calls();
+    let client = fleet.client();
     thread::scope(|scope| {
         for _ in 0..30 {
             let held = fleet.replicas[0].calls();
@@ -325,11 +330,10 @@ fn a_task_id_that_two_replicas_use_never_reaches_the_other_callers_task() {
         state.counts_ids = true;
         state.tasks.lock().unwrap().clear();
     }
-    let (ada, eve) = (fleet.mesh.client_of("ada"), fleet.mesh.client_of("eve"));
-    let (of_ada, of_eve) = (
-        task_of(&ada.say(AGENT, "plan")),
-        task_of(&eve.say(AGENT, "plan")),
-    );
+    let ada = fleet.mesh.client_of("ada");
+    let eve = fleet.mesh.client_of("eve");
+    let of_ada = task_of(&ada.say(AGENT, "plan"));
+    let of_eve = task_of(&eve.say(AGENT, "plan"));
     assert_eq!(of_ada["id"], of_eve["id"]);
     // A clean shutdown writes the task owners to the store.
     fleet.mesh.terminate();

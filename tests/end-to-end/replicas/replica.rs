@@ -72,7 +72,8 @@ impl Replica {
     }
 
     fn serve(&mut self, listener: TcpListener) {
-        let (state, url) = (Arc::clone(&self.state), self.url.clone());
+        let state = Arc::clone(&self.state);
+        let url = self.url.clone();
         self.server = Some(Scripted::on(listener, move |request, reply| {
             match (request.method.as_str(), request.path.as_str()) {
                 ("POST", "/mcp") => mcp(&mut state.lock().unwrap(), &url, request, reply),
@@ -90,7 +91,8 @@ impl Replica {
 
 fn a2a(shared: &Mutex<State>, url: &str, request: &Received, reply: &mut Reply) {
     let call = request.json();
-    let (method, params) = (call["method"].as_str().unwrap(), &call["params"]);
+    let method = call["method"].as_str().unwrap();
+    let params = &call["params"];
     shared.lock().unwrap().calls += usize::from(method == "SendMessage");
     while shared.lock().unwrap().mode == Mode::Hang {
         std::thread::sleep(Duration::from_millis(20));

@@ -57,7 +57,8 @@ fn no_retired_key_returns_or_stays_behind_whichever_backup_is_restored() {
     mesh.json(&["keys", "create", "--user", "ada"]);
     mesh.json(&["backup", "mesh.tar"]);
     let first_key = json!(fs::read_to_string(mesh.data().join("audit/vkey")).unwrap());
-    let (retired, token) = (keys(&mesh.data()), mesh.token(&["--user", "ada"]));
+    let retired = keys(&mesh.data());
+    let token = mesh.token(&["--user", "ada"]);
     rotate_all(&mut mesh);
     let current = keys(&mesh.data());
     for file in ["old.tar", "mesh.tar", "mesh.tar"] {
@@ -141,7 +142,8 @@ fn a_rotation_that_no_mesh_has_adopted_yet_is_kept_also_on_a_volume_with_group_a
 #[test]
 fn another_mesh_keeps_its_keys_in_the_replaced_state_and_gives_none() {
     let _folder = keep_state_in_folder();
-    let ((mut mesh, _agent), mut other) = (start(), Mesh::start());
+    let (mut mesh, _agent) = start();
+    let mut other = Mesh::start();
     mesh.stop();
     other.stop();
     let archive = other.scratch().join("mesh.tar");

@@ -13,7 +13,8 @@ use crate::keys::Key;
 #[test]
 fn a_later_agent_or_key_that_was_removed_again_is_listed_only_as_removed() {
     let _folder = keep_state_in_folder();
-    let (mut mesh, agent) = (Mesh::start(), Agent::start());
+    let mut mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.json(&["backup", "mesh.tar"]);
     mesh.add(&agent);
     let key = Key::create(&mesh, &["--user", "ada"]);

@@ -78,7 +78,8 @@ fn served(mesh: &Mesh, word: &str) -> [bool; 2] {
 }
 
 fn start() -> (Mesh, Agent) {
-    let (mesh, agent) = (Mesh::with(setup("", &[])), Agent::start());
+    let mesh = Mesh::with(setup("", &[]));
+    let agent = Agent::start();
     mesh.add(&agent);
     (mesh, agent)
 }

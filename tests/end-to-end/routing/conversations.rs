@@ -44,7 +44,8 @@ fn conversations_follow_their_subjects_apart_and_replay_exactly() {
     let Some(mesh) = with_encoder(agents.with(Setup::default(), &TOWN)) else {
         return;
     };
-    let (ada, eve) = (mesh.client(), mesh.client_of("eve"));
+    let ada = mesh.client();
+    let eve = mesh.client_of("eve");
     let turns = [
         (
             &ada,

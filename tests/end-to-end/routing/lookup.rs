@@ -22,7 +22,8 @@ const QUESTION: &str = "Who handles GDPR compliance?";
 fn listed(client: &Client, question: &str) -> Vec<String> {
     let answer = client.say("/", question);
     assert_eq!(answer.header("kgents-agent"), Some("l-gent"), "{question}");
-    let (text, json) = (answer.words(), answer.json());
+    let text = answer.words();
+    let json = answer.json();
     let agents = &json["result"]["message"]["parts"][1]["data"]["agents"];
     let mut found = Vec::new();
     for agent in agents.as_array().unwrap() {

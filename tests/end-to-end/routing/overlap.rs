@@ -173,7 +173,8 @@ fn a_copy_of_an_agent_here_or_abroad_never_refuses_or_moves_an_answer() {
     let mut cards = OFFICE.to_vec();
     cards.push(("printers", "Fixes printers and refills their toner.", &[]));
     for (first_seed, model) in [(1, true), (2, false)] {
-        let (agents, seed) = (Agents::start(), &mut { first_seed });
+        let agents = Agents::start();
+        let seed = &mut { first_seed };
         let us = Mesh::with(Setup {
             model,
             ..cluster(&agents, "us", &cards)

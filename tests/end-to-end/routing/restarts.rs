@@ -52,7 +52,8 @@ fn the_first_query_after_a_kill_gets_the_same_decision() {
     let agents = Agents::start();
     let mut mesh = trained(&agents, Setup::default());
     teach(&mesh, "book a seat on a flight to Faro");
-    let (before, model) = (decision(&mesh), mesh.until_trained(|_| true));
+    let before = decision(&mesh);
+    let model = mesh.until_trained(|_| true);
     mesh.kill();
     let trainings = mesh.log().matches("routing model activated").count();
     mesh.up();
@@ -67,7 +68,8 @@ fn the_first_query_after_a_kill_gets_the_same_decision() {
 
 #[test]
 fn a_stored_model_that_does_not_fit_is_reported_and_trained_again() {
-    let (_folder, agents) = (keep_state_in_folder(), Agents::start());
+    let _folder = keep_state_in_folder();
+    let agents = Agents::start();
     let mut mesh = trained(&agents, Setup::default());
     let before = decision(&mesh);
     mesh.stop();
@@ -96,10 +98,12 @@ fn a_stored_model_that_does_not_fit_is_reported_and_trained_again() {
 
 #[test]
 fn deleted_feedback_is_not_in_the_stored_model_after_a_kill() {
-    let (_folder, agents) = (keep_state_in_folder(), Agents::start());
+    let _folder = keep_state_in_folder();
+    let agents = Agents::start();
     let mut mesh = trained(&agents, Setup::default());
     let untaught = mesh.until_trained(|_| true);
-    let (forget, ada) = (["router", "forget", "ada"], "spiffe://mesh.local/users/ada");
+    let forget = ["router", "forget", "ada"];
+    let ada = "spiffe://mesh.local/users/ada";
     for way in ["undo", "forget", "forget while stopped", "erase"] {
         let id = teach(&mesh, "a window seat for my quokka");
         let taught = parts(&mesh);
@@ -122,7 +126,8 @@ fn deleted_feedback_is_not_in_the_stored_model_after_a_kill() {
 
 #[test]
 fn a_restored_backup_has_no_model_and_trains_the_same_one() {
-    let (_folder, agents) = (keep_state_in_folder(), Agents::start());
+    let _folder = keep_state_in_folder();
+    let agents = Agents::start();
     let mut mesh = trained(&agents, Setup::default());
     let model = mesh.until_trained(|_| true);
     mesh.json(&["backup", "mesh.tar"]);
@@ -139,7 +144,8 @@ fn the_model_moves_into_a_database_and_serves_the_first_query_after_a_failover()
     let Some(server) = Postgres::start() else {
         return;
     };
-    let (_folder, agents) = (keep_state_in_folder(), Agents::start());
+    let _folder = keep_state_in_folder();
+    let agents = Agents::start();
     let mut first = trained(&agents, Setup::default());
     let before = decision(&first);
     first.stop();

@@ -40,7 +40,8 @@ fn the_request_decides_and_not_the_text_that_is_pasted_with_it() {
     let Some(mesh) = office(&agents, &[]) else {
         return;
     };
-    let (client, long) = (mesh.client(), MAIL.repeat(120));
+    let client = mesh.client();
+    let long = MAIL.repeat(120);
     for (agent, request) in [
         ("translator", "Translate this into Italian"),
         ("summarizer", "Please summarize this mail"),

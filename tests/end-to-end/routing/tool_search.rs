@@ -45,7 +45,8 @@ fn server() -> Scripted {
 #[test]
 #[ignore = "slow"]
 fn tools_are_found_by_meaning_by_name_and_by_their_own_words() {
-    let (agents, server) = (Agents::start(), server());
+    let agents = Agents::start();
+    let server = server();
     let Some(mesh) = with_encoder(agents.with(Setup::default(), &[])) else {
         return;
     };

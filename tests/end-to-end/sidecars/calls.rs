@@ -186,7 +186,8 @@ fn streams_pass_and_a_task_is_its_callers_on_every_replica() {
 
 #[test]
 fn an_mcp_server_registers_and_is_called_through_its_sidecar() {
-    let (pair, server) = (Pair::start(""), Server::of("shout"));
+    let pair = Pair::start("");
+    let server = Server::of("shout");
     let _sidecar = Sidecar::join(
         &pair.mesh,
         "tools",
@@ -266,7 +267,8 @@ fn a_folder_rule_denies_in_sidecars_without_a_policy() {
     // The nucleus would also refuse a relayed call, so check that its run count does not change.
     until("a sidecar to refuse", || {
         let runs = || pair.mesh.client().get("/v1/reflexes/guard").json()["runs"].clone();
-        let (before, refused) = (runs(), pair.say("secret"));
+        let before = runs();
+        let refused = pair.say("secret");
         assert!(refused.text().contains("no secrets"), "{}", refused.text());
         (runs() == before).then_some(())
     });

@@ -132,7 +132,9 @@ fn no_request_fails_while_svids_rotate_every_few_seconds_and_the_ca_is_replaced(
 #[ignore = "slow"]
 fn wrong_certificates_and_plaintext_are_refused_and_audited() {
     let pair = Pair::start("");
-    let (mesh, mesh_ca, inbound) = (&pair.mesh, authorities(&pair.mesh), pair.parrot.inbound());
+    let mesh = &pair.mesh;
+    let mesh_ca = authorities(&pair.mesh);
+    let inbound = pair.parrot.inbound();
     let call = |credentials: &Credentials, path| {
         post(credentials.client(PARROT).unwrap(), inbound, path, &hello())
     };
@@ -237,7 +239,8 @@ fn a_server_with_another_agents_certificate_gets_no_request() {
 #[test]
 #[ignore = "slow"]
 fn a_join_token_works_once_for_its_agent_and_mesh_until_it_is_revoked() {
-    let (mesh, other) = (Mesh::with(setup("")), Mesh::with(setup("")));
+    let mesh = Mesh::with(setup(""));
+    let other = Mesh::with(setup(""));
     let token = |mesh: &Mesh, extra_args: &[&str]| {
         mesh.cli(&[&["identity", "join", "planner"], extra_args].concat())
             .ended(0)
@@ -286,10 +289,8 @@ fn the_listener_reloads_its_certificate_and_trusts_further_cas() {
         "tls: { certificate: tls.crt, key: tls.key }\nsidecars: { trust: [ca.pem] }",
     ));
     let install = |mesh: &Mesh| {
-        let (signer, KeyRequest { key, request }) = (
-            Authorities::generate("mesh.local", now_ms()).unwrap(),
-            KeyRequest::generate().unwrap(),
-        );
+        let signer = Authorities::generate("mesh.local", now_ms()).unwrap();
+        let KeyRequest { key, request } = KeyRequest::generate().unwrap();
         let subject = Subject {
             id: "spiffe://mesh.local/web",
             hosts: &[],
@@ -354,10 +355,8 @@ fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
         &["--join", token.trim(), "--workload-api", &socket],
     );
     server.up();
-    let (url, shown) = (
-        format!("unix://{socket}"),
-        pair.mesh.json(&["identity", "show"]),
-    );
+    let url = format!("unix://{socket}");
+    let shown = pair.mesh.json(&["identity", "show"]);
     let mut client = Sidecar::new(
         &pair.mesh,
         &[
@@ -415,7 +414,8 @@ fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
 fn a_pod_id_is_an_agent_only_with_the_setting_and_until_it_is_revoked() {
     for is_accepted in [false, true] {
         let pair = Pair::start(&format!("sidecars: {{ accept_pod_ids: {is_accepted} }}"));
-        let (signer, issued_ms) = (authorities(&pair.mesh), now_ms());
+        let signer = authorities(&pair.mesh);
+        let issued_ms = now_ms();
         let nucleus = pair.mesh.nucleus_url().trim_start_matches("http://");
         let answers = |id: &str| {
             let caller = svid(&pair.mesh, &signer, &format!("spiffe://{id}"), issued_ms);

@@ -190,10 +190,8 @@ fn records_about_calls_of_others_are_rejected_visibly_and_the_queue_moves_on() {
 fn a_callee_cannot_attribute_calls_or_tasks_to_a_caller_that_gave_no_receipt() {
     let pair = Pair::start("");
     let created = pair.say("begin");
-    let (call, task) = (
-        event_of(&created),
-        created.json()["result"]["task"]["id"].clone(),
-    );
+    let call = event_of(&created);
+    let task = created.json()["result"]["task"]["id"].clone();
     let planner = Pod::start(&pair.mesh, "planner");
     let agents_of_task = || {
         let owners = planner.ask(

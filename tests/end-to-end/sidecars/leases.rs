@@ -80,7 +80,8 @@ fn a_sidecar_on_a_copy_of_its_folder_gets_no_refund() {
     let mut pair = Pair::start("");
     // The nucleus is down after the copy, so it cannot detect that the restored log lacks records.
     pair.mesh.kill();
-    let (data, backup) = (pair.planner.data(), pair.mesh.scratch().join("copy"));
+    let data = pair.planner.data();
+    let backup = pair.mesh.scratch().join("copy");
     copy(&data, &backup);
     for _ in 0..10 {
         event_of(&pair.say("use 2000"));
@@ -127,7 +128,8 @@ fn a_full_disk_at_the_nucleus_spends_no_lease() {
 
 /// Restarts a sidecar with its data folder on `disk`.
 pub(super) fn move_to(disk: &SmallDisk, sidecar: &mut Sidecar) {
-    let (data, moved) = (sidecar.data(), disk.path().join("data"));
+    let data = sidecar.data();
+    let moved = disk.path().join("data");
     sidecar.stop();
     copy(&data, &moved);
     fs::remove_dir_all(&data).unwrap();

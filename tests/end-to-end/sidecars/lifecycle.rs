@@ -113,7 +113,8 @@ fn card(request: &Received, reply: &mut Reply) {
 #[ignore = "slow"]
 fn a_replica_whose_agent_is_dead_or_fails_gets_no_new_work_until_it_answers_again() {
     let mesh = Mesh::with(setup(""));
-    let (status, agent) = (Arc::new(AtomicU16::new(200)), Agent::start());
+    let status = Arc::new(AtomicU16::new(200));
+    let agent = Agent::start();
     let current = Arc::clone(&status);
     let flaky = Scripted::start(move |request, reply| match current.load(Ordering::SeqCst) {
         200 => card(request, reply),
@@ -208,7 +209,8 @@ fn startup_probes_do_not_wait_for_the_agent_and_its_own_probes_are_forwarded() {
 #[ignore = "slow"]
 fn a_sidecar_is_ready_only_while_its_pods_readiness_probe_passes() {
     let mesh = Mesh::with(setup(""));
-    let (status, agent) = (Arc::new(AtomicU16::new(200)), Agent::start());
+    let status = Arc::new(AtomicU16::new(200));
+    let agent = Agent::start();
     let current = Arc::clone(&status);
     let app = Scripted::start(move |_, reply| reply.head(current.load(Ordering::SeqCst), &[]));
     let probe = format!("app-readiness={}/ready", app.url);
@@ -228,7 +230,8 @@ fn a_sidecar_is_ready_only_while_its_pods_readiness_probe_passes() {
 #[ignore = "slow"]
 fn a_terminating_sidecar_finishes_its_work_and_its_agent_can_call_out_meanwhile() {
     let mesh = Mesh::with(setup(""));
-    let (agent, other_agent) = (Agent::start(), Agent::start());
+    let agent = Agent::start();
+    let other_agent = Agent::start();
     let mut old = Replica::start(&mesh, &agent.card_url(), &["--drain-timeout", "10m"]);
     let mut caller = Pod::start(&mesh, "planner");
     let user = mesh.client();
@@ -299,7 +302,8 @@ fn a_terminating_sidecar_finishes_its_work_and_its_agent_can_call_out_meanwhile(
 #[ignore = "slow"]
 fn the_drain_timeout_or_a_second_signal_fails_the_calls_in_flight_as_delivered() {
     let mut mesh = Mesh::with(setup("drain_timeout: 1s"));
-    let (agent, caller) = (Agent::start(), Pod::start(&mesh, "planner"));
+    let agent = Agent::start();
+    let caller = Pod::start(&mesh, "planner");
     for (timeout, signals) in [("1s", 1), ("10m", 2)] {
         let mut replica = Replica::start(&mesh, &agent.card_url(), &["--drain-timeout", timeout]);
         until("an answer", || {
@@ -356,10 +360,8 @@ fn a_sidecar_that_cannot_serve_is_not_ready_and_refuses_calls_as_undelivered() {
         is_answered(&mesh.client().say("/agents/parrot", "hi")).then_some(())
     });
 
-    let (log, moved) = (
-        replica.sidecar.data().join("audit"),
-        replica.sidecar.data().join("moved"),
-    );
+    let log = replica.sidecar.data().join("audit");
+    let moved = replica.sidecar.data().join("moved");
     std::fs::rename(&log, &moved).unwrap();
     replica.until_readyz("the audit log cannot be written");
     let before = agent.seen().len();
@@ -424,13 +426,15 @@ fn slow_server(request: &Received, reply: &mut Reply) {
 #[ignore = "slow"]
 fn keep_alives_pass_every_hop_and_a_silent_agent_times_out() {
     let pair = Pair::start("upstreams: { timeout: 3s }");
-    let (agent, server) = (Scripted::start(slow_agent), Scripted::start(slow_server));
+    let agent = Scripted::start(slow_agent);
+    let server = Scripted::start(slow_server);
     pair.mesh
         .cli(&["agents", "add", &agent.url, "--name", "bare"])
         .ended(0);
     let _sidecars = [("slow", &agent), ("tools", &server)]
         .map(|(name, upstream)| Sidecar::join(&pair.mesh, name, Some(&upstream.url)));
-    let (user, planner) = (pair.mesh.client(), pair.planner.client());
+    let user = pair.mesh.client();
+    let planner = pair.planner.client();
     until("the planner to know the agents", || {
         (planner
             .get("/agents/tools/.well-known/agent-card.json")

@@ -27,7 +27,8 @@ pub struct Cart {
 
 impl Cart {
     pub fn start() -> Self {
-        let (counts, next) = (Counts::default(), AtomicU64::new(0));
+        let counts = Counts::default();
+        let next = AtomicU64::new(0);
         let shared = Arc::clone(&counts);
         let server = Scripted::start(move |request, reply| serve(&shared, &next, request, reply));
         Self { server, counts }
@@ -51,7 +52,8 @@ impl Cart {
 }
 
 fn serve(counts: &Counts, next: &AtomicU64, request: &Received, reply: &mut Reply) {
-    let (call, mut counts) = (request.json(), counts.lock().unwrap());
+    let call = request.json();
+    let mut counts = counts.lock().unwrap();
     let mut session = request.header("mcp-session-id").to_owned();
     if request.method == "GET" {
         return reply.head(if request.path == "/mcp" { 405 } else { 404 }, &[]);
@@ -164,7 +166,8 @@ fn behind_sidecar(mesh: &Mesh, cart: &Cart) -> Sidecar {
 #[test]
 #[ignore = "slow"]
 fn an_mcp_session_survives_restarts_and_is_released_across_sidecars() {
-    let (mut mesh, cart) = (Mesh::with(setup("")), Cart::start());
+    let mut mesh = Mesh::with(setup(""));
+    let cart = Cart::start();
     let mut callee = behind_sidecar(&mesh, &cart);
     let mut caller = Sidecar::join(&mesh, "planner", None);
     let at_sidecar = [CART, "/mcp"].map(|path| Session::begin(&caller.client(), path));
@@ -219,7 +222,8 @@ fn an_mcp_session_survives_restarts_and_is_released_across_sidecars() {
 #[test]
 #[ignore = "slow"]
 fn an_mcp_session_keeps_the_servers_state_whichever_process_admits_a_call() {
-    let (mesh, cart) = (Mesh::with(setup("")), Cart::start());
+    let mesh = Mesh::with(setup(""));
+    let cart = Cart::start();
     mesh.json(&["agents", "add", "--mcp", &cart.url(), "--name", "cart"]);
     let caller = Sidecar::join(&mesh, "planner", None);
     let session = Session::begin(&caller.client(), CART);
@@ -234,7 +238,8 @@ fn an_mcp_session_keeps_the_servers_state_whichever_process_admits_a_call() {
 #[test]
 #[ignore = "slow"]
 fn a_resumed_mcp_session_continues_the_servers_state_or_gets_404() {
-    let (mut mesh, cart) = (Mesh::with(setup("")), Cart::start());
+    let mut mesh = Mesh::with(setup(""));
+    let cart = Cart::start();
     let added = ["agents", "add", "--mcp", "--name", "cart", &cart.url()];
     mesh.cli(&added).ended(0);
     let caller = Sidecar::join(&mesh, "planner", None);
@@ -307,7 +312,9 @@ fn the_official_python_client_keeps_its_session_while_its_sidecar_restarts() {
             return;
         }
     };
-    let (mesh, cart, address) = (Mesh::with(setup("")), Cart::start(), free_address());
+    let mesh = Mesh::with(setup(""));
+    let cart = Cart::start();
+    let address = free_address();
     let _callee = behind_sidecar(&mesh, &cart);
     let token = mesh.cli(&["identity", "join", "planner"]).ended(0).stdout;
     let mut caller = Sidecar::new(&mesh, &["--join", token.trim()]);

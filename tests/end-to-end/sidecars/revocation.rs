@@ -73,7 +73,8 @@ fn a_revoked_caller_loses_its_open_calls_and_stays_refused_after_a_restart() {
     pair.parrot.kill();
     pair.parrot.up();
     for (id, address) in [(PARROT, pair.parrot.inbound()), (NUCLEUS, &*address)] {
-        let (config, body) = (thief.credentials.client(id).unwrap(), hello().to_string());
+        let config = thief.credentials.client(id).unwrap();
+        let body = hello().to_string();
         let response = post_bytes(config, address, "/agents/parrot", body.as_bytes());
         assert!(response.starts_with("HTTP/1.1 401"), "{response}");
     }

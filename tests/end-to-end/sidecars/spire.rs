@@ -26,7 +26,8 @@ impl Spire {
             folder: tempfile::tempdir().unwrap(),
             port: free_address().rsplit(':').next().unwrap().to_owned(),
         };
-        let (path, port) = (spire.path("server"), &spire.port);
+        let path = spire.path("server");
+        let port = &spire.port;
         let config = format!(
             r#"server {{
                 bind_address = "127.0.0.1", bind_port = "{port}", socket_path = "{path}.sock"
@@ -49,7 +50,8 @@ impl Spire {
     }
 
     fn run(&mut self, program: &str, path: &str, config: &str) {
-        let (file, log) = (format!("{path}.conf"), format!("{path}.log"));
+        let file = format!("{path}.conf");
+        let log = format!("{path}.log");
         fs::write(&file, config).unwrap();
         let mut command = Command::new(program);
         self.processes.push(Killed::start(
@@ -79,7 +81,8 @@ impl Spire {
 
     /// Starts a SPIRE agent that gives this user's processes the ID with this path. Returns its socket.
     fn node(&mut self, name: &str, id: &str) -> String {
-        let (path, port) = (self.path(name), &self.port);
+        let path = self.path(name);
+        let port = &self.port;
         let token = self.text("token generate", "/value");
         let uid = self.folder.path().metadata().unwrap().uid();
         let parent = format!("spiffe://mesh.local/spire/agent/join_token/{token}");
@@ -135,7 +138,8 @@ fn the_mesh_follows_the_cas_of_spire() {
         "sidecars: {{ spiffe_socket: 'unix://{socket}', accept_pod_ids: true }}"
     )));
     spire.node("mesh", "/control-plane");
-    let (node_of_mesh, agent) = (spire.processes.pop(), Agent::start());
+    let node_of_mesh = spire.processes.pop();
+    let agent = Agent::start();
     let _parrot = Sidecar::join(&mesh, "parrot", Some(&agent.card_url()));
     let mut planner = sidecar(&mesh, &spire.node("first", "/agents/planner"), &[]);
     planner.up();

@@ -37,7 +37,8 @@ fn forbid_open_streams(is_caller_late: bool) {
         .files
         .push(("policies/models.cedar".to_owned(), infer.to_owned()));
     let pair = Pair::in_mesh(Mesh::with(setup));
-    let (user, planner) = (pair.mesh.client(), pair.planner.client());
+    let user = pair.mesh.client();
+    let planner = pair.planner.client();
     let linger = message("linger");
     let mut streams = [
         user.rpc_request("/agents/parrot", "SendStreamingMessage", &linger),

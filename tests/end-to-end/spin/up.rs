@@ -89,9 +89,11 @@ fn the_suite_serves_everything_but_the_deciders_at_the_public_address() {
 
 #[test]
 fn ctrl_c_finishes_the_calls_and_stops_every_process() {
-    let (agent, mut mesh) = (Agent::start(), Mesh::with(with_flags("", &["--spin"])));
+    let agent = Agent::start();
+    let mut mesh = Mesh::with(with_flags("", &["--spin"]));
     mesh.add(&agent);
-    let (urls, client) = (urls(&mesh), mesh.client());
+    let urls = urls(&mesh);
+    let client = mesh.client();
     let call = std::thread::spawn(move || client.say("/agents/parrot", "hold"));
     until("the call to arrive", || {
         agent
@@ -238,7 +240,8 @@ fn the_suite_of_a_standby_serves_before_and_after_its_election() {
         setup.args.extend(database.arguments(&database.url()));
         Mesh::with(setup)
     };
-    let (mut leader, standby) = (replica(), replica());
+    let mut leader = replica();
+    let standby = replica();
     assert_eq!(standby.client().say("/agents/echo", "hello").status, 200);
     revoke_the_gateways_key(&standby, &[&leader, &standby]);
     leader.stop();

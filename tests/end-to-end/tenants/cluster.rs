@@ -44,7 +44,8 @@ pub struct Key {
 
 impl Key {
     pub fn new(kind: &'static str, namespace: &str, name: &str) -> Self {
-        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        let namespace = namespace.to_owned();
+        let name = name.to_owned();
         Self {
             kind,
             namespace,

@@ -15,7 +15,8 @@ fn guard(to: Option<&str>) -> Value {
 
 #[test]
 fn only_the_operators_missing_guard_makes_the_mesh_unready() {
-    let (cluster, agent) = (Cluster::start("", ""), Agent::start());
+    let cluster = Cluster::start("", "");
+    let agent = Agent::start();
     let apply = |key: &Key, spec: &Value| cluster.apply(key, &cluster.prepare(key, spec), 1);
     let address = agent.address();
     let (_, port) = address.rsplit_once(':').unwrap();

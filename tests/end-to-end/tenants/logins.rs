@@ -8,7 +8,8 @@ use crate::login::hosted::Hosted;
 
 #[test]
 fn a_tenants_server_has_users_logins_but_no_preset_client_and_no_other_namespaces_tokens() {
-    let (cluster, hosted) = (Cluster::start("", ""), Hosted::start());
+    let cluster = Cluster::start("", "");
+    let hosted = Hosted::start();
     let origin = hosted
         .http
         .url

@@ -63,7 +63,8 @@ impl World {
 
     /// The neighbour's sidecar. Its ServiceAccount has the same name as the tenant's agent.
     fn sidecar(&mut self) -> &mut Pod {
-        let (mesh, name) = (&self.cluster.mesh, format!("{AGENT}.{}", self.neighbour));
+        let mesh = &self.cluster.mesh;
+        let name = format!("{AGENT}.{}", self.neighbour);
         self.sidecar.get_or_insert_with(|| Pod::start(mesh, &name))
     }
 
@@ -114,7 +115,8 @@ impl World {
                 return summary(&client("default").post("/v1/proposals", &draft));
             }
             Operation::Sidecar(route, body) => {
-                let (sidecar, mut body) = (self.sidecar(), body.clone());
+                let sidecar = self.sidecar();
+                let mut body = body.clone();
                 if *route == "lease" {
                     body["id"] = sidecar.id.clone().into();
                 }
@@ -133,7 +135,8 @@ impl World {
 
 /// The neighbour uses up its stops, cancellations and searches, and the tenant uses its own.
 fn exhaust_shared_limits(shared: &World, alone: &World) {
-    let (cluster, neighbour) = (&shared.cluster, shared.neighbour);
+    let cluster = &shared.cluster;
+    let neighbour = shared.neighbour;
     let use_each = |world: &World| limits::use_each(&world.cluster.pod(TENANT, AGENT), AGENT);
     assert_eq!(use_each(shared), use_each(alone));
     limits::exhaust_stops(cluster, neighbour);
@@ -147,7 +150,8 @@ fn exhaust_shared_limits(shared: &World, alone: &World) {
 fn exhaust_disk(shared: &mut World, alone: &mut World) {
     limits::exhaust_disk(&shared.cluster, shared.neighbour);
     for account in operations::ACCOUNTS {
-        let (agent, text) = (AGENT, "hello".to_owned());
+        let agent = AGENT;
+        let text = "hello".to_owned();
         let call = Operation::Call {
             account,
             agent,
@@ -177,10 +181,8 @@ fn check(seed: u64, steps: usize) {
         tenant_agent: Agent::start(),
         neighbour_agent: Agent::start(),
     };
-    let (mut shared, mut alone) = (
-        World::start(neighbour, &provider),
-        World::start(neighbour, &provider),
-    );
+    let mut shared = World::start(neighbour, &provider);
+    let mut alone = World::start(neighbour, &provider);
     let mut operations = generator.opening();
     let opening_steps = operations.len();
     operations.extend((0..steps).map(|_| generator.next()));
@@ -211,7 +213,8 @@ fn check(seed: u64, steps: usize) {
     );
 
     let received = |agent: &Agent, word| format!("{:?}", agent.seen()).contains(word);
-    let (tenants, neighbours) = (&generator.tenant_agent, &generator.neighbour_agent);
+    let tenants = &generator.tenant_agent;
+    let neighbours = &generator.neighbour_agent;
     assert!(
         !tenants.seen().is_empty() && !neighbours.seen().is_empty(),
         "SEED={seed}: no call arrived"

@@ -254,7 +254,8 @@ impl Generator {
 
     /// An account's name, as the neighbour may write it.
     fn account(&mut self) -> String {
-        let (neighbour, own) = (self.neighbour, self.random.pick(&ACCOUNTS));
+        let neighbour = self.neighbour;
+        let own = self.random.pick(&ACCOUNTS);
         self.random.pick(&[
             "mesh".to_owned(),
             own.to_owned(),
@@ -343,7 +344,8 @@ impl Generator {
     }
 
     fn neighbour_request(&mut self) -> Operation {
-        let (neighbour, account) = (self.neighbour, self.random.pick(&ACCOUNTS));
+        let neighbour = self.neighbour;
+        let account = self.random.pick(&ACCOUNTS);
         let tenant = format!("{account}.{TENANT}");
         let tokens = self.random.pick(&[10, 900, 2_000_000]);
         match self.random.below(14) {
@@ -371,7 +373,8 @@ impl Generator {
                 Operation::Propose(key, json!({ "agent": AGENT, list: ["send-payslip"] }))
             }
             10 => {
-                let (lease, used) = (self.random.below(2), self.random.pick(&[0, tokens]));
+                let lease = self.random.below(2);
+                let used = self.random.pick(&[0, tokens]);
                 let report = json!({ "lease": lease, "granted": 0, "used": used, "returned": 0, "needed": tokens, "wanted": tokens });
                 Operation::Sidecar("lease", json!({ "report": report }))
             }

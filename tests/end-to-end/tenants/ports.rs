@@ -15,7 +15,8 @@ fn sidecar(cluster: &Cluster, (namespace, account): (&str, &str), flags: &[&str]
         .join(format!("{account}.{namespace}"));
     std::fs::write(&file, cluster.token(namespace, account)).unwrap();
     let shown = cluster.mesh.json(&["identity", "show"]);
-    let (file, key) = (file.to_str().unwrap(), shown["mesh_key"].as_str().unwrap());
+    let file = file.to_str().unwrap();
+    let key = shown["mesh_key"].as_str().unwrap();
     let arguments = [&["--token-file", file, "--mesh-key", key], flags].concat();
     let mut sidecar = Sidecar::new(&cluster.mesh, &arguments);
     sidecar.up();
@@ -39,7 +40,8 @@ fn add_rule(cluster: &Cluster) {
 #[test]
 #[ignore = "slow"]
 fn a_pod_cannot_skip_its_budget_or_the_operators_rules_at_another_tenants_port() {
-    let (mut cluster, agent) = (Cluster::start("", ""), Agent::start());
+    let mut cluster = Cluster::start("", "");
+    let agent = Agent::start();
     open_agent(&cluster, ("acme", "shop"), &agent);
     add_rule(&cluster);
     let shop = sidecar(

@@ -7,7 +7,8 @@ use super::cluster::Cluster;
 
 #[test]
 fn revoking_a_pod_ends_the_streams_of_its_token() {
-    let (cluster, agent) = (Cluster::start("", ""), Agent::start());
+    let cluster = Cluster::start("", "");
+    let agent = Agent::start();
     cluster.mesh.add(&agent);
     let open = |account| {
         let pod = cluster.pod("team", account);
@@ -16,7 +17,8 @@ fn revoking_a_pod_ends_the_streams_of_its_token() {
         assert!(stream.event().unwrap().get("result").is_some());
         stream
     };
-    let (mut revoked, mut other) = (open("job"), open("other"));
+    let mut revoked = open("job");
+    let mut other = open("other");
     cluster
         .mesh
         .cli(&["identity", "revoke", "job.team"])

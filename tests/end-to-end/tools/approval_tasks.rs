@@ -11,7 +11,8 @@ use crate::governance::assert_has;
 const PARROT: &str = "/agents/parrot";
 
 fn start() -> (Shop, Agent) {
-    let (shop, agent) = (Shop::start(""), Agent::start());
+    let shop = Shop::start("");
+    let agent = Agent::start();
     shop.mesh.add(&agent);
     (shop, agent)
 }
@@ -51,7 +52,8 @@ fn arrivals(agent: &Agent, text: &str) -> usize {
 #[test]
 fn a_held_message_is_sent_once_and_only_for_its_caller_also_across_kill_9() {
     let (mut shop, agent) = start();
-    let (id, eve) = (hold(&shop, "pay the bill"), shop.mesh.client_of("eve"));
+    let id = hold(&shop, "pay the bill");
+    let eve = shop.mesh.client_of("eve");
     shop.crash();
     until_state(&shop, &id, "TASK_STATE_WORKING");
     shop.approve(&id);

@@ -51,7 +51,8 @@ fn only_another_user_with_permission_can_approve() {
 
 #[test]
 fn an_approval_is_bound_to_its_caller_and_the_tools_definition() {
-    let (shop, refund) = (Shop::start(""), large_refund("a"));
+    let shop = Shop::start("");
+    let refund = large_refund("a");
     let id = request_approval(&shop, &shop.ada, &refund);
     shop.approve(&id);
     let assert_held_again = |client: &Client| {
@@ -68,7 +69,8 @@ fn an_approval_is_bound_to_its_caller_and_the_tools_definition() {
 
 #[test]
 fn a_forbid_that_is_added_after_the_approval_stops_the_call() {
-    let (shop, refund) = (Shop::start(""), large_refund("a"));
+    let shop = Shop::start("");
+    let refund = large_refund("a");
     let id = request_approval(&shop, &shop.ada, &refund);
     shop.approve(&id);
     shop.mesh.write(
@@ -104,10 +106,12 @@ fn a_call_through_sidecars_waits_for_approval_and_runs_once() {
     let shop = Shop::start("");
     let _kiosk = Sidecar::join(&shop.mesh, "kiosk", Some(&shop.server.url()));
     let planner = Sidecar::join(&shop.mesh, "planner", None);
-    let (client, mut expected) = (planner.client(), Vec::<Value>::new());
+    let client = planner.client();
+    let mut expected = Vec::<Value>::new();
     for server in ["shop", "kiosk"] {
         until_listed(&client, "/mcp", &format!("{server}__refund"));
-        let (path, refund) = (format!("/agents/{server}/mcp"), large_refund(server));
+        let path = format!("/agents/{server}/mcp");
+        let refund = large_refund(server);
         let waiting = start_refund(&client, &path, &refund);
         let id = shop.pending();
         assert_has(shop.approval(&id)["caller"].to_string(), "planner");

@@ -53,10 +53,8 @@ fn a_terminal_prompts_for_the_arguments_and_confirms() {
 #[test]
 fn without_a_terminal_ask_prints_a_command_that_runs() {
     let shop = shop();
-    let (token, file) = (
-        shop.mesh.token(&[]),
-        shop.mesh.scratch().join("it's a token"),
-    );
+    let token = shop.mesh.token(&[]);
+    let file = shop.mesh.scratch().join("it's a token");
     std::fs::write(&file, &token).unwrap();
     run(Command::new("chmod").arg("600").arg(&file)).unwrap();
     let remote = [

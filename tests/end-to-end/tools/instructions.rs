@@ -27,7 +27,8 @@ fn descriptions(client: &Client, path: &str) -> [String; 2] {
 #[test]
 fn instructions_reach_those_who_may_use_the_server_and_with_pin_only_once_approved() {
     let mut shop = Shop::with(setup("", &[("policies/eve.cedar", NO_EVE)]), "pin: true");
-    let (planner, gateway) = (Sidecar::join(&shop.mesh, "planner", None), shop.gateway());
+    let planner = Sidecar::join(&shop.mesh, "planner", None);
+    let gateway = shop.gateway();
     let at_gateway = gateway.client(Some(&shop.mesh.token(&["--user", "ada"])));
     let clients = [shop.ada.clone(), planner.client(), at_gateway];
     let assert_served = |shop: &Shop, served: &str, hidden: &str| {

@@ -58,7 +58,8 @@ fn the_documented_policies_guard_the_official_servers() {
     let both = |name: &str| json!({ "paths": [path("shared/a.txt"), path(name)] });
     let moving = |name: &str| json!({ "source": path(name), "destination": path("shared/moved") });
     let fact = json!({ "entities": [{ "name": "Ada", "entityType": "person", "observations": ["likes tea"] }] });
-    let (read, refused) = ("files__read_text_file", "may not call");
+    let read = "files__read_text_file";
+    let refused = "may not call";
     let send = |client: &Client, tool: &str, arguments: &Value| {
         call(client, "/mcp", tool, arguments).send().text()
     };

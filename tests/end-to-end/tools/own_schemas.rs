@@ -31,7 +31,8 @@ fn check(schema: &Value, place: &str) {
 
 #[test]
 fn the_meshs_own_input_schemas_have_only_what_strict_clients_accept() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     let mut names = Vec::new();
     for path in ["/mcp", "/mcp?tools=search"] {

@@ -176,7 +176,8 @@ fn inbound_path<'a>(mesh: &Mesh, kiosk: &'a Sidecar) -> Path<'a> {
 }
 
 fn check(path: &Path<'_>, server: &Server) {
-    let (name, before) = (&path.name, server.calls().len());
+    let name = &path.name;
+    let before = server.calls().len();
     let response = (path.send)(&ToolCall {
         tool: "lookup",
         query: LOOKUP.to_owned(),
@@ -202,7 +203,8 @@ fn a_forbidden_tool_or_argument_arrives_by_no_path() {
         .files
         .push(("reflexes/forward.yaml".to_owned(), REFLEX.to_owned()));
     let shop = Shop::with(setup, "");
-    let (eu, url) = (&shop.mesh, shop.server.url());
+    let eu = &shop.mesh;
+    let url = shop.server.url();
     // `kiosk` and `depot` are the same server. The cluster `us` has no policy on tools.
     let kiosk = Sidecar::join(eu, "kiosk", Some(&url));
     let planner = Sidecar::join(eu, "planner", None);
@@ -214,7 +216,8 @@ fn a_forbidden_tool_or_argument_arrives_by_no_path() {
     federation::until_health(eu, "depot--us", "healthy");
     let gateway = shop.gateway();
     let at_gateway = gateway.client(Some(&eu.token(&["--user", "ada"])));
-    let (at_sidecar, at_us) = (planner.client(), us.client());
+    let at_sidecar = planner.client();
+    let at_us = us.client();
 
     let paths = [
         named_paths("the nucleus", &shop.ada, "shop"),
@@ -255,7 +258,8 @@ fn a_reflexs_denial_and_its_rate_limit_are_tool_errors_on_every_mcp_path() {
     ]);
     let shop = Shop::with(setup, "");
     let planner = Sidecar::join(&shop.mesh, "planner", None);
-    let (eve, bob) = (shop.mesh.client_of("eve"), shop.mesh.client_of("bob"));
+    let eve = shop.mesh.client_of("eve");
+    let bob = shop.mesh.client_of("bob");
     let at_sidecar = planner.client();
     let lookup = ToolCall {
         tool: "lookup",

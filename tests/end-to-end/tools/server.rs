@@ -24,7 +24,8 @@ impl Server {
     pub fn start() -> Self {
         let tools = Arc::new(Mutex::new(tools()));
         let instructions = Arc::new(Mutex::new(INSTRUCTIONS));
-        let (shared, text) = (Arc::clone(&tools), Arc::clone(&instructions));
+        let shared = Arc::clone(&tools);
+        let text = Arc::clone(&instructions);
         let http = Scripted::start(move |request, reply| {
             let tools = shared.lock().unwrap().clone();
             let text = *text.lock().unwrap();

@@ -63,10 +63,12 @@ fn a_held_request_names_its_approval_on_every_path_and_the_repeated_call_uses_it
         setup(SHORT_WAIT, &[("policies/items.cedar", HELD_ITEMS)]),
         "",
     );
-    let (agent, gateway) = (Agent::start(), shop.gateway());
+    let agent = Agent::start();
+    let gateway = shop.gateway();
     shop.mesh.add(&agent);
     let planner = Sidecar::join(&shop.mesh, "planner", None);
-    let (ada, at_sidecar) = (&shop.ada, planner.client());
+    let ada = &shop.ada;
+    let at_sidecar = planner.client();
     let at_gateway = gateway.client(Some(&shop.mesh.token(&["--user", "ada"])));
     until_listed(&at_sidecar, "/mcp", "shop__refund");
     let ask_parrot = |client: &Client, text: &str| {
@@ -160,7 +162,8 @@ fn a_call_that_waits_in_another_cluster_keeps_the_approval_of_its_own() {
     us.yaml.push_str(SHORT_WAIT);
     us.files
         .push(("policies/tools.cedar".to_owned(), POLICIES.to_owned()));
-    let (shop, us) = (Shop::with(eu, ""), Mesh::with(us));
+    let shop = Shop::with(eu, "");
+    let us = Mesh::with(us);
     federation::join(&us, &shop.mesh);
     federation::until_health(&us, "shop--eu", "healthy");
     let ada = us.client_of("ada");

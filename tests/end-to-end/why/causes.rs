@@ -118,7 +118,8 @@ fn an_upstream_that_quotes_its_credentials_leaks_them_to_nobody() {
     let token = |request: &Received| request.header("authorization").replace("Bearer ", "");
     let page = failing(401, move |it| format!("{} is revoked", token(it)));
     let error = failing(200, move |request| {
-        let (id, token) = (&request.json()["id"], token(request));
+        let id = &request.json()["id"];
+        let token = token(request);
         let error = json!({"code": -32603, "message": format!("bad {token}"), "data": [token]});
         json!({"jsonrpc": "2.0", "id": id, "error": error}).to_string()
     });
@@ -130,7 +131,8 @@ fn an_upstream_that_quotes_its_credentials_leaks_them_to_nobody() {
     ];
     let mesh = mesh_of("", &cards.map(with_secret));
     for name in ["page", "page-mcp"] {
-        let (answer, hidden) = (call(&mesh, name).text(), [SECRET, "revoked"]);
+        let answer = call(&mesh, name).text();
+        let hidden = [SECRET, "revoked"];
         assert_text(&answer, &["CREDENTIALS_REJECTED"], &hidden);
         assert_text(&show(&mesh, name), &["*** is revoked"], &[SECRET]);
     }
@@ -196,10 +198,8 @@ fn a_wrong_path_and_a_wrong_protocol_are_told_apart() {
 
 #[test]
 fn a_provider_s_failure_has_its_cause_and_the_log_has_the_rest() {
-    let (address, vendor) = (
-        closed_address(),
-        failing(401, |_| "org is suspended".into()),
-    );
+    let address = closed_address();
+    let vendor = failing(401, |_| "org is suspended".into());
     let providers = json!({
         "down": {"url": format!("http://{address}/v1"), "models": ["a"]},
         "vendor": {"url": format!("{}/v1", vendor.url), "models": ["b"]},

@@ -15,7 +15,8 @@ fn assert_says(output: &CommandOutput, text: &str) {
 
 #[test]
 fn a_failed_command_names_the_agent_the_event_and_the_next_step() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     let failed = mesh.cli(&["call", "parrot", "fail", "--output", "json"]);
     let error = &failed.json()["error"];

@@ -87,7 +87,8 @@ fn last_message(answer: &Answer) -> Value {
 
 #[test]
 fn an_agents_error_stays_whole_and_names_its_event_in_every_a2a_binding() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     let client = mesh.client();
     assert_rpc_error(&client.say(PARROT, "fail"), "parrot");
@@ -127,7 +128,8 @@ fn an_agents_error_stays_whole_and_names_its_event_in_every_a2a_binding() {
 
 #[test]
 fn an_error_in_the_middle_of_a_stream_names_its_event() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     mesh.add(&agent);
     let client = mesh.client();
     let request = client.rpc_request(PARROT, "SendStreamingMessage", &message("linger"));
@@ -159,7 +161,8 @@ fn an_error_has_the_callers_own_event_behind_a_sidecar_and_another_cluster() {
 
 #[test]
 fn an_error_about_a_hidden_agent_names_no_agent_and_suggests_none() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let mesh = Mesh::start();
+    let agent = Agent::start();
     let eve = mesh.client_of("eve");
     let errors = || {
         [PARROT, "/agents/parot"].map(|path| {

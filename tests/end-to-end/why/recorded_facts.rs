@@ -191,7 +191,8 @@ fn a_policys_id_is_recorded_as_written() {
         "echo",
         "hi",
     );
-    let (decision, id) = (&event["spec"]["decision"], json!(r#"ada's "staff""#));
+    let decision = &event["spec"]["decision"];
+    let id = json!(r#"ada's "staff""#);
     assert_eq!(decision["policy"], id);
     let checked = decision["policies_checked"].as_array().unwrap();
     assert!(checked.contains(&id), "{checked:?}");

@@ -45,10 +45,8 @@ fn outline(why: &Value) -> Vec<String> {
 /// next read for `later`, and otherwise with an error.
 fn crashing(name: &'static str) -> Scripted {
     Scripted::start(move |request, reply| {
-        let (body, url) = (
-            request.json(),
-            format!("http://{}/", request.header("host")),
-        );
+        let body = request.json();
+        let url = format!("http://{}/", request.header("host"));
         let message =
             json!({"messageId": "m", "role": "ROLE_AGENT", "parts": [{"text": LAST_WORDS}]});
         let status = json!({"state": "TASK_STATE_FAILED", "message": message});
@@ -81,7 +79,8 @@ fn add_crashing(mesh: &Mesh, name: &'static str) -> Scripted {
 #[test]
 fn every_surface_gives_the_same_explanation_by_event_trace_or_task() {
     let mesh = Mesh::with(setup("", ""));
-    let (_planner, _books) = (Relay::join(&mesh, "planner"), add_crashing(&mesh, "books"));
+    let _planner = Relay::join(&mesh, "planner");
+    let _books = add_crashing(&mesh, "books");
     let operator = mesh.client();
     assert_has(mesh.cli(&["why"]).ended(0).stdout, "No call has failed");
     let event = event_of(&operator.say("/agents/planner", "call books task"));
@@ -204,7 +203,8 @@ fn a_call_that_a_crash_of_the_mesh_cut_off_says_so_to_its_caller() {
 #[test]
 fn a_secret_of_the_agent_is_masked_in_its_own_words() {
     let mesh = Mesh::with(setup("", ""));
-    let (books, file) = (crashing("books"), mesh.scratch().join("token"));
+    let books = crashing("books");
+    let file = mesh.scratch().join("token");
     std::fs::write(&file, "Example").unwrap();
     let card = json!({
         "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "books"},
@@ -241,8 +241,11 @@ fn an_erasure_forgets_the_words_of_failures() {
 fn a_caller_learns_only_about_her_own_calls_and_the_agents_that_she_may_list() {
     let mesh = Mesh::with(setup("", HIDDEN));
     let _planner = Relay::join(&mesh, "planner");
-    let (books, _vault) = (add_crashing(&mesh, "books"), add_crashing(&mesh, "vault"));
-    let (ada, bob, operator) = (mesh.client_of("ada"), mesh.client_of("bob"), mesh.client());
+    let books = add_crashing(&mesh, "books");
+    let _vault = add_crashing(&mesh, "vault");
+    let ada = mesh.client_of("ada");
+    let bob = mesh.client_of("bob");
+    let operator = mesh.client();
 
     let event = event_of(&ada.say("/agents/planner", "call vault hello"));
     assert_eq!(
@@ -267,7 +270,8 @@ fn a_caller_learns_only_about_her_own_calls_and_the_agents_that_she_may_list() {
     drop(books);
     bob.say("/agents/books", "hello");
     let event = event_of(&ada.say("/agents/books", "hello"));
-    let (hers, all) = (why(&ada, ""), why(&operator, &event));
+    let hers = why(&ada, "");
+    let all = why(&operator, &event);
     assert_eq!(hers["cause"]["code"], "CONNECTION_REFUSED");
     assert_eq!(hers["next"]["command"], format!("kgents why {event}"));
     for private in [address.as_str(), "The latest 3 calls"] {
@@ -374,7 +378,8 @@ fn a_request_through_two_agents_a_sidecar_and_another_cluster_is_explained_where
     let books = crashing("books");
     let _books_sidecar = kgents_tests::Sidecar::join(&eu, "books", Some(&books.url));
     federation::until_health(&us, "helper--eu", "healthy");
-    let (ada, script) = (us.client_of("ada"), "call helper--eu call books hello");
+    let ada = us.client_of("ada");
+    let script = "call helper--eu call books hello";
     let event = until("the whole chain", || {
         let answer = ada.say("/agents/planner", script);
         (kgents_tests::relay::outcome(&answer) == "AGENT_ERROR").then(|| event_of(&answer))

@@ -305,7 +305,8 @@ impl Responder {
     /// Streams a task whose events have the mark and a sequence number.
     fn count(&self, state: &Arc<State>, arguments: &str) -> Response<Body> {
         let (count, mark) = arguments.split_once(' ').unwrap();
-        let (count, mark): (usize, _) = (count.parse().unwrap(), mark.to_owned());
+        let count: usize = count.parse().unwrap();
+        let mark = mark.to_owned();
         let new_task = begin(state);
         let id = new_task["id"].clone();
         let first = json!({ "task": new_task }).to_string();

@@ -125,7 +125,8 @@ impl Stream {
     pub fn try_event(&mut self) -> io::Result<Option<String>> {
         loop {
             if let Some((event, rest)) = self.text.split_once("\n\n") {
-                let (event, rest) = (event.to_owned(), rest.to_owned());
+                let event = event.to_owned();
+                let rest = rest.to_owned();
                 self.text = rest;
                 let data: Vec<&str> = event
                     .lines()
@@ -151,7 +152,8 @@ impl Stream {
     pub fn comment(&mut self) -> io::Result<Option<String>> {
         loop {
             while let Some((line, rest)) = self.text.split_once('\n') {
-                let (line, rest) = (line.to_owned(), rest.to_owned());
+                let line = line.to_owned();
+                let rest = rest.to_owned();
                 self.text = rest;
                 if let Some(comment) = line.strip_prefix(':') {
                     return Ok(Some(comment.to_owned()));

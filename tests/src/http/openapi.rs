@@ -100,7 +100,8 @@ fn compile(schema: &Value) -> (Schemas, SchemaIndex) {
             named["additionalProperties"] = json!(false);
         }
     }
-    let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+    let mut compiler = Compiler::new();
+    let mut schemas = Schemas::new();
     compiler.add_resource(LOCATION, root).unwrap();
     let index = compiler.compile(LOCATION, &mut schemas).unwrap();
     (schemas, index)

@@ -220,7 +220,8 @@ fn verify(dist: &Path) -> Result<()> {
     step("checksums", &mut check)?;
     let sums = String::from_utf8_lossy(&sums);
     for (_, file) in sums.lines().filter_map(|line| line.split_once("  ")) {
-        let (unpacked, elsewhere) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let unpacked = tempfile::tempdir()?;
+        let elsewhere = tempfile::tempdir()?;
         let (program, flag, prefix) = match file.strip_suffix(".tar.gz") {
             Some(name) => ("tar", "-xzf", name),
             None => ("dpkg-deb", "--extract", "usr"),

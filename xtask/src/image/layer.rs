@@ -51,9 +51,8 @@ impl Layer {
 
     /// Adds a file, or a folder with all that is in it. Links are followed.
     pub fn copy(&mut self, path: impl AsRef<Path>, from: &Path, mode: u32) -> Result<()> {
-        let (path, unreadable) = (path.as_ref(), || {
-            format!("cannot read `{}`", from.display())
-        });
+        let path = path.as_ref();
+        let unreadable = || format!("cannot read `{}`", from.display());
         if from.is_dir() {
             let names = from.read_dir().with_context(unreadable)?;
             let names = names.map(|entry| Ok(entry?.file_name()));

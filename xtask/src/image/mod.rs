@@ -119,7 +119,8 @@ pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
         fs::remove_dir_all(&images)
             .with_context(|| format!("cannot remove `{}`", images.display()))?;
     }
-    let (layers, layout) = (images.join("layers"), images.join("layout"));
+    let layers = images.join("layers");
+    let layout = images.join("layout");
     fs::create_dir_all(&layers)?;
     fs::create_dir_all(layout.join("blobs/sha256"))?;
     let binary = workspace.binary("kgents");
@@ -134,7 +135,8 @@ pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
         let file = layers.join(format!("{name}.tar"));
         blobs.push((name, blob(&layout, &file, "layer.v1.tar")?));
     }
-    let (mut manifests, mut for_docker) = (Vec::new(), Vec::new());
+    let mut manifests = Vec::new();
+    let mut for_docker = Vec::new();
     for (suffix, program, names) in IMAGES {
         let used = blobs.iter().filter(|(name, _)| names.contains(name));
         let used: Vec<&Value> = used.map(|(_, descriptor)| descriptor).collect();
@@ -165,7 +167,8 @@ fn base(workspace: &Workspace, mut layer: Layer) -> Result<()> {
     let roots = roots.context("the image needs CA roots; install `ca-certificates`")?;
     layer.libraries(&binary, None)?;
     layer.copy("etc/ssl/certs/ca-certificates.crt", roots, 0o644)?;
-    let (usr, notice) = (Path::new("usr"), workspace.root.join(model::NOTICE));
+    let usr = Path::new("usr");
+    let notice = workspace.root.join(model::NOTICE);
     layer.copy(usr.join(model::PACKAGED), &encoder, 0o644)?;
     layer.copy(usr.join(model::PACKAGED_NOTICE), &notice, 0o644)?;
     common(workspace, layer)

@@ -31,7 +31,8 @@ struct Answer {
 
 /// Formats the answer to the question `text`. Returns `None` if `facts` do not fit the topic.
 pub fn report(text: &str, lookup: &Lookup, facts: &Facts) -> Option<Reply> {
-    let (topic, subject) = (lookup.topic.as_str(), lookup.subject.as_deref());
+    let topic = lookup.topic.as_str();
+    let subject = lookup.subject.as_deref();
     let answer = match (topic, facts) {
         ("my-spending", Facts::Spending(spending)) => state::own_spending(spending.as_ref()),
         ("list-tools", Facts::Tools(toolsets)) => state::tool_list(subject, toolsets),

@@ -76,7 +76,8 @@ pub(super) fn health_report(subject: Option<&str>, health: &Health) -> Option<An
     }
     let ailing = agents.iter().filter(|(_, health)| health != "healthy");
     let ailing: BTreeMap<_, _> = ailing.map(|(name, health)| (name, health)).collect();
-    let (total, healthy) = (agents.len(), agents.len() - ailing.len());
+    let total = agents.len();
+    let healthy = agents.len() - ailing.len();
     let mut lines = vec![format!("Healthy agents: {healthy} of {total}.")];
     lines.extend(bullets(
         ailing

@@ -121,7 +121,8 @@ struct ModelUsage {
 
 /// Adds up the tokens and the cost of model calls, by model.
 pub(super) fn model_cost(events: &Events) -> Answer {
-    let (mut models, mut total) = (BTreeMap::<&str, ModelUsage>::new(), 0_u64);
+    let mut models = BTreeMap::<&str, ModelUsage>::new();
+    let mut total = 0_u64;
     for event in &events.all {
         let model = event.model.as_deref();
         let Some(model) = model.filter(|_| event.outcome != EventOutcome::Denied) else {
@@ -137,11 +138,13 @@ pub(super) fn model_cost(events: &Events) -> Answer {
     }
     let mut models: Vec<_> = models.into_iter().collect();
     models.sort_by_key(|(_, usage)| Reverse(usage.cost_micros));
-    let (scope, cost) = (scope(events), money(total));
+    let scope = scope(events);
+    let cost = money(total);
     let mut lines = vec![format!("The cost of model calls {scope}: {cost}.")];
     lines.extend(bullets(models.iter().map(|(model, usage)| {
         let cost = usage.cost_micros.map_or("unknown".to_owned(), money);
-        let (calls, tokens) = (counted(usage.calls, "call"), usage.tokens);
+        let calls = counted(usage.calls, "call");
+        let tokens = usage.tokens;
         format!("{}: {calls}, {tokens} tokens, cost {cost}", plain(model))
     })));
     lines.push(BOUND.to_owned());

@@ -20,7 +20,8 @@ pub(super) fn scope(events: &Events) -> &'static str {
 
 /// Counts the calls by caller and agent. A denied request reached no agent, and is counted apart.
 pub(super) fn caller_list(subject: Option<&str>, events: &Events) -> Answer {
-    let (mut counts, mut denied) = (BTreeMap::<_, usize>::new(), 0);
+    let mut counts = BTreeMap::<_, usize>::new();
+    let mut denied = 0;
     for event in &events.all {
         match event.outcome {
             EventOutcome::Denied => denied += 1,

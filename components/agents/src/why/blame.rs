@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 /// Returns the index of the call that caused the failure, at or below the call that was asked about
 /// if possible; `None` if no call has failed.
 pub fn find_cause(request: &Request) -> Option<usize> {
-    let (calls, focus) = (request.calls.as_slice(), request.focus as usize);
+    let calls = request.calls.as_slice();
+    let focus = request.focus as usize;
     let mut index = if has_failed(calls.get(focus)?) {
         focus
     } else {

@@ -125,7 +125,9 @@ pub(super) fn principal_name(call: &Call) -> &str {
 
 /// The step, name and sentence for a call that the mesh refused.
 fn decision(call: &Call) -> Option<(Step, String, String)> {
-    let (policy, account, approval) = (&call.policy, &call.account, &call.approval);
+    let policy = &call.policy;
+    let account = &call.account;
+    let approval = &call.approval;
     if call.ending != Ending::Denied {
         return None;
     }
@@ -164,7 +166,9 @@ fn decision(call: &Call) -> Option<(Step, String, String)> {
 }
 
 fn policy_denial(call: &Call) -> String {
-    let (name, caller, action) = (principal_name(call), &call.caller, &call.denied_action);
+    let name = principal_name(call);
+    let caller = &call.caller;
+    let action = &call.denied_action;
     let who = if name == caller || call.principal.is_empty() {
         format!("`{name}`")
     } else {

@@ -129,7 +129,8 @@ fn describe_failure(
 }
 
 fn describe_trend(call: &Call, trend: Trend) -> Option<String> {
-    let (target, minutes) = (&call.target, trend.since_ms / 1000 % DAY_SECONDS / 60);
+    let target = &call.target;
+    let minutes = trend.since_ms / 1000 % DAY_SECONDS / 60;
     match trend.failed {
         0 => Some(format!("The latest call to `{target}` has succeeded.")),
         1 => None,

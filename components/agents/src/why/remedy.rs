@@ -116,14 +116,12 @@ fn larger_budget(call: &Call) -> Advice {
 
 /// Advice that is more exact than the error's own hint.
 fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
-    let (target, run) = (
-        word(&call.target),
-        if is_operator {
-            "run"
-        } else {
-            "ask an operator to run"
-        },
-    );
+    let target = word(&call.target);
+    let run = if is_operator {
+        "run"
+    } else {
+        "ask an operator to run"
+    };
     // The errors of a sidecar's own port name its SPIFFE ID.
     if call.cause == "CONNECTION_REFUSED" && call.message.starts_with("`spiffe://") {
         let text = format!(
@@ -233,7 +231,8 @@ fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
     } else {
         "ask an operator to "
     };
-    let (name, action) = (principal_name(call), call.denied_action.as_str());
+    let name = principal_name(call);
+    let action = call.denied_action.as_str();
     let mut groups = call.groups.iter().flatten();
     if groups.any(|group| group.ends_with("(unknown)")) {
         let text = format!(

@@ -8,7 +8,8 @@ fn call(line: &str) -> Call {
         panic!("{line}");
     };
     let (start, end) = times.split_once('-').unwrap();
-    let (start_ms, end_ms): (u64, u64) = (start.parse().unwrap(), end.parse().unwrap());
+    let start_ms: u64 = start.parse().unwrap();
+    let end_ms: u64 = end.parse().unwrap();
     Call {
         event: format!("evt-{target}"),
         depth: depth.parse().unwrap(),

@@ -32,7 +32,8 @@ pub fn published(decider: &str, good: &[SuccessCase]) -> Value {
         "pheromone" => pair::<PheromoneAsk, PheromoneAnswer>(),
         _ => pair::<HealthAsk, HealthAnswer>(),
     };
-    let (mut schema, mut answer) = (object(ask), object(answer));
+    let mut schema = object(ask);
+    let mut answer = object(answer);
     let mut definitions = object(schema.remove("$defs").unwrap_or_default());
     definitions.extend(object(answer.remove("$defs").unwrap_or_default()));
     answer.remove("$schema");

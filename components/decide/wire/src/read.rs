@@ -198,7 +198,8 @@ impl<'de> Deserializer<'de> for Node {
             },
             Value::Object(_) => return Err(none_of(variants)),
             other => {
-                let (listed, found) = (listed(variants), type_name(&other));
+                let listed = listed(variants);
+                let found = type_name(&other);
                 return Err(Fault::new(format!("must be one of {listed}, not {found}")));
             }
         };

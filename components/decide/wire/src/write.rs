@@ -258,7 +258,8 @@ impl Compound<'_> {
     }
 
     fn member<T: Serialize + ?Sized>(&mut self, field: &str, value: &T) -> Result<(), Fault> {
-        let (begin, was_empty) = (self.out.len(), self.empty);
+        let begin = self.out.len();
+        let was_empty = self.empty;
         self.separate();
         name(self.out, field)?;
         let done = value.serialize(Writer {

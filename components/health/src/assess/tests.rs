@@ -136,7 +136,8 @@ fn old_faults_and_those_before_a_restart_are_ignored() {
 fn an_agent_that_answers_calls_is_not_failed_by_probes_that_time_out() {
     let status = |outcome, answered| {
         let probes = probes(&[(10, outcome), (20, outcome), (30, outcome)]);
-        let (probed, callers) = (verdict(Status::Failed), [calls(&[answered])]);
+        let probed = verdict(Status::Failed);
+        let callers = [calls(&[answered])];
         let assessment = assess(&probed, &probes, &callers, START_MS + 30_000);
         assessment.verdict.map(|verdict| verdict.status)
     };

@@ -69,7 +69,8 @@ impl<'a> Servers<'a> {
                 .filter_map(|item| Some((item.get("name")?.as_str()?, item)))
                 .collect()
         };
-        let (tools, prompts) = (items("tools"), items("prompts"));
+        let tools = items("tools");
+        let prompts = items("prompts");
         for (kind, items) in [("tool", &tools), ("prompt", &prompts)] {
             check_items(review, kind, items);
         }
@@ -287,7 +288,9 @@ impl<'a> Declarations<'a> {
 
 /// The schemas at a path, without `null`, and whether the value is a list.
 fn declared<'a>(root: &'a Value, path: &[String]) -> (Vec<&'a Value>, bool) {
-    let (mut found, mut is_list, mut pending) = (Vec::new(), false, vec![(root, path)]);
+    let mut found = Vec::new();
+    let mut is_list = false;
+    let mut pending = vec![(root, path)];
     for _ in 0..STEPS_MAX {
         let Some((schema, path)) = pending.pop() else {
             return (found, is_list);

@@ -78,7 +78,8 @@ fn statements(path: &Path) -> Vec<String> {
     } else {
         String::new()
     };
-    let (mut found, mut rest) = (Vec::new(), text.as_str());
+    let mut found = Vec::new();
+    let mut rest = text.as_str();
     let starts = ["@id(\"", "permit (", "forbid ("];
     while let Some(start) = starts.iter().filter_map(|it| rest.find(it)).min() {
         let end = start + rest[start..].find(';').unwrap() + 1;
@@ -108,10 +109,8 @@ fn passes(policy: &str, request: &str) -> bool {
     let (kind, name) = entity(caller.next().unwrap(), Kind::User);
     let everyone = matches!(kind, Kind::User | Kind::Agent).then_some("everyone");
     let mut subject = subject(kind, name, &Vec::from_iter(caller.chain(everyone)));
-    let (action, (kind, name)) = (
-        words.next().unwrap(),
-        entity(words.next().unwrap(), Kind::Agent),
-    );
+    let action = words.next().unwrap();
+    let (kind, name) = entity(words.next().unwrap(), Kind::Agent);
     let mut query = query(action, kind, name);
     for (name, value) in words.map(|word| word.split_once('=').unwrap()) {
         let attributes = match &name[..1] {

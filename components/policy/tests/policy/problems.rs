@@ -314,7 +314,8 @@ fn with_condition(condition: &str) -> String {
 
 #[test]
 fn conditions_too_deep_for_the_stack_are_refused_before_parsing() {
-    let (depth, links) = (DEPTH_MAX as usize, LINKS_MAX as usize);
+    let depth = DEPTH_MAX as usize;
+    let links = LINKS_MAX as usize;
     for deep in [depth, 1_000, 50_000] {
         for condition in nests(deep) {
             check(
@@ -351,7 +352,8 @@ fn strings_comments_and_long_sets_are_not_deep() {
 fn the_deepest_allowed_conditions_reach_the_validator() {
     // The `when` braces count as one level, so this is the maximum depth. Only the validator can
     // detect the missing attribute, so that error proves it ran.
-    let (depth, links) = (DEPTH_MAX as usize - 1, LINKS_MAX as usize);
+    let depth = DEPTH_MAX as usize - 1;
+    let links = LINKS_MAX as usize;
     let checks = move || {
         let open = "(true && ".repeat(depth);
         let tail = vec!["true"; links - depth - 1].join(" && ");

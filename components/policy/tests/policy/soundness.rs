@@ -227,13 +227,11 @@ fn oracle(policies: &[String], subject: &Subject, query: &Query) -> (bool, Strin
     let diagnostics = response.diagnostics();
     let mut reasons: Vec<String> = diagnostics.reason().map(ToString::to_string).collect();
     reasons.sort();
-    let (mut allowed, mut policy) = (
-        response.decision() == Decision::Allow,
-        reasons
-            .first()
-            .cloned()
-            .unwrap_or_else(|| DEFAULT_DENY.to_owned()),
-    );
+    let mut allowed = response.decision() == Decision::Allow;
+    let mut policy = reasons
+        .first()
+        .cloned()
+        .unwrap_or_else(|| DEFAULT_DENY.to_owned());
     if diagnostics.errors().next().is_some() {
         (allowed, policy) = (false, POLICY_ERROR.to_owned());
     }

@@ -222,10 +222,9 @@ fn a_comparison_that_no_value_can_pass_is_refused() {
 
 #[test]
 fn each_element_may_match_another_allowed_pattern_but_combinations_stay_forbidden() {
-    let (allowed, refused) = (
-        r#"["a@acme.example","b@partner.example"] | "a@acme.example, b@partner.example" | []"#,
-        r#"["a@acme.example","c@out.example"] | "c@out.example, a@acme.example" | "root, a@acme.example""#,
-    );
+    let allowed =
+        r#"["a@acme.example","b@partner.example"] | "a@acme.example, b@partner.example" | []"#;
+    let refused = r#"["a@acme.example","c@out.example"] | "c@out.example, a@acme.example" | "root, a@acme.example""#;
     let [own, partner] =
         ["acme", "partner"].map(|it| format!(r#"context.args.x like "*@{it}.example""#));
     check_forbid(&format!("!({own} || {partner})"), allowed, refused);

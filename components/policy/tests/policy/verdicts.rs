@@ -89,7 +89,8 @@ fn the_empty_set_loads_and_denies_everyone() {
 
 #[test]
 fn the_operator_is_allowed_everything_that_is_not_forbidden() {
-    let (set, ada) = (everything(), subject(Kind::User, "ada", &["everyone"]));
+    let set = everything();
+    let ada = subject(Kind::User, "ada", &["everyone"]);
     for (action, kind, id) in [
         ("list", Kind::Agent, "unheard-of"),
         ("register", Kind::Agent, "translator"),
@@ -449,10 +450,8 @@ fn permission_to_ask_and_use_agents_does_not_imply_teach() {
     let text = "@id(\"work\") permit(principal, action in [Action::\"ask\", Action::\"use\", Action::\"manage\"], resource);\n@id(\"teachers\") permit(principal == User::\"tia\", action == Action::\"teach\", resource);";
     let set = load(&[("mine.cedar", text)]);
     let teach = || query("teach", Kind::Mesh, "mesh.local");
-    let (bob, tia) = (
-        subject(Kind::User, "bob", &["everyone"]),
-        subject(Kind::User, "tia", &["everyone"]),
-    );
+    let bob = subject(Kind::User, "bob", &["everyone"]);
+    let tia = subject(Kind::User, "tia", &["everyone"]);
     check(
         &set,
         &bob,

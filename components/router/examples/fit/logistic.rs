@@ -76,7 +76,9 @@ fn descend(rows: &[Standard]) -> Model {
         intercept: 0.0,
         weights: [0.0; COUNT],
     };
-    let (mut now, mut lookahead, mut momentum) = (start(), start(), 1.0_f64);
+    let mut now = start();
+    let mut lookahead = start();
+    let mut momentum = 1.0_f64;
     for _ in 0..STEPS {
         let slope = gradient(rows, &lookahead);
         let mut next = start();

@@ -58,8 +58,11 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn arguments() -> Result<Arguments, String> {
-    let (mut date, mut note, mut out) = (None, String::new(), None);
-    let (mut features, mut thin) = (None, None);
+    let mut date = None;
+    let mut note = String::new();
+    let mut out = None;
+    let mut features = None;
+    let mut thin = None;
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         let mut value = || {
@@ -96,7 +99,8 @@ fn fit(lines: &[Line], thin: &[Line], kind: TierKind) -> Result<Value, Box<dyn E
         reweighted(lines.iter().filter(of).cloned().collect())
     };
     let name = kind.name();
-    let (training, held_out) = (half(true), half(false));
+    let training = half(true);
+    let held_out = half(false);
     if training.is_empty() || held_out.is_empty() {
         return Err(format!("there are too few lines for the tier `{name}`").into());
     }

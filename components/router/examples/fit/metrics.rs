@@ -78,7 +78,8 @@ fn share(part: f64, whole: f64) -> f64 {
 
 fn auroc(outcomes: &[Outcome]) -> f64 {
     let (right, wrong): (Vec<&Outcome>, Vec<&Outcome>) = outcomes.iter().partition(|o| o.is_right);
-    let (mut won, mut pairs) = (0.0, 0.0);
+    let mut won = 0.0;
+    let mut pairs = 0.0;
     for (r, w) in right.iter().flat_map(|r| wrong.iter().map(move |w| (r, w))) {
         won += r.weight * w.weight * pair_score(r.confidence, w.confidence);
         pairs += r.weight * w.weight;
@@ -169,10 +170,8 @@ mod tests {
         .map(outcome);
         let mut heavy = once;
         heavy[1].weight = 2.0;
-        let (one, two) = (
-            measure(&[once[0], once[1], once[1], once[2], once[3]], &[]),
-            measure(&heavy, &[]),
-        );
+        let one = measure(&[once[0], once[1], once[1], once[2], once[3]], &[]);
+        let two = measure(&heavy, &[]);
         let figures = |m: &Metrics| {
             let Metrics {
                 top1,

@@ -17,7 +17,8 @@ const STEPS_MAX: usize = 80;
 /// Fits the tier's `thin` weights by regression, then raises their intercept until coverage at
 /// the default threshold reaches [`COVERAGE_MIN`].
 pub fn fit(mut tier: Tier, lines: &[Line]) -> Tier {
-    let (mut best, mut rest) = (Vec::new(), Vec::new());
+    let mut best = Vec::new();
+    let mut rest = Vec::new();
     for line in lines {
         observe(line, &tier.ranking, line.weight, &mut best, &mut rest);
     }

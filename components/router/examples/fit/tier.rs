@@ -89,7 +89,8 @@ pub fn fit(training: &[Line], kind: TierKind) -> Tier {
             (ranking, best_top1) = (one, Some(first));
         }
     }
-    let (mut best, mut rest) = (Vec::new(), Vec::new());
+    let mut best = Vec::new();
+    let mut rest = Vec::new();
     for line in training {
         observe(line, &ranking, weight(line), &mut best, &mut rest);
     }
@@ -155,7 +156,8 @@ pub fn weights(model: &Model) -> Weights {
 
 /// Evaluates the tier on these lines.
 pub fn report(tier: &Tier, lines: &[Line]) -> Metrics {
-    let (mut first, mut others) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut others = Vec::new();
     for line in lines {
         let ranked = rank(&line.found, &tier.ranking);
         let confidence = ranked

@@ -128,7 +128,8 @@ pub(super) fn fits(agent: &str, text: &str, is_agent: &dyn Fn(&str) -> bool) -> 
             topic.has(word)
         }
     };
-    let (mut unknown, mut has_callee) = (0, false);
+    let mut unknown = 0;
+    let mut has_callee = false;
     for (index, word) in words.iter().copied().enumerate() {
         let (before, rest) = words.split_at(index);
         if after(IDIOMS, rest).next().is_some() {

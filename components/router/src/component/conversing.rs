@@ -15,7 +15,8 @@ impl wit::Guest for Router {
         context: wit::Context,
         turn: wit::Turn,
     ) -> wit::Outcome {
-        let (question, evidence) = (question.into(), evidence.into());
+        let question = question.into();
+        let evidence = evidence.into();
         crate::decide_turn(&question, &evidence, &context.into(), Some(&turn.into())).into()
     }
 

@@ -107,7 +107,8 @@ impl Turn {
 
 /// Returns a candidate's score for one message.
 pub(super) fn score(candidate: &Candidate, has_cosines: bool) -> f32 {
-    let (cosine, coverage) = (candidate.vector.unwrap_or(0.0), candidate.coverage);
+    let cosine = candidate.vector.unwrap_or(0.0);
+    let coverage = candidate.coverage;
     if has_cosines {
         probability(cosine) + COVERAGE_BESIDE_COSINE * probability(coverage)
     } else {

@@ -53,7 +53,8 @@ impl Scores<'_> {
     /// Returns the log-odds that the message is for `rival`, against staying with the current agent.
     /// A message that no agent fits stays too.
     pub(super) fn moving_to(&self, rival: &str) -> f32 {
-        let (weights, new_request) = (self.weights(), self.turn.new_request_log_odds());
+        let weights = self.weights();
+        let new_request = self.turn.new_request_log_odds();
         let nobody = weights.nobody + weights.nobody_new_request * new_request;
         let Some(current) = self.current else {
             let unrouted = match self.turn.memory {
@@ -76,7 +77,8 @@ impl Scores<'_> {
 
     /// Returns the part of the logit that every agent has.
     pub(super) fn logit(&self, agent: &str) -> f32 {
-        let (weights, has_cosines) = (self.weights(), has_calibrated_cosines(self.found));
+        let weights = self.weights();
+        let has_cosines = has_calibrated_cosines(self.found);
         let request_share = f32::midpoint(1.0, self.turn.new_request_log_odds() / LOG_ODDS_MAX);
         let listed = self
             .found

@@ -144,7 +144,8 @@ fn small_meshes_of_thin_cards_reach_the_goal_with_a_margin() {
 #[test]
 fn hybrid_search_beats_vector_search() {
     let figure = |key: &str| calibration()["encoder"]["metrics"][key].as_f64().unwrap();
-    let (both, alone) = (figure("top1"), figure("top1_by_cosine_alone"));
+    let both = figure("top1");
+    let alone = figure("top1_by_cosine_alone");
     assert!(both >= alone + 0.05, "{both} with words, {alone} without");
 }
 

@@ -168,10 +168,12 @@ fn turn(text: &str, memory: Option<Memory>) -> Turn {
 
 /// Plays turns, each with its cosines, and returns their agents. `-` is a refusal.
 fn play(first: Option<&str>, accept: f32, turns: &[(&str, &[(&str, f32)])]) -> String {
-    let (mut current, mut memory) = (first.map(str::to_owned), None);
+    let mut current = first.map(str::to_owned);
+    let mut memory = None;
     let mut agents = Vec::new();
     for (text, scores) in turns {
-        let (turn, found) = (turn(text, memory), cosines(scores));
+        let turn = turn(text, memory);
+        let found = cosines(scores);
         memory = Some(turn.remember(current.as_deref(), &found));
         let evidence = Evidence {
             conversation: current.as_deref().map_or(Some(None), holder),
@@ -246,7 +248,8 @@ fn earlier_turns_correct_a_wrong_choice_and_a_refusal() {
 
 #[test]
 fn a_new_request_displaces_the_memory_and_a_follow_up_adds_to_it() {
-    let (before, now) = (cosines(&[("flights", 0.6)]), cosines(&[("hotels", 0.4)]));
+    let before = cosines(&[("flights", 0.6)]);
+    let now = cosines(&[("hotels", 0.4)]);
     let memory = turn(NEW, None).remember(None, &before);
     for (text, best) in [(NEW, "hotels"), ("yes please", "flights")] {
         let after = turn(text, Some(memory.clone())).remember(Some("flights"), &now);

@@ -32,7 +32,8 @@ fn searched(cosines: &[(&str, f32)]) -> Evidence {
 }
 
 fn similar(agent: &str, other: &str, cosine: f32) -> Context {
-    let (agent, other) = (agent.into(), other.into());
+    let agent = agent.into();
+    let other = other.into();
     Context {
         overlaps: vec![Overlap {
             agent,

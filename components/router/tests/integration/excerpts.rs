@@ -96,7 +96,8 @@ fn decision((agent, confidence): (&str, f32)) -> Decision {
 #[test]
 fn a_request_outranks_the_topic_unless_it_says_too_little() {
     let line = "Do that for me";
-    let (own_line, in_paragraph) = (format!("{NOTE}\n\n{line}"), format!("{NOTE} {line}"));
+    let own_line = format!("{NOTE}\n\n{line}");
+    let in_paragraph = format!("{NOTE} {line}");
     for (text, best, is_chosen) in [
         (&own_line, ("summarizer", 0.85), true),
         // Refusing is better than sending the paste to the agent for its topic.

@@ -482,16 +482,20 @@ prop_compose! {
         with_sentences in any::<bool>(),
     ) -> Tables {
         let count: usize = examples.iter().sum::<u32>() as usize;
-        let (routes, each) = (examples.len(), dimensions as usize);
+        let routes = examples.len();
+        let each = dimensions as usize;
         let numbers = RefCell::new(numbers.into_iter().cycle());
         let take = |count: usize| numbers.borrow_mut().by_ref().take(count).collect::<Vec<f32>>();
         let table = || Examples {
             steps: steps.iter().copied().cycle().take(count * each).collect(),
             scales: take(count).into_iter().map(f32::abs).collect(),
         };
-        let (words_examples, plain_examples, of_sentences) = (table(), table(), table());
+        let words_examples = table();
+        let plain_examples = table();
+        let of_sentences = table();
         let head = || Head { dimensions, weights: take(routes * each), biases: take(routes) };
-        let (words, other) = (head(), head());
+        let words = head();
+        let other = head();
         let calibration = |features| Calibration {
             in_scope: logistic(take(1)[0], &take(features)),
             right: logistic(take(1)[0], &take(2)),

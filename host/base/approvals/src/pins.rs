@@ -125,7 +125,8 @@ impl ToolChange {
             (_, None) => "removed".to_owned(),
             (Some(old), Some(new)) if is_equivalent(old, new) => return None,
             (Some(old), Some(new)) => {
-                let (old, new) = (normalized(old), normalized(new));
+                let old = normalized(old);
+                let new = normalized(new);
                 let fields = FIELDS
                     .into_iter()
                     .chain([INSTRUCTIONS])
@@ -149,7 +150,8 @@ impl ToolChange {
 impl Pins {
     /// Reads the stored definitions. Fails on a damaged file, which would otherwise unpin a server.
     pub fn open(root: impl Into<Documents>) -> io::Result<Self> {
-        let (folder, mut known) = (root.into().folder("tools"), HashMap::new());
+        let folder = root.into().folder("tools");
+        let mut known = HashMap::new();
         for name in folder.list()? {
             let Some(server) = name.strip_suffix(".json") else {
                 continue;
@@ -287,7 +289,8 @@ impl Known {
         approvals: &Approvals,
         now_ms: u64,
     ) -> Result<Vec<String>, Failure> {
-        let (mut current, mut accepted) = (Vec::new(), Vec::new());
+        let mut current = Vec::new();
+        let mut accepted = Vec::new();
         for (tool, definition) in &self.seen {
             let Some(change) = ToolChange::of(tool, self.approved.get(tool), Some(definition))
             else {
@@ -349,10 +352,8 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let approvals = Approvals::open(data.path(), std::time::Duration::from_secs(1)).unwrap();
         let tool = |name: &str, text: &str, required: [&str; 2]| json!({ "description": text, "inputSchema": { "required": required }, "name": name });
-        let (kept, changed) = (
-            tool("kept", "", ["b", "a"]),
-            tool("find", "new", ["b", "a"]),
-        );
+        let kept = tool("kept", "", ["b", "a"]);
+        let changed = tool("find", "new", ["b", "a"]);
         let file = json!({
             "seen": { "kept": kept, "find": changed },
             "approved": { "kept": kept, "find": tool("find", "old", ["b", "a"]) },

@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn update_follows_a_link_and_keeps_the_mode() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, link) = (dir.path().join("a"), dir.path().join("link"));
+        let path = dir.path().join("a");
+        let link = dir.path().join("link");
         update(&path, b"old").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();
         symlink(&path, &link).unwrap();

@@ -34,8 +34,10 @@ pub fn prove_inclusion(disk: &dyn Disk, index: u64, size: u64) -> Result<Option<
     reason = "start <= before.size() < end throughout"
 )]
 fn audit_path(before: &Tree, rest: &[Hash]) -> Vec<Hash> {
-    let (mut start, mut end) = (0, before.size() + rest.len() as u64);
-    let (mut peaks, mut path) = (before.peaks().iter(), Vec::new());
+    let mut start = 0;
+    let mut end = before.size() + rest.len() as u64;
+    let mut peaks = before.peaks().iter();
+    let mut path = Vec::new();
     while end - start > 1 {
         let middle = start + (1 << (end - start - 1).ilog2());
         if before.size() < middle {
@@ -123,8 +125,10 @@ fn read(disk: &dyn Disk, old: u64, new: u64) -> Result<Option<(Tree, Vec<Hash>)>
     reason = "start < old.size() < end throughout"
 )]
 fn proof(old: &Tree, added: &[Hash]) -> Vec<Hash> {
-    let (mut start, mut end) = (0, old.size() + added.len() as u64);
-    let (mut peaks, mut proof) = (old.peaks().iter(), Vec::new());
+    let mut start = 0;
+    let mut end = old.size() + added.len() as u64;
+    let mut peaks = old.peaks().iter();
+    let mut proof = Vec::new();
     while end != old.size() {
         let middle = start + (1 << (end - start - 1).ilog2());
         if old.size() <= middle {
@@ -207,10 +211,8 @@ mod tests {
     fn an_inclusion_proof_fails_for_another_leaf_or_index() {
         let leaves: Vec<Hash> = (0..40).map(|number| leaf(&[number])).collect();
         for (index, size) in (1..40).flat_map(|size| (0..size).map(move |index| (index, size))) {
-            let (path, head) = (
-                audit_path(&tree(&leaves[..index]), &leaves[index..size]),
-                (size as u64, tree(&leaves[..size]).root()),
-            );
+            let path = audit_path(&tree(&leaves[..index]), &leaves[index..size]);
+            let head = (size as u64, tree(&leaves[..size]).root());
             assert!(
                 is_included((index as u64, leaves[index]), head, &path),
                 "{index} {size}"

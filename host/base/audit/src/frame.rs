@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn a_frame_encoded_in_place_equals_a_copied_one() {
         let json = br#"{"intent":{"event":"evt-1","timestamp_ms":1,"svid":"s","action":"a","target":"t"}}"#;
-        let (mut in_place, mut copied) = (b"an earlier frame".to_vec(), Vec::new());
+        let mut in_place = b"an earlier frame".to_vec();
+        let mut copied = Vec::new();
         encode_in_place(&Record::decode(json).unwrap(), &mut in_place).unwrap();
         encode_record(json, &mut copied);
         assert_eq!(in_place, copied);

@@ -101,7 +101,8 @@ impl Deduplicator {
     /// Replaces the long lists of an event by their digests, unless they are due. `at_ms` is the
     /// event's timestamp.
     pub fn shorten(&self, event: &mut AgentAuditEvent, at_ms: u64) {
-        let (metadata, caller) = (&mut event.metadata, &event.spec.agent.svid);
+        let metadata = &mut event.metadata;
+        let caller = &event.spec.agent.svid;
         metadata.groups_digest = self.replace(caller, &mut metadata.groups, at_ms);
         if let Some(chain) = &mut metadata.chain {
             chain.origin_groups_digest = self.replace(caller, &mut chain.origin_groups, at_ms);

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_torn_head_is_ignored() {
-        let (one, two) = (note(1, 1, ORIGIN), note(2, 2, ORIGIN));
+        let one = note(1, 1, ORIGIN);
+        let two = note(2, 2, ORIGIN);
         for cut in 0..two.len() {
             check(&[&one, &two[..cut]].concat(), Ok(1));
             let zeros = vec![0; two.len() - cut];

@@ -188,11 +188,14 @@ impl Signing {
         let Some(next) = &self.next else {
             return Ok(());
         };
-        let (old, new, expired) = (self.signer.verifier(), next.verifier(), self.expired);
+        let old = self.signer.verifier();
+        let new = next.verifier();
+        let expired = self.expired;
         let text = format!("{PURPOSE}\n{old}\n{new}\n{expired}\n{}", head.text());
         let mut note = self.signer.sign(&text);
         note.extend(next.sign(&text).iter().skip(text.len().saturating_add(1)));
-        let (file, mut keyring) = (self.keyring.next_file(), self.keyring.clone());
+        let file = self.keyring.next_file();
+        let mut keyring = self.keyring.clone();
         (keyring.push(&String::from_utf8_lossy(&note)))
             .map_err(|why| Failure::new("write", &file, std::io::Error::other(why)))?;
         write_atomically(disk, &file, &note)?;

@@ -70,7 +70,8 @@ impl Log {
         let signing = store.signing.clone();
         let first_kept = retention::first_kept(&*disk, Some(&signing.lock().keyring))?;
         signing.lock().expired = first_kept;
-        let (seal, recent) = (Arc::clone(&store.seal), Arc::clone(&store.recent));
+        let seal = Arc::clone(&store.seal);
+        let recent = Arc::clone(&store.recent);
         // Sign the records that a crash left unsigned before adding any. Unsigned records from
         // two runs would look as if heads had been removed.
         if store.count() > 0

@@ -123,7 +123,8 @@ impl Scan {
                 Decoded::Bad(why) => return Ok(self.bad(why, true)),
                 Decoded::Record(payload) => {
                     let length = payload.len();
-                    let (index, offset) = (self.index, self.offset);
+                    let index = self.index;
+                    let offset = self.offset;
                     let from = self.at.saturating_add(PREFIX_BYTES);
                     self.advance(PREFIX_BYTES.saturating_add(length));
                     self.index = self.index.saturating_add(1);

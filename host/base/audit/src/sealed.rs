@@ -29,7 +29,8 @@ impl Sealed {
     /// be read.
     #[must_use]
     pub fn of(trail: &Trail, keys: &Documents, purpose: &str) -> Option<Self> {
-        let (disk, seed) = (trail.disk(), stored_secret(keys, SIGNER_FILE).ok()??);
+        let disk = trail.disk();
+        let seed = stored_secret(keys, SIGNER_FILE).ok()??;
         let first = retention::first_kept(disk, None).ok()?;
         let mut links = chain::load(disk).ok()?.links;
         links.retain(|link| link.header.first >= first);
@@ -59,7 +60,8 @@ impl Sealed {
     #[must_use]
     pub fn encrypt(&self, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         let random: [u8; NONCE_LEN] = generate(&SystemRandom::new()).ok()?.expose();
-        let (key, nonce) = (self.key(self.end())?, Nonce::assume_unique_for_key(random));
+        let key = self.key(self.end())?;
+        let nonce = Nonce::assume_unique_for_key(random);
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes)
             .ok()?;
         bytes.extend(random.into_iter().chain(self.end().to_le_bytes()));
@@ -72,11 +74,10 @@ impl Sealed {
     pub fn decrypt(&self, stored: &[u8]) -> Option<(u64, Vec<u8>)> {
         let (rest, end) = stored.split_last_chunk::<8>()?;
         let (encrypted, nonce) = rest.split_last_chunk::<NONCE_LEN>()?;
-        let (end, nonce) = (
-            u64::from_le_bytes(*end),
-            Nonce::assume_unique_for_key(*nonce),
-        );
-        let (key, mut bytes) = (self.key(end)?, encrypted.to_vec());
+        let end = u64::from_le_bytes(*end);
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let key = self.key(end)?;
+        let mut bytes = encrypted.to_vec();
         let length = key
             .open_in_place(nonce, Aad::empty(), &mut bytes)
             .ok()?

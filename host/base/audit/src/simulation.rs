@@ -402,7 +402,10 @@ mod tests {
 
     #[test]
     fn synced_data_survives_a_crash_and_unsynced_data_may_not() {
-        let (mut lost, mut kept, mut torn, mut nameless) = (0, 0, 0, 0);
+        let mut lost = 0;
+        let mut kept = 0;
+        let mut torn = 0;
+        let mut nameless = 0;
         for seed in 0..400 {
             let disk = SimDisk::new(seed);
             let mut file = disk.create("a").unwrap();

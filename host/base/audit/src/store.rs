@@ -244,7 +244,8 @@ impl Store {
             return Err(displaced(Error::other("the file was replaced")));
         }
         if stat.length < current.durable {
-            let (length, durable) = (stat.length, current.durable);
+            let length = stat.length;
+            let durable = current.durable;
             let why = format!("the file was truncated to {length} of {durable} bytes");
             return Err(displaced(Error::other(why)));
         }

@@ -123,10 +123,8 @@ impl Subjects {
     /// [`Error::Key`].
     pub fn open(&self, sealed: &SealedSubject) -> Result<Option<String>, Error> {
         let decrypt = |secret| {
-            let (cipher, mut bytes) = (
-                SubjectKey::new(&secret).cipher().ok()?,
-                sealed.ciphertext.clone(),
-            );
+            let cipher = SubjectKey::new(&secret).cipher().ok()?;
+            let mut bytes = sealed.ciphertext.clone();
             let nonce = aead::Nonce::assume_unique_for_key(sealed.nonce);
             let subject = cipher.open_in_place(nonce, aead::Aad::empty(), &mut bytes);
             String::from_utf8(subject.ok()?.to_vec()).ok()

@@ -97,7 +97,8 @@ impl Trail {
     /// # Errors
     /// If the file is missing or cannot be read.
     pub fn read_file(&self, name: &str, mut range: Range<u64>) -> io::Result<Vec<u8>> {
-        let (file, mut bytes) = (self.0.open(name)?, Vec::new());
+        let file = self.0.open(name)?;
+        let mut bytes = Vec::new();
         let mut chunk = Vec::new();
         while !range.is_empty() {
             let count = range.end.saturating_sub(range.start).min(READ_BYTES);

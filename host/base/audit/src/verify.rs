@@ -102,7 +102,8 @@ pub fn verify(dir: &Path) -> Result<Report, Error> {
 /// # Errors
 /// As [`verify`].
 pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Report, Error> {
-    let (mut verifier, read) = (Verifier::new(disk), trusted_keys(disk, trusted));
+    let mut verifier = Verifier::new(disk);
+    let read = trusted_keys(disk, trusted);
     let keys = read.as_ref().ok().cloned();
     let first_bad = match read.and_then(|keys| verifier.check_log(&keys)) {
         Ok(()) => None,

@@ -188,10 +188,8 @@ mod tests {
 
     #[test]
     fn a_witness_cosigns_only_what_extends_its_last_checkpoint() {
-        let (log, other) = (
-            NoteSigner::new("log", &[1; 32]).unwrap(),
-            NoteSigner::new("log", &[2; 32]).unwrap(),
-        );
+        let log = NoteSigner::new("log", &[1; 32]).unwrap();
+        let other = NoteSigner::new("log", &[2; 32]).unwrap();
         let check = |signer: &NoteSigner, old, new: Head, last: Option<Head>| {
             let request = AddCheckpoint {
                 old,
@@ -223,10 +221,8 @@ mod tests {
 
     #[test]
     fn a_cosignature_covers_its_checkpoint() {
-        let (witness, text) = (
-            Cosigner::new("w".to_owned(), &[3; 32]).unwrap(),
-            head(5, 1).text(),
-        );
+        let witness = Cosigner::new("w".to_owned(), &[3; 32]).unwrap();
+        let text = head(5, 1).text();
         let note = format!("{text}\n{}", witness.cosign(&text, 77));
         assert_eq!(
             open_cosigned(&note, &witness.verifier()),

@@ -188,7 +188,8 @@ fn handle_sign_result(shared: &Shared, signed: Result<(), Failure>, store: &Stor
         }
         Err(failure) => {
             let error = Error::from(failure);
-            let (code, cause) = (error.code(), &error as &dyn std::error::Error);
+            let code = error.code();
+            let cause = &error as &dyn std::error::Error;
             if matches!(error, Error::Displaced(_)) {
                 if shared.mark_failing() {
                     tracing::error!(code, error = cause, "the audit log was moved or replaced");

@@ -279,7 +279,8 @@ impl<'de> Visitor<'de> for ValueVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Vec::new();
         while let Some(key) = entries.next_key::<Spanned<String>>()? {
-            let (line, column) = (key.referenced.line(), key.referenced.column());
+            let line = key.referenced.line();
+            let column = key.referenced.column();
             map.push((
                 Key {
                     name: key.value,

@@ -60,7 +60,10 @@ impl Document<'_> {
 pub fn documents(text: &str) -> Result<Vec<Document<'_>>, Mistake> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut documents = Vec::new();
-    let (mut start, mut end, mut lines_before, mut has_content) = (0, 0, 0, false);
+    let mut start = 0;
+    let mut end = 0;
+    let mut lines_before = 0;
+    let mut has_content = false;
     // The last marker closes the last document.
     for (index, line) in text.split_inclusive('\n').chain(["..."]).enumerate() {
         let after_start = after_marker(line, "---");

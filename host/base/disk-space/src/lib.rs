@@ -121,7 +121,8 @@ fn refill(data_dir: &Path) -> io::Result<()> {
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
     let file = options.open(data_dir.join(FILE))?;
-    let (mut length, mut step) = (file.metadata()?.len(), wanted);
+    let mut length = file.metadata()?.len();
+    let mut step = wanted;
     while length < wanted {
         step = step.min(wanted - length);
         match fallocate(&file, FallocateFlags::empty(), length, step) {

@@ -184,8 +184,10 @@ mod tests {
         fn a_replica_equals_the_publisher_after_every_update(
             steps in prop::collection::vec((0..10_u8, 0..6_u8, prop::option::of(0..3_u8)), 0..80),
         ) {
-            let (mut publisher, mut truth) = (Publisher::new(1), Items::new());
-            let (mut cursor, mut replica) = (Cursor::default(), Items::new());
+            let mut publisher = Publisher::new(1);
+            let mut truth = Items::new();
+            let mut cursor = Cursor::default();
+            let mut replica = Items::new();
             for (action, key, value) in steps {
                 let key = key.to_string();
                 publisher.set(&key, value.map(|value| vec![value].into()));
@@ -229,7 +231,8 @@ mod tests {
     #[test]
     fn a_replica_that_missed_a_forgotten_removal_gets_a_snapshot() {
         let mut publisher = Publisher::new(1);
-        let (mut cursor, mut replica) = (Cursor::default(), Items::new());
+        let mut cursor = Cursor::default();
+        let mut replica = Items::new();
         publisher.set("a/first", Some(Bytes::new()));
         publisher.set("b", Some(Bytes::new()));
         catch_up(&publisher, &mut cursor, &mut replica);

@@ -73,7 +73,8 @@ impl EncryptedRecords {
 
     /// Creates or replaces a record.
     pub fn write(&self, id: &str, record: &impl Serialize) -> io::Result<()> {
-        let (nonce, mut bytes) = (random::<NONCE_LEN>()?, serde_json::to_vec(record)?);
+        let nonce = random::<NONCE_LEN>()?;
+        let mut bytes = serde_json::to_vec(record)?;
         self.key
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),

@@ -104,7 +104,8 @@ async fn remove_user(user: String, dry_run: bool, context: &Context) -> Result<(
 }
 
 async fn readmit_user(user: String, context: &Context) -> Result<(), Failure> {
-    let (mesh, request) = (context.mesh()?, UserToReadmit { user });
+    let mesh = context.mesh()?;
+    let request = UserToReadmit { user };
     let readmitted = mesh.call::<api::ReadmitUser>("", &request).await?;
     let line = format!("readmitted {}", readmitted.users.join(", "));
     let text = |_: &Style| with_notes(&line, &readmitted.notes);

@@ -40,7 +40,8 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
             .mesh()
             .map(|mesh| mesh.with_data_class(args.data_class.as_ref()))
     };
-    let (mesh, should_wait) = (connect()?, !args.no_wait);
+    let mesh = connect()?;
+    let should_wait = !args.no_wait;
     let question = Message {
         stream: args.stream && args.model.is_none(),
         ..message.clone()

@@ -88,7 +88,8 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
         vec![one.server.clone(), since, one.url.clone()]
     };
     let rows: Vec<_> = listed.connections.iter().map(row).collect();
-    let (head, columns) = (["SERVER", "CONNECTED", "URL"], context.output.columns);
+    let head = ["SERVER", "CONNECTED", "URL"];
+    let columns = context.output.columns;
     context.output.show(&listed, |style| {
         if rows.is_empty() {
             "no server that you may use needs your own login".to_owned()

@@ -80,13 +80,12 @@ pub async fn login(
     };
     login.save(&context.data_dir)?;
     let client = client.with_token(Some(login.session.token));
-    let (member, server) = (client.call::<GetMember>("", &()).await?, login.server);
+    let member = client.call::<GetMember>("", &()).await?;
+    let server = login.server;
     let result = json!({ "server": server, "user": member.name, "groups": member.groups });
     context.output.show(&result, |style| {
-        let (name, groups) = (
-            style.bold(&safe(&member.name)),
-            safe(&member.groups.join(", ")),
-        );
+        let name = style.bold(&safe(&member.name));
+        let groups = safe(&member.groups.join(", "));
         let groups = if groups.is_empty() { "none" } else { &groups };
         format!("logged in to {server} as {name}\ngroups: {groups}")
     });
@@ -128,7 +127,8 @@ async fn redirect(listener: TcpListener, state: &str) -> std::io::Result<HashMap
             Some(parameters) = received.recv() => return Ok(parameters),
             accepted = listener.accept() => accepted?,
         };
-        let (sender, state) = (sender.clone(), state.to_owned());
+        let sender = sender.clone();
+        let state = state.to_owned();
         let answer = service_fn(move |request: Request<_>| {
             let query = request.uri().query().unwrap_or_default().as_bytes();
             let parameters: HashMap<_, _> = form_urlencoded::parse(query).into_owned().collect();

@@ -586,7 +586,9 @@ mod tests {
 
     /// Splits a line like a shell, with just enough quoting support for the examples.
     fn words(line: &str) -> Vec<String> {
-        let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+        let mut words = Vec::new();
+        let mut word = String::new();
+        let mut quote = None;
         for letter in line.chars() {
             match (letter, quote) {
                 (c, Some(open)) if c == open => quote = None,

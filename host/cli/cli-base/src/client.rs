@@ -142,7 +142,8 @@ impl Mesh {
             authority.issue(&grant, now_ms).map_err(ConnectError::Token)
         };
         let gateway = run.gateway_only.then(|| issue("/gateways/cli"));
-        let (token, gateway) = (issue(principal)?, gateway.transpose()?);
+        let token = issue(principal)?;
+        let gateway = gateway.transpose()?;
         Self::new(run, Some(token), gateway)
     }
 

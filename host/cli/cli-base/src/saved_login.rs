@@ -73,10 +73,8 @@ impl SavedLogin {
         let _lock = lock(data_dir)?;
         let login = Self::read(data_dir)?.filter(|login| login.server == server);
         let mut login = login.ok_or_else(|| ended("you have logged out"))?;
-        let (age_ms, due_ms) = (
-            now_ms().abs_diff(login.issued_ms),
-            login.session.refresh_in_ms,
-        );
+        let age_ms = now_ms().abs_diff(login.issued_ms);
+        let due_ms = login.session.refresh_in_ms;
         if let Some(refresh_token) = login
             .session
             .refresh_token

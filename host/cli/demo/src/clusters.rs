@@ -40,8 +40,9 @@ pub async fn run(
     operator: &str,
 ) -> Result<(), Failure> {
     let step = reporter.begin("Start the clusters, each with one agent");
-    let (is_connected, mut clusters, mut servers) =
-        (watch::Sender::new(true), Vec::new(), Vec::new());
+    let is_connected = watch::Sender::new(true);
+    let mut clusters = Vec::new();
+    let mut servers = Vec::new();
     let agents: [Arc<dyn Agent>; 3] = [Arc::new(Calc), Arc::new(Compliance), Arc::new(TextStats)];
     for (name, agent) in NAMES.into_iter().take(count).zip(agents.iter().cycle()) {
         let cluster = Cluster::start(

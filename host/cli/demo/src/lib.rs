@@ -85,7 +85,8 @@ pub async fn run(args: &DemoArgs, reflex: &[u8], context: &Context) -> Result<Ex
         let message = format!("cannot create the demo folder: {error}");
         Failure::new(Exit::Failed, "DEMO_FOLDER", message)
     })?;
-    let (mut reporter, mut facts) = (Reporter::new(context.output), RunInfo::default());
+    let mut reporter = Reporter::new(context.output);
+    let mut facts = RunInfo::default();
     let operator = context.environment.operator();
     if args.live {
         let result = tokio::select! {
@@ -192,7 +193,8 @@ fn print_folder(folder: &Folder, context: &Context) {
     if !folder.is_kept() || context.output.format != Format::Text {
         return;
     }
-    let (mesh, data) = (folder.mesh(), folder.data());
+    let mesh = folder.mesh();
+    let data = folder.data();
     context.output.write(&format!(
         "\nfiles kept in {}; read the audit trail, or start the mesh again:\n  kgents audit \
          tail --data {data}\n  kgents up {mesh} --data {data}",

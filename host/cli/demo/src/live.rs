@@ -49,8 +49,9 @@ const OUTAGE_TICKS: u32 = 240;
 
 /// Runs until it is dropped.
 pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exit, Failure> {
-    let (is_connected, mut clusters, mut servers) =
-        (watch::Sender::new(true), Vec::<Cluster>::new(), Vec::new());
+    let is_connected = watch::Sender::new(true);
+    let mut clusters = Vec::<Cluster>::new();
+    let mut servers = Vec::new();
     let agents: [(&str, Arc<dyn Agent>); 3] = [
         (FIRST, Arc::new(Calc)),
         ("eu", Arc::new(Compliance)),
@@ -113,10 +114,8 @@ pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exi
 fn providers(services: &AgentServer) -> String {
     let prices = history::MODELS
         .map(|(model, input, output)| (model, json!({ "input": input, "output": output })));
-    let (url, models) = (
-        format!("{}v1", services.url()),
-        history::MODELS.map(|(model, ..)| model),
-    );
+    let url = format!("{}v1", services.url());
+    let models = history::MODELS.map(|(model, ..)| model);
     let provider = json!({ "url": url, "models": models, "prices": Value::from_iter(prices) });
     format!("providers:\n  {}: {provider}\n", history::PROVIDER)
 }

@@ -74,10 +74,8 @@ pub async fn run(
 ) -> Result<(), Failure> {
     let callers = start(reporter, facts, mesh, context, folder).await?;
     first_answer(reporter, facts, mesh, &callers).await;
-    let (calc, text_stats) = (
-        start_agent(Arc::new(Calc)).await?,
-        start_agent(Arc::new(TextStats)).await?,
-    );
+    let calc = start_agent(Arc::new(Calc)).await?;
+    let text_stats = start_agent(Arc::new(TextStats)).await?;
     register(reporter, &callers, &[&calc, &text_stats]).await;
     list(reporter, &callers).await;
     route_requests(reporter, &callers, facts.encoder.is_some()).await;

@@ -238,10 +238,8 @@ fn in_trail(context: &Context, events: &[String]) -> Outcome {
     latest
         .read(&audit::dir(&context.data_dir))
         .map_err(|error| chain(&error))?;
-    let (entries, events) = (
-        latest.take(),
-        events.iter().map(String::as_str).collect::<BTreeSet<_>>(),
-    );
+    let entries = latest.take();
+    let events = events.iter().map(String::as_str).collect::<BTreeSet<_>>();
     let found = entries
         .iter()
         .filter(|entry| events.contains(entry.event()))

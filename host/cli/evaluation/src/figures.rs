@@ -397,7 +397,8 @@ fn counts(fleet: &Fleet, lines: &[Labelled]) -> Counts {
 }
 
 fn mean(times: impl Iterator<Item = Duration>) -> f64 {
-    let (mut sum, mut count) = (0.0, 0_usize);
+    let mut sum = 0.0;
+    let mut count = 0_usize;
     for time in times {
         sum += time.as_secs_f64() * 1e6;
         count += 1;

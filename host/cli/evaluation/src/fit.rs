@@ -189,7 +189,10 @@ impl<'a> Sweep<'a> {
     /// Decides all lines at a threshold in thousandths.
     fn at(&mut self, thousandths: u16) -> Result<ThresholdMetrics, Error> {
         let accept = f64::from(thousandths) / 1000.0;
-        let (mut accepted, mut right, mut accepted_in_scope, mut in_scope) = (0, 0, 0, 0);
+        let mut accepted = 0;
+        let mut right = 0;
+        let mut accepted_in_scope = 0;
+        let mut in_scope = 0;
         for (line, state) in &mut self.lines {
             let decision = self.trial.decide_at(state, accept as f32)?;
             let outcome = self.indexes.outcome(line, &decision);

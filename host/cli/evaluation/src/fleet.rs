@@ -132,7 +132,8 @@ fn catch_up(
     sleep: impl Fn(Duration),
 ) -> Result<(), Error> {
     let all = registry.waiting();
-    let (mut failures, mut wait) = (0, WAIT_FIRST);
+    let mut failures = 0;
+    let mut wait = WAIT_FIRST;
     while registry.waiting() > 0 {
         let waiting = registry.waiting();
         if failures == FAILURES_MAX {

@@ -9,7 +9,8 @@ pub(crate) fn unit(vector: Vec<f32>) -> Option<Vec<f32>> {
 
 /// Returns the dot product, summed in eight lanes so that it vectorises.
 pub(crate) fn dot(a: &[f32], b: &[f32]) -> f32 {
-    let ((a, a_rest), (b, b_rest)) = (a.as_chunks::<8>(), b.as_chunks::<8>());
+    let (a, a_rest) = a.as_chunks::<8>();
+    let (b, b_rest) = b.as_chunks::<8>();
     let mut lanes = [0.0_f32; 8];
     for (a, b) in a.iter().zip(b) {
         for (lane, (a, b)) in lanes.iter_mut().zip(a.iter().zip(b)) {

@@ -53,13 +53,12 @@ pub(crate) fn draw(frame: &mut Frame<'_>, state: &mut State, now: Instant) {
     }
     frame.render_widget(footer(state), foot);
     if let Mode::Detail(text, scroll) = &state.mode {
-        let (area, paint) = (body.inner(Margin::new(2, 1)), |line: &str| {
-            match line.chars().next() {
-                Some('+') => Color::Green,
-                Some('-') => Color::Red,
-                _ => Color::Reset,
-            }
-        });
+        let area = body.inner(Margin::new(2, 1));
+        let paint = |line: &str| match line.chars().next() {
+            Some('+') => Color::Green,
+            Some('-') => Color::Red,
+            _ => Color::Reset,
+        };
         frame.render_widget(Clear, area);
         let lines: Vec<_> = text
             .lines()
@@ -122,10 +121,8 @@ fn header(frame: &mut Frame<'_>, head: Rect, tabs: Rect, state: &State, now: Ins
 /// Builds only the rows that fit, so a long list costs no more than its filter.
 fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
     let mut derived = Vec::new();
-    let (items, is_focused) = (
-        rows::matching(state, view, &mut derived),
-        view == state.view,
-    );
+    let items = rows::matching(state, view, &mut derived);
+    let is_focused = view == state.view;
     let block = frame_with(&format!("{view:?} ({})", items.len()));
     if let Some(message) = state
         .errors
@@ -146,14 +143,12 @@ fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
         return;
     }
     let has_header = area.height > 5;
-    let (selected, height) = (
-        if is_focused {
-            state.selected.min(items.len() - 1)
-        } else {
-            0
-        },
-        usize::from(area.height.saturating_sub(2 + u16::from(has_header))).max(1),
-    );
+    let selected = if is_focused {
+        state.selected.min(items.len() - 1)
+    } else {
+        0
+    };
+    let height = usize::from(area.height.saturating_sub(2 + u16::from(has_header))).max(1);
     let is_shown = |title: &str| area.width >= WIDE_COLUMNS || !rows::is_optional(title);
     let titles = rows::columns(view).iter().map(|(title, _)| *title);
     let titled = |item: &serde_json::Value| titles.clone().zip(rows::cells(view, item));

@@ -47,13 +47,11 @@ pub async fn run(
 ) -> std::io::Result<()> {
     let _restore = Restore;
     let mut terminal = ratatui::try_init()?;
-    let (state, redraw, refresh) = (
-        RefCell::new(State::new(all_clusters)),
-        Notify::new(),
-        Notify::new(),
-    );
-    let ((pressed, mut events), (request, mut requests)) =
-        (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let state = RefCell::new(State::new(all_clusters));
+    let redraw = Notify::new();
+    let refresh = Notify::new();
+    let (pressed, mut events) = mpsc::unbounded_channel();
+    let (request, mut requests) = mpsc::unbounded_channel();
     std::thread::spawn(
         move || while event::read().is_ok_and(|event| pressed.send(event).is_ok()) {},
     );

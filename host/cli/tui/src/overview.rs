@@ -82,10 +82,8 @@ pub(crate) fn sparklines(frame: &mut Frame<'_>, area: Rect, status: &Status) {
         .into_iter()
         .zip(Layout::horizontal([Fill(1); 2]).areas::<2>(area))
     {
-        let (width, values) = (
-            usize::from(cell.width.saturating_sub(4)),
-            values.unwrap_or_default(),
-        );
+        let width = usize::from(cell.width.saturating_sub(4));
+        let values = values.unwrap_or_default();
         let repeats = (width / 30).max(1);
         let shown: Vec<u64> = values
             .iter()

@@ -89,10 +89,8 @@ pub(crate) fn matching<'a>(
         }
         _ => {}
     }
-    let (filter, all) = (
-        state.filter.to_lowercase(),
-        state.lists.get(&view).unwrap_or(derived),
-    );
+    let filter = state.filter.to_lowercase();
+    let all = state.lists.get(&view).unwrap_or(derived);
     all.iter()
         .filter(|item| filter.is_empty() || contains(item, &filter))
         .collect()
@@ -160,14 +158,12 @@ pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
             plain("/in"),
         ],
         View::Overview | View::Decisions => {
-            let (time, outcome) = (
-                text(item, "/spec/timestamp")
-                    .chars()
-                    .skip(11)
-                    .take(8)
-                    .collect::<String>(),
-                text(item, "/spec/decision/outcome"),
-            );
+            let time = text(item, "/spec/timestamp")
+                .chars()
+                .skip(11)
+                .take(8)
+                .collect::<String>();
+            let outcome = text(item, "/spec/decision/outcome");
             let reason = if outcome == "ALLOWED" {
                 "ok".to_owned()
             } else {
@@ -200,7 +196,8 @@ fn agent_cells(agent: &Value) -> Vec<Line<'static>> {
     let figures = calls.as_ref().map(AgentCalls::figures);
     let figures = figures.unwrap_or_else(|| ["-"; 4].map(str::to_owned));
     let failure = calls.and_then(|calls| calls.last_failure).map(|failure| {
-        let (minutes, reason) = (failure.at_ms / 60_000, escape_invisible(&failure.reason));
+        let minutes = failure.at_ms / 60_000;
+        let reason = escape_invisible(&failure.reason);
         format!("{reason}, {:02}:{:02} UTC", minutes / 60 % 24, minutes % 60)
     });
     let mut cells = vec![plain("/name").bold(), badge(state), plain("/cluster")];

@@ -24,7 +24,8 @@ pub struct KeyIdentity<T> {
 impl<T> KeyIdentity<T> {
     /// An administrator knows a person by her address, and her issuer may name her by a number.
     fn check_removals(&self, principal: &Principal, token: &str) -> Result<(), Failure> {
-        let (removed, issued_ms) = (&self.keys.removed_users, || (self.issued_ms)(token));
+        let removed = &self.keys.removed_users;
+        let issued_ms = || (self.issued_ms)(token);
         if principal.has_oauth_token() {
             (self.keys.addresses).note(principal.svid(), || (self.addresses)(token));
         }
@@ -32,7 +33,8 @@ impl<T> KeyIdentity<T> {
         if !principal.has_oauth_token() || removed.is_empty() {
             return Ok(());
         }
-        let (domain, prefix) = (principal.trust_domain(), self.keys.prefix_of(principal));
+        let domain = principal.trust_domain();
+        let prefix = self.keys.prefix_of(principal);
         (self.addresses)(token).iter().try_for_each(|address| {
             let svid = format!("spiffe://{domain}/users/{prefix}{}", escape_name(address));
             removed.check(&svid, issued_ms)

@@ -150,7 +150,8 @@ impl ApiKeys {
         let (digits, _) = parts
             .and_then(|rest| rest.split_once('_'))
             .ok_or_else(unknown)?;
-        let (id, hash) = (format!("{ID_PREFIX}{digits}"), sha256(key));
+        let id = format!("{ID_PREFIX}{digits}");
+        let hash = sha256(key);
         let entries = self.entries.read();
         let entry = entries
             .get(&id)
@@ -305,7 +306,8 @@ impl ApiKeys {
     pub fn maintain(&self, now_ms: u64) -> Result<(), Failure> {
         let mut revocations = self.revocations.lock();
         let is_old = |expires_ms: u64| expires_ms.saturating_add(KEPT_MS) <= now_ms;
-        let (mut used, mut old) = (Vec::new(), Vec::new());
+        let mut used = Vec::new();
+        let mut old = Vec::new();
         for (id, entry) in self.entries.read().iter() {
             if is_old(entry.row.key.expires_ms) {
                 old.push(id.clone());

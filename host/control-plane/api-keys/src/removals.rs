@@ -250,7 +250,8 @@ mod tests {
 
     #[test]
     fn the_later_change_survives_a_merge_although_the_clock_was_set_back() {
-        let (older, newer) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let older = tempfile::tempdir().unwrap();
+        let newer = tempfile::tempdir().unwrap();
         for dir in [&older, &newer] {
             open(dir.path()).remove(&[SAM.into()], 5_000).unwrap();
             open(dir.path()).readmit(&[SAM.into()], 6_000).unwrap();

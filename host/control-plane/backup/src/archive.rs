@@ -197,7 +197,8 @@ pub(crate) fn extract(input: impl Read, target: &Path) -> Result<(Contents, Mesh
         }
         let is_file = entry.header().entry_type().is_file();
         if let Some(file) = (name.strip_prefix(MESH).ok()).filter(|it| is_file && is_plain(it)) {
-            let (mut entry, bytes) = (Hashing::new(entry), mesh.entry(file.into()).or_default());
+            let mut entry = Hashing::new(entry);
+            let bytes = mesh.entry(file.into()).or_default();
             entry.read_to_end(bytes).map_err(damaged)?;
             contents.mesh_files += 1;
             checksums.push_str(&entry.checksum_line(&name));
@@ -205,7 +206,8 @@ pub(crate) fn extract(input: impl Read, target: &Path) -> Result<(Contents, Mesh
         }
         let relative = data_path(&name).filter(|_| is_file);
         let relative = relative.ok_or_else(|| damaged(format!("unexpected entry {name:?}")))?;
-        let (path, mut entry) = (target.join(relative), Hashing::new(entry));
+        let path = target.join(relative);
+        let mut entry = Hashing::new(entry);
         write_private(&path, &mut entry).map_err(cannot("extract", &path))?;
         contents.files += 1;
         contents.bytes += entry.bytes;

@@ -52,7 +52,8 @@ pub struct Backup<'a> {
 /// # Errors
 /// As [`back_up`], and if `file` is in the data folder. An existing file is then unchanged.
 pub fn back_up_to_file(backup: Backup<'_>, file: &Path) -> Result<Contents, Error> {
-    let (data_dir, failed) = (backup.data_dir, cannot("write", file));
+    let data_dir = backup.data_dir;
+    let failed = cannot("write", file);
     let file = std::path::absolute(file).map_err(&failed)?;
     let parent = file.parent().unwrap_or(&file);
     let parent = parent.canonicalize().map_err(&failed)?;
@@ -82,7 +83,8 @@ pub fn back_up_to_file(backup: Backup<'_>, file: &Path) -> Result<Contents, Erro
 /// # Errors
 /// If no mesh has run on the folder, its state cannot be read, or `output` fails.
 pub fn back_up(backup: Backup<'_>, output: impl Write) -> Result<Contents, Error> {
-    let (data_dir, state) = (backup.data_dir, State::of(backup.data_dir)?);
+    let data_dir = backup.data_dir;
+    let state = State::of(backup.data_dir)?;
     let lock = File::open(data_dir.join(LOCK_FILE)).ok();
     let lock = lock.filter(|_| state.database().is_none());
     let is_running = match lock.as_ref().map(File::try_lock_shared) {
@@ -128,7 +130,8 @@ fn begin<W: Write>(backup: Backup<'_>, state: &State, output: W) -> Result<Write
     let dir = given.or_else(|| mesh_folder::last_used(backup.data_dir));
     let stored = state.database().map(transfer::stored_configuration);
     let collected = Collected::read(dir.as_deref(), stored.transpose()?.flatten().as_ref());
-    let (mut header, mut bytes) = (Header::new(backup.now_ms), 0);
+    let mut header = Header::new(backup.now_ms);
+    let mut bytes = 0;
     header.mesh_dir = dir.map(|dir| dir.display().to_string());
     for name in collected.left_out {
         bytes += name.len();
@@ -257,7 +260,8 @@ fn trail_names(disk: &dyn Disk) -> io::Result<BTreeSet<String>> {
 /// records, so that they never refer to a record that is missing from the backup.
 fn measure_segments(disk: &dyn Disk) -> io::Result<Vec<(String, u64)>> {
     loop {
-        let (names, mut lengths) = (trail_names(disk)?, Vec::new());
+        let names = trail_names(disk)?;
+        let mut lengths = Vec::new();
         for wanted in [Part::Heads, Part::Leaves, Part::Log] {
             for name in names.iter().filter(|name| part(name) == Some(wanted)) {
                 lengths.push((name.clone(), disk.find(name)?.length));

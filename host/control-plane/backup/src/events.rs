@@ -145,10 +145,8 @@ impl Exported {
         let mut events = Vec::new();
         for file in files {
             let visit = |event: AgentAuditEvent, at_ms| {
-                let (kind, is_own) = (
-                    &*event.spec.action.kind,
-                    event.spec.agent.cluster == cluster,
-                );
+                let kind = &*event.spec.action.kind;
+                let is_own = event.spec.agent.cluster == cluster;
                 if at_ms < since_ms || !is_change(&event) {
                     return;
                 }
@@ -227,7 +225,8 @@ impl Exported {
             return;
         }
         let reason = format!("restored from the audit event {}", event.metadata.name);
-        let (by, since) = (&spec.agent.svid, &spec.timestamp);
+        let by = &spec.agent.svid;
+        let since = &spec.timestamp;
         let hold = json!({ "name": name, "reason": reason, "by": by, "since": since });
         self.holds.insert(name.to_owned(), hold);
     }

@@ -262,7 +262,8 @@ mod tests {
     #[test]
     fn a_folder_whose_restore_was_killed_is_no_mesh_folder_and_is_written_again() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, all) = (dir.path().join("m"), files(&["mesh.yaml", "policies/a"]));
+        let path = dir.path().join("m");
+        let all = files(&["mesh.yaml", "policies/a"]);
         let plan = || MeshFolder::plan(path.clone(), all.clone(), &BTreeSet::new());
         plan().begin().unwrap();
         assert_eq!(mesh_file(&path), None);

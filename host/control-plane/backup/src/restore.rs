@@ -52,7 +52,8 @@ impl Plan {
     fn summary(&self) -> String {
         let is_written = self.mesh_folder.as_ref().is_some_and(|it| it.is_written);
         let restore = json!({ "suspended": self.suspended, "mesh_folder_written": is_written });
-        let (undone, kept) = (json!(self.undone), json!(self.kept));
+        let undone = json!(self.undone);
+        let kept = json!(self.kept);
         let mut lines = Vec::new();
         for (prefix, fields) in [("", restore), ("undone.", undone), ("kept.", kept)] {
             for (name, value) in fields.as_object().into_iter().flatten() {
@@ -204,7 +205,8 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     if !folders.backup.join("state.redb").is_file() {
         return Err(Error::Damaged("it has no `state.redb`".to_owned()));
     }
-    let (backup_ms, now_ms) = (backup.header.created_ms, target.now_ms);
+    let backup_ms = backup.header.created_ms;
+    let now_ms = target.now_ms;
     let mut undone = folders.compare(backup_ms);
     let mut exported = None;
     if !target.audit_exports.is_empty() {

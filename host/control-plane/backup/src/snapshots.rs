@@ -45,7 +45,8 @@ pub(crate) fn request(data_dir: &Path) -> Result<Snapshot, Error> {
         })
     };
     let snapshot = ask().map_err(cannot("write to", &requests))?;
-    let (folder, asked_at) = (snapshot.folder.path(), Instant::now());
+    let folder = snapshot.folder.path();
+    let asked_at = Instant::now();
     let why = loop {
         match fs::read_to_string(folder.join(DONE)) {
             Ok(why) if why.is_empty() => return Ok(snapshot),
@@ -75,7 +76,8 @@ pub fn serve(data_dir: &Path, copy: impl Fn(&Path) -> Result<(), String>) -> io:
     };
     for entry in requests {
         let folder = entry?.path();
-        let (request, done) = (folder.join(REQUEST), folder.join(DONE));
+        let request = folder.join(REQUEST);
+        let done = folder.join(DONE);
         // Once the folder has an entry besides the lock file, the backup has taken the lock.
         let is_begun = fs::read_dir(&folder).is_ok_and(|entries| entries.count() > 1);
         let Some(lock) = File::open(folder.join(REQUEST_LOCK))

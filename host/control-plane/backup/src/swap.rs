@@ -123,7 +123,8 @@ fn first_entry(dir: &Path) -> io::Result<Option<PathBuf>> {
 
 /// Returns `path`, with a number added if it exists.
 fn unused(path: &Path) -> PathBuf {
-    let (mut candidate, mut number) = (path.to_owned(), 1_u64);
+    let mut candidate = path.to_owned();
+    let mut number = 1_u64;
     while candidate.symlink_metadata().is_ok() {
         number += 1;
         candidate = path.with_added_extension(number.to_string());

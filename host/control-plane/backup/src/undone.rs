@@ -235,7 +235,8 @@ impl RevertedChanges {
         let Record::Outcome(outcome) = record else {
             return;
         };
-        let (event, action) = (&outcome.event, &outcome.event.spec.action);
+        let event = &outcome.event;
+        let action = &outcome.event.spec.action;
         if !is_change(event) {
             return;
         }

@@ -39,7 +39,8 @@ fn mistakes(node: &Node) -> Vec<Mistake> {
     let Some(spec) = node.get("spec") else {
         return Vec::new();
     };
-    let (examples, counter) = (items(spec, "examples"), items(spec, "counterExamples"));
+    let examples = items(spec, "examples");
+    let counter = items(spec, "counterExamples");
     if examples.is_empty() && counter.is_empty() {
         let message = "has neither `examples` nor `counterExamples`; give at least one";
         return vec![Mistake::at(spec, "spec", message)];

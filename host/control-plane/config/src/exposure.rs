@@ -111,7 +111,8 @@ impl Folders<'_> {
             let is_read = path.is_dir() || has_extension(path, endings(name));
             subfolder.starts_with(path) || (path.starts_with(&subfolder) && is_read)
         };
-        let (data, shown) = (resolved(self.data), path.display());
+        let data = resolved(self.data);
+        let shown = path.display();
         let reaches_mesh = resolved(&self.mesh.join(settings)).starts_with(path)
             || KINDS.iter().any(reaches_subfolder);
         let reaches_data = data.starts_with(path) || path.starts_with(&data);
@@ -261,7 +262,8 @@ mod tests {
         for script in ["server.py", "mesh/server.py", "mesh/agents/server.py"] {
             std::fs::write(home.join(script), "").unwrap();
         }
-        let (mesh, data) = (&home.join("mesh"), &home.join("data"));
+        let mesh = &home.join("mesh");
+        let data = &home.join("data");
         std::os::unix::fs::symlink(mesh, home.join("files/link")).unwrap();
         let environment = &Environment {
             home: Some(home.into()),

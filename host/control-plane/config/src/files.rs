@@ -34,7 +34,8 @@ pub(super) fn each<T>(
     endings: &[&str],
     mut read: impl FnMut(&Path, String) -> Result<T, Vec<Mistake>>,
 ) -> Result<Vec<T>, Vec<FileError>> {
-    let (mut values, mut mistakes) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut mistakes = Vec::new();
     for file in files(dir, subfolder, endings)? {
         let found = text_of(dir, &file)
             .and_then(|text| read(&file, text).map_err(|found| placed(&file, found)));

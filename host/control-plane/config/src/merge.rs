@@ -151,7 +151,8 @@ mod tests {
             ("a1", &["b1", "b1 c1"], "a1 c1"),
             ("a1", &["a2", "a3", "a2"], "a2"),
         ] {
-            let (mut base, mut stored) = (Base::of(&snapshot("a1")), snapshot(stored));
+            let mut base = Base::of(&snapshot("a1"));
+            let mut stored = snapshot(stored);
             for (index, folder) in folders.iter().enumerate() {
                 let folder = &snapshot(folder);
                 let sides = Sides {

@@ -25,7 +25,8 @@ pub fn resources<T>(
     kind: &str,
     mut read: impl FnMut(Node) -> Result<T, Vec<Mistake>>,
 ) -> Result<Vec<T>, Vec<Mistake>> {
-    let (mut values, mut mistakes) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut mistakes = Vec::new();
     for node in kgents_config_yaml::kubernetes::resources(text) {
         let node = node.and_then(|node| check_kind(&node, kind).map(|()| node));
         match node.map_err(|mistake| vec![mistake]).and_then(&mut read) {

@@ -14,7 +14,8 @@ pub fn files_below(
     dir: &Path,
     enter: impl Fn(&Path) -> bool,
 ) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
-    let (mut files, mut visited) = (Vec::new(), HashSet::new());
+    let mut files = Vec::new();
+    let mut visited = HashSet::new();
     let mut pending = vec![PathBuf::new()];
     while let Some(folder) = pending.pop() {
         let failed = |error| (folder.clone(), error);

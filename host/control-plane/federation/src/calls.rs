@@ -93,7 +93,8 @@ impl ToClusters {
 
 /// Rewords a member's failure for the caller.
 fn explain(member: &Member, caller: &Principal, failure: Failure) -> Failure {
-    let (cluster, caller) = (&member.name, caller.svid());
+    let cluster = &member.name;
+    let caller = caller.svid();
     match failure.kind {
         // The caller can already see the agent here, so a denial reveals nothing.
         FailureKind::UnknownAgent => Failure::new(

@@ -28,8 +28,10 @@ impl Federation {
         derived: &mut Derived,
         credentials: &Credentials,
     ) -> Result<(), Failure> {
-        let (services, settings) = (&self.services, &self.settings);
-        let (exchange, directory) = (&services.exchange, services.registry.directory());
+        let services = &self.services;
+        let settings = &self.settings;
+        let exchange = &services.exchange;
+        let directory = services.registry.directory();
         let details = json(&Details {
             region: settings.region.clone(),
             address: settings.address.clone(),
@@ -58,7 +60,9 @@ impl Federation {
             .map(|agent| &**agent)
             .filter(|agent| is_exportable(agent))
             .collect();
-        let (mut items, mut skipped, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut skipped = Vec::new();
+        let mut bytes = 0;
         for (agent, _) in exportable
             .iter()
             .zip(self.permits(Action::Export, &exportable)?)

@@ -156,7 +156,8 @@ impl Federation {
     /// The monotonic clock of the state machine. It stops while this process is paused, so that a
     /// pause does not count as a peer's silence.
     pub(crate) fn now_ms(&self) -> u64 {
-        let (mut uptime, now) = (self.uptime.lock(), self.services.clock.instant());
+        let mut uptime = self.uptime.lock();
+        let now = self.services.clock.instant();
         *uptime = (now, uptime.1 + (now - uptime.0).min(TICK_MAX));
         u64::try_from(uptime.1.as_millis()).unwrap_or(u64::MAX)
     }

@@ -17,7 +17,8 @@ type Imports = BTreeMap<String, (Arc<Candidate>, Id, u8)>;
 impl Federation {
     /// Updates the directory from the gossip table. Blocks while cards are embedded.
     pub(crate) fn import(&self, derived: &mut Derived, view: &View) -> Result<(), Failure> {
-        let (registry, now_ms) = (&self.services.registry, self.now_ms());
+        let registry = &self.services.registry;
+        let now_ms = self.now_ms();
         let (changes, contacts): (u64, BTreeMap<Id, Contact>) = {
             let node = self.node.lock();
             (
@@ -98,7 +99,8 @@ impl Federation {
         members: impl Iterator<Item = &'a Member>,
         problems: &mut BTreeMap<Id, String>,
     ) -> Result<Imports, Failure> {
-        let (mut candidates, mut offered) = (HashMap::new(), Vec::new());
+        let mut candidates = HashMap::new();
+        let mut offered = Vec::new();
         for member in members {
             let complete = self
                 .node
@@ -141,7 +143,8 @@ impl Federation {
         derived.candidates = candidates;
         let agents: Vec<&Agent> = offered.iter().map(|(entry, ..)| &entry.agent).collect();
         let permitted = self.permits(Action::Import, &agents)?;
-        let (directory, mut importable) = (self.services.registry.directory(), Imports::new());
+        let directory = self.services.registry.directory();
+        let mut importable = Imports::new();
         for (entry, _) in offered
             .into_iter()
             .zip(permitted)

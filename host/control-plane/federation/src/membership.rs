@@ -16,7 +16,8 @@ const NOTIFIED_MAX: usize = 16;
 impl Federation {
     pub(crate) fn invite(&self, ttl_ms: u64) -> Result<(String, u64), Failure> {
         self.check_member()?;
-        let (secret, now_ms) = (random()?, self.wall_ms());
+        let secret = random()?;
+        let now_ms = self.wall_ms();
         let expires_ms = now_ms.saturating_add(ttl_ms);
         let cluster = self.change_secrets(|secrets| {
             secrets.invited.retain(|one| one.expires_ms > now_ms);
@@ -64,10 +65,8 @@ impl Federation {
             .clone()
             .accept(Arc::clone(&entry), 0)
             .map_err(|fault| not_admitted(head, fault))?;
-        let (bundle, server_id) = (
-            details.certificates(),
-            kgents_svid::nucleus_id(&head.trust_domain),
-        );
+        let bundle = details.certificates();
+        let server_id = kgents_svid::nucleus_id(&head.trust_domain);
         let request = json(&Join {
             secret,
             head: own.entry.clone(),
@@ -93,7 +92,8 @@ impl Federation {
     /// The inviting side of [`Self::join`].
     pub(crate) async fn admit(self: &Arc<Self>, join: Join) -> Result<Bytes, Failure> {
         self.check_member()?;
-        let (secret, now_ms) = (digest(&join.secret), self.wall_ms());
+        let secret = digest(&join.secret);
+        let now_ms = self.wall_ms();
         let unusable = || {
             self.services.exchange.refuse_peer(
                 "",
@@ -121,7 +121,8 @@ impl Federation {
                 if *invited.used_by.get_or_insert(entry.subject()) != entry.subject() {
                     return Err(unusable());
                 }
-                let ((head, _), mut node) = (parse_member(&entry)?, self.node.lock());
+                let (head, _) = parse_member(&entry)?;
+                let mut node = self.node.lock();
                 if node
                     .cluster(&entry.subject())
                     .is_some_and(|known| known.entry.member().is_none())
@@ -209,7 +210,8 @@ impl Federation {
         let result = self.refresh_and_save().await;
         // Notify every member now, since gossip takes longer in a large federation.
         for member in self.view.load().members.values() {
-            let (federation, member) = (Arc::clone(self), member.clone());
+            let federation = Arc::clone(self);
+            let member = member.clone();
             tokio::spawn(async move { federation.gossip_with(&member).await });
         }
         result

@@ -49,7 +49,8 @@ impl Federation {
             .credentials
             .as_ref()
             .is_none_or(|known| !Arc::ptr_eq(known, &credentials));
-        let (is_changed, view) = (view.is_some(), view.unwrap_or_else(|| Arc::clone(&old)));
+        let is_changed = view.is_some();
+        let view = view.unwrap_or_else(|| Arc::clone(&old));
         if is_changed || is_renewed {
             self.peers.install(Arc::new(
                 credentials.federated(view.bundles()).map_err(unavailable)?,
@@ -112,7 +113,8 @@ impl Federation {
     }
 
     pub(crate) async fn gossip_loop(self: &Arc<Self>) {
-        let (mut exchanges, mut busy) = (JoinSet::new(), HashSet::new());
+        let mut exchanges = JoinSet::new();
+        let mut busy = HashSet::new();
         loop {
             while let Some(ended) = exchanges.try_join_next() {
                 match ended {
@@ -130,7 +132,8 @@ impl Federation {
                 .filter_map(|id| view.members.get(id))
                 .filter(|one| busy.insert(one.id))
             {
-                let (federation, member) = (Arc::clone(self), member.clone());
+                let federation = Arc::clone(self);
+                let member = member.clone();
                 exchanges.spawn(async move {
                     federation.gossip_with(&member).await;
                     member.id

@@ -72,7 +72,8 @@ impl Federation {
             Some(Arc::clone(&self) as _),
             shutdown.clone(),
             move |request, _| {
-                let (federation, handler) = (Arc::clone(&federation), Arc::clone(&handler));
+                let federation = Arc::clone(&federation);
+                let handler = Arc::clone(&handler);
                 async move {
                     federation
                         .answer(&handler, request)
@@ -89,7 +90,8 @@ impl Federation {
                 self.join_loop()
             )
         };
-        let (mut serving, is_replica) = (std::pin::pin!(serving), shutdown.dismissed.is_some());
+        let mut serving = std::pin::pin!(serving);
+        let is_replica = shutdown.dismissed.is_some();
         let has_drained = tokio::select! {
             () = &mut serving => true,
             _ = background => return,
@@ -117,7 +119,8 @@ impl Federation {
         handler: &HttpHandler,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Failure> {
-        let (path, now_ms) = (request.uri().path().to_owned(), self.wall_ms());
+        let path = request.uri().path().to_owned();
+        let now_ms = self.wall_ms();
         let answer = match (path.as_str(), connection(request.extensions()).clone()) {
             (messages::GREET, _) => self.greeting(&read(handler, request, GREET_BYTES_MAX).await?),
             (messages::JOIN, Connection::Tls) => {

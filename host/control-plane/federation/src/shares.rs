@@ -24,7 +24,8 @@ impl Federation {
         account: &Arc<Account>,
     ) -> Result<Amount, Failure> {
         let reserved = account.reserve_half().map_err(Failure::undelivered)?;
-        let (cap, share) = (reserved.as_cap(), (reserved, self.wall_ms()));
+        let cap = reserved.as_cap();
+        let share = (reserved, self.wall_ms());
         self.shares.lock().insert((member.id, ticket), share);
         Ok(cap)
     }
@@ -53,7 +54,8 @@ impl Federation {
     ) -> Arc<Account> {
         let (account, used) = Account::reporting(cap);
         // Weak, because the exchange's open calls keep the account.
-        let (federation, id) = (Arc::downgrade(self), member.id);
+        let federation = Arc::downgrade(self);
+        let id = member.id;
         tokio::spawn(async move {
             let used = used.await.ok();
             if let (Some(used), Some(ticket), Some(federation)) =

@@ -58,7 +58,8 @@ pub struct PeerStatus {
 impl Federation {
     /// The current status.
     pub fn status(&self) -> Status {
-        let (settings, directory) = (&self.settings, self.services.registry.directory());
+        let settings = &self.settings;
+        let directory = self.services.registry.directory();
         let mut imported = std::collections::HashMap::new();
         directory
             .agents()
@@ -106,7 +107,8 @@ impl Federation {
     }
 
     fn peer(&self, node: &Node, id: &Id, Cluster { entry, contact, .. }: &Cluster) -> PeerStatus {
-        let (head, now_ms) = (entry.member(), self.now_ms());
+        let head = entry.member();
+        let now_ms = self.now_ms();
         let details = head.and_then(Details::of);
         let mut problems: Vec<String> = evicted_by(node, entry).into_iter().collect();
         let state = match contact.reachability(self.settings.timing, now_ms) {

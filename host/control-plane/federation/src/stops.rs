@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_members_stop_applies_while_it_is_listed_and_is_not_published_again() {
-        let (calls, mut stops) = (OpenCalls::new().unwrap(), Stops::default());
+        let calls = OpenCalls::new().unwrap();
+        let mut stops = Stops::default();
         let listed = ["theirs", "both"].map(str::to_owned);
         stops.adopt([listed.as_slice()].into_iter(), &calls, 1);
         assert!(calls.is_stopped("theirs") && stops.own(&calls).is_empty());
@@ -77,7 +78,8 @@ mod tests {
 
     #[test]
     fn many_newer_stops_displace_no_entry_of_the_operator_or_of_another_caller() {
-        let (calls, ada) = (OpenCalls::new().unwrap(), Some("spiffe://a/users/ada"));
+        let calls = OpenCalls::new().unwrap();
+        let ada = Some("spiffe://a/users/ada");
         assert!(calls.stop("operator", None, 0) && calls.stop("ada", ada, 0));
         calls.cancel_below("planner", &["event".to_owned()], ada, 0);
         let earlier = calls.stopped();

@@ -37,7 +37,8 @@ impl View {
             else {
                 continue;
             };
-            let (name, trust_domain) = (head.name.clone(), head.trust_domain.clone());
+            let name = head.name.clone();
+            let trust_domain = head.trust_domain.clone();
             view.names.insert(name.clone(), *id);
             view.trust_domains.insert(trust_domain.clone(), *id);
             let endpoint = Endpoint {

@@ -69,7 +69,8 @@ impl Federation {
 
     /// Picks the next members on the ring of IDs, which spreads the load of witnessing evenly.
     fn witnesses(&self) -> Vec<Member> {
-        let (view, node) = (self.view.load(), self.node.lock());
+        let view = self.view.load();
+        let node = self.node.lock();
         let own = node.identity().id();
         let is_live = |id: &Id| {
             node.cluster(id).is_some_and(|one| {
@@ -101,7 +102,8 @@ impl Federation {
         };
         // A conflict response gives the witness's log size, which the second attempt uses.
         for _ in 0..2 {
-            let (log, new) = (self.services.log.clone(), head.size);
+            let log = self.services.log.clone();
+            let new = head.size;
             let proof =
                 blocking(move || consistency::prove(log.disk(), old, new).map_err(unavailable))
                     .await?;
@@ -147,7 +149,8 @@ impl Federation {
         member: &Member,
         request: &[u8],
     ) -> Result<(StatusCode, String), Failure> {
-        let (id, cosigner) = (member.id.to_string(), self.cosigner()?);
+        let id = member.id.to_string();
+        let cosigner = self.cosigner()?;
         let mut checkpoints = self.checkpoints.lock();
         let last = checkpoints.get(&id).map(|note| {
             note.split_once("\n\n")

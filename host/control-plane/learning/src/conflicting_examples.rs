@@ -291,7 +291,8 @@ fn claimant(
     own_index: usize,
     all: &[AgentProfile],
 ) -> Option<(usize, f32, f32)> {
-    let (mut found, mut best_cosine) = (None, SAME_TOPIC_MIN);
+    let mut found = None;
+    let mut best_cosine = SAME_TOPIC_MIN;
     for (at, other) in all.iter().enumerate() {
         let described = other.described.as_ref();
         let margin = described.map_or(0.0, |described| described.cosine(line)) - fits;

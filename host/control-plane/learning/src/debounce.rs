@@ -45,7 +45,8 @@ impl Debouncer {
         while *changes == seen && !self.is_stopped() {
             self.changed.wait(&mut changes);
         }
-        let (mut last, mut changed_at) = (*changes, Instant::now());
+        let mut last = *changes;
+        let mut changed_at = Instant::now();
         while !self.is_stopped() {
             if *changes != last {
                 (last, changed_at) = (*changes, Instant::now());
@@ -67,7 +68,8 @@ mod tests {
 
     /// Waits on another thread, so that a wait that never returns fails the test.
     fn wait(debouncer: &Arc<Debouncer>, seen: u64) -> impl FnOnce() -> Option<u64> + use<> {
-        let (debouncer, (sender, receiver)) = (Arc::clone(debouncer), mpsc::channel());
+        let debouncer = Arc::clone(debouncer);
+        let (sender, receiver) = mpsc::channel();
         let time_left = |quiet| Duration::from_millis(10).saturating_sub(quiet);
         std::thread::spawn(move || sender.send(debouncer.wait(seen, time_left)));
         move || receiver.recv_timeout(Duration::from_secs(120)).unwrap()
@@ -85,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_change_during_the_wait_asks_for_the_time_left_again() {
-        let (debouncer, (sender, receiver)) = (&Debouncer::default(), mpsc::channel());
+        let debouncer = &Debouncer::default();
+        let (sender, receiver) = mpsc::channel();
         debouncer.notify();
         std::thread::scope(|scope| {
             scope.spawn(move || receiver.recv().map(|()| debouncer.notify()));

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashSet};
 
 /// Returns the share of routes, 0.0 to 1.0, that were added, removed or changed.
 pub fn share_changed(before: &TrainingSet, now: &TrainingSet) -> f32 {
-    let (before, now) = (by_key(before), by_key(now));
+    let before = by_key(before);
+    let now = by_key(now);
     let changed = now
         .iter()
         .filter(|(key, lines)| before.get(*key) != Some(lines));

@@ -57,7 +57,8 @@ pub struct Regression {
 
 impl std::fmt::Display for Regression {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (before, after) = (self.before * 100.0, self.after * 100.0);
+        let before = self.before * 100.0;
+        let after = self.after * 100.0;
         write!(
             formatter,
             "keeping the current model: the new model's cross-validation accuracy is {after:.1} \
@@ -193,7 +194,8 @@ fn find_regression(
             new.add(route);
         }
     }
-    let (before, after) = (old.accuracy()?, new.accuracy()?);
+    let before = old.accuracy()?;
+    let after = new.accuracy()?;
     let error = (old.variance(before) + new.variance(after)).sqrt();
     let lost = before - after;
     let is_worse = lost > WORSE_MAX && lost > CHANCE_ERRORS * error;
@@ -304,7 +306,8 @@ mod tests {
         poisoned.lines.extend(["x", "y"].map(line));
         let mut policy = RetrainPolicy::default();
         policy.trained(poisoned);
-        let (before, after) = (report(&[("a", 500, 480)]), report(&[("a", 500, 300)]));
+        let before = report(&[("a", 500, 480)]);
+        let after = report(&[("a", 500, 300)]);
         assert_eq!(policy.find_regression(&before, &after, &clean), None);
         policy.changed(clean.clone(), &report(&[]));
         assert!(policy.is_due(&clean));
@@ -410,7 +413,8 @@ mod tests {
     fn the_first_model_is_not_compared_with_the_interim_one() {
         let mut policy = RetrainPolicy::default();
         let one = training_set(&["a"]);
-        let (by_words, first) = (report(&[("a", 500, 480)]), report(&[("a", 500, 300)]));
+        let by_words = report(&[("a", 500, 480)]);
+        let first = report(&[("a", 500, 300)]);
         assert_eq!(policy.find_regression(&by_words, &first, &one), None);
         policy.trained(one.clone());
         assert!(policy.find_regression(&by_words, &first, &one).is_some());
@@ -422,7 +426,8 @@ mod tests {
         policy.restored();
         let one = training_set(&["a"]);
         assert_eq!(policy.strategy(&one), Strategy::Train);
-        let (stored, first) = (report(&[("a", 500, 480)]), report(&[("a", 500, 300)]));
+        let stored = report(&[("a", 500, 480)]);
+        let first = report(&[("a", 500, 300)]);
         assert!(policy.find_regression(&stored, &first, &one).is_some());
     }
 

@@ -183,13 +183,16 @@ fn given<'a>(
 /// skill count as those of one.
 fn bounded<'a>(mut all: Vec<Given<'a>>, rejections: &Overrides) -> Vec<Given<'a>> {
     let mut seen = HashSet::new();
-    let (mut of_author, mut of_skill) = (HashMap::new(), HashMap::new());
+    let mut of_author = HashMap::new();
+    let mut of_skill = HashMap::new();
     all.reverse();
     all.retain(|given| {
-        let (agent, normal) = (given.agent.name.as_str(), normalise(given.text));
+        let agent = given.agent.name.as_str();
+        let normal = normalise(given.text);
         let by_author = of_author.entry((agent, given.skill, given.caller));
         let by_all = of_skill.entry((agent, given.skill, given.caller.is_some()));
-        let (by_author, by_all) = (by_author.or_insert(0_usize), by_all.or_insert(0_usize));
+        let by_author = by_author.or_insert(0_usize);
+        let by_all = by_all.or_insert(0_usize);
         let is_kept = (given.caller.is_none() || *by_author < OF_CALLER_MAX)
             && *by_all < OF_SKILL_MAX
             && !normal.is_empty()
@@ -206,7 +209,8 @@ fn bounded<'a>(mut all: Vec<Given<'a>>, rejections: &Overrides) -> Vec<Given<'a>
 
 /// Searches `known` for an example. Returns `None` if its agent has no skill.
 fn place<'a>(given: &'a Given<'a>, known: &Directory, embedder: &Embedder) -> Option<Placed<'a>> {
-    let (agent, text) = (given.agent, given.text);
+    let agent = given.agent;
+    let text = given.text;
     // To an English encoder, all texts of another language look alike.
     let is_read = !reads_only_english(embedder.name()) || readability(text) != Readability::Foreign;
     let vectors = is_read.then(|| embedder.cached(&[text.to_owned()]));

@@ -250,7 +250,8 @@ mod tests {
     fn an_interrupted_write_leaves_the_previous_model_and_its_remains_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let open = || StoredModel::of(&dir.path().into());
-        let (classifier, feedback) = (classifier(), feedback(dir.path()));
+        let classifier = classifier();
+        let feedback = feedback(dir.path());
         assert!(open().load().unwrap().is_none());
         for base in ["first", "second"] {
             open()
@@ -276,10 +277,8 @@ mod tests {
     #[test]
     fn a_model_of_another_format_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let (stored, bytes) = (
-            StoredModel::of(&dir.path().into()),
-            b"kgents classifier 2\n",
-        );
+        let stored = StoredModel::of(&dir.path().into());
+        let bytes = b"kgents classifier 2\n";
         let name = format!("{}.0000", hex::encode(Sha256::digest(bytes)));
         stored.folder.write(&name, bytes).unwrap();
         assert_eq!(
@@ -292,8 +291,10 @@ mod tests {
     fn a_training_that_ends_after_its_feedback_was_deleted_stores_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let stored = StoredModel::of(&dir.path().into());
-        let (classifier, feedback) = (classifier(), feedback(dir.path()));
-        let (first, late) = (header("first", &feedback), header("late", &feedback));
+        let classifier = classifier();
+        let feedback = feedback(dir.path());
+        let first = header("first", &feedback);
+        let late = header("late", &feedback);
         stored.save(first, &classifier, &feedback).unwrap();
         stored.purge(&feedback).unwrap();
         assert_eq!(files(dir.path()).len(), 3);

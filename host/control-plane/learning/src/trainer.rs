@@ -258,7 +258,8 @@ impl Trainer {
     /// incremental update keeps traces of deleted examples. Blocks until done, or returns false
     /// after `limit` while the training continues.
     pub fn retrain(&self, limit: Duration) -> bool {
-        let (shared, began) = (&self.shared, Instant::now());
+        let shared = &self.shared;
+        let began = Instant::now();
         let generation = shared.given_changes.load(Ordering::Acquire) + 1;
         if shared
             .retrain_requested

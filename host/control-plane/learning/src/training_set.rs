@@ -130,7 +130,8 @@ impl<'a> TrainingSetBuilder<'a> {
     }
 
     fn file(&mut self, examples_file: &ExampleFile) -> Result<(), Unknown> {
-        let (file, agent) = (examples_file.file.clone(), examples_file.agent.clone());
+        let file = examples_file.file.clone();
+        let agent = examples_file.agent.clone();
         let Some(entry) = self.entry(&examples_file.agent) else {
             return Err(Unknown::Agent { file, agent });
         };
@@ -324,7 +325,8 @@ impl<'a> AgentRoutes<'a> {
             shares.sort_by(f64::total_cmp);
             shares.iter().sum()
         };
-        let (mut best, mut max) = (0, 0.0);
+        let mut best = 0;
+        let mut max = 0.0;
         for (index, of) in known.iter().enumerate() {
             let found = score(of);
             if found > max {
@@ -747,7 +749,8 @@ mod tests {
             "transfer 50 euros to Tom",
             "wire money abroad",
         ];
-        let (cards, bills) = (of("Blocks credit cards", block), of("Pays bills", pay));
+        let cards = of("Blocks credit cards", block);
+        let bills = of("Pays bills", pay);
         let transfers = of("Transfers money to others", send);
         let query = [
             "block the card of my son",

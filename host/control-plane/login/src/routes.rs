@@ -47,10 +47,8 @@ impl LoginRoutes {
         request: Request<&[u8]>,
         base_url: &str,
     ) -> Result<Response<Body>, Failure> {
-        let (path, query) = (
-            request.uri().path(),
-            request.uri().query().unwrap_or_default(),
-        );
+        let path = request.uri().path();
+        let query = request.uri().query().unwrap_or_default();
         let below = path.strip_prefix(LOGIN_PREFIX).unwrap_or_default();
         let segments: Vec<&str> = below.split('/').collect();
         match (request.method().as_str(), segments.as_slice()) {

@@ -145,7 +145,8 @@ impl SingleSignOn {
     }
 
     pub(crate) async fn begin(&self, base_url: &str, request: Begin) -> Result<Begun, Failure> {
-        let (client, nonce) = (self.client(base_url, request.port).await?, random_token());
+        let client = self.client(base_url, request.port).await?;
+        let nonce = random_token();
         let scopes = self.scopes(Some(&client.server), request.port.is_some());
         let mut parameters = self.settings.parameters.clone();
         parameters.insert("nonce".to_owned(), nonce.clone());
@@ -170,7 +171,8 @@ impl SingleSignOn {
         base_url: &str,
         Complete { attempt, code, iss }: Complete,
     ) -> Result<Session, Failure> {
-        let (client, http) = (self.client(base_url, attempt.port).await?, self.http());
+        let client = self.client(base_url, attempt.port).await?;
+        let http = self.http();
         let callback = Callback {
             code: &code,
             issuer: iss.as_deref(),
@@ -209,7 +211,8 @@ impl SingleSignOn {
     }
 
     async fn renew(&self, client: &Client, refresh_token: String) -> Result<Tokens, Error> {
-        let (http, scopes) = (self.http(), self.scopes(Some(&client.server), false));
+        let http = self.http();
+        let scopes = self.scopes(Some(&client.server), false);
         let mut tokens = client.refresh(&http, &refresh_token, &scopes).await?;
         let latest = tokens.refresh_token.take().unwrap_or(refresh_token);
         // Some issuers renew the ID token only for the scope `openid`.
@@ -229,7 +232,8 @@ impl SingleSignOn {
     /// Chooses the token for the mesh: the access token, or else the ID token. Fails if the mesh
     /// refuses it.
     async fn session(&self, client: &Client, tokens: Tokens) -> Result<Session, Failure> {
-        let (verifier, access_token) = (&self.verifier, &tokens.access_token);
+        let verifier = &self.verifier;
+        let access_token = &tokens.access_token;
         let is_usable = verifier.is_addressed(access_token);
         self.has_access_tokens.store(is_usable, Ordering::Relaxed);
         // If neither is for the mesh, the refusal of a JWT access token names its audience.
@@ -316,7 +320,8 @@ impl SingleSignOn {
     }
 
     async fn metadata(&self) -> Result<AuthorizationServer, Error> {
-        let (cached, now_ms) = (self.metadata.lock().clone(), self.clock.now_ms());
+        let cached = self.metadata.lock().clone();
+        let now_ms = self.clock.now_ms();
         if let Some((server, _)) =
             cached.filter(|(_, at_ms)| now_ms.abs_diff(*at_ms) < METADATA_TTL_MS)
         {

@@ -33,7 +33,8 @@ impl Pheromones {
     /// # Errors
     /// `InvalidParams` lists every invalid field.
     pub fn accept_declared(&self, declared: &Declared) -> Result<Pheromone, Failure> {
-        let (source, draft) = (&declared.source, &declared.draft);
+        let source = &declared.source;
+        let draft = &declared.draft;
         Self::accept_by(&self.decider.local(), source, draft, declared.emitted_at_ms)
     }
 

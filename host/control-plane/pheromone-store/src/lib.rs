@@ -252,15 +252,13 @@ impl Pheromones {
             None | Some(0) => LIMIT_DEFAULT,
             Some(limit) => limit.min(LIMIT_MAX),
         };
-        let (only, filter) = (
-            filter.kind.as_deref(),
-            Filter {
-                kind: None,
-                target: filter.target.clone(),
-                min_intensity: filter.min_intensity,
-                limit,
-            },
-        );
+        let only = filter.kind.as_deref();
+        let filter = Filter {
+            kind: None,
+            target: filter.target.clone(),
+            min_intensity: filter.min_intensity,
+            limit,
+        };
         let rows = self.rows.read();
         let mut sensed: Vec<(&(u64, Row), f64)> = Vec::new();
         for (name, kind) in &rows.kinds {

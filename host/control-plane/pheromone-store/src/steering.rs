@@ -24,7 +24,8 @@ impl Pheromones {
         directory: &Directory,
         now_ms: u64,
     ) -> Result<ByAgent<Intensities>, Failure> {
-        let (rows, mut table) = (self.rows.read(), ByAgent::<Intensities>::new());
+        let rows = self.rows.read();
+        let mut table = ByAgent::<Intensities>::new();
         for (name, is_warning) in [("WARNING", true), ("SCARCITY", false)] {
             let Some(kind) = rows.kinds.get(name) else {
                 continue;

@@ -125,7 +125,9 @@ impl Deliveries {
         for id in ids {
             let queue = queues.entry(id).or_insert_with_key(|id| {
                 let (sender, events) = mpsc::channel(WAITING_MAX);
-                let (push, key, id) = (Arc::clone(push), key.clone(), id.clone());
+                let push = Arc::clone(push);
+                let key = key.clone();
+                let id = id.clone();
                 let may_read = Arc::clone(may_read);
                 workers.spawn(async move { push.deliver(&key, &id, events, &may_read).await });
                 Queue {
@@ -204,7 +206,9 @@ impl Push {
                     self.metrics.sent(why.name());
                     let hint = "see `notifications.allow` in mesh.yaml";
                     let hint = (why == DeliveryError::Forbidden).then_some(hint);
-                    let (agent, task, why) = (&key.agent, &key.task, why.name());
+                    let agent = &key.agent;
+                    let task = &key.task;
+                    let why = why.name();
                     tracing::warn!(
                         agent,
                         task,

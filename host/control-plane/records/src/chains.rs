@@ -154,7 +154,8 @@ impl Chains {
     /// Writes what has changed, and forgets old stops. After a failure the next call retries. Blocks.
     pub(crate) fn save(&self, now_ms: u64) -> Result<(), Error> {
         let mut cancellations = self.cancellations.lock();
-        let (changes, expired) = (self.calls.take_changes(), self.calls.expired_stops(now_ms));
+        let changes = self.calls.take_changes();
+        let expired = self.calls.expired_stops(now_ms);
         let tokens: Vec<_> = changes.iter().map(|(token, _)| *token).collect();
         let mut current = self.calls.stopped();
         current.retain(|name, _| is_cancellation(name) && !expired.contains(name));

@@ -160,7 +160,8 @@ impl Cards {
         clock: &Arc<dyn kgents_ports::clock::Clock>,
     ) {
         loop {
-            let (trust, directory) = (Arc::clone(&self.trust), registry.directory());
+            let trust = Arc::clone(&self.trust);
+            let directory = registry.directory();
             let list_key_sets = move || {
                 let cards = directory.agents().map(|agent| &agent.card);
                 trust.all_key_sets(cards.map(|card| card.raw().as_bytes().as_ref()))
@@ -173,7 +174,8 @@ impl Cards {
                 Ok(Err(failure)) => tracing::error!(failure.message, "signed cards"),
                 Err(error) => tracing::error!(%error, "signed cards"),
             }
-            let (keys, now_ms) = (Arc::clone(&self.keys), clock.now_ms());
+            let keys = Arc::clone(&self.keys);
+            let now_ms = clock.now_ms();
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || keys.renew(now_ms)).await {
                 tracing::error!(
                     %error,
@@ -192,7 +194,8 @@ impl Cards {
     async fn fetch(&self, wanted: Vec<KeySetSource>) -> bool {
         let mut is_complete = true;
         for wanted in wanted {
-            let (signer, url) = (&*wanted.signer, wanted.url.as_str());
+            let signer = &*wanted.signer;
+            let url = wanted.url.as_str();
             let fetched = self.upstream.fetch_card(url).await;
             let read = fetched.map_err(|failure| failure.message).and_then(|body| {
                 let keys = kgents_card_signing::KeySet::read(body.as_bytes());

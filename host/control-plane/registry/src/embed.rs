@@ -214,7 +214,8 @@ impl Embedder {
 
     /// Whether the encoder has refused one of these texts.
     pub(super) fn has_refused(&self, mut texts: impl Iterator<Item = String>) -> bool {
-        let (refused, name) = (self.state.refused.lock(), self.name().unwrap_or_default());
+        let refused = self.state.refused.lock();
+        let name = self.name().unwrap_or_default();
         !refused.is_empty() && texts.any(|text| refused.contains(&digest(name, &text)))
     }
 

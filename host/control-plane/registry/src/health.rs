@@ -270,7 +270,8 @@ impl Health {
             .map(|agent| agent.name.clone())
             .collect();
         drop(directory);
-        let (began, count) = (self.clock.instant(), names.len());
+        let began = self.clock.instant();
+        let count = names.len();
         futures_util::stream::iter(names.into_iter().enumerate())
             .map(|(index, name)| async move {
                 let due = began + probe_offset(index, count, self.every);

@@ -229,7 +229,8 @@ impl Registry {
             return Ok(false);
         };
         prepare(std::iter::once(&card), &self.embedder);
-        let (name, changing) = (agent.name.clone(), self.changing.lock());
+        let name = agent.name.clone();
+        let changing = self.changing.lock();
         let is_same = self.directory().agent(&name).map(|now| now.revision) == Some(agent.revision);
         if is_same {
             self.store_all(vec![Entry { name, card, source }], &changing)?;
@@ -644,7 +645,9 @@ mod tests {
 
     #[test]
     fn a_card_too_large_for_the_index_is_refused_by_its_field() {
-        let (agent, skills, vectors) = ("a".to_owned(), 1 << 20, 1 << 20);
+        let agent = "a".to_owned();
+        let skills = 1 << 20;
+        let vectors = 1 << 20;
         let of_skills = kgents_search::Error::Skills {
             agent: agent.clone(),
             skills,
@@ -664,7 +667,8 @@ mod tests {
         registry.put(vec![entry("a", "first")]).unwrap();
         let known = || Arc::clone(registry.directory().agent("a").unwrap());
         assert!(registry.renew(&known(), entry("a", "second").card).unwrap());
-        let (busy, agent) = (Arc::clone(&registry), known());
+        let busy = Arc::clone(&registry);
+        let agent = known();
         let slow = std::thread::spawn(move || busy.renew(&agent, entry("a", "slow").card));
         paused.recv().unwrap();
         registry.remove("a").unwrap();

@@ -113,7 +113,8 @@ impl Registry {
         let Some(reservation) = self.conflicting_reservation(entry) else {
             return Ok(());
         };
-        let (name, source) = (&entry.name, entry.source.clone());
+        let name = &entry.name;
+        let source = entry.source.clone();
         let holder = match (
             reservation.namespace,
             Origin::Registered { source }.namespace(),

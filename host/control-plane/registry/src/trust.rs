@@ -62,7 +62,8 @@ pub struct Trust {
 impl Trust {
     /// Trusts these signers, and the key sets under these issuers' URL prefixes.
     pub fn new(signers: &[Signer], issuers: &[String]) -> Self {
-        let (mut configured, mut published) = (Vec::new(), Vec::new());
+        let mut configured = Vec::new();
+        let mut published = Vec::new();
         for Signer { name, keys } in signers {
             let signer: Arc<str> = name.as_str().into();
             match keys {

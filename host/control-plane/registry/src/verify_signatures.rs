@@ -40,7 +40,8 @@ impl Registry {
             .map(|agent| agent.name.as_str())
             .collect();
         let rebuild = |old: &Arc<Agent>, revision| {
-            let (name, card) = (old.name.clone(), old.card.clone());
+            let name = old.name.clone();
+            let card = old.card.clone();
             let agent = Agent::new(
                 name,
                 card,

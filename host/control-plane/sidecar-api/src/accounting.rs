@@ -89,7 +89,9 @@ impl Sidecars {
         };
         let view = view.lock_owned().await;
         blocking(move || {
-            let (_permit, quota, mut left) = (permit, self.quotas.of(&principal), PERMITS_MAX);
+            let _permit = permit;
+            let quota = self.quotas.of(&principal);
+            let mut left = PERMITS_MAX;
             let directory = self.services.registry.directory();
             // A caller that may not invoke an agent must not use up the limits on it.
             let may_call = |agent: &str| {
@@ -138,12 +140,14 @@ impl Sidecars {
             (self.services.journal.failure_texts).insert(&batch.id, &event, text);
         }
         to_completion(async move {
-            let (_permit, mut view) = (permit, self.view(&principal).lock_owned().await);
+            let _permit = permit;
+            let mut view = self.view(&principal).lock_owned().await;
             let from = match &batch.continuity {
                 Some(log) => self.reconcile(&principal, &batch, log).await?,
                 None => Some(batch.from),
             };
-            let (id, mut records) = (batch.id, batch.records);
+            let id = batch.id;
+            let mut records = batch.records;
             let Some(from) = from.filter(|_| batch.continuity.is_none() || !records.is_empty())
             else {
                 return Ok(self.position(&id));
@@ -154,7 +158,8 @@ impl Sidecars {
                 .sidecar(&id)
                 .map(|account| account.shipped);
             records.retain(|(index, _)| known.is_none_or(|known| from <= known && known <= *index));
-            let (sidecars, sidecar) = (Arc::clone(&self), id.clone());
+            let sidecars = Arc::clone(&self);
+            let sidecar = id.clone();
             let records = blocking(move || {
                 let exchange = &sidecars.services.exchange;
                 let directory = sidecars.services.registry.directory();
@@ -256,7 +261,8 @@ impl Sidecars {
 
     /// Returns the registered agent that this identity belongs to.
     fn served<'a>(&self, principal: &'a Principal) -> Option<&'a str> {
-        let (name, directory) = (principal.agent_name(), self.services.registry.directory());
+        let name = principal.agent_name();
+        let directory = self.services.registry.directory();
         directory
             .agent(name)
             .is_some_and(|agent| principal.serves(agent))
@@ -329,10 +335,8 @@ impl Evidence for Facts<'_> {
             return caller_event.is_some() && self.without_receipts.contains(svid);
         };
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let (receipt, record) = (
-            hasher.hash_one(receipt),
-            hasher.hash_one((self.sender.id, index)),
-        );
+        let receipt = hasher.hash_one(receipt);
+        let record = hasher.hash_one((self.sender.id, index));
         let first = self
             .sidecars
             .receipts
@@ -345,7 +349,8 @@ impl Evidence for Facts<'_> {
     }
 
     fn rejection(&mut self, what: &str) -> AgentAuditEvent {
-        let (svid, id) = (self.sender.who.svid(), self.sender.id);
+        let svid = self.sender.who.svid();
+        let id = self.sender.id;
         let mut event = self
             .sidecars
             .event("SIDECAR", svid, id, what, Some("RECORD_REJECTED"));

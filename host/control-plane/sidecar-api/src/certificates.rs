@@ -144,7 +144,8 @@ impl Certificates {
     /// Reads and applies the revocations. Blocks.
     pub fn read_revoked(&self) -> Result<(), Error> {
         let pods = self.pods.lock();
-        let (revoked, domain) = (self.keys.revoked()?, &self.settings.trust_domain);
+        let revoked = self.keys.revoked()?;
+        let domain = &self.settings.trust_domain;
         let by_id = |(name, at_ms): (_, &u64)| (format!("spiffe://{domain}/agents/{name}"), *at_ms);
         // Sidecars meet users only in chains, so they need no removal that is older than any chain.
         let chain_ms = self.exchange.delegation.settings.age_ms_max;
@@ -171,7 +172,8 @@ impl Certificates {
     fn renew(&self, now_ms: u64) -> Result<(), Error> {
         let bundle = self.bundle();
         let is_good = |current: Arc<Credentials>| {
-            let (expires_ms, ttl) = (current.certificate.expires_ms, self.settings.svid_ttl);
+            let expires_ms = current.certificate.expires_ms;
+            let ttl = self.settings.svid_ttl;
             current.bundle == bundle && !is_renewal_due(expires_ms, ttl, now_ms)
         };
         if !self.peers.credentials().is_some_and(is_good) {
@@ -236,7 +238,8 @@ mod tests {
 
     #[test]
     fn an_svid_is_renewed_at_half_its_lifetime_and_after_the_clock_is_set_back() {
-        let (issued_ms, ttl) = (1_800_000_000_000, Duration::from_secs(3600));
+        let issued_ms = 1_800_000_000_000;
+        let ttl = Duration::from_secs(3600);
         for (now_ms, is_due) in [
             (issued_ms, false),
             (issued_ms + 1_799_000, false),

@@ -47,7 +47,9 @@ impl Sidecars {
         batch: &Batch,
         log: &Continuity,
     ) -> Result<Option<u64>, Failure> {
-        let (id, from, journal) = (&batch.id, batch.from, &self.services.journal);
+        let id = &batch.id;
+        let from = batch.from;
+        let journal = &self.services.journal;
         let known = journal.sidecar(id).unwrap_or_default().shipped;
         let gap = |reason, text: String| {
             tracing::warn!(sidecar = id, gap = text, reason, "the trail has a gap");

@@ -56,7 +56,8 @@ mod tests {
             ("a:silent a:", "a | "),
         ] {
             let found = endpoint("", sidecars.split(' ').map(candidate).collect());
-            let (ready, others) = (found.addresses.join(" "), found.not_ready.join(" "));
+            let ready = found.addresses.join(" ");
+            let others = found.not_ready.join(" ");
             assert_eq!(format!("{ready} | {others}"), expected);
         }
     }

@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_failed_read_replaces_no_key_and_drops_no_revocation() {
-        let (store, now_ms) = (Arc::new(MemoryStore::default()), 1_800_000_000_000);
+        let store = Arc::new(MemoryStore::default());
+        let now_ms = 1_800_000_000_000;
         let keys = Keys::of(Documents::new(Arc::clone(&store) as _));
         let key = keys.signer().unwrap().public_key();
         let authorities = keys.authorities("mesh.local", now_ms).unwrap();
@@ -196,9 +197,11 @@ mod tests {
     #[test]
     fn changing_the_trust_domain_back_restores_its_cas() {
         let folder = tempfile::tempdir().unwrap();
-        let (keys, now_ms) = (Keys::of(folder.path()), 1_800_000_000_000);
+        let keys = Keys::of(folder.path());
+        let now_ms = 1_800_000_000_000;
         let load = |domain| keys.authorities(domain, now_ms).unwrap();
-        let (first, second) = (load("mesh.local"), load("acme.example"));
+        let first = load("mesh.local");
+        let second = load("acme.example");
         assert_eq!(second.trust_domain(), "acme.example");
         assert!(load("mesh.local") == first);
         let rotated = keys.rotate("mesh.local", Duration::ZERO, now_ms).unwrap();

@@ -42,7 +42,8 @@ impl Lock {
     fn document(folder: &Documents, abandoned_after: Duration) -> io::Result<Self> {
         let mut holder = [0; 16];
         getrandom::fill(&mut holder).map_err(|error| io::Error::other(error.to_string()))?;
-        let (mut seen, mut since) = (None, Instant::now());
+        let mut seen = None;
+        let mut since = Instant::now();
         loop {
             match folder.create(HOLDER, &holder) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}

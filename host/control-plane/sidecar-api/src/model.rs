@@ -115,7 +115,8 @@ fn tables(all: &Tables, access: &[Access<'_>], embed: impl Fn(&str) -> Vec<f32>)
     let plain = &all.plain_examples;
     let width = (all.words.dimensions as usize).max(1);
     let mut vectors = plain.steps.chunks(width).zip(&plain.scales);
-    let (mut routes, mut examples) = (Vec::new(), Vec::new());
+    let mut routes = Vec::new();
+    let mut examples = Vec::new();
     for (route, access) in all.routes.iter().zip(access) {
         let own = vectors.by_ref().take(route.examples as usize);
         match access {

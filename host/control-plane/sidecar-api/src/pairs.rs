@@ -10,7 +10,8 @@ pub(crate) fn pairs<'a, T>(
     old: &'a BTreeMap<Arc<str>, T>,
     new: &'a BTreeMap<Arc<str>, T>,
 ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a T>, Option<&'a T>)> {
-    let (mut old, mut new) = (old.iter().peekable(), new.iter().peekable());
+    let mut old = old.iter().peekable();
+    let mut new = new.iter().peekable();
     std::iter::from_fn(move || {
         let order = match (old.peek().copied(), new.peek().copied()) {
             (Some((old, _)), Some((new, _))) if Arc::ptr_eq(old, new) => Ordering::Equal,

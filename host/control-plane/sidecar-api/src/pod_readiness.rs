@@ -13,7 +13,8 @@ pub(crate) fn apply(endpoint: &mut Endpoint, services: &[ServicePods]) {
     let ips = |list: fn(&ServicePods) -> &Vec<SocketAddr>| -> HashSet<IpAddr> {
         services.iter().flat_map(list).map(SocketAddr::ip).collect()
     };
-    let (ready, not_ready) = (ips(|one| &one.ready), ips(|one| &one.not_ready));
+    let ready = ips(|one| &one.ready);
+    let not_ready = ips(|one| &one.not_ready);
     let is_in = |pods: &HashSet<IpAddr>, address: &str| {
         let address = address.parse::<SocketAddr>();
         address.is_ok_and(|address| pods.contains(&address.ip()))
@@ -35,7 +36,9 @@ mod tests {
 
     #[test]
     fn a_sidecar_takes_new_work_only_while_its_pod_is_ready() {
-        let (one, two, draining) = ("10.0.0.1:8423", "[fd00::2]:8423", "10.0.0.3:8423");
+        let one = "10.0.0.1:8423";
+        let two = "[fd00::2]:8423";
+        let draining = "10.0.0.3:8423";
         let pods = |all: &[&str]| all.iter().map(|pod| pod.parse().unwrap()).collect();
         for (ready, not_ready, expected) in [
             (vec!["10.0.0.1:80", two, draining], vec![], vec![one, two]),

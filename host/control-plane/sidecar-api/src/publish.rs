@@ -153,7 +153,8 @@ impl Published {
     }
 
     fn agents(&mut self, services: &Services) {
-        let (directory, offers) = (services.registry.directory(), services.upstream.offers());
+        let directory = services.registry.directory();
+        let offers = services.upstream.offers();
         let health = (directory.revision, services.health.changes());
         if self.health.replace(health) != Some(health) {
             let is_unhealthy =
@@ -205,8 +206,10 @@ impl Published {
 
     fn model(&mut self, services: &Services) {
         let trainer = &services.trainer;
-        let (is_settled, says) = (trainer.is_settled(), *trainer.feedback_digest());
-        let (model, overrides) = (trainer.trained_model(), trainer.rejections());
+        let is_settled = trainer.is_settled();
+        let says = *trainer.feedback_digest();
+        let model = trainer.trained_model();
+        let overrides = trainer.rejections();
         let revision = model.as_ref().map_or(0, |model| {
             model.revision.load(std::sync::atomic::Ordering::Relaxed)
         });

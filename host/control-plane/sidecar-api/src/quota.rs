@@ -134,7 +134,8 @@ impl Quota {
     /// Whether there is room for the bucket of this limit.
     pub fn admits_bucket(&self, limit: &LimitSpec, now: Duration) -> bool {
         let slot = (&limit.reflex, limit.place, &limit.agent, &limit.caller);
-        let (slot, mut buckets) = (self.hasher.hash_one(slot), self.buckets.lock());
+        let slot = self.hasher.hash_one(slot);
+        let mut buckets = self.buckets.lock();
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(&slot) {
             buckets.retain(|_, until| *until > now);
             if buckets.len() >= BUCKETS_MAX {

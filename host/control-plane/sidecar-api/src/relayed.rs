@@ -71,7 +71,8 @@ impl Sidecars {
     async fn wait_for_owner(&self, caller: String, task: &str) {
         loop {
             let catalog = Arc::clone(&self.services.exchange.catalog);
-            let (caller, task) = (caller.clone(), task.to_owned());
+            let caller = caller.clone();
+            let task = task.to_owned();
             let records = blocking(move || catalog.records(&caller, &task)).await;
             if !records.is_ok_and(|records| records.is_empty()) {
                 return;

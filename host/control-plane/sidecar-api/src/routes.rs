@@ -74,7 +74,8 @@ impl Sidecars {
             Connection::Mutual { granted_ms, .. } => (true, *granted_ms),
             other => (matches!(other, Connection::Tls), 0),
         };
-        let (path, small) = (request.uri().path().to_owned(), SMALL_BYTES_MAX);
+        let path = request.uri().path().to_owned();
+        let small = SMALL_BYTES_MAX;
         let principal = match (path.as_str(), peer) {
             (messages::TRUST, _) => {
                 return self.trust(&read::<String>(handler, request, small).await?);
@@ -188,7 +189,8 @@ impl Sidecars {
                 return Ok((pod?.svid().to_owned(), issued_ms(&token)));
             }
         };
-        let (sidecars, key) = (Arc::clone(self), self.mesh_key());
+        let sidecars = Arc::clone(self);
+        let key = self.mesh_key();
         let (
             JoinGrant {
                 agent, issued_ms, ..
@@ -216,7 +218,8 @@ impl Sidecars {
         granted_ms: u64,
         status: &Status,
     ) -> Result<(), Failure> {
-        let (quota, now_ms) = (self.quotas.of(principal), self.services.clock.now_ms());
+        let quota = self.quotas.of(principal);
+        let now_ms = self.services.clock.now_ms();
         let is_start = self.members.lock().is_start(status);
         if is_start {
             self.services.journal.disk_shares.check(principal.svid())?;
@@ -227,7 +230,8 @@ impl Sidecars {
             .lock()
             .report(principal, granted_ms, status, now_ms)?;
         if is_start {
-            let (sidecars, permit) = (Arc::clone(self), quota.enter().await?);
+            let sidecars = Arc::clone(self);
+            let permit = quota.enter().await?;
             blocking(move || {
                 let _permit = permit;
                 sidecars
@@ -257,7 +261,8 @@ impl Sidecars {
         let arrived = Instant::now();
         self.report(&peer.who, granted_ms, &status).await?;
         let until = arrived + LONG_POLL.min(self.settings().age_max / 4);
-        let (view, quota) = (self.view(&peer.who), self.quotas.of(&peer.who));
+        let view = self.view(&peer.who);
+        let quota = self.quotas.of(&peer.who);
         let mut progress = self.progress.subscribe();
         // Wait for a snapshot that was checked after this request arrived, so that its age is known.
         let checked = progress.wait_for(|(_, at)| *at >= arrived).await.is_ok();
@@ -287,7 +292,8 @@ impl Sidecars {
             }
             progress.changed().await.map_err(|_| bug())?;
         }
-        let (_permit, view) = (quota.enter().await?, view.lock_owned().await);
+        let _permit = quota.enter().await?;
+        let view = view.lock_owned().await;
         let is_full = status.cursor.epoch != view.cursor().epoch;
         let turn = self.quotas.enter_sync(&quota, is_full).await?;
         blocking(move || {
@@ -303,7 +309,8 @@ impl Sidecars {
 
     /// Registers the card of a sidecar's agent. The join token has already authorized this.
     async fn register(&self, principal: &Principal, card: Payload) -> Result<Bytes, Failure> {
-        let (name, card) = (principal.name().to_owned(), Card::parse(card)?);
+        let name = principal.name().to_owned();
+        let card = Card::parse(card)?;
         let is_taken = self
             .services
             .registry

@@ -73,9 +73,11 @@ pub(crate) trait Evidence {
 impl Sender<'_> {
     /// Converts records for the trail. Consecutive rejected records share one event.
     pub fn admit(&self, records: Vec<(u64, Record)>, evidence: &mut impl Evidence) -> Vec<Shipped> {
-        let (mut admitted, mut run) = (Vec::<Shipped>::new(), None);
+        let mut admitted = Vec::<Shipped>::new();
+        let mut run = None;
         for (index, mut record) in records {
-            let (mut owners, fingerprint) = (Vec::new(), fingerprint(&record));
+            let mut owners = Vec::new();
+            let fingerprint = fingerprint(&record);
             let chain = self.take_cancellation(&mut record).unwrap_or_default();
             match self.check(&mut record, index, evidence) {
                 Ok(carried) => (owners, run) = (carried, None),
@@ -86,7 +88,8 @@ impl Sender<'_> {
                     let (first, count, why) = run.get_or_insert((index, 0_u64, why));
                     *count += 1;
                     let what = format!("rejected {count} of its records; record {first} {why}");
-                    let (event, carried) = (evidence.rejection(&what), None);
+                    let event = evidence.rejection(&what);
+                    let carried = None;
                     record = Record::outcome(event, carried);
                 }
             }
@@ -135,7 +138,8 @@ impl Sender<'_> {
                 Some(intent.timestamp_ms),
             ),
             Record::Outcome(Outcome { event, .. }) => {
-                let (spec, action) = (&event.spec, &event.spec.action);
+                let spec = &event.spec;
+                let action = &event.spec.action;
                 let at_ms = read_timestamp(&spec.timestamp);
                 (&spec.agent.svid, &action.kind, &action.target, at_ms)
             }
@@ -182,7 +186,8 @@ impl Sender<'_> {
 
     /// Overwrites the fields that the nucleus knows, and rejects fields that only the nucleus may set.
     fn stamp(&self, event: &mut AgentAuditEvent) -> Result<(), &'static str> {
-        let (metadata, spec) = (&mut event.metadata, &mut event.spec);
+        let metadata = &mut event.metadata;
+        let spec = &mut event.spec;
         let name = spec.agent.svid.rsplit_once('/');
         if spec.agent.name != name.map_or(UNKNOWN, |(_, name)| name)
             || !metadata.caller_event.as_deref().is_none_or(is_segment)
@@ -204,7 +209,8 @@ impl Sender<'_> {
     }
 
     fn check_inbound(&self, event: &mut AgentAuditEvent, index: u64, evidence: &mut impl Evidence) {
-        let (metadata, svid) = (&mut event.metadata, &event.spec.agent.svid);
+        let metadata = &mut event.metadata;
+        let svid = &event.spec.agent.svid;
         metadata.caller_unverified = !svid.is_empty()
             && svid != self.who.svid()
             && !evidence.proves_caller(svid, metadata.caller_event.as_deref(), index);
@@ -218,7 +224,8 @@ impl Sender<'_> {
         event: &mut AgentAuditEvent,
         evidence: &mut impl Evidence,
     ) -> Result<(), &'static str> {
-        let (spec, who) = (&mut event.spec, self.who);
+        let spec = &mut event.spec;
+        let who = self.who;
         let is_refusal = spec.decision.outcome != DecisionOutcome::Allowed
             && spec.decision.reason.is_some()
             && !spec.processing.sent;
@@ -261,7 +268,8 @@ impl Sender<'_> {
         if owners.is_empty() {
             return Ok(owners);
         }
-        let (spec, agent) = (&event.spec, self.who.agent_name());
+        let spec = &event.spec;
+        let agent = self.who.agent_name();
         let caller_name = identity::principal(&spec.agent.svid, self.who.trust_domain());
         let caller_name = caller_name.as_ref().map(caller).ok_or(CLAIMS)?;
         let home = self.who.trust_domain();

@@ -137,10 +137,8 @@ impl Sidecars {
 
     /// The sidecars, by id.
     pub fn list(&self) -> Vec<SidecarView> {
-        let (published, now_ms) = (
-            self.progress.borrow().0.number,
-            self.services.clock.now_ms(),
-        );
+        let published = self.progress.borrow().0.number;
+        let now_ms = self.services.clock.now_ms();
         let members = self.members.lock().all.clone();
         let account = |id| self.services.journal.sidecar(id).unwrap_or_default();
         members
@@ -217,7 +215,8 @@ impl Sidecars {
     }
 
     pub(crate) fn find_endpoints(&self) {
-        let (members, directory) = (self.members.lock(), self.services.registry.directory());
+        let members = self.members.lock();
+        let directory = self.services.registry.directory();
         let mut endpoints = members.endpoints(&directory, &self.settings().trust_domain);
         for (agent, item) in &mut endpoints {
             if let Some(services) = self.services.upstream.service_endpoints.get(agent) {
@@ -275,7 +274,9 @@ impl Sidecars {
                 (State::Lost, "SIDECAR_LOST")
             };
             let written_off = self.services.journal.forfeit_lease(&id, |account| {
-                let (shipped, held, seen) = (account.shipped, account.grant.held(), timestamp(member.seen_ms));
+                let shipped = account.shipped;
+                let held = account.grant.held();
+                let seen = timestamp(member.seen_ms);
                 let known = member.records.saturating_sub(shipped);
                 let gap = format!(
                     "records after the first {shipped} are missing, {known} or more; last heard {seen}; \

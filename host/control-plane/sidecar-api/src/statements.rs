@@ -71,7 +71,8 @@ impl Statement {
     fn new(file: &str, tokens: &[&str], default_id: &str) -> Self {
         let words = tokens.iter().filter(|token| !token.trim().is_empty());
         let words: Vec<&str> = words.copied().collect();
-        let (mut rest, mut has_id) = (words.as_slice(), false);
+        let mut rest = words.as_slice();
+        let mut has_id = false;
         while let ["@", name, "(", _, ")", after @ ..] | ["@", name, after @ ..] = rest {
             (rest, has_id) = (after, has_id || *name == "id");
         }
@@ -101,7 +102,8 @@ impl Statement {
 
     /// Whether it can apply to an outbound call, an inbound call or the action of a reflex.
     pub fn applies(&self, to: &Audience<'_>) -> bool {
-        let (principal, resource) = (&self.principal, &self.resource);
+        let principal = &self.principal;
+        let resource = &self.resource;
         // A client with an SVID is in no other groups.
         let is_of_peers = |group: &str| group == "everyone" || group.starts_with("namespace.");
         let is_of_peer = principal.matches("Agent", |_| true)

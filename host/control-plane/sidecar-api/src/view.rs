@@ -182,7 +182,8 @@ impl View {
 
     /// Returns whether an agent has appeared, disappeared or changed its origin.
     fn refresh_agents(&mut self, before: &Snapshot) -> bool {
-        let (current, mut is_new) = (Arc::clone(&self.snapshot), false);
+        let current = Arc::clone(&self.snapshot);
+        let mut is_new = false;
         let changed = self.changed_scopes(before, &current);
         let retried = if self.is_retry_due() {
             std::mem::take(&mut self.undecided.0)
@@ -239,7 +240,8 @@ impl View {
 
     /// The tenants whose `list` policies for this identity have changed. `None` is the mesh's own set.
     fn changed_scopes(&self, before: &Snapshot, after: &Snapshot) -> BTreeSet<Option<String>> {
-        let (old, new) = (&before.policies, &after.policies);
+        let old = &before.policies;
+        let new = &after.policies;
         let mut changed = BTreeSet::new();
         for (name, set) in old.iter().chain(new.iter()) {
             let sets = [old.get(name), new.get(name)];
@@ -393,7 +395,8 @@ impl View {
 
     /// Whether its sidecars decide for the original callers of calls to their agent.
     fn checks_origin(&self, snapshot: &Snapshot) -> bool {
-        let (settings, served) = (snapshot.settings.as_ref(), self.served_in(snapshot));
+        let settings = snapshot.settings.as_ref();
+        let served = self.served_in(snapshot);
         settings.is_some_and(|settings| settings.delegation.is_enforced)
             || served.is_some_and(|entry| enforces_delegation(&entry.agent.card.labels))
     }

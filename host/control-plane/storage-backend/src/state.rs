@@ -59,7 +59,9 @@ impl Link {
     pub fn lock_id(&self, lock: &std::fs::File, address: IpAddr) -> std::io::Result<String> {
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
             .or_else(|_| crate::postgres::random_id())?;
-        let (folder, boot, file) = (&self.folder_id, boot.trim(), lock.metadata()?);
+        let folder = &self.folder_id;
+        let boot = boot.trim();
+        let file = lock.metadata()?;
         Ok(format!(
             "{folder}/{boot}/{address}/{}/{}",
             file.dev(),

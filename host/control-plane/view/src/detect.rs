@@ -39,7 +39,8 @@ impl Versions {
         rules: Vec<(Arc<dyn Rule>, Owner)>,
         may_run: fn(&Manifest) -> bool,
     ) -> Vec<(String, Option<ChangedRule>)> {
-        let (mut before, mut changes) = (std::mem::take(&mut self.rules), Vec::new());
+        let mut before = std::mem::take(&mut self.rules);
+        let mut changes = Vec::new();
         for (rule, owner) in rules {
             let name = rule.manifest().name.clone();
             self.rules.insert(name.clone(), Arc::clone(&rule));

@@ -278,7 +278,8 @@ impl PolicyStore {
         queries: &[Query],
     ) -> Result<Vec<PolicyDecision>, Failure> {
         let shadow = loaded.shadow.as_ref().filter(|_| with_shadows);
-        let (set, subject) = (shadow.unwrap_or(&loaded.set), self.subject(principal));
+        let set = shadow.unwrap_or(&loaded.set);
+        let subject = self.subject(principal);
         // The status reports that a remote decider is down, so reading it must not need one.
         let is_observe = |query: &Query| query.action == kgents_ports::Action::Observe.name();
         let verdicts = if queries.iter().all(is_observe) {

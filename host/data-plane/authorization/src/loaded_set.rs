@@ -54,10 +54,8 @@ impl LoadedSet {
         } else {
             Vec::new()
         };
-        let (audited, shadowed) = (
-            found.pop().unwrap_or_default(),
-            found.pop().unwrap_or_default(),
-        );
+        let audited = found.pop().unwrap_or_default();
+        let shadowed = found.pop().unwrap_or_default();
         let with_shadows = || {
             [
                 sources,

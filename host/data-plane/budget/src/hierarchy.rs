@@ -314,7 +314,8 @@ mod tests {
             .unwrap();
         assert_eq!(ledger.share_left("a", 0), 0.75);
         assert_eq!(ledger.share_left("team", 0), 0.975);
-        let (account, micros) = ("a".into(), 90);
+        let account = "a".into();
+        let micros = 90;
         ledger.apply(Entry::Spend { account, micros }, 0).unwrap();
         assert_eq!(ledger.share_left("a", 0), 0.1);
         assert_eq!(ledger.share_left("unknown", 0), 1.0);
@@ -414,7 +415,8 @@ mod tests {
 
     #[test]
     fn a_warn_only_budget_counts_everything_and_refuses_nothing() {
-        let (mut ledger, mut soft) = (Ledger::default(), budget("a", 10, None));
+        let mut ledger = Ledger::default();
+        let mut soft = budget("a", 10, None);
         soft.terms.warn_only = true;
         ledger.configure(&[soft], 0);
         ledger.apply(Entry::Reserve(held("a", 40, 0)), 0).unwrap();
@@ -437,9 +439,11 @@ mod tests {
             mesh.terms.cost_micros = Some(10);
             let mut ledger = Ledger::default();
             let company = budget("company", 5000, None);
-            let (team, ada) = (budget("team", 1, parent), budget("ada", 900, Some("team")));
+            let team = budget("team", 1, parent);
+            let ada = budget("ada", 900, Some("team"));
             ledger.configure(&[company, mesh, team, ada], 0);
-            let (account, tokens) = ("team".to_owned(), 600);
+            let account = "team".to_owned();
+            let tokens = 600;
             let allocation = Entry::Allocate { account, tokens };
             ledger.apply(allocation, 0).unwrap();
             let reserved = held("ada", 600, 6);

@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn a_namespace_that_overdraws_its_share_leaves_all_others_whole() {
         let mut ledger = ledger(&[]);
-        let (reserved, used) = (ledger.quote(&pod("x", "a"), 0), 9000);
+        let reserved = ledger.quote(&pod("x", "a"), 0);
+        let used = 9000;
         ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
         for (principal, tokens) in [
             (pod("y", "a"), 0),
@@ -228,7 +229,8 @@ mod tests {
         ] {
             let mut ledger = ledger(&budgets);
             assert_eq!(available(&mut ledger, &pod("x", "a")).0, 100);
-            let (reserved, used) = (ledger.quote(&pod("x", "a"), 0), 7);
+            let reserved = ledger.quote(&pod("x", "a"), 0);
+            let used = 7;
             ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
             let spent = ["x.a", "namespace.a", MESH_ACCOUNT]
                 .map(|name| ledger.account(name, 0).unwrap().spent);
@@ -239,7 +241,8 @@ mod tests {
     #[test]
     fn deleting_a_budget_does_not_hide_a_call_from_the_share() {
         let mut ledger = ledger(&[budget("x.a", 50, Some("a"), None)]);
-        let (reserved, used) = (ledger.quote(&pod("x", "a"), 0), 30);
+        let reserved = ledger.quote(&pod("x", "a"), 0);
+        let used = 30;
         ledger.configure(&[mesh()], 0);
         ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
         assert_eq!(available(&mut ledger, &pod("x", "a")).0, 70);

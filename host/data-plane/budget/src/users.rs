@@ -86,7 +86,8 @@ impl Ledger {
 
     /// The default account with this name, as stored and without its consumers and model calls.
     pub(super) fn user_limit(&self, name: &str) -> Option<Account> {
-        let (user, (mesh, limit)) = (user_of(name)?, self.per_user()?);
+        let user = user_of(name)?;
+        let (mesh, limit) = self.per_user()?;
         let mut account = mesh.part(mesh.usage_of(user));
         account.grant(Some(limit.tokens));
         account.terms = Terms {
@@ -100,7 +101,8 @@ impl Ledger {
 
     /// The whole default account with this name, as stored.
     pub(super) fn user_account(&self, name: &str) -> Option<Account> {
-        let (user, mut account) = (user_of(name)?, self.user_limit(name)?);
+        let user = user_of(name)?;
+        let mut account = self.user_limit(name)?;
         let mesh = self.accounts.get(MESH_ACCOUNT)?;
         // Otherwise the rows under her name have calls that this account did not pay for.
         if mesh.consumers.get(user) == Some(&account.spent) {
@@ -155,8 +157,8 @@ impl Ledger {
         users
             .filter(|user| self.own_account(user).is_none())
             .map(|user| {
-                let (spent, limits) =
-                    (mesh.usage_of(user).spent, (limit.tokens, limit.cost_micros));
+                let spent = mesh.usage_of(user).spent;
+                let limits = (limit.tokens, limit.cost_micros);
                 (user, crate::used_share(spent, limits))
             })
             .collect()

@@ -115,7 +115,8 @@ mod tests {
     fn a_window_ends_at_midnight_in_its_zone() {
         let ms = |text: &str| text.parse::<Timestamp>().unwrap().as_millisecond() as u64;
         // Summer time begins in Berlin on that Sunday.
-        let (now, berlin) = (ms("2026-03-29T00:30:00Z"), Some("Europe/Berlin"));
+        let now = ms("2026-03-29T00:30:00Z");
+        let berlin = Some("Europe/Berlin");
         for (window, zone, end) in [
             (Window::Day, None, "2026-03-30T00:00:00Z"),
             (Window::Day, berlin, "2026-03-29T22:00:00Z"),

@@ -138,7 +138,9 @@ impl Directory {
             examples.extend(short_examples(key, agent).map(|example| (example, Some(()))));
         }
         let groups = self.regroup(&agents);
-        let (mut unindexed, mut documents, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unindexed = Vec::new();
+        let mut documents = Vec::new();
+        let mut waiting = Vec::new();
         for (content, group) in &groups {
             let key = |agent: &Arc<Agent>| AgentKey::from(agent.name.as_str());
             let old = Copies::by_document(self.group(content), &self.taught);

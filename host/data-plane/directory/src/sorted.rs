@@ -160,7 +160,8 @@ mod tests {
             steps in prop::collection::vec(any::<Changes>(), 0..12),
             from in any::<u8>(),
         ) {
-            let (mut sorted, mut map) = (Sorted::default(), BTreeMap::new());
+            let mut sorted = Sorted::default();
+            let mut map = BTreeMap::new();
             for changes in steps {
                 let before = all(&sorted);
                 let next = sorted.changed(changes.clone());

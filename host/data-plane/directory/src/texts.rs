@@ -36,7 +36,8 @@ pub(crate) fn lexical(card: &Card, skill: &Skill) -> String {
     } else {
         start(&card.description, SHARED_BYTES_MAX)
     };
-    let (tags, examples) = (skill.tags.join(" "), skill.examples.join(". "));
+    let tags = skill.tags.join(" ");
+    let examples = skill.examples.join(". ");
     format!("{shared}. {}. {own}. {tags}. {examples}", skill.name)
 }
 

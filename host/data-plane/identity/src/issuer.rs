@@ -427,7 +427,8 @@ mod tests {
     }
 
     fn server() -> Server {
-        let (alg, random) = (&ECDSA_P256_SHA256_ASN1_SIGNING, SystemRandom::new());
+        let alg = &ECDSA_P256_SHA256_ASN1_SIGNING;
+        let random = SystemRandom::new();
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(alg, &random).unwrap();
         let key = EncodingKey::from_ec_der(pkcs8.as_ref());
         let mut jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap();
@@ -566,7 +567,8 @@ mod tests {
 
     #[test]
     fn a_token_without_kid_is_tried_with_every_key() {
-        let (one, other) = (server(), self::server());
+        let one = server();
+        let other = self::server();
         let keys = [&one, &other].map(|server| server.issuer.keys.load().keys.clone());
         let keys = keys.concat();
         one.issuer.set_keys(JwkSet { keys });
@@ -584,7 +586,8 @@ mod tests {
 
     #[test]
     fn removing_a_key_invalidates_its_cached_tokens() {
-        let (server, other) = (server(), self::server());
+        let server = server();
+        let other = self::server();
         let token = server.token(json!({}));
         assert!(server.issuer.verify(&token, NOW_MS).is_ok());
         server

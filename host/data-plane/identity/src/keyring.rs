@@ -208,7 +208,8 @@ mod tests {
             let mode = file.metadata().unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
         }
-        let (id, later) = (again.signing().id.clone(), 200 * DAY_MS);
+        let id = again.signing().id.clone();
+        let later = 200 * DAY_MS;
         again.renew(later).unwrap();
         let published = String::from_utf8(again.published().as_bytes().to_vec()).unwrap();
         assert_eq!(published.matches("\"kid\"").count(), 2, "{published}");

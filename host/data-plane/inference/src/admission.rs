@@ -156,7 +156,8 @@ impl Callee for ModelCall<'_> {
                 ..Default::default()
             });
         }
-        let (caller, taken) = (stored::caller(self.principal), Arc::new(taken));
+        let caller = stored::caller(self.principal);
+        let taken = Arc::new(taken);
         let named = request.named.models.iter();
         let named: Vec<_> = named
             .map(|it| self.catalog.canonical(it).to_owned())
@@ -194,7 +195,8 @@ impl Callee for ModelCall<'_> {
         interaction: &Interaction,
         models: &mut Models,
     ) -> Result<PolicyDecision, Refusal> {
-        let (exchange, api) = (interaction.exchange(), self.request.api);
+        let exchange = interaction.exchange();
+        let api = self.request.api;
         let is_served = !models.offers.is_empty();
         models.offers.retain(|offer| {
             // `shared_ids` lets a caller continue a response, but not read or delete it.

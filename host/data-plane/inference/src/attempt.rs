@@ -151,10 +151,8 @@ impl Attempt<'_> {
 
     /// Records the caller as the owner of an id. `tokens` is what a reference to it adds.
     pub fn own(&self, interaction: &mut Interaction, id: &str, tokens: Option<u64>) {
-        let (provider, who) = (
-            &self.candidate.target.provider,
-            interaction.context().who.as_ref(),
-        );
+        let provider = &self.candidate.target.provider;
+        let who = interaction.context().who.as_ref();
         if let Some(owner) = who.and_then(|who| stored::owner(who, provider, id)) {
             let stored = Some(Box::new(StoredState {
                 model: self.name.to_owned(),
@@ -181,7 +179,8 @@ impl Attempt<'_> {
             self.additions
                 .add_notes(&self.candidate.target, &mut headers);
             interaction.set_reply_headers(headers);
-            let (status, retry_after) = (response.status(), fault::retry_after(response.headers()));
+            let status = response.status();
+            let retry_after = fault::retry_after(response.headers());
             if status.is_success() {
                 return Ok(response);
             }
@@ -218,7 +217,8 @@ impl Attempt<'_> {
         client: &Client,
         interaction: &Interaction,
     ) -> Result<Response, Fault> {
-        let (target, call) = (&self.candidate.target, &self.request.call);
+        let target = &self.candidate.target;
+        let call = &self.request.call;
         let stored = self
             .request
             .references
@@ -323,7 +323,8 @@ impl Attempt<'_> {
         // The caller gets a lone surrogate as it is, since the next event may have its other half.
         let value: Value = serde_json::from_slice(&well_formed(&event.data))
             .map_err(|_| self.not_json(&event.data))?;
-        let (progress, now) = (&mut self.progress, Instant::now());
+        let progress = &mut self.progress;
+        let now = Instant::now();
         let silence = progress
             .last_activity
             .replace(now)

@@ -324,7 +324,8 @@ mod tests {
     #[test]
     fn a_rules_cap_moves_to_the_field_that_the_provider_accepts() {
         let mut request = request(InferenceApi::Chat, json!({"max_tokens": 9000}));
-        let (old, new) = ("max_tokens", "max_completion_tokens");
+        let old = "max_tokens";
+        let new = "max_completion_tokens";
         for (url, error, field, cap) in [
             (
                 "",
@@ -369,10 +370,8 @@ mod tests {
 
     #[test]
     fn only_thinking_blocks_are_dropped() {
-        let (text, user) = (
-            json!({"type": "text", "text": "hi"}),
-            json!({"content": "thinking"}),
-        );
+        let text = json!({"type": "text", "text": "hi"});
+        let user = json!({"content": "thinking"});
         let thinking =
             json!({"type": "thinking", "thinking": "[REDACTED:secret]", "signature": "s"});
         let messages = Payload::of(&json!([user, {"content": [thinking, text]}]));

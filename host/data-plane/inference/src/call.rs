@@ -144,7 +144,8 @@ impl Call {
                 Outcome::Cancelled(failure) => return failure.map(Err),
                 Outcome::Failed(fault) => fault,
             };
-            let (provider, reason) = (&candidate.target.provider.name, &fault.failure.message);
+            let provider = &candidate.target.provider.name;
+            let reason = &fault.failure.message;
             if attempt.in_flight.judge(fault.verdict) {
                 tracing::warn!(provider, reason, "ejected a provider");
                 services.metrics.count_ejection(provider);
@@ -184,7 +185,8 @@ async fn watch(
     caller: &mut Caller,
 ) -> Outcome {
     interaction.set_reply_headers(Vec::new());
-    let (left, stopped) = (caller.left(), interaction.exchange().stopped());
+    let left = caller.left();
+    let stopped = interaction.exchange().stopped();
     let reauthorization = interaction.reauthorization.clone();
     tokio::select! {
         result = attempt.run(client, interaction, caller) => match result {

@@ -67,7 +67,8 @@ impl Caller {
 
     /// Resolves shortly after the caller has left.
     pub fn left(&self) -> impl Future<Output = ()> + use<> {
-        let (events, mut expects_usage) = (self.events.clone(), self.expects_usage.subscribe());
+        let events = self.events.clone();
+        let mut expects_usage = self.expects_usage.subscribe();
         async move {
             events.closed().await;
             tokio::time::sleep(GRACE).await;

@@ -83,7 +83,8 @@ pub(crate) fn candidates(
     offers: &[Offer],
     payer: Payer<'_>,
 ) -> Result<Vec<Candidate>, Failure> {
-    let (mut admitted, mut refusal) = (Vec::new(), None);
+    let mut admitted = Vec::new();
+    let mut refusal = None;
     for offer in offers {
         match candidate(request, offer, payer) {
             Ok(candidate) => admitted.push(candidate),
@@ -128,7 +129,8 @@ fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
     let Target {
         provider, model, ..
     } = &offer.target;
-    let (mut stored, mut has_unsized) = (Stored::default(), false);
+    let mut stored = Stored::default();
+    let mut has_unsized = false;
     for reference in request.references.iter().filter(|it| !it.has_content) {
         match offer.owned.get(&reference.id).copied().flatten() {
             Some(tokens) if reference.path == "previous_response_id" => stored.continued = tokens,
@@ -203,8 +205,10 @@ fn price_features(
     candidate: &mut Candidate,
     payer: Payer<'_>,
 ) -> Result<(), Failure> {
-    let (provider, price) = (&candidate.target.provider, &mut candidate.price);
-    let (account, has_cost_limit) = (payer.account, payer.unspent.cost_micros.is_some());
+    let provider = &candidate.target.provider;
+    let price = &mut candidate.price;
+    let account = payer.account;
+    let has_cost_limit = payer.unspent.cost_micros.is_some();
     let mut allowance = 0;
     for (name, gap) in &request.features.gaps {
         if price.as_ref().is_some_and(|price| covers(price, name)) {

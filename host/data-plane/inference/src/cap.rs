@@ -53,7 +53,8 @@ pub(crate) fn plan(
             .min()
             .flatten()
     };
-    let (now, later) = (fits(balance.free), fits(balance.unspent));
+    let now = fits(balance.free);
+    let later = fits(balance.unspent);
     let is_uncapped = request.cap().is_none()
         && each
             .clone()
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_cap_changes_only_for_the_budget_and_never_for_other_reservations() {
-        let (capped, uncapped) = (json!({"max_tokens": 500}), json!({}));
+        let capped = json!({"max_tokens": 500});
+        let uncapped = json!({});
         let thinking = json!({"max_tokens": 5000, "thinking": {"budget_tokens": 2000}});
         // The body, the free and unspent tokens beyond the input, whether it has waited; the plan.
         #[rustfmt::skip]

@@ -89,7 +89,8 @@ impl Fault {
 
     /// The provider sent an error. `retry_after` is the pause that it asked for.
     pub fn of(provider: &str, error: ProviderError, retry_after: Option<Duration>) -> Self {
-        let (status, labels) = (error.status, labels(&error.body));
+        let status = error.status;
+        let labels = labels(&error.body);
         let says = |starts: &[&str]| {
             labels
                 .iter()
@@ -208,7 +209,8 @@ mod tests {
 
     #[test]
     fn only_faults_of_the_provider_eject_it() {
-        let (healthy, down) = (Verdict::Answered, Verdict::Unavailable);
+        let healthy = Verdict::Answered;
+        let down = Verdict::Unavailable;
         #[rustfmt::skip]
         let cases = [
             (400, r#"{"error":{"code":"context_length_exceeded"}}"#, healthy, false),

@@ -39,7 +39,8 @@ pub(crate) fn check(provider: &Provider) -> Result<(), String> {
             Ok(name) if !seen.insert(name.clone()) => "is set twice; remove one",
             Ok(_) => continue,
         };
-        let (provider, name) = (&provider.name, clip(name, 64));
+        let provider = &provider.name;
+        let name = clip(name, 64);
         return Err(format!(
             "`providers.{provider}.{setting}` in mesh.yaml: the header `{name}` {problem}"
         ));

@@ -159,10 +159,8 @@ mod tests {
     #[test]
     fn media_is_bounded_by_its_tokens_and_text_by_its_bytes() {
         let data = "A".repeat(64_000);
-        let (wav, text) = (
-            format!("UklGR{data}"),
-            format!("data:text/plain;base64,{data}"),
-        );
+        let wav = format!("UklGR{data}");
+        let text = format!("data:text/plain;base64,{data}");
         let image = json!({"type": "image", "source": {"type": "base64", "data": data}});
         #[rustfmt::skip]
         let cases = [

@@ -79,7 +79,8 @@ impl Owners {
                 .or_insert(true);
             *may_cache &= reference.has_content && (reference.is_label || reference.is_optional);
         }
-        let (mut found, mut own) = (Found::default(), BTreeSet::new());
+        let mut found = Found::default();
+        let mut own = BTreeSet::new();
         for records in self.records(interaction, keys).await? {
             for record in records.iter() {
                 let Some(provider) = stored::provider_of(record) else {
@@ -106,7 +107,9 @@ impl Owners {
         interaction: &Interaction,
         keys: BTreeMap<Key, bool>,
     ) -> Result<Vec<Records>, Failure> {
-        let (mut all, mut missing, now) = (Vec::new(), Vec::new(), Instant::now());
+        let mut all = Vec::new();
+        let mut missing = Vec::new();
+        let now = Instant::now();
         for (key, may_cache) in keys {
             match self
                 .0

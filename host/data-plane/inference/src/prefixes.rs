@@ -74,7 +74,10 @@ pub(crate) struct Precedent(Option<(Arc<Seen>, u64)>);
 impl Precedent {
     pub fn estimate(&self, prompt: &Prompt, stored: Stored, now: Instant) -> Estimate {
         let counted = prompt.tokens.saturating_add(stored.other);
-        let (mut known, mut fresh, mut is_recent, mut misses_left) = (0, counted, false, 1);
+        let mut known = 0;
+        let mut fresh = counted;
+        let mut is_recent = false;
+        let mut misses_left = 1;
         if let Some((seen, shared)) = &self.0 {
             let ratio = |above: u64, below: u64| above as f64 / below.max(1) as f64;
             // A follow-up's input is new to the model, even if an earlier request had the same.
@@ -202,8 +205,10 @@ mod tests {
 
     #[test]
     fn a_known_prefix_has_its_reported_size_and_is_cached_for_a_while() {
-        let (prefixes, none) = (Prefixes::new(), Stored::default());
-        let (first, next) = (words("the ", 20), words("the ", 22));
+        let prefixes = Prefixes::new();
+        let none = Stored::default();
+        let first = words("the ", 20);
+        let next = words("the ", 22);
         report(&prefixes, &first, 30_000, 0);
         // Another session of the same caller does not displace it.
         report(&prefixes, &words("and ", 10), 15_000, 0);
@@ -222,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_provider_that_missed_a_known_prefix_is_taken_to_have_no_cache_until_it_hits() {
-        let (prefixes, prompt) = (Prefixes::new(), words("the ", 20));
+        let prefixes = Prefixes::new();
+        let prompt = words("the ", 20);
         for (reported, expected) in [(0, 20), (0, 0), (19_000, 20), (0, 20), (0, 0)] {
             report(&prefixes, &prompt, 20_000, reported);
             assert_eq!(

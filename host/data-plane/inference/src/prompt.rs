@@ -84,7 +84,8 @@ impl Prompt {
     /// The rough count of the prefix that both prompts have.
     pub fn shared(&self, other: &Self) -> u64 {
         // Each hash covers all before it, so the marks that agree come first.
-        let (mut low, mut high) = (0, self.marks.len().min(other.marks.len()));
+        let mut low = 0;
+        let mut high = self.marks.len().min(other.marks.len());
         while low < high {
             let middle = low.midpoint(high);
             let hash = |prompt: &Self| prompt.marks.get(middle).map(|mark| mark.hash);

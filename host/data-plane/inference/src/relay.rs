@@ -83,7 +83,8 @@ impl Attempt<'_> {
         let is_end = chunk.is_none();
         // A last event may lack its empty line.
         let bytes = chunk.unwrap_or(Bytes::from_static(b"\n\n"));
-        let (mut arrived, keep_alives) = (Vec::new(), decoder.keep_alives());
+        let mut arrived = Vec::new();
+        let keep_alives = decoder.keep_alives();
         let fed = decoder.feed(&bytes, |event| arrived.push(event));
         fed.map_err(|_| self.invalid("sent an event of more than 64 MiB"))?;
         arrived.retain(|event| {

@@ -83,7 +83,8 @@ impl Request {
             .filter(|count| *count <= CHOICES_MAX);
         let thinking = below("thinking", "budget_tokens").and_then(count);
         let features = Features::of(&fields);
-        let (references, named) = (stored::references(&fields), Named::of(&fields));
+        let references = stored::references(&fields);
+        let named = Named::of(&fields);
         check_names(&references, &named)?;
         // Some servers of chat completions take 0 as no cap.
         let is_zero_a_cap = call.api != InferenceApi::Chat || mode == Mode::Estimate;

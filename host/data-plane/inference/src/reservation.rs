@@ -52,13 +52,16 @@ impl Reservations {
         request: &Request,
         offers: &[Offer],
     ) -> Result<(Vec<Candidate>, Option<u64>), Refusal> {
-        let (exchange, started, mut attempts) = (interaction.exchange().clone(), Instant::now(), 0);
+        let exchange = interaction.exchange().clone();
+        let started = Instant::now();
+        let mut attempts = 0;
         loop {
             let settled = self.settled.notified();
             let now_ms = exchange.clock.now_ms();
             let paying = exchange.payer(principal);
             let (empty, balance) = self.accounts.balance(paying, now_ms).await?;
-            let (request_cap, waited) = (request_cap(interaction), started.elapsed());
+            let request_cap = request_cap(interaction);
+            let waited = started.elapsed();
             let has_cap = request_cap.is_some();
             let mut balance = request_cap.map_or(balance, |cap| lower(balance, cap));
             let shares_account = has_cap || exchange.delegation.settings.charges_origin;
@@ -152,10 +155,8 @@ fn dearest(
     empty: Reservation,
 ) -> Option<Reservation> {
     let bounds = candidates.iter().map(|it| {
-        let (input, output) = (
-            it.input.saturating_add(it.allowance),
-            cap::output(request, it, limit),
-        );
+        let input = it.input.saturating_add(it.allowance);
+        let output = cap::output(request, it, limit);
         (
             input.saturating_add(output),
             it.ceiling.micros(input, output),

@@ -21,7 +21,9 @@ pub(crate) fn settle(
 ) {
     let silence = attempt.progress.last_activity.map(|last| last.elapsed());
     attempt.progress.meter.waited(silence.unwrap_or_default());
-    let (request, candidate, progress) = (attempt.request, attempt.candidate, &attempt.progress);
+    let request = attempt.request;
+    let candidate = attempt.candidate;
+    let progress = &attempt.progress;
     let bound = bound(attempt, ending);
     let (usage, is_estimate) = if request.is_charged() {
         progress.meter.charge(ending, bound)
@@ -47,7 +49,8 @@ pub(crate) fn settle(
         first_token_ms: first_token.map(|elapsed| elapsed.as_millis() as u64),
     });
     if request.mode == Mode::Estimate && usage.input > 0 {
-        let (scope, report) = (candidate.scope.clone(), progress.meter.prompt_usage());
+        let scope = candidate.scope.clone();
+        let report = progress.meter.prompt_usage();
         prefixes.record(scope, &request.prompt, candidate.estimate, report);
     }
     // An estimate is no upper bound, so a follow-up's worst case is the bound itself.
@@ -70,7 +73,8 @@ pub(crate) fn settle(
 }
 
 fn bound(attempt: &Attempt<'_>, ending: Ending) -> Bound {
-    let (request, candidate) = (attempt.request, attempt.candidate);
+    let request = attempt.request;
+    let candidate = attempt.candidate;
     let is_stream = request.call.stream;
     let has_run_no_tool = request.shows_tool_uses()
         && (is_stream || ending == Ending::Complete)
@@ -104,7 +108,8 @@ fn cost(
         return Some(0);
     }
     let tiers = [meter.tier.as_deref(), request.service_tier.as_deref()];
-    let (mut rest, mut micros) = (usage, 0_u64);
+    let mut rest = usage;
+    let mut micros = 0_u64;
     for (model, round) in &meter.rounds {
         if let Some(price) = model
             .as_deref()

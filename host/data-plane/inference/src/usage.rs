@@ -53,14 +53,10 @@ impl Usage {
             number.as_u64().or(rounded.map(|count| count.ceil() as u64))
         };
         let count = |pointers: &[&str]| pointers.iter().filter_map(number).max().unwrap_or(0);
-        let (read, written) = (
-            count(&["/cache_read_input_tokens"]),
-            count(&["/cache_creation_input_tokens"]),
-        );
-        let (output, total) = (
-            count(&["/completion_tokens", "/output_tokens"]),
-            count(&["/total_tokens"]),
-        );
+        let read = count(&["/cache_read_input_tokens"]);
+        let written = count(&["/cache_creation_input_tokens"]);
+        let output = count(&["/completion_tokens", "/output_tokens"]);
+        let total = count(&["/total_tokens"]);
         // Anthropic counts cached input apart from `input_tokens`; OpenAI includes it.
         let input = number(&"/prompt_tokens")
             .or_else(|| {

@@ -109,11 +109,9 @@ mod tests {
     #[test]
     fn each_use_counts_once_and_an_offer_is_no_use() {
         let search = |id: &str, action: &str| json!({"type": "web_search_call", "id": id, "action": {"type": action}});
-        let (a, b, page) = (
-            search("a", "search"),
-            search("b", "search"),
-            search("c", "open_page"),
-        );
+        let a = search("a", "search");
+        let b = search("b", "search");
+        let page = search("c", "open_page");
         let event = |item: &Value| json!({"type": "response.output_item.done", "item": item});
         let begun = event(&json!({"type": "web_search_call", "id": "c"}));
         let done = json!({"response": {"output": [a, b, page, {"type": "function_call"}]}});

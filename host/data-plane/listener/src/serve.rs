@@ -95,8 +95,10 @@ pub async fn accept_connections<A, F, B>(
         };
         // Nagle's algorithm would delay small responses.
         let _ = socket.set_nodelay(true);
-        let (answer, tls) = (answer.clone(), tls.clone());
-        let (open, shutdown) = (connections.subscribe(), shutdown.clone());
+        let answer = answer.clone();
+        let tls = tls.clone();
+        let open = connections.subscribe();
+        let shutdown = shutdown.clone();
         shutdown.dismissed.iter().for_each(|it| it.forget(remote));
         tokio::spawn(async move {
             let _held = (permit, open);

@@ -54,7 +54,8 @@ impl Telemetry {
     /// # Errors
     /// When the collector's root certificate cannot be used.
     pub fn start(service: &str, cluster: &str, metrics: &mut Registry) -> Result<Self, String> {
-        let (exported, dropped) = (Counter::default(), Counter::default());
+        let exported = Counter::default();
+        let dropped = Counter::default();
         metrics.register(
             "kgents_spans_exported",
             "Trace spans that the collector accepted",
@@ -156,7 +157,9 @@ async fn export(
 ) {
     let mut was_failing = false;
     while let Some(first) = waiting.recv().await {
-        let (mut batch, mut next, mut flush) = (Vec::new(), Some(first), None);
+        let mut batch = Vec::new();
+        let mut next = Some(first);
+        let mut flush = None;
         let deadline = tokio::time::Instant::now() + delay;
         while let Some(item) = next.take() {
             match item {

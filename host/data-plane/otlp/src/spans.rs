@@ -11,10 +11,8 @@ use opentelemetry::{InstrumentationScope, KeyValue, Value};
 use opentelemetry_sdk::trace::SpanData;
 
 pub(crate) fn context(trace_id: &str, span_id: &str, sampled: bool) -> SpanContext {
-    let (trace, span) = (
-        TraceId::from_hex(trace_id).unwrap_or(TraceId::INVALID),
-        SpanId::from_hex(span_id).unwrap_or(SpanId::INVALID),
-    );
+    let trace = TraceId::from_hex(trace_id).unwrap_or(TraceId::INVALID);
+    let span = SpanId::from_hex(span_id).unwrap_or(SpanId::INVALID);
     SpanContext::new(
         trace,
         span,
@@ -108,14 +106,13 @@ fn error_type(event: &AgentAuditEvent) -> Option<Value> {
 
 fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
     let spec = &event.spec;
-    let (action, routing, call) = (
-        &spec.action,
-        spec.routing.as_ref(),
-        spec.processing.inference.as_ref(),
-    );
+    let action = &spec.action;
+    let routing = spec.routing.as_ref();
+    let call = spec.processing.inference.as_ref();
     let text = |text: &str| Some(Value::from(text.to_owned()));
     let count = |count: Option<u64>| Some(Value::I64(count?.try_into().ok()?));
-    let (is_invoke, is_mcp) = (action.kind == "INVOKE", action.method.contains('/'));
+    let is_invoke = action.kind == "INVOKE";
+    let is_mcp = action.method.contains('/');
     let is_a2a =
         !is_mcp && (is_invoke || action.kind.contains("TASK") || action.kind == "SUBSCRIBE");
     let operation = match call {

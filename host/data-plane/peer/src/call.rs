@@ -379,7 +379,8 @@ pub async fn send_to_agent(
     operation: &Operation,
     call_context: &CallContext<'_>,
 ) -> Result<Answer, Failure> {
-    let (body, affinity) = (json(message), &call_context.affinity);
+    let body = json(message);
+    let affinity = &call_context.affinity;
     let send = |index| {
         let posting = Box::pin(peers.post_to(to, index, path, body.clone()));
         receive(peers, to, posting, call_context)

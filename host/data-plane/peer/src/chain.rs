@@ -252,7 +252,8 @@ impl Prover {
         let mut last: Option<Arc<Verified>> = None;
         for link in &hop.proof {
             let link = self.verified(link).ok_or(Invalid::Unproven)?;
-            let (statement, signer) = (&link.statement, &link.signer);
+            let statement = &link.statement;
+            let signer = &link.signer;
             let follows = statement.previous.as_ref() == last.as_ref().map(|last| &last.digest)
                 && last.is_none_or(|last| last.statement.callee == signer.id);
             // A statement from the future would never grow old.
@@ -301,10 +302,8 @@ impl Prover {
         let statement: Statement = serde_json::from_slice(link.statement.as_bytes()).ok()?;
         let chain = link.certificates.iter().map(|it| STANDARD.decode(it).ok());
         let chain: Vec<_> = chain.collect::<Option<_>>()?;
-        let (message, signature) = (
-            message(&link.statement),
-            STANDARD.decode(link.signature).ok()?,
-        );
+        let message = message(&link.statement);
+        let signature = STANDARD.decode(link.signature).ok()?;
         let signer = (self.credentials).verify(&chain, (&message, &signature), statement.signed_ms);
         let signer = signer.inspect_err(|error| tracing::debug!(%error, "cannot verify a chain"));
         let signer = signer.ok()?;

@@ -216,10 +216,8 @@ impl Peers {
 
     /// Whether a process completes a TLS handshake.
     pub(crate) fn probe(&self, to: &Endpoint, index: usize) -> Option<BoxFuture<'static, bool>> {
-        let (client, url) = (
-            self.client(&to.id).ok()?,
-            format!("https://{}", to.address(index)?),
-        );
+        let client = self.client(&to.id).ok()?;
+        let url = format!("https://{}", to.address(index)?);
         Some(Box::pin(async move { client.can_connect(&url).await }))
     }
 

@@ -186,7 +186,9 @@ impl Batch {
             continuity,
             failures,
         } = self;
-        let (id, continuity, failures) = (json!(id), json!(continuity), json!(failures));
+        let id = json!(id);
+        let continuity = json!(continuity);
+        let failures = json!(failures);
         let start = format!(
             r#"{{"id":{id},"from":{from},"continuity":{continuity},"failures":{failures},"records":["#
         );

@@ -102,10 +102,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_interval_keeps_its_period_and_skips_missed_ticks() {
         let clock: &dyn Clock = &SystemClock;
-        let (mut ticks, start) = (
-            Interval::new(clock, Duration::from_secs(10)),
-            clock.instant(),
-        );
+        let mut ticks = Interval::new(clock, Duration::from_secs(10));
+        let start = clock.instant();
         for (work_s, tick_s) in [(0, 0), (3, 10), (25, 35), (0, 45)] {
             clock.sleep(Duration::from_secs(work_s)).await;
             ticks.tick().await;
@@ -115,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_step_is_reported_once_and_a_pause_is_not_a_step() {
-        let (mut steps, start) = (StepDetector::default(), Instant::now());
+        let mut steps = StepDetector::default();
+        let start = Instant::now();
         for (wall_s, monotonic_s, step_ms) in [
             (5000, 0, None),
             (5600, 600, None),

@@ -152,10 +152,12 @@ impl Steering {
 
     /// What is known against `agent` for this caller, and for the one on whose behalf it calls.
     pub fn standing(&self, agent: &str, principal: &Principal) -> Standing {
-        let (own, origin) = (principal.svid(), principal.origin().svid());
+        let own = principal.svid();
+        let origin = principal.origin().svid();
         let callers = || std::iter::once(origin).chain((own != origin).then_some(own));
         let keys = || callers().chain([EVERYONE]);
-        let (table, now_ms) = (self.table.read(), self.clock.now_ms());
+        let table = self.table.read();
+        let now_ms = self.clock.now_ms();
         let mut standing = Standing::default();
         if let Some(entries) = table.pheromones.get(agent) {
             for more in keys().filter_map(|key| entries.get(key)) {
@@ -188,7 +190,8 @@ impl Steering {
 
     /// Takes a trial call. False if a concurrent request has taken it.
     pub fn begin_trial(&self, trial: &Trial) -> bool {
-        let (_one_at_a_time, now_ms) = (self.table.write(), self.clock.now_ms());
+        let _one_at_a_time = self.table.write();
+        let now_ms = self.clock.now_ms();
         let is_due = self.is_due(trial, now_ms);
         if is_due {
             self.tried_ms.insert(trial.pair.clone(), now_ms);

@@ -199,7 +199,8 @@ mod tests {
                 )
             })
             .collect();
-        let (mut seen, mut token) = (Vec::new(), Value::Null);
+        let mut seen = Vec::new();
+        let mut token = Value::Null;
         loop {
             let request = list(json!({ "page_size": 7, "page_token": token }));
             let (ids, page) = read(&page(tasks.clone(), &request).unwrap());

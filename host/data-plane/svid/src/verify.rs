@@ -177,7 +177,8 @@ impl ServerCertVerifier for ExpectedServer {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let (parsed, all) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let all = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, all)?;
         let certificate =
             Certificate::of_peer(leaf, intermediates)?.map_pod_id(self.accepts_pod_ids);
@@ -279,7 +280,8 @@ mod tests {
             _ => ID.to_owned(),
         };
         let leaf = leaf.signed_by(&leaf_key, &Issuer::new(signer, signer_key));
-        let (leaf, now) = (leaf.unwrap(), UnixTime::now());
+        let leaf = leaf.unwrap();
+        let now = UnixTime::now();
         let server = ExpectedServer {
             roots: roots(&bundle).unwrap(),
             id,

@@ -238,7 +238,8 @@ mod tests {
 
     #[test]
     fn a_given_endpoint_replaces_all_others() {
-        let (wrong, right) = ("http://localhost:8000/", "http://b.example/");
+        let wrong = "http://localhost:8000/";
+        let right = "http://b.example/";
         let more = json!([{"url": wrong, "transport": "HTTP+JSON"}]);
         let head = json!({"name": "a"});
         for card in [

@@ -33,7 +33,8 @@ pub(crate) struct Tracker {
 impl Tracker {
     /// Adds an event. A receipt counts even if it was recorded after the period.
     pub fn add(&mut self, row: &Row<'_>, is_in_period: bool) {
-        let (metadata, action) = (&row.event.metadata, &row.event.spec.action);
+        let metadata = &row.event.metadata;
+        let action = &row.event.spec.action;
         match action.kind.as_str() {
             // A sidecar writes its own events, and could forge these.
             _ if metadata.recorded_by.is_some() => {}

@@ -92,7 +92,8 @@ impl Tracker {
     }
 
     pub fn outcome(&mut self, event: &AgentAuditEvent, time: Timestamp) {
-        let (name, action) = (event.metadata.name.as_str(), &event.spec.action);
+        let name = event.metadata.name.as_str();
+        let action = &event.spec.action;
         self.open
             .remove(name)
             .or_else(|| self.interrupted.remove(name));

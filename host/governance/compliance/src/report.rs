@@ -239,7 +239,8 @@ impl Counts {
     }
 
     fn add_residency(&mut self, row: &Row<'_>, area: &str) {
-        let (spec, is_current) = (&row.event.spec, self.version >= 3);
+        let spec = &row.event.spec;
+        let is_current = self.version >= 3;
         let is_in_area = |name: &str| {
             // Cards of earlier releases could have any text as a class, such as `EU_Personal`.
             let label = (is_current && !is_label(name))
@@ -249,7 +250,8 @@ impl Counts {
             name.strip_prefix(area)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
         };
-        let (processing, residency) = (&spec.processing, &mut self.residency);
+        let processing = &spec.processing;
+        let residency = &mut self.residency;
         // Events from earlier versions have no `sent` field.
         let has_provider = processing
             .inference
@@ -279,8 +281,8 @@ impl Counts {
             (Some(class), Some(region)) => {
                 residency.elsewhere += 1;
                 if residency.violations.len() < VIOLATIONS_MAX {
-                    let (event, target) =
-                        (row.event.metadata.name.clone(), spec.action.target.clone());
+                    let event = row.event.metadata.name.clone();
+                    let target = spec.action.target.clone();
                     residency.violations.push(Violation {
                         event: event.into(),
                         data_class: class.clone(),

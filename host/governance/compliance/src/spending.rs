@@ -47,7 +47,8 @@ impl Usage {
     /// What one event adds. Only the nucleus's event of a model call has its cost, so that counts
     /// even if a sidecar's event came first.
     fn of(row: &Row<'_>) -> Self {
-        let (spec, processing) = (&row.event.spec, &row.event.spec.processing);
+        let spec = &row.event.spec;
+        let processing = &row.event.spec.processing;
         let is_refused = spec.decision.outcome == DecisionOutcome::Denied && !processing.sent;
         let is_call = row.is_interaction
             && !is_refused
@@ -142,7 +143,8 @@ mod tests {
     }
 
     fn count(events: &[AgentAuditEvent]) -> Value {
-        let (mut counter, mut calls) = (SpendingCounter::default(), Calls::default());
+        let mut counter = SpendingCounter::default();
+        let mut calls = Calls::default();
         for event in events {
             counter.add(&Row::new(event, ("eu", 0), &mut calls, |_| false).unwrap());
         }

@@ -192,8 +192,10 @@ mod tests {
 
     fn count(events: &[AgentAuditEvent]) -> Value {
         let period = Period::parse(Some("2025-12-01"), Some("2025-12-01"), "UTC").unwrap();
-        let (mut tools, mut approvals) = (ToolCounter::default(), ApprovalTracker::default());
-        let (mut calls, mut interactions) = (Calls::default(), 0_u64);
+        let mut tools = ToolCounter::default();
+        let mut approvals = ApprovalTracker::default();
+        let mut calls = Calls::default();
+        let mut interactions = 0_u64;
         for event in events {
             let row = Row::new(event, ("eu", 0), &mut calls, |_| false).unwrap();
             interactions += u64::from(row.is_interaction);

@@ -264,8 +264,11 @@ impl Proposals {
                 message.to_owned(),
             ))
         };
-        let (now_ms, world, target) = (self.world.now_ms(), &self.world, &current.target);
-        let (before, after) = (current.before.as_deref(), current.after.as_deref());
+        let now_ms = self.world.now_ms();
+        let world = &self.world;
+        let target = &current.target;
+        let before = current.before.as_deref();
+        let after = current.after.as_deref();
         let gives_up = now_ms >= current.updated_ms() + RETRY_MS;
         match current.phase {
             Phase::Pending | Phase::Reviewing | Phase::Approved

@@ -45,7 +45,8 @@ impl Store {
     }
 
     pub async fn save(&self, proposal: Proposal) -> io::Result<Arc<Proposal>> {
-        let (name, bytes) = (document(&proposal.id), serde_json::to_vec(&proposal)?);
+        let name = document(&proposal.id);
+        let bytes = serde_json::to_vec(&proposal)?;
         let folder = self.folder.clone();
         tokio::task::spawn_blocking(move || folder.write(&name, &bytes)).await??;
         let proposal = Arc::new(proposal);

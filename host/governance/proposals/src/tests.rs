@@ -259,7 +259,8 @@ async fn a_change_whose_effect_grew_since_the_review_waits_for_more_approvals() 
 
 #[tokio::test]
 async fn a_tenants_proposals_do_not_limit_delay_or_raise_the_risk_of_anothers() {
-    let (dir, world) = (tempfile::tempdir().unwrap(), Memory::default());
+    let dir = tempfile::tempdir().unwrap();
+    let world = Memory::default();
     let proposals = world.open(dir.path());
     for number in 0..=20 {
         let made = propose(

@@ -30,7 +30,8 @@ pub(crate) struct Key<Name> {
 impl<Name> Key<Name> {
     /// Converts each name; `None` if one cannot be converted.
     pub fn try_map<T>(self, mut convert: impl FnMut(Name) -> Option<T>) -> Option<Key<T>> {
-        let (caller, user) = (convert(self.caller)?, convert(self.user)?);
+        let caller = convert(self.caller)?;
+        let user = convert(self.user)?;
         let mut optional = |name: Option<Name>| name.map_or(Some(None), |it| convert(it).map(Some));
         Some(Key {
             caller,
@@ -47,7 +48,8 @@ impl<Name> Key<Name> {
 impl<'a> Key<&'a str> {
     /// The key of an event; `None` unless it is a call of an agent, a tool or a model.
     pub fn of(row: &'a Row<'_>) -> Option<Self> {
-        let (action, processing) = (&row.event.spec.action, &row.event.spec.processing);
+        let action = &row.event.spec.action;
+        let processing = &row.event.spec.processing;
         // The target of a message is `mesh` until the router has chosen an agent.
         let is_unrouted = action.target.is_empty() || (action.target == "mesh" && !processing.sent);
         let (agent, model) = match action.kind.as_str() {

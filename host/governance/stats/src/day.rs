@@ -181,7 +181,8 @@ mod tests {
 
     /// A day with one call a minute for each of `keys`.
     fn busy_day(keys: u32) -> Day {
-        let (mut day, mut index) = (Day::default(), 0);
+        let mut day = Day::default();
+        let mut index = 0;
         let call = Totals {
             calls: 1,
             ..Totals::default()

@@ -45,12 +45,14 @@ impl Counter {
         now_ms: u64,
     ) -> Result<CallList, Error> {
         let mut search = Search::new(query, viewer, now_ms)?;
-        let (snapshot, began) = (self.snapshot(now_ms)?, Instant::now());
+        let snapshot = self.snapshot(now_ms)?;
+        let began = Instant::now();
         let numbers = search.range.since_ms / DAY_MS..search.range.until_ms.div_ceil(DAY_MS);
         let days = snapshot.days.range(numbers);
         let mut days: BinaryHeap<_> = days.map(|(number, (end, _))| (*end, *number)).collect();
         let limit = query.limit.unwrap_or(50).clamp(1, LIMIT_MAX) as usize;
-        let (mut before, mut calls) = (query.before.unwrap_or(u64::MAX), Vec::new());
+        let mut before = query.before.unwrap_or(u64::MAX);
+        let mut calls = Vec::new();
         let older = loop {
             let newest = search.newest(snapshot.first_kept..before);
             if let Some(&(end, number)) = days.peek()
@@ -200,7 +202,8 @@ impl<'a> Search<'a> {
     }
 
     fn call_of(&self, event: &AgentAuditEvent, cluster: &str) -> Option<Found> {
-        let (metadata, spec) = (&event.metadata, &event.spec);
+        let metadata = &event.metadata;
+        let spec = &event.spec;
         let row = Row::new(event, (cluster, 0), &mut Calls::default(), |_| false)?;
         let key = self.selection.select(Key::of(&row)?)?;
         let start_ms = u64::try_from(row.time.as_millisecond()).ok()?;

@@ -32,7 +32,8 @@ struct Question<'a> {
 impl Counter {
     /// Answers `GET /v1/stats`.
     pub fn stats(&self, query: &StatsQuery, viewer: &Viewer, now_ms: u64) -> Result<Stats, Error> {
-        let (by, rank) = (parse_by(query.by.as_deref())?, parse_sort(query)?);
+        let by = parse_by(query.by.as_deref())?;
+        let rank = parse_sort(query)?;
         let times = [&query.since, &query.until, &query.tz].map(Option::as_deref);
         let mut range = TimeRange::parse(times, now_ms)?;
         let snapshot = self.snapshot(now_ms)?;
@@ -54,7 +55,8 @@ impl Counter {
         };
         let (steps, mut rows, generated_calls) = question.sum(&snapshot)?;
         rows.sort_by_cached_key(|labels, totals| (Reverse(rank(totals)), labels.clone()));
-        let (count, limit) = (rows.len(), query.limit.unwrap_or(100).min(ROWS_MAX));
+        let count = rows.len();
+        let limit = query.limit.unwrap_or(100).min(ROWS_MAX);
         rows.truncate(limit as usize);
         let row_steps = match query.series {
             Some(true) => question.sum_steps(&snapshot, &rows)?,
@@ -182,7 +184,8 @@ impl Question<'_> {
     fn select<'d>(&self, day: &'d Day, number: usize) -> Option<(Key<&'d str>, Vec<&'d str>)> {
         let [by_caller, by_user, by_group, by_agent, by_tool, by_model] = self.by;
         let (key, groups) = day.keys.get(number)?;
-        let (key, groups) = (self.selection.select(key)?, self.selection.groups(groups));
+        let key = self.selection.select(key)?;
+        let groups = self.selection.groups(groups);
         let key = Key {
             caller: if by_caller { key.caller } else { "" },
             user: if by_user { key.user } else { "" },
@@ -234,7 +237,8 @@ fn align(range: &mut TimeRange, snapshot: &Snapshot<'_>, now_ms: u64) -> Result<
     for at_ms in [&mut range.since_ms, &mut range.until_ms] {
         // No later call can be in the bucket that is still filling.
         if *at_ms <= now_ms {
-            let (day, minute) = (snapshot.day(*at_ms / DAY_MS)?, *at_ms / MINUTE_MS);
+            let day = snapshot.day(*at_ms / DAY_MS)?;
+            let minute = *at_ms / MINUTE_MS;
             let width = day.map_or(1, |day| day.width_at(minute % DAY_MINUTES));
             *at_ms -= *at_ms % (width.max(by_age(*at_ms)) * MINUTE_MS);
         }

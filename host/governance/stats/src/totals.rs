@@ -65,7 +65,8 @@ impl Totals {
     }
 
     pub fn figures(&self) -> Figures {
-        let (admitted, percentiles) = (self.calls - self.denials, self.percentiles_ms());
+        let admitted = self.calls - self.denials;
+        let percentiles = self.percentiles_ms();
         Figures {
             calls: self.calls,
             failures: self.failures,

@@ -47,7 +47,8 @@ impl Activity {
         {
             self.slots.pop_first();
         }
-        let (spec, slot) = (&event.spec, self.slots.entry(at_ms / SLOT_MS).or_default());
+        let spec = &event.spec;
+        let slot = self.slots.entry(at_ms / SLOT_MS).or_default();
         if let Some((routing, took_us)) = spec
             .routing
             .as_ref()
@@ -94,11 +95,9 @@ impl Activity {
         let age_ms = status.at_ms.saturating_sub(self.first_ms.unwrap_or(0));
         let minutes =
             age_ms.clamp(SLOT_MS, WINDOW_MS - SLOT_MS + status.at_ms % SLOT_MS) as f64 / 60_000.0;
-        let (mut routing, mut calls, mut traffic) = (
-            Routing::default(),
-            BTreeMap::<&Pair, (u64, u64)>::new(),
-            BTreeMap::<&Pair, u64>::new(),
-        );
+        let mut routing = Routing::default();
+        let mut calls = BTreeMap::<&Pair, (u64, u64)>::new();
+        let mut traffic = BTreeMap::<&Pair, u64>::new();
         for slot in self.slots.range(slots.clone()).map(|(_, slot)| slot) {
             routing.add(&slot.routing);
             for (pair, (count, errors)) in &slot.calls {

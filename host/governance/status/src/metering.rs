@@ -16,7 +16,8 @@ pub struct Metering {
 impl Metering {
     /// Takes an event of the audit trail.
     pub fn add(&mut self, event: &AgentAuditEvent) {
-        let (spec, action) = (&event.spec, &event.spec.action);
+        let spec = &event.spec;
+        let action = &event.spec.action;
         let is_message = action.kind == "INVOKE"
             && matches!(
                 action.method.as_str(),

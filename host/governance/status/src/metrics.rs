@@ -120,12 +120,10 @@ fn gauges(status: &Status) -> [(&'static str, &'static str, Series<'_>); 15] {
             .map(|&(name, count)| (vec![(label, name)], count as f64))
             .collect()
     };
-    let (agents, routing, tokens, proposals) = (
-        &status.agents,
-        status.routing.as_ref(),
-        status.tokens.as_ref(),
-        &status.proposals,
-    );
+    let agents = &status.agents;
+    let routing = status.routing.as_ref();
+    let tokens = status.tokens.as_ref();
+    let proposals = &status.proposals;
     let top =
         tokens.and_then(|it| Some(it.top_consumers.first()?.1 as f64 / it.used.max(1) as f64));
     let fires = |name: &str| f64::from(status.alerts.iter().any(|alert| alert.name == name));

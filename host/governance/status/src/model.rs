@@ -404,7 +404,8 @@ impl Status {
         let named = |agent: &str| format!("{agent}--{name}");
         self.clusters.push(name.to_owned());
         self.at_ms = self.at_ms.min(other.at_ms);
-        let (sum, more) = (&mut self.agents, other.agents);
+        let sum = &mut self.agents;
+        let more = other.agents;
         sum.total += more.total;
         sum.healthy += more.healthy;
         sum.degraded += more.degraded;
@@ -435,7 +436,8 @@ impl Status {
             budget.account = named(&budget.account);
             self.other_budgets.push(budget);
         }
-        let (sum, more) = (&mut self.proposals, other.proposals);
+        let sum = &mut self.proposals;
+        let more = other.proposals;
         sum.pending += more.pending;
         sum.human_queue += more.human_queue;
         sum.auto_merged_today += more.auto_merged_today;

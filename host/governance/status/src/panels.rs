@@ -14,12 +14,10 @@ impl Status {
         let count = |label: &str, value: u64| row(label, Some(number(value)));
         let percent = |share: f64| format!("{:.1}%", share * 100.0);
         let share = |part: u64, total: u64| percent(part as f64 / total.max(1) as f64);
-        let (agents, routing, tokens, proposals) = (
-            &self.agents,
-            self.routing.as_ref(),
-            self.tokens.as_ref(),
-            &self.proposals,
-        );
+        let agents = &self.agents;
+        let routing = self.routing.as_ref();
+        let tokens = self.tokens.as_ref();
+        let proposals = &self.proposals;
         let ailing = |label: &str, value: u64| {
             let paused = agents.listed.iter().filter(|it| it.state == "paused");
             let names: Vec<&str> = agents
@@ -83,7 +81,8 @@ impl Status {
             alerts.push(row("Firing", Some("none".to_owned())));
         }
         let other_budgets = self.other_budgets.iter().take(3).map(|budget| {
-            let (used, limit) = (number(budget.used), number(budget.limit));
+            let used = number(budget.used);
+            let limit = number(budget.limit);
             let label = format!("{} ({})", budget.account, budget.window);
             row(&label, Some(format!("{used} of {limit}")))
         });

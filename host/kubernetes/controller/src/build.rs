@@ -26,7 +26,8 @@ type Retries = BTreeMap<Key, (Backoff, Instant)>;
 
 pub(crate) async fn run(shared: &Shared) {
     let builder = Arc::new(Builder::new(&shared.settings.cache_dir));
-    let (mut changes, mut retries) = (shared.changes(), Retries::new());
+    let mut changes = shared.changes();
+    let mut retries = Retries::new();
     loop {
         let Some(item) = next(shared, &mut retries) else {
             changes.wait(RECHECK_EVERY).await;
@@ -139,7 +140,8 @@ fn describe(mistake: &Mistake, json: &str) -> String {
     let place =
         position(mistake, json).map(|(line, column)| format!(", line {line}, column {column}"));
     let hint = mistake.hint.as_ref().map(|hint| format!(" ({hint})"));
-    let (place, hint) = (place.unwrap_or_default(), hint.unwrap_or_default());
+    let place = place.unwrap_or_default();
+    let hint = hint.unwrap_or_default();
     format!("{}{place}: {}{hint}", mistake.path, mistake.message)
 }
 

@@ -113,7 +113,8 @@ pub(crate) struct Condition {
 
 impl Item {
     pub fn of(kind: Kind, object: DynamicObject) -> Self {
-        let (metadata, resource) = (object.metadata, kinds::resource(kind));
+        let metadata = object.metadata;
+        let resource = kinds::resource(kind);
         let key = Key {
             kind,
             namespace: metadata.namespace.unwrap_or_default(),

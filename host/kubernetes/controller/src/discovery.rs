@@ -41,7 +41,8 @@ struct Attempt {
 }
 
 pub(crate) async fn run(shared: &Shared) {
-    let (mut changes, mut backoff) = (shared.changes(), Backoff::default());
+    let mut changes = shared.changes();
+    let mut backoff = Backoff::default();
     let mut attempts: BTreeMap<Name, Attempt> = BTreeMap::new();
     let cards = kinds::resource(Kind::AgentCard);
     loop {
@@ -325,7 +326,8 @@ mod tests {
     #[tokio::test]
     async fn a_discovered_card_is_applied_again_only_after_a_change() {
         let (sender, requests) = mpsc::channel();
-        let (shared, mut last) = (controller(sender), None);
+        let shared = controller(sender);
+        let mut last = None;
         let name = ("kgents".to_owned(), "files".to_owned());
         let mut orphan = stored("applied");
         orphan["metadata"]["ownerReferences"] = json!([]);

@@ -52,7 +52,9 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
     let problems = Arc::new(Problems::new(client.clone(), &settings.namespace));
-    let (client, settings, problems) = (&client, &settings, &problems);
+    let client = &client;
+    let settings = &settings;
+    let problems = &problems;
     let lead = || async move {
         let shared = Shared::new(client.clone(), settings.clone(), Arc::clone(problems))?;
         tokio::join!(

@@ -76,7 +76,8 @@ fn check_tenancy(
 
 /// The URL of the Service that has a card's name.
 fn own_service(item: &Item, cache: &Cache, mesh: MeshLocation<'_>) -> Result<String, Problem> {
-    let (name, not_found) = (item.name(), |why| Problem::new("ServiceNotFound", why));
+    let name = item.name();
+    let not_found = |why| Problem::new("ServiceNotFound", why);
     let service = cache.service(&name).ok_or_else(|| {
         not_found(format!(
             "there is no Service `{}` in this namespace; create it, or set `spec.interfaces`",
@@ -187,7 +188,8 @@ mod tests {
         let object =
             json!({"metadata": {"name": "calc", "namespace": "a", "uid": "1"}, "spec": spec});
         let item = Item::of(Kind::AgentCard, serde_json::from_value(object).unwrap());
-        let (mut cache, key) = (Cache::default(), item.key.clone());
+        let mut cache = Cache::default();
+        let key = item.key.clone();
         let cards = cache.kinds.entry(Kind::AgentCard).or_default();
         cards.items.insert(item.name(), item.into());
         cards.is_current = true;
@@ -195,7 +197,8 @@ mod tests {
     }
 
     fn plan(cache: &Cache, observed: &BTreeMap<Key, Observed>) -> Changes {
-        let (namespace, domain) = ("kgents", "c");
+        let namespace = "kgents";
+        let domain = "c";
         next(
             cache,
             &BTreeMap::new(),

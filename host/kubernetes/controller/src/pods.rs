@@ -19,8 +19,10 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const FAILURES_TOLERATED: u32 = 20;
 
 pub(crate) async fn run(shared: &Shared) {
-    let (mut changes, mut failures) = (shared.changes(), 0_u32);
-    let (mut sent, mut confirm_at) = (Vec::new(), Instant::now());
+    let mut changes = shared.changes();
+    let mut failures = 0_u32;
+    let mut sent = Vec::new();
+    let mut confirm_at = Instant::now();
     loop {
         let observed = shared.mesh.lock().resources.clone();
         let cards = paced(|| {

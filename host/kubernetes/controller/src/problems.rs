@@ -59,8 +59,11 @@ impl Problems {
 
     /// Logs and queues an Event about any object.
     pub fn record(&self, action: &str, report: Report) {
-        let (about, reason) = (&report.about, &report.reason);
-        let (kind, namespace, name) = (&about.kind, &about.namespace, &about.name);
+        let about = &report.about;
+        let reason = &report.reason;
+        let kind = &about.kind;
+        let namespace = &about.namespace;
+        let name = &about.name;
         tracing::warn!(kind, namespace, name, reason, "{}", report.message);
         let mut queue = self.queue.lock();
         if queue.len() < QUEUED_MAX {
@@ -99,7 +102,8 @@ impl Problems {
     }
 
     async fn own_uid(&self) -> Option<String> {
-        let (client, resource) = (self.client.clone(), kinds::deployments());
+        let client = self.client.clone();
+        let resource = kinds::deployments();
         let api = Api::<DynamicObject>::namespaced_with(client, &self.namespace, &resource);
         let own = request("read the controller's Deployment", api.get(CONTROLLER)).await;
         own.ok()?.metadata.uid

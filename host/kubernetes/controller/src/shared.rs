@@ -127,10 +127,8 @@ impl Shared {
         let name = object.pointer("/metadata/name").and_then(Value::as_str);
         let name = name.unwrap_or_default();
         let what = format!("apply the {} {namespace}/{name}", resource.kind);
-        let (api, parameters) = (
-            self.api(resource, namespace),
-            PatchParams::apply(CONTROLLER),
-        );
+        let api = self.api(resource, namespace);
+        let parameters = PatchParams::apply(CONTROLLER);
         request(
             &what,
             api.patch(name, &parameters.force(), &Patch::Apply(object)),
@@ -146,7 +144,8 @@ impl Shared {
         name: &str,
     ) -> Result<(), Error> {
         let what = format!("delete the {} {namespace}/{name}", resource.kind);
-        let (api, parameters) = (self.api(resource, namespace), Default::default());
+        let api = self.api(resource, namespace);
+        let parameters = Default::default();
         request(&what, api.delete_opt(name, &parameters))
             .await
             .map(drop)

@@ -105,7 +105,8 @@ impl<'a> Index<'a> {
             return None;
         }
         let port = parsed.port_or_known_default()?;
-        let (mut ready, mut not_ready) = (BTreeSet::new(), BTreeSet::new());
+        let mut ready = BTreeSet::new();
+        let mut not_ready = BTreeSet::new();
         let slices = self.slices.get(&(name.0.as_str(), name.1.as_str()))?;
         let names = port_names(service, slices, port);
         // A headless Service need not list its pods' ports.
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn each_pod_of_a_service_has_one_address() {
-        let (one, two) = (ready("1", "10.0.0.1"), ready("2", "10.0.0.2"));
+        let one = ready("1", "10.0.0.1");
+        let two = ready("2", "10.0.0.2");
         let dual_stack = vec![
             slice(81, std::slice::from_ref(&one)),
             slice(81, &[ready("1", "fd00::1")]),

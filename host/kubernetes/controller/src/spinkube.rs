@@ -120,7 +120,8 @@ pub(crate) async fn run(shared: &Shared) {
     let Some(map) = &shared.settings.spinkube else {
         return;
     };
-    let (mut changes, mut backoff) = (shared.changes(), Backoff::default());
+    let mut changes = shared.changes();
+    let mut backoff = Backoff::default();
     let mut applied: Option<(Instant, Vec<App>, String)> = None;
     loop {
         let mesh = shared.mesh.lock().clone();
@@ -162,7 +163,8 @@ async fn reconcile(
     key_id: &str,
 ) -> Result<(), Error> {
     let config = config(shared, map).await?;
-    let (namespace, apps) = (&shared.settings.namespace, spinkube("SpinApp"));
+    let namespace = &shared.settings.namespace;
+    let apps = spinkube("SpinApp");
     let executor = owned(config.executor.clone(), &config.owner);
     shared
         .apply(&spinkube("SpinAppExecutor"), namespace, &executor)
@@ -211,10 +213,8 @@ async fn reconcile(
 
 /// Renews the gateway's token if that is due, and returns when it expires.
 async fn gateway_token(shared: &Shared, owner: &Value, key_id: &str) -> Result<String, Error> {
-    let (namespace, secrets) = (
-        &shared.settings.namespace,
-        kinds::named("", "v1", "Secret", "secrets"),
-    );
+    let namespace = &shared.settings.namespace;
+    let secrets = kinds::named("", "v1", "Secret", "secrets");
     let api = shared.api(&secrets, namespace);
     let current = request("read the gateway's token", api.get_opt(TOKEN_SECRET)).await?;
     let annotation = |name| current.as_ref()?.annotations().get(name);

@@ -32,7 +32,8 @@ const STALLING: [&str; 4] = [
 ];
 
 pub(crate) async fn run(shared: &Shared) {
-    let (mut changes, mut backoff) = (shared.changes(), Backoff::default());
+    let mut changes = shared.changes();
+    let mut backoff = Backoff::default();
     loop {
         let due = paced(|| due(shared)).await;
         let is_full = due.len() == BATCH;
@@ -60,7 +61,8 @@ pub(crate) async fn run(shared: &Shared) {
 
 /// The resources whose status is out of date, with the new one.
 fn due(shared: &Shared) -> Vec<(Arc<Item>, Status)> {
-    let (mesh, cache) = (shared.mesh.lock().clone(), shared.cache.lock());
+    let mesh = shared.mesh.lock().clone();
+    let cache = shared.cache.lock();
     let now = jiff::Timestamp::now()
         .strftime("%Y-%m-%dT%H:%M:%SZ")
         .to_string();
@@ -166,7 +168,8 @@ fn condition(
 }
 
 async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), Error> {
-    let (key, resource) = (&item.key, kinds::resource(item.key.kind));
+    let key = &item.key;
+    let resource = kinds::resource(item.key.kind);
     let patch = Patch::Apply(json!({
         "apiVersion": resource.api_version,
         "kind": resource.kind,
@@ -174,10 +177,8 @@ async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), E
         "metadata": { "name": key.name, "uid": item.uid },
         "status": status,
     }));
-    let (api, parameters) = (
-        shared.api(&resource, &key.namespace),
-        PatchParams::apply(CONTROLLER).force(),
-    );
+    let api = shared.api(&resource, &key.namespace);
+    let parameters = PatchParams::apply(CONTROLLER).force();
     let what = format!("write the status of {key}");
     match request(&what, api.patch_status(&key.name, &parameters, &patch)).await {
         Ok(_) => warn(shared, &item, &status),
@@ -203,7 +204,8 @@ fn warn(shared: &Shared, item: &Item, status: &Status) {
     let Some(failed) = conditions.find(|one| one.kind == IN_FORCE && one.status == "False") else {
         return;
     };
-    let (key, uid) = (&item.key, Some(item.uid.clone()));
+    let key = &item.key;
+    let uid = Some(item.uid.clone());
     let report = Report {
         about: reference(&kinds::resource(key.kind), &key.namespace, &key.name, uid),
         is_warning: true,

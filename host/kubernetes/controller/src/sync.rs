@@ -19,8 +19,10 @@ const FAILURES_TOLERATED: u32 = 3;
 const RETRY_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(shared: &Shared) {
-    let (mut changes, mut backoff) = (shared.changes(), Backoff::default());
-    let (mut version, mut failures) = (String::new(), 0);
+    let mut changes = shared.changes();
+    let mut backoff = Backoff::default();
+    let mut version = String::new();
+    let mut failures = 0;
     loop {
         match step(shared, &mut version).await {
             Ok(has_sent) => {
@@ -68,13 +70,15 @@ async fn step(shared: &Shared, version: &mut String) -> Result<bool, Error> {
     }
     let observed = shared.mesh.lock().resources.clone().unwrap_or_default();
     let batch = paced(|| {
-        let (cache, built) = (shared.cache.lock(), shared.built.lock());
+        let cache = shared.cache.lock();
+        let built = shared.built.lock();
         plan::next(&cache, &built, &observed, shared.settings.mesh())
     })
     .await;
     let has_changes = batch != Changes::default();
     if has_changes {
-        let (apply, delete) = (batch.apply.len(), batch.delete.len());
+        let apply = batch.apply.len();
+        let delete = batch.delete.len();
         tracing::info!(apply, delete, "sending changes to the nucleus");
         let body = serde_json::to_vec(&batch).unwrap_or_default();
         let sent = nucleus.post::<Value>(RESOURCES_PATH, body).await;

@@ -56,10 +56,8 @@ impl MeshLocation<'_> {
         // The pod's DNS search list completes a name without this suffix.
         let local = host.strip_suffix(&format!(".svc.{}", self.domain));
         let mut labels = local.unwrap_or(&host).rsplit('.');
-        let (last, second_last) = (
-            labels.next().unwrap_or_default(),
-            labels.next().unwrap_or_default(),
-        );
+        let last = labels.next().unwrap_or_default();
+        let second_last = labels.next().unwrap_or_default();
         let find = |namespace: &str, name: &str| {
             services.get_key_value(&(namespace.to_owned(), name.to_owned()))
         };
@@ -102,7 +100,8 @@ mod tests {
             let service = ServiceItem::of(serde_json::from_value(json!({"spec": spec})).unwrap());
             ((namespace.to_owned(), name.to_owned()), Arc::new(service))
         }));
-        let (namespace, domain) = ("mesh", "c");
+        let namespace = "mesh";
+        let domain = "c";
         let mesh = MeshLocation { namespace, domain };
         for (namespace, url, is_allowed) in [
             ("a", "http://own:8080/", true),

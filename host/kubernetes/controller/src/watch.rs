@@ -79,7 +79,8 @@ async fn follow<K, T>(
     loop {
         let config = watcher::Config::default().timeout(WATCH_SECONDS);
         let mut events = pin!(watcher::watcher(api.clone(), config));
-        let (began, mut listed) = (Instant::now(), BTreeMap::new());
+        let began = Instant::now();
+        let mut listed = BTreeMap::new();
         while let Some(event) = events.next().await {
             let mut cache = shared.cache.lock();
             let watched = place(&mut cache);

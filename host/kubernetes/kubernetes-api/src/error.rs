@@ -61,7 +61,8 @@ impl Error {
             400..500 => "Rejected",
             _ => Self::UNAVAILABLE,
         };
-        let (code, said) = (status.code, status.message.trim());
+        let code = status.code;
+        let said = status.message.trim();
         Self {
             reason,
             message: format!("cannot {what}: the API server answered {code}: {said}"),

@@ -169,8 +169,8 @@ mod tests {
         let event = |kind, object| format!("{}\n", json!({ "type": kind, "object": object }));
         let events = changes.iter().map(|key| event("MODIFIED", object(key)));
         let events: String = events.chain([event("ERROR", failure(410))]).collect();
-        let (listener, (written, writes)) =
-            (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (written, writes) = mpsc::channel();
         let url = format!("http://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {

@@ -144,7 +144,8 @@ async fn may_administer(
         },
         ..SubjectAccessReview::default()
     };
-    let (api, parameters) = (Api::all(client.clone()), PostParams::default());
+    let api = Api::all(client.clone());
+    let parameters = PostParams::default();
     let review = request("review a user's rights", api.create(&parameters, &review)).await?;
     Ok(review.status.is_some_and(|status| status.allowed))
 }

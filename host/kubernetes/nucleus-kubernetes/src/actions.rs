@@ -27,11 +27,13 @@ impl Actions {
     }
 
     async fn run(&self, action: &ClusterAction<'_>) -> Result<(), Error> {
-        let (namespace, agent) = (action.namespace, action.agent);
+        let namespace = action.namespace;
+        let agent = action.agent;
         let api = |resource| {
             Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, resource)
         };
-        let (deployments, cards) = (kinds::deployments(), kinds::resource(Kind::AgentCard));
+        let deployments = kinds::deployments();
+        let cards = kinds::resource(Kind::AgentCard);
         let parameters = PatchParams {
             field_manager: Some(MANAGER.to_owned()),
             ..PatchParams::default()

@@ -166,7 +166,8 @@ impl Cluster {
             return Ok(json!(self.login(read(body, LOGIN_BYTES_MAX).await?).await?));
         }
         self.admit_controller(&head.headers)?;
-        let (resources, pods) = (Arc::clone(&self.resources), Arc::clone(&self.pods));
+        let resources = Arc::clone(&self.resources);
+        let pods = Arc::clone(&self.pods);
         match (&head.method, head.uri.path()) {
             (&Method::GET, sync::RESOURCES_PATH) => {
                 let since = head.uri.query().and_then(|all| all.strip_prefix("since="));

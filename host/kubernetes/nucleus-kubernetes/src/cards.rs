@@ -107,7 +107,8 @@ fn unless_reserved(registry: &Registry, key: &Key, entry: Entry) -> Result<Entry
         Some(reservation) if reservation.namespace.is_some() => "another namespace",
         Some(_) => "a removed agent from outside Kubernetes",
     };
-    let (name, namespace) = (&key.name, &key.namespace);
+    let name = &key.name;
+    let namespace = &key.namespace;
     let message = format!(
         "the name `{name}` is reserved for {holder}; choose another name, or ask the operator to \
          run `kgents agents remove {name} --to-namespace {namespace}`"

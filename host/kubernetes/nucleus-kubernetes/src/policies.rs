@@ -79,7 +79,8 @@ fn describe(problems: &[policy::Problem]) -> Problem {
         };
         let line = problem.line.map(|line| format!(", line {line}"));
         let hint = problem.hint.as_ref().map(|hint| format!(" ({hint})"));
-        let (line, hint) = (line.unwrap_or_default(), hint.unwrap_or_default());
+        let line = line.unwrap_or_default();
+        let hint = hint.unwrap_or_default();
         format!("spec.cedar{line}{column}: {message}{hint}")
     };
     Problem::invalid(problems.iter().map(line).collect::<Vec<_>>().join("; "))

@@ -192,10 +192,8 @@ impl Reflexes {
         app: Option<App>,
         current: Option<&Active>,
     ) -> Result<Option<Active>, Problem> {
-        let (name, version) = (
-            rule.manifest().name.clone(),
-            rule.manifest().version.clone(),
-        );
+        let name = rule.manifest().name.clone();
+        let version = rule.manifest().version.clone();
         let component = *rule.digest();
         let holder = services.reflexes.owner(&name);
         let is_built_in = Shipped::ALL.iter().any(|one| one.name() == name);
@@ -251,7 +249,8 @@ impl Reflexes {
         to.details.insert("runtime".to_owned(), runtime.to_owned());
         let missing = services.reflexes.unpermitted_actions(&active.name);
         if !missing.is_empty() && to.problem.is_none() {
-            let (name, missing) = (&active.name, missing.join("`, `"));
+            let name = &active.name;
+            let missing = missing.join("`, `");
             let message = format!(
                 "no Policy permits `Reflex::\"{name}\"` to `{missing}`, so it is not in force; \
                  an operator can run `kgents access grant --reflex {name}`"

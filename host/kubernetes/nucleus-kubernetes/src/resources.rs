@@ -119,7 +119,8 @@ impl Stored {
         kind: Kind,
         mut convert: impl FnMut(&Record, &Content, Tenancy<'_>) -> Result<T, Problem>,
     ) -> (Vec<T>, Problems) {
-        let (mut values, mut problems) = (Vec::new(), Problems::new());
+        let mut values = Vec::new();
+        let mut problems = Problems::new();
         for record in self.of_kind(kind) {
             let tenancy = self.tenancy(&record.key.namespace);
             match record
@@ -309,7 +310,8 @@ impl Resources {
 
     /// Activates the kinds whose tenants must own the agent that they name.
     fn activate_dependents(&mut self) {
-        let (stored, services) = (&self.stored, &self.services);
+        let stored = &self.stored;
+        let services = &self.services;
         let directory = services.registry.directory();
         let (examples, problems) =
             stored.collect(Kind::RoutingExamples, |record, content, tenancy| {

@@ -99,7 +99,8 @@ impl Tenancy<'_> {
         let Some(Host::Domain(host)) = url.host() else {
             return false;
         };
-        let (host, domain) = (host.trim_end_matches('.'), &self.settings.domain);
+        let host = host.trim_end_matches('.');
+        let domain = &self.settings.domain;
         let is_own = host.ends_with(&format!(".{}.svc.{domain}", self.namespace));
         let is_internal = [domain.as_str(), "svc", "pod"]
             .iter()

@@ -174,11 +174,9 @@ fn weights(seen: &[Observation]) -> Vec<f64> {
         let of_kind = seen.iter().filter(|seen| seen.kind == kind);
         of_kind.map(|seen| f64::from(seen.weight)).sum::<f64>()
     };
-    let (own, held_out_routes, background) = (
-        sum(Kind::InScope),
-        sum(Kind::HeldOutRoute),
-        sum(Kind::Background),
-    );
+    let own = sum(Kind::InScope);
+    let held_out_routes = sum(Kind::HeldOutRoute);
+    let background = sum(Kind::Background);
     let near = match (held_out_routes > 0.0, background > 0.0) {
         (true, true) => NEAR,
         (true, false) => 1.0,
@@ -237,8 +235,10 @@ fn best_threshold(mut scores: Vec<(f64, bool, f64)>) -> Option<f64> {
     if outside <= 0.0 {
         return None;
     }
-    let (mut found, mut below) = (0.0, 0.0);
-    let (mut best, mut threshold) = (-1.0, None);
+    let mut found = 0.0;
+    let mut below = 0.0;
+    let mut best = -1.0;
+    let mut threshold = None;
     for (at, (score, is_own, weight)) in scores.iter().enumerate() {
         below += weight;
         found += if *is_own { 0.0 } else { *weight };
@@ -305,7 +305,8 @@ mod tests {
                 };
                 for step in 0..20 {
                     let similarity = step as f32 / 20.0;
-                    let (low, high) = (at(similarity, 1.0), at(similarity + 0.05, 1.0));
+                    let low = at(similarity, 1.0);
+                    let high = at(similarity + 0.05, 1.0);
                     assert!(low.0 <= high.0 && low.1 <= high.1, "{calibration:?}");
                     assert!(
                         at(similarity, 0.0).1 <= at(similarity, 1.0).1,
@@ -320,7 +321,8 @@ mod tests {
     fn probabilities_are_calibrated_on_the_fitted_data() {
         let all = all();
         let fitted = fitted(Tier::Words, &all, |seen| seen.right == Some(seen.best));
-        let (mut predicted, mut actual) = (0.0, 0.0);
+        let mut predicted = 0.0;
+        let mut actual = 0.0;
         for (seen, weight) in all.iter().zip(weights(&all)) {
             predicted += weight * probabilities(&fitted.calibration, Tier::Words, seen).1;
             actual += weight * f64::from(u8::from(seen.right == Some(seen.best)));

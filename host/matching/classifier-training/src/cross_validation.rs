@@ -267,7 +267,8 @@ pub(crate) fn score_all(
         .judge(tables, questions)
         .map_err(|problem| Error::Judge { problem })?;
     if answers.len() != questions.len() {
-        let (answers, questions) = (answers.len(), questions.len());
+        let answers = answers.len();
+        let questions = questions.len();
         let problem = format!("{answers} answers to {questions} questions");
         return Err(Error::Judge { problem });
     }

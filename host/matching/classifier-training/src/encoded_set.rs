@@ -187,7 +187,8 @@ fn embedded<'a>(
         });
     }
     let zeros = vec![0.0; dimensions];
-    let (mut lines, mut missing) = (Examples::default(), 0);
+    let mut lines = Examples::default();
+    let mut missing = 0;
     for line in &training_set.lines {
         let known = known(&line.text).filter(|(known, at)| known.lines.is_any(*at, dimensions));
         if known.is_some_and(|(known, at)| lines.copy(&known.lines, at, dimensions)) {

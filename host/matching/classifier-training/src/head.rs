@@ -143,7 +143,8 @@ impl Head {
         let far = self.mean_distance(&mean);
         for from in from {
             let known = from.as_ref().ok().and_then(|route| {
-                let (bias, sum) = (self.biases.get(*route)?, self.sums.get(*route)?);
+                let bias = self.biases.get(*route)?;
+                let sum = self.sums.get(*route)?;
                 Some((self.row(*route)?.to_vec(), *bias, *sum))
             });
             let (row, bias, sum) = known.unwrap_or_else(|| {

@@ -184,7 +184,8 @@ impl Difference {
         for (at, route) in before.training_set.routes.iter().enumerate() {
             indices.entry(key(route)).or_insert(at);
         }
-        let (old, new) = (lines_by_route(before), lines_by_route(after));
+        let old = lines_by_route(before);
+        let new = lines_by_route(after);
         let mut difference = Difference {
             before: Vec::new(),
             is_changed: Vec::new(),
@@ -291,7 +292,8 @@ fn lines_by_route(encoded_set: &EncodedSet) -> Vec<Vec<(&str, u32)>> {
 /// Whether a route's added lines outweigh the lines that it kept.
 fn is_mostly_new(old: &[(&str, u32)], new: &[(&str, u32)]) -> bool {
     let known: HashSet<&str> = old.iter().map(|(text, _)| *text).collect();
-    let (mut kept, mut added) = (0.0_f32, 0.0_f32);
+    let mut kept = 0.0_f32;
+    let mut added = 0.0_f32;
     for (text, weight) in new {
         let sum = if known.contains(text) {
             &mut kept

@@ -52,7 +52,8 @@ pub(crate) fn fit(cases: &[Case], prior: &Logistic, penalty: Regularization) -> 
     let towards = into_scaled(prior, &means, &deviations);
     let mut found = towards;
     for _ in 0..STEPS_MAX {
-        let (mut gradient, mut hessian) = ([0.0; TERMS_MAX], [[0.0; TERMS_MAX]; TERMS_MAX]);
+        let mut gradient = [0.0; TERMS_MAX];
+        let mut hessian = [[0.0; TERMS_MAX]; TERMS_MAX];
         for (row, case) in rows.iter().zip(cases) {
             let p = sigmoid(row.iter().zip(&found).map(|(x, w)| x * w).sum());
             let weight = case.weight / total;

@@ -141,7 +141,8 @@ pub fn oos_auroc(outcomes: &[Outcome]) -> Option<f64> {
     let (inside, outside) = counts(outcomes)?;
     // In ascending score order, each in-scope question beats all earlier out-of-scope ones, and
     // ties count half.
-    let (mut below, mut above) = (0.0, 0.0);
+    let mut below = 0.0;
+    let mut above = 0.0;
     for (_, group_in, group_out) in groups(outcomes) {
         above += group_in * (below + group_out / 2.0);
         below += group_out;
@@ -171,7 +172,8 @@ pub fn oos_threshold(outcomes: &[Outcome], share: Option<f64>) -> Option<Thresho
         None => (1.0, 1.0),
     };
     let groups = groups(outcomes);
-    let (mut refused_in, mut refused_out) = (0.0, 0.0);
+    let mut refused_in = 0.0;
+    let mut refused_out = 0.0;
     let mut best = Threshold { at: 0.0, f1: 0.0 };
     for (place, (score, group_in, group_out)) in groups.iter().enumerate() {
         refused_in += group_in * weight_in;
@@ -192,7 +194,8 @@ pub fn oos_threshold(outcomes: &[Outcome], share: Option<f64>) -> Option<Thresho
 pub fn fpr95(outcomes: &[Outcome]) -> Option<f64> {
     let (inside, outside) = counts(outcomes)?;
     let wanted = inside * ACCEPTED_SHARE;
-    let (mut accepted_in, mut accepted_out) = (0.0, 0.0);
+    let mut accepted_in = 0.0;
+    let mut accepted_out = 0.0;
     for (_, group_in, group_out) in groups(outcomes).iter().rev() {
         accepted_in += group_in;
         accepted_out += group_out;
@@ -235,7 +238,8 @@ pub fn acceptance(outcomes: &[Outcome], precision: f64) -> Option<Acceptance> {
         .map(|outcome| (probability(outcome.confidence) as f32, outcome.is_right()))
         .collect();
     sorted.sort_by(|a, b| b.0.total_cmp(&a.0));
-    let (mut right, mut best) = (0, None);
+    let mut right = 0;
+    let mut best = None;
     for (place, (confidence, is_right)) in sorted.iter().enumerate() {
         right += usize::from(*is_right);
         let is_last = sorted
@@ -260,7 +264,8 @@ pub fn wilson(count: usize, all: usize) -> (f64, f64) {
     let Some(seen) = share(count.min(all), all) else {
         return (0.0, 1.0);
     };
-    let (all, square) = (all as f64, DEVIATIONS * DEVIATIONS);
+    let all = all as f64;
+    let square = DEVIATIONS * DEVIATIONS;
     let middle = seen + square / (2.0 * all);
     let spread = (seen * (1.0 - seen) / all + square / (4.0 * all * all)).sqrt() * DEVIATIONS;
     let scale = 1.0 + square / all;

@@ -250,7 +250,8 @@ impl Model {
         let Some(encoder) = encoder.filter(|_| self.classifier.tables.sentences.is_some()) else {
             return Ok(());
         };
-        let (mut questions, mut known) = (Vec::new(), Vec::new());
+        let mut questions = Vec::new();
+        let mut known = Vec::new();
         let embedded = queries.iter().take(sentences_max);
         encoder.expect(&embedded.clone().map(|(text, _)| *text).collect::<Vec<_>>());
         for (text, label) in embedded {

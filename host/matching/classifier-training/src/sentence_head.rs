@@ -52,7 +52,8 @@ impl Kernel for Epochs<'_> {
         let dimensions = self.head.dimensions;
         let mut order: Vec<usize> = (0..self.lines.len()).collect();
         let mut random = Random::seeded(self.seed);
-        let (mut vector, mut shares) = (vec![0.0f32; dimensions], Vec::new());
+        let mut vector = vec![0.0f32; dimensions];
+        let mut shares = Vec::new();
         let steps = (self.epochs * order.len()).max(1) as f32;
         let mut taken = 0.0f32;
         for _ in 0..self.epochs {

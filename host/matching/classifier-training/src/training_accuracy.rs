@@ -53,7 +53,8 @@ impl TrainingAccuracy {
 
 /// Returns the net share of regressions, given each line's correctness before and now.
 fn lost(lines: impl Iterator<Item = (bool, bool)>) -> f64 {
-    let (mut all, mut lost) = (0_usize, 0_i32);
+    let mut all = 0_usize;
+    let mut lost = 0_i32;
     for (before, now) in lines {
         all += 1;
         lost += i32::from(before) - i32::from(now);

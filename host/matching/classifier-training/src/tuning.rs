@@ -244,7 +244,8 @@ mod tests {
     #[test]
     fn the_same_lines_tune_to_the_same_bits() {
         let lines = bags();
-        let (one, other) = (train(&lines, 1), train(&lines, 1));
+        let one = train(&lines, 1);
+        let other = train(&lines, 1);
         assert_eq!(one.tuned(), other.tuned());
         assert_eq!(one.head, other.head);
         assert_ne!(one.tuned(), train(&lines, 2).tuned());

@@ -230,7 +230,8 @@ fn an_incremental_update_approximates_full_training() {
         for word in words {
             let text = format!("tell me about the {word}");
             assert_eq!(first(&changed, &text).0, agent, "{text}");
-            let (one, other) = (first(&full, &text), first(&changed, &text));
+            let one = first(&full, &text);
+            let other = first(&changed, &text);
             assert!((one.1 - other.1).abs() < 0.35, "{text}: {one:?} {other:?}");
         }
     }
@@ -250,7 +251,8 @@ fn unchanged_routes_barely_move() {
     for (_, words) in &TOPICS[1..] {
         for word in words {
             let text = format!("tell me about the {word}");
-            let (was, is) = (first(&before, &text), first(&after, &text));
+            let was = first(&before, &text);
+            let is = first(&after, &text);
             assert_eq!(was.0, is.0, "{text}");
             assert!((was.1 - is.1).abs() < 0.1, "{text}: {was:?} {is:?}");
         }
@@ -301,7 +303,8 @@ fn lines_of_little_weight_cannot_take_others_questions() {
         });
     }
     let poisoned = trained(poisoned);
-    let (mut kept, mut all) = (0, 0);
+    let mut kept = 0;
+    let mut all = 0;
     for word in TOPICS[0].1 {
         let text = format!("what about my {word}");
         assert_eq!(first(&plain, &text).0, "travel");
@@ -365,10 +368,8 @@ fn too_few_lines_use_the_built_in_calibration() {
     let model = trained(few);
     assert_eq!(model.report().calibrated, Calibrated::Shipped);
     assert!(model.report().words.accuracy.is_none());
-    let (known, unrelated) = (
-        judged(&model, "flight please").in_scope,
-        judged(&model, "prove the theorem of pythagoras").in_scope,
-    );
+    let known = judged(&model, "flight please").in_scope;
+    let unrelated = judged(&model, "prove the theorem of pythagoras").in_scope;
     assert!(known > 0.5 && unrelated < 0.5, "{known} {unrelated}");
 }
 
@@ -511,7 +512,8 @@ fn a_cancelled_training_ends_at_the_next_line_and_gives_no_model() {
 
 #[test]
 fn a_packed_classifier_is_small_and_unpacks_to_the_same_bits() {
-    let (table, encoder) = (Table::shipped().unwrap(), Odd(Some(16)));
+    let table = Table::shipped().unwrap();
+    let encoder = Odd(Some(16));
     let model = Model::train(
         training_set(4),
         Arc::clone(&table),
@@ -520,7 +522,8 @@ fn a_packed_classifier_is_small_and_unpacks_to_the_same_bits() {
         &(),
     );
     let model = model.unwrap();
-    let (before, bytes) = (model.classifier(), pack(model.classifier()).unwrap());
+    let before = model.classifier();
+    let bytes = pack(model.classifier()).unwrap();
     assert!(
         bytes.len() * 10 < before.tuned.steps.len(),
         "{}",

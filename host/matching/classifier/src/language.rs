@@ -104,7 +104,9 @@ fn has_english_words(text: &str) -> bool {
     let Some(table) = TABLE.as_ref() else {
         return true;
     };
-    let (mut words, mut uncommon, mut frequent) = (0.0, 0.0, 0.0);
+    let mut words = 0.0;
+    let mut uncommon = 0.0;
+    let mut frequent = 0.0;
     for word in text
         .split(|c: char| !c.is_alphabetic())
         .filter(|word| word.len() > 1)

@@ -217,7 +217,8 @@ impl Rows<'_> {
         let (pairs, pairs_rest) = pairs.unwrap_or_default();
         let (steps, steps_rest) = self.steps.split_at_mut_checked(half).unwrap_or_default();
         let (sums, sums_rest) = self.sums.split_at_mut_checked(half).unwrap_or_default();
-        let (kernel, dense) = (self.kernel, self.dense);
+        let kernel = self.kernel;
+        let dense = self.dense;
         let first = Self {
             kernel,
             dense,

@@ -174,7 +174,8 @@ fn panel_portable(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) 
         for (at, weights) in panel.iter().enumerate() {
             let (firsts, seconds) = deinterleave(weights);
             for (totals, both) in totals.iter_mut().zip(rows.iter().skip(at).step_by(pairs)) {
-                let (first, second) = (*both as i16, (*both >> 16) as i16);
+                let first = *both as i16;
+                let second = (*both >> 16) as i16;
                 for (total, (left, right)) in totals.iter_mut().zip(firsts.iter().zip(&seconds)) {
                     let left = i32::from(first) * i32::from(*left);
                     let right = i32::from(second) * i32::from(*right);
@@ -191,7 +192,8 @@ fn panel_portable(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) 
 /// Splits an input pair's weights into those of the first and of the second input.
 #[inline(always)]
 fn deinterleave(weights: &[u8; PAIR_BYTES]) -> ([i16; PANEL], [i16; PANEL]) {
-    let (mut firsts, mut seconds) = ([0i16; PANEL], [0i16; PANEL]);
+    let mut firsts = [0i16; PANEL];
+    let mut seconds = [0i16; PANEL];
     let (weights, _) = weights.as_chunks::<2>();
     for ((first, second), [left, right]) in firsts.iter_mut().zip(&mut seconds).zip(weights) {
         *first = i16::from(left.cast_signed());
@@ -236,7 +238,8 @@ fn tile_avx2<const ROWS: usize>(activations: &[i32], panel: &[u8], sums: &mut [[
             let at = panel.as_ptr().add(pair * PAIR_BYTES).cast::<__m128i>();
             (_mm_loadu_si128(at), _mm_loadu_si128(at.add(1)))
         };
-        let (low, high) = (_mm256_cvtepi8_epi16(low), _mm256_cvtepi8_epi16(high));
+        let low = _mm256_cvtepi8_epi16(low);
+        let high = _mm256_cvtepi8_epi16(high);
         for (row, [left, right]) in totals.iter_mut().enumerate() {
             // SAFETY: row < ROWS and pair < pairs ≤ activations.len() / ROWS, so
             // row × pairs + pair < activations.len().

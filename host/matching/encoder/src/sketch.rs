@@ -153,7 +153,8 @@ mod tests {
             let mut rows: Vec<Quantized> = vectors.iter().map(quantize).collect();
             rows.push(quantize(&query));
             let sketches: Vec<Sketch> = rows.iter().map(Sketch::of).collect();
-            let (mut exact, mut bounds) = (Vec::new(), Vec::new());
+            let mut exact = Vec::new();
+            let mut bounds = Vec::new();
             for kernel in Kernel::available() {
                 let query = Query::with(kernel, &query);
                 query.scores(&rows, &mut exact);
@@ -174,7 +175,8 @@ mod tests {
             rows.push(quantize(&query));
             let sketches: Vec<Sketch> = rows.iter().map(Sketch::of).collect();
             let query = Query::new(&query);
-            let (mut exact, mut found) = (Vec::new(), Vec::new());
+            let mut exact = Vec::new();
+            let mut found = Vec::new();
             query.scores(&rows, &mut exact);
             query.scores_above(threshold, &rows, &sketches, &mut found);
             for (exact, found) in exact.iter().zip(&found) {
@@ -189,7 +191,8 @@ mod tests {
             let values = std::array::from_fn(|at| (at as f32 * speed).sin());
             Embedding::normalised(&values).unwrap()
         };
-        let (query, other) = (wave(0.7), quantize(&wave(1.3)));
+        let query = wave(0.7);
+        let other = quantize(&wave(1.3));
         let mut bounds = Vec::new();
         Query::new(&query).bounds(&[Sketch::of(&other)], &mut bounds);
         assert!(bounds[0] < 0.25, "{bounds:?}");

@@ -100,7 +100,8 @@ impl Whitening {
     #[must_use]
     pub fn fit(pairs: &[Pair<'_>]) -> Self {
         let share = 1.0 / pairs.len().max(1) as f32;
-        let (mut request_mean, mut description_mean) = ([0.0; DIMENSIONS], [0.0; DIMENSIONS]);
+        let mut request_mean = [0.0; DIMENSIONS];
+        let mut description_mean = [0.0; DIMENSIONS];
         for pair in pairs {
             add(&mut request_mean, pair.request.values(), share);
             add(&mut description_mean, pair.description.values(), share);
@@ -233,7 +234,8 @@ mod tests {
     fn the_topic_outweighs_the_tone_after_whitening() {
         let whitening = fitted();
         let request = text(210, 2.0, 1);
-        let (same_topic, same_tone) = (text(210, 0.0, 2), text(211, 2.0, 3));
+        let same_topic = text(210, 0.0, 2);
+        let same_tone = text(211, 2.0, 3);
         assert!(request.cosine(&same_tone) > request.cosine(&same_topic));
         let cosine = |description: &Embedding| {
             let row = &whitening.skill(&[description.quantised()])[0];
@@ -244,7 +246,8 @@ mod tests {
 
     #[test]
     fn an_example_lies_between_its_request_and_the_description() {
-        let (whitening, request) = (fitted(), text(3, 0.0, 1));
+        let whitening = fitted();
+        let request = text(3, 0.0, 1);
         let rows = whitening.skill(&[text(4, 0.0, 2).quantised(), request.quantised()]);
         let request = whitening.request(&request).quantised();
         assert!(request.cosine(&rows[0]) < 0.2);

@@ -46,7 +46,8 @@ impl WordPiece {
     /// # Errors
     /// [`Error::Vocabulary`] when a token is given twice or `[UNK]`, `[CLS]` or `[SEP]` is absent.
     pub fn parse(vocabulary: &str) -> Result<WordPiece, Error> {
-        let (mut starts, mut continuations) = (Pieces::default(), Pieces::default());
+        let mut starts = Pieces::default();
+        let mut continuations = Pieces::default();
         let mut piece_bytes_max = 0;
         for (id, token) in (0u32..).zip(vocabulary.lines()) {
             let (table, piece) = match token.strip_prefix(CONTINUATION) {
@@ -126,7 +127,8 @@ impl WordPiece {
     /// Adds the ids of a word's pieces, or one unknown token for all.
     fn pieces(&self, word: &str, ids: &mut Vec<u32>) {
         let before = ids.len();
-        let (mut rest, mut table) = (word, &self.starts);
+        let mut rest = word;
+        let mut table = &self.starts;
         while !rest.is_empty() {
             let Some((id, remainder)) = self.longest(table, rest) else {
                 ids.truncate(before);

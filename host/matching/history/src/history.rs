@@ -45,9 +45,11 @@ impl History {
         now_ms: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let now_ms: Arc<dyn Fn() -> u64 + Send + Sync> = Arc::new(now_ms);
-        let (queue, counters) = (Arc::new(Queue::default()), Arc::new(Counters::default()));
+        let queue = Arc::new(Queue::default());
+        let counters = Arc::new(Counters::default());
         let writer = Writer::open(dir, limits, now_ms(), Arc::clone(&counters))?;
-        let (waiting, clock) = (Arc::clone(&queue), Arc::clone(&now_ms));
+        let waiting = Arc::clone(&queue);
+        let clock = Arc::clone(&now_ms);
         let thread = std::thread::Builder::new()
             .name("history".to_owned())
             .spawn(move || write(&waiting, writer, &*clock))?;

@@ -169,7 +169,8 @@ fn parse_line(line: &[u8]) -> Option<HistoryLine> {
     let at_ms = entry.at_ms;
     match entry.kind() {
         AGAIN => {
-            let (id, again) = (entry.id?, entry.read().ok()?);
+            let id = entry.id?;
+            let again = entry.read().ok()?;
             Some(HistoryLine::Again { id, at_ms, again })
         }
         LOST => {

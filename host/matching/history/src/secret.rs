@@ -53,10 +53,8 @@ impl Secrets {
             return Err(io::Error::other("a newly created history key is missing"));
         };
         let mut sealed = text.as_bytes().to_vec();
-        let (aad, at) = (
-            Aad::from(subject.as_bytes()),
-            Nonce::assume_unique_for_key(nonce),
-        );
+        let aad = Aad::from(subject.as_bytes());
+        let at = Nonce::assume_unique_for_key(nonce);
         key.seal_in_place_append_tag(at, aad, &mut sealed)
             .map_err(|_| io::Error::other("the text is too long to encrypt"))?;
         Ok(Sealed(BASE64.encode([&nonce[..], &sealed].concat())))
@@ -156,7 +154,8 @@ mod tests {
     fn destroying_a_key_erases_only_its_subjects_texts() {
         let dir = tempfile::tempdir().unwrap();
         let mut secrets = Secrets::of(dir.path());
-        let (ada, bob) = ("spiffe://mesh.local/users/ada", "");
+        let ada = "spiffe://mesh.local/users/ada";
+        let bob = "";
         let of_ada = secrets.seal(ada, "fold a boat").unwrap();
         let of_bob = secrets.seal(bob, "fold a boat").unwrap();
         assert!(!of_ada.0.contains("boat"));

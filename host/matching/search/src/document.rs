@@ -57,7 +57,8 @@ impl AgentDoc {
     /// Checks the limits on skills and vectors.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let agent = || self.agent.to_string();
-        let (skills, vectors) = (self.skills.len(), self.vectors());
+        let skills = self.skills.len();
+        let vectors = self.vectors();
         if skills > SKILLS_MAX {
             return Err(Error::Skills {
                 agent: agent(),

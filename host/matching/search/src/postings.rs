@@ -97,7 +97,8 @@ impl Postings {
 
     fn span(&self, number: u32) -> Option<Span> {
         let at = number as usize;
-        let (start, end) = (*self.starts.get(at)?, *self.starts.get(at + 1)?);
+        let start = *self.starts.get(at)?;
+        let end = *self.starts.get(at + 1)?;
         Some(Span { start, end })
     }
 

@@ -229,7 +229,9 @@ mod tests {
         let blocks = build(agents.collect());
         let corpus = Corpus::new(4, 8);
         let mut question = QueryTerms::new("the zebra", &blocks, corpus, Vec::new());
-        let (mut full, mut partial, mut again) = (Vec::new(), Vec::new(), Vec::new());
+        let mut full = Vec::new();
+        let mut partial = Vec::new();
+        let mut again = Vec::new();
         question.score(0, &blocks[0], &mut full);
         question.leave_out(0.0);
         assert!(!question.is_partial());

@@ -114,7 +114,8 @@ fn lexical(text: &str, candidates: &[Candidate<'_>]) -> (Vec<f32>, Option<usize>
     let lengths = blocks.iter().map(|block| block.postings.length_total());
     let corpus = Corpus::new(candidates.len() as u64, lengths.sum());
     let query = QueryTerms::new(&terms(text), &blocks, corpus, Vec::new());
-    let (mut all, mut scores) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut scores = Vec::new();
     let mut coverages = Vec::new();
     for (number, block) in blocks.iter().enumerate() {
         let texts = 0..block.document_count();

@@ -219,8 +219,10 @@ impl TopHits {
 
     fn consider(&mut self, scores: &Scores<'_>, agent: usize) {
         let block = scores.block;
-        let (documents, rows) = (block.documents(agent), block.agent_rows(agent));
-        let (first_document, first_row) = (documents.start, rows.start);
+        let documents = block.documents(agent);
+        let rows = block.agent_rows(agent);
+        let first_document = documents.start;
+        let first_row = rows.start;
         let texts = if scores.question.is_partial() {
             let full = &mut self.full;
             scores

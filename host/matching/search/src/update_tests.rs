@@ -25,7 +25,8 @@ fn name(number: u8) -> String {
 }
 
 fn after(steps: Vec<Step>) -> (Index, Agents) {
-    let (mut index, mut agents) = (Index::default(), Agents::new());
+    let mut index = Index::default();
+    let mut agents = Agents::new();
     for (remove, add) in steps {
         let remove: Vec<AgentKey> = remove.into_iter().map(|n| name(n).into()).collect();
         let add: Vec<AgentDoc> = add
@@ -49,7 +50,8 @@ type Exactly<'a> = (&'a Hit, u32, u32, Option<u32>);
 fn bits(hits: &[Hit]) -> Vec<Exactly<'_>> {
     hits.iter()
         .map(|hit| {
-            let (lexical, coverage) = (hit.lexical.to_bits(), hit.coverage.to_bits());
+            let lexical = hit.lexical.to_bits();
+            let coverage = hit.coverage.to_bits();
             (hit, lexical, coverage, hit.vector.map(f32::to_bits))
         })
         .collect()

@@ -154,7 +154,8 @@ impl PublicKey {
         };
         let material = match (text("kty"), text("crv")) {
             (Some("EC"), Some("P-256")) => {
-                let (x, y) = (bytes("x")?, bytes("y")?);
+                let x = bytes("x")?;
+                let y = bytes("y")?;
                 if x.len() != 32 || y.len() != 32 {
                     return Err(KeyError::Unusable(
                         "`x` and `y` of a P-256 key must be 32 bytes each",

@@ -170,7 +170,8 @@ fn verify_signature(
         if key.algorithm() == header.algorithm {
             candidates.push((signer, key));
         } else if key.id.is_some() {
-            let (declared, key) = (header.algorithm, key.algorithm());
+            let declared = header.algorithm;
+            let key = key.algorithm();
             fault = Fault::Confusion { declared, key };
         }
     }

@@ -85,7 +85,8 @@ fn every_member_of_a_card_is_signed_as_the_sdk_writes_it() {
 /// may differ only in white space or escapes.
 #[test]
 fn no_byte_of_a_signed_card_can_be_changed() {
-    let (card, trusted) = (file("plain.json"), acme());
+    let card = file("plain.json");
+    let trusted = acme();
     let meaning = |card: &[u8]| {
         let card: Value = serde_json::from_slice(card).unwrap();
         let mut members = card.as_object().unwrap().clone();
@@ -93,7 +94,8 @@ fn no_byte_of_a_signed_card_can_be_changed() {
         members
     };
     let original = meaning(&card);
-    let (mut refused, mut same) = (0, 0);
+    let mut refused = 0;
+    let mut same = 0;
     for at in 0..card.len() {
         let flipped = (0..8).map(|bit| vec![card[at] ^ (1 << bit)]);
         let others = [Vec::new(), vec![card[at]; 2]];

@@ -83,7 +83,8 @@ impl Client {
 
     async fn send_rpc(&self, agent: Option<&str>, body: Vec<u8>) -> Result<Answer, Error> {
         let response = self.post_rpc(agent, body, JSON).await?;
-        let (status, head) = (response.status(), Head::read(response.headers()));
+        let status = response.status();
+        let head = Head::read(response.headers());
         let body = response.bytes().await.map_err(|e| self.unreachable(e))?;
         let result = result_of(status, &body)?;
         Ok(Answer { head, result })

@@ -271,7 +271,8 @@ fn encode(
     if route.method == "POST" {
         return Ok((path, serde_json::to_vec(request)?));
     }
-    let (fields, mut path) = (serde_json::to_value(request)?, path);
+    let fields = serde_json::to_value(request)?;
+    let mut path = path;
     let given = fields.as_object().into_iter().flatten();
     for (index, (name, value)) in given.filter(|(_, value)| !value.is_null()).enumerate() {
         path.push_str(&format!("{}{name}=", if index == 0 { '?' } else { '&' }));

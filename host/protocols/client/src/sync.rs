@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn no_two_reflexes_get_one_name() {
         let name = |namespace: &str, name: &str| {
-            let (namespace, name) = (namespace.to_owned(), name.to_owned());
+            let namespace = namespace.to_owned();
+            let name = name.to_owned();
             let kind = Kind::Reflex;
             Key {
                 kind,

@@ -14,7 +14,8 @@ const VALUE_BYTES_MAX: usize = 128;
 /// value, and of different ones two are kept, so that the exchange refuses the call.
 #[must_use]
 pub fn join<'a>(lists: impl IntoIterator<Item = &'a str>) -> String {
-    let (mut chains, mut others) = (Vec::new(), Vec::new());
+    let mut chains = Vec::new();
+    let mut others = Vec::new();
     for member in lists.into_iter().flat_map(|list| list.split(',')) {
         match chain(member) {
             Some(chain) if chains.len() < 2 && !chains.contains(&chain) => chains.push(chain),

@@ -34,7 +34,9 @@ pub(crate) fn decode(headers: &HeaderMap, body: Bytes, max: usize) -> Result<Byt
         .filter(|name| !["", "identity"].contains(name))
         .collect();
     let coding = codings.join(", ");
-    let (data, limit, mut plain) = (&*body, max as u64 + 1, Vec::new());
+    let data = &*body;
+    let limit = max as u64 + 1;
+    let mut plain = Vec::new();
     let decoded = match coding.as_str() {
         "" => return Ok(body),
         "gzip" | "x-gzip" => append(MultiGzDecoder::new(data), limit, &mut plain),

@@ -90,7 +90,8 @@ fn with_headers(
         Ok(headers) => headers,
         Err(failure) => return Err(Refusal::new(failure, reply)),
     };
-    let (traceparent, extensions) = (head.traceparent(), head.extensions());
+    let traceparent = head.traceparent();
+    let extensions = head.extensions();
     Ok(Decoded {
         call: Call {
             target,

@@ -38,14 +38,16 @@ pub(crate) fn decode(
     let (version, operation) = match operation(head, &envelope, body) {
         Ok(decoded) => decoded,
         Err(failure) if wants_old_stream(head, &envelope) => {
-            let (id, object) = (Payload::trusted(id), Object::Outcome);
+            let id = Payload::trusted(id);
+            let object = Object::Outcome;
             let binding = ReplyBinding::JsonRpc03 { id, object };
             let stream = true;
             return Err(Refusal::new(failure, ReplyShape { binding, stream }));
         }
         Err(failure) => return Err(Refusal::rpc(failure, Some(id))),
     };
-    let (id, stream) = (Payload::trusted(id), operation.streams());
+    let id = Payload::trusted(id);
+    let stream = operation.streams();
     let binding = match version {
         Version::Current => ReplyBinding::JsonRpc { id },
         Version::Old => {

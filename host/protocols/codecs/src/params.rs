@@ -181,7 +181,8 @@ impl<'de> Step<'de> for &mut Parts<'de> {
         };
         let contents = part.contents;
         if !present {
-            let (at, name) = ("message", "parts[]");
+            let at = "message";
+            let name = "parts[]";
             fault.get_or_insert(Fault::Kind {
                 at,
                 name,

@@ -222,7 +222,9 @@ impl Events {
         if self.failed {
             return;
         }
-        let (expect, ready, failed) = (&self.expect, &mut self.ready, &mut self.failed);
+        let expect = &self.expect;
+        let ready = &mut self.ready;
+        let failed = &mut self.failed;
         let fed = self.decoder.feed(chunk, |event| {
             if !*failed {
                 let result = read_event(expect, event.is_error, &event.data);

@@ -67,7 +67,8 @@ pub fn request(
         _ => None,
     };
     let params = with_tenant.as_ref().unwrap_or(params);
-    let (binding, dialect) = (interface.binding, interface.dialect());
+    let binding = interface.binding;
+    let dialect = interface.dialect();
     let (request_object, object) = translate::objects(operation);
     let name = match dialect {
         Dialect::Json => operation.name(),

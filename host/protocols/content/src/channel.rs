@@ -59,7 +59,8 @@ pub(crate) struct Frame {
 
 impl Frame {
     fn new(head: &Arc<str>, before: String, after: &str) -> Self {
-        let (head, after) = (Arc::clone(head), after.to_owned());
+        let head = Arc::clone(head);
+        let after = after.to_owned();
         Self {
             head,
             before,
@@ -183,7 +184,8 @@ impl Steps {
             if let Some(text) = holder.get(name) {
                 let head = r#"{"chunk":{"type":"content_block_delta","#.into();
                 let before = format!(r#""index":{index},"delta":{{"type":"{delta}","{name}":"#);
-                let (key, frame) = (format!("{index}/{name}"), Frame::new(&head, before, "}}}"));
+                let key = format!("{index}/{name}");
+                let frame = Frame::new(&head, before, "}}}");
                 self.append(key, kind(name == "partial_json"), frame, &[text]);
             }
         }
@@ -259,7 +261,8 @@ impl Steps {
 
     /// Adjacent text parts are one text, which any other part ends.
     fn artifact(&mut self, artifact: Node<'_>, head: &Arc<str>) {
-        let (key, id) = (artifact_key(artifact), members(artifact, &["artifactId"]));
+        let key = artifact_key(artifact);
+        let id = members(artifact, &["artifactId"]);
         let texts: Vec<_> = artifact.list("parts").map(|it| it.get("text")).collect();
         let frame = || Frame::new(head, format!(r#"{id}"parts":[{{"text":"#), "}]}}}");
         let mut groups = texts.split(Option::is_none).peekable();

@@ -92,7 +92,8 @@ impl Fields {
                 } else {
                     place
                 };
-                let (outer, mut pair) = (std::mem::take(&mut self.at.names), None);
+                let outer = std::mem::take(&mut self.at.names);
+                let mut pair = None;
                 for (key, value) in node.members() {
                     self.at.names = Default::default();
                     self.add(key, Encoding::Key(node.span().start), place, role);
@@ -121,7 +122,8 @@ impl Fields {
 
     fn walk_array(&mut self, node: Node<'_>, key: &str, place: Place, role: Role) {
         let has_turns = key == TURNS;
-        let (outer, is_pair) = (self.at.names.clone(), node.elements().take(3).count() == 2);
+        let outer = self.at.names.clone();
+        let is_pair = node.elements().take(3).count() == 2;
         let mut previous: Option<Node<'_>> = None;
         for element in node.elements() {
             if has_turns {
@@ -130,7 +132,8 @@ impl Fields {
             }
             // As in `["--password", …]` and `["Authorization", …]`.
             let label = previous.filter(|it| is_pair || it.raw().starts_with("\"-"));
-            let ([_, own], [_, inherited]) = (&mut self.at.names, &outer);
+            let [_, own] = &mut self.at.names;
+            let [_, inherited] = &outer;
             *own = source::name(label).or_else(|| inherited.clone());
             self.walk(element, if has_turns { "" } else { key }, place, role);
             previous = Some(element);
@@ -258,7 +261,8 @@ impl Fields {
         }
         let mut splices = Vec::new();
         for field in self.all.iter_mut().filter(|field| !field.edits.is_empty()) {
-            let (raw, edits) = (raw(field), splice::merged(std::mem::take(&mut field.edits)));
+            let raw = raw(field);
+            let edits = splice::merged(std::mem::take(&mut field.edits));
             let text = match &field.encoding {
                 Encoding::String => {
                     splices.extend(splice::escaped(raw, field.span.start, &edits));

@@ -74,7 +74,8 @@ impl<'a> Document<'a> {
     /// Parses one value, and returns its end.
     fn value(&mut self, at: usize, depth: usize) -> Result<usize, Error> {
         let (start, first) = self.peek(at);
-        let (index, rest) = (self.tokens.len(), self.rest(start));
+        let index = self.tokens.len();
+        let rest = self.rest(start);
         self.tokens.push(Token::default());
         let end = match first {
             Some(b'"') => self.string(start + 1).ok_or(Error::Malformed)?,

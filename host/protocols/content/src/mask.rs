@@ -119,7 +119,8 @@ fn asks_for_json(call: &Call) -> bool {
 }
 
 fn locate<'a>(text: &'a Text, range: &Range<usize>) -> Result<(&'a Part, &'a Source), Error> {
-    let (start, end) = (range.start as u32, range.end as u32);
+    let start = range.start as u32;
+    let end = range.end as u32;
     let index = text.parts.partition_point(|part| part.end < start);
     let found = text.parts.get(index).zip(text.sources.get(index));
     let fits = |part: &Part| part.start <= start && end <= part.end;

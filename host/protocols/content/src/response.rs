@@ -172,7 +172,8 @@ impl ResponseFilter {
 
     /// Queues an event, and adds its fields to strands. Returns whether the caller must get it now.
     fn enqueue(&mut self, event: Payload, is_last: bool) -> Result<bool, Error> {
-        let (document, (place, role)) = (Document::of(&event)?, self.root());
+        let document = Document::of(&event)?;
+        let (place, role) = self.root();
         let mut fields = Fields::of(document.root(), place, role)?;
         self.name_tool_calls(document.root(), &mut fields);
         self.field_count += fields.all.len();
@@ -286,7 +287,8 @@ impl ResponseFilter {
         strands.sort_by_key(|(strand, _)| strand.pieces.first().map(|(id, _)| *id));
         let runs = strands.iter_mut().filter_map(|(it, _)| it.for_scan());
         run_scan(runs, is_last, scan)?;
-        let (mut queue, mut events) = (std::mem::take(&mut self.queue), Vec::new());
+        let mut queue = std::mem::take(&mut self.queue);
+        let mut events = Vec::new();
         self.field_count = 0;
         let mut is_edited = false;
         for (mut strand, is_kept) in strands {

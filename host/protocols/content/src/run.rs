@@ -91,7 +91,8 @@ impl Run {
     /// redaction replaces all of it.
     fn keep_json(&mut self) {
         let Some(syntax) = self.syntax else { return };
-        let (bytes, from) = (self.text.as_bytes(), self.released);
+        let bytes = self.text.as_bytes();
+        let from = self.released;
         let mut cut = self.hold.unwrap_or(bytes.len());
         while self.is_open {
             let state = syntax.after(bytes.get(from..cut).unwrap_or_default());
@@ -160,7 +161,8 @@ impl<'a> Layout<'a> {
         texts.sort_by_key(|(rank, _, run, ..)| (run.role == Role::Definition, *rank));
         let bytes: usize = texts.iter().map(|(.., text)| text.len() + 1).sum();
         u32::try_from(bytes).map_err(|_| Error::Malformed)?;
-        let (mut text, mut slots) = (String::with_capacity(bytes), Vec::new());
+        let mut text = String::with_capacity(bytes);
+        let mut slots = Vec::new();
         let mut sources = Vec::with_capacity(texts.len());
         for (_, index, run, inner, own) in texts {
             let field = inner.and_then(|at| run.inner.as_ref()?.all.get(at));

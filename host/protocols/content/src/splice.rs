@@ -33,7 +33,8 @@ pub(crate) fn merged(mut splices: Vec<Splice>) -> Vec<Splice> {
 }
 
 pub(crate) fn apply_bytes(source: &[u8], splices: &[Splice]) -> Vec<u8> {
-    let (mut result, mut at) = (Vec::new(), 0);
+    let mut result = Vec::new();
+    let mut at = 0;
     for splice in splices {
         result.extend_from_slice(source.get(at..splice.range.start).unwrap_or_default());
         result.extend_from_slice(splice.text.as_bytes());
@@ -71,7 +72,8 @@ pub(crate) fn clipped(splices: &[Splice], window: &Range<usize>) -> Vec<Splice> 
 
 /// Translates splices of a string's text to splices of its `literal`, which is at `offset`.
 pub(crate) fn escaped(literal: &str, offset: usize, splices: &[Splice]) -> Vec<Splice> {
-    let (mut raw, mut decoded) = (1, 0);
+    let mut raw = 1;
+    let mut decoded = 0;
     let mut advance = |target: usize| {
         while decoded < target {
             let rest = literal.as_bytes().get(raw..).unwrap_or_default();
@@ -117,6 +119,7 @@ pub(crate) fn set_member(object: Node<'_>, name: &str, value: &str) -> Vec<Splic
         return splices;
     }
     let comma = object.members().next().map_or("", |_| ",");
-    let (end, name) = (object.span().end - 1, json::quote(name));
+    let end = object.span().end - 1;
+    let name = json::quote(name);
     vec![Splice::new(end..end, format!("{comma}{name}:{value}"))]
 }

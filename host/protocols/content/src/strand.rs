@@ -107,8 +107,10 @@ impl Strand {
     /// into the first field. Without a field, this returns an event for it.
     pub fn release(&mut self, mut edit: impl FnMut(FieldId, Vec<Splice>)) -> Option<String> {
         let is_messages = self.is(Kind::Messages);
-        let (run, pieces) = (&mut self.run, std::mem::take(&mut self.pieces));
-        let (mut edits, end) = (std::mem::take(&mut run.edits), run.text.len());
+        let run = &mut self.run;
+        let pieces = std::mem::take(&mut self.pieces);
+        let mut edits = std::mem::take(&mut run.edits);
+        let end = run.text.len();
         let mut cut = run.hold.take().unwrap_or(end);
         if let Some(first) = edits.iter().position(|edit| edit.range.end > cut) {
             let dropped = edits.drain(first..).next();

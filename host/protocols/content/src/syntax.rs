@@ -59,7 +59,8 @@ impl Syntax {
 
     fn read(&mut self, byte: u8) {
         use State::{Colon, Comma, End, Key, Prose, Scalar, Start, Text, Value};
-        let (in_object, is_open) = (self.objects & 1 == 1, self.depth > 0);
+        let in_object = self.objects & 1 == 1;
+        let is_open = self.depth > 0;
         let token_bytes = std::mem::take(&mut self.token_bytes);
         self.state = match (self.state, byte) {
             (Text { .. }, _) if self.escape_left > 0 || byte == b'\\' => {
@@ -101,7 +102,8 @@ impl Syntax {
 
     /// Returns `replacement` as the last item of the document, with the brackets that close it.
     fn ending_with(self, replacement: &str) -> String {
-        let (quoted, in_object) = (json::quote(replacement), self.objects & 1 == 1);
+        let quoted = json::quote(replacement);
+        let in_object = self.objects & 1 == 1;
         let mut text = match self.state {
             State::Text { is_key: true } => format!("{}\":null", json::unquoted(&quoted)),
             State::Text { .. } => format!("{}\"", json::unquoted(&quoted)),
@@ -128,7 +130,8 @@ impl Syntax {
         let bytes = |start: usize, end: usize| text.get(start..end).unwrap_or_default();
         let mut fitted = Vec::with_capacity(splices.len());
         for splice in splices {
-            let (start, end) = (splice.range.start.max(from), splice.range.end);
+            let start = splice.range.start.max(from);
+            let end = splice.range.end;
             let mut before = self.after(bytes(from, start));
             let mut start = start;
             if before.continues_with(text.get(start)) {

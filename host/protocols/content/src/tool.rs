@@ -73,7 +73,8 @@ pub fn set_argument(
     Payload::parse(json.to_owned().into()).map_err(|_| Error::InvalidValue)?;
     // Messages over stdio and Server-Sent Events end at a line break.
     let json = json.trim().replace(['\n', '\r'], " ");
-    let (members, folded) = (&located.members, fold(name));
+    let members = &located.members;
+    let folded = fold(name);
     let own = members.iter().find(|(key, _)| key.text() == name);
     if is_default && own.is_some_and(|(_, value)| !value.is_null()) {
         return Ok(None);
@@ -95,7 +96,8 @@ pub fn set_argument(
             let kept = members.iter();
             let kept = kept.filter(|(key, _)| key.text() != name && !is_alias(*key));
             let kept = kept.map(|(key, value)| format!("{}:{},", key.raw(), value.raw()));
-            let (tool, kept) = (json::quote(&located.name), kept.collect::<String>());
+            let tool = json::quote(&located.name);
+            let kept = kept.collect::<String>();
             let data = format!(r#"{{"tool":{tool},"arguments":{{{kept}{member}}}}}"#);
             splices = vec![Splice::new(located.holder.span(), data)];
         }

@@ -20,7 +20,8 @@ pub struct Diagnosis {
 impl Diagnosis {
     /// A diagnosis with a known cause.
     pub fn new(cause: Cause, why: impl Into<String>) -> Self {
-        let (cause, why) = (Some(cause), why.into());
+        let cause = Some(cause);
+        let why = why.into();
         Self { cause, why }
     }
 

@@ -63,7 +63,8 @@ impl Offer {
     /// Fetches a server's lists. Fails if discovery or a declared list fails.
     pub async fn read(service: &dyn Service) -> Result<Self, Fault> {
         let mut offer = Self::read_tools(service).await?;
-        let (has, left_out) = (offer.about.object("capabilities"), &mut offer.left_out);
+        let has = offer.about.object("capabilities");
+        let left_out = &mut offer.left_out;
         if has.has("prompts") {
             offer.prompts = list_all(service, "prompts/list", "prompts", left_out).await?;
         }

@@ -258,7 +258,8 @@ pub fn failure_text(failure: &Failure) -> String {
 /// Converts a failure to an MCP error, preserving an upstream server's error. The mesh's ErrorInfo is
 /// added to the data, unless the server's data is not an object.
 pub(crate) fn fault_of(failure: Failure) -> Fault {
-    let (codes, has_event) = (failure.codes(), failure.find_fact(EVENT).is_some());
+    let codes = failure.codes();
+    let has_event = failure.find_fact(EVENT).is_some();
     let metadata = std::collections::BTreeMap::from_iter(failure.origin());
     let info =
         serde_json::json!({ "reason": codes.reason, "domain": codes.domain, "metadata": metadata });

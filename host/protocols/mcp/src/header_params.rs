@@ -205,7 +205,8 @@ pub fn mismatch(message: impl Into<String>) -> Fault {
 
 fn differs(name: &str, received: &str, body: &str) -> Fault {
     let clip = |text: &str| text.chars().take(64).collect::<String>();
-    let (received, body) = (clip(received), clip(body));
+    let received = clip(received);
+    let body = clip(body);
     mismatch(format!(
         "the header `{name}` is `{received}`, but the body has `{body}`"
     ))
@@ -282,7 +283,8 @@ mod tests {
             let received: Vec<_> = received.collect();
             check_arguments(&schema, &Object::of(&args), &received).map_err(|fault| fault.code)
         };
-        let (region, size) = ("mcp-param-region", "mcp-param-size");
+        let region = "mcp-param-region";
+        let size = "mcp-param-size";
         let encoded = encoded("größe");
         for (args, received) in [
             (

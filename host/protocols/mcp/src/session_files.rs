@@ -217,7 +217,8 @@ mod tests {
     fn a_file_is_found_only_in_its_scope_and_until_it_expires() {
         let data = tempfile::tempdir().unwrap();
         let files = SessionFiles::in_data_folder(data.path());
-        let (own, other) = (files.scoped("a"), files.scoped("b"));
+        let own = files.scoped("a");
+        let other = files.scoped("b");
         own.file("../1").save(&7).unwrap();
         let now = SystemTime::now();
         let later = now + IDLE + TOUCH_INTERVAL;
@@ -233,7 +234,8 @@ mod tests {
     fn a_use_postpones_the_expiry() {
         let data = tempfile::tempdir().unwrap();
         let files = SessionFiles::in_data_folder(data.path());
-        let (file, now) = (files.file("1").save(&7).unwrap(), SystemTime::now());
+        let file = files.file("1").save(&7).unwrap();
+        let now = SystemTime::now();
         let path = data.path().join(FOLDER).join(&file.name);
         record_use(&path, now - 2 * IDLE);
         assert_eq!(file.load::<u8>(now), None);

@@ -197,7 +197,8 @@ impl Client {
         refresh_token: &str,
         scopes: &[String],
     ) -> Result<Tokens, Error> {
-        let (client, token) = (self.configured()?, RefreshToken::new(refresh_token.into()));
+        let client = self.configured()?;
+        let token = RefreshToken::new(refresh_token.into());
         let scopes = scopes.iter().cloned().map(Scope::new);
         let mut request = client.exchange_refresh_token(&token).add_scopes(scopes);
         if let Some(resource) = &self.resource {

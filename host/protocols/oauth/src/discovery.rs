@@ -65,7 +65,8 @@ impl ProtectedResource {
         url: &str,
         issuer: Option<&str>,
     ) -> Result<Self, Error> {
-        let (parsed, challenge) = (parse(url)?, challenge(http, url).await?);
+        let parsed = parse(url)?;
+        let challenge = challenge(http, url).await?;
         let (origin, path) = origin_and_path(&parsed);
         let root = format!("{origin}/.well-known/oauth-protected-resource");
         let mut urls = Vec::from_iter(challenge.resource_metadata);

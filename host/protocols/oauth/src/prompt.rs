@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn each_vendor_gets_only_the_prompts_that_it_accepts() {
-        let (entra, google) = ("https://id.example/t/v2.0", "https://accounts.google.com");
+        let entra = "https://id.example/t/v2.0";
+        let google = "https://accounts.google.com";
         let other = "https://id.example";
         for (issuer, scope, configured, expected) in [
             (other, "offline_access", None, ["consent", "consent login"]),

@@ -37,7 +37,8 @@ pub fn mask_secrets(text: &str, secrets: &[impl AsRef<str>]) -> String {
 #[must_use]
 pub fn mask_credentials(text: &str) -> String {
     let text = without_controls(text);
-    let (mut masked, mut rest) = (String::with_capacity(text.len()), text.as_str());
+    let mut masked = String::with_capacity(text.len());
+    let mut rest = text.as_str();
     while let Some(first) = rest.chars().next() {
         let word = prefix(rest, is_word_char);
         let found = userinfo(rest)
@@ -63,7 +64,8 @@ pub fn mask_credentials(text: &str) -> String {
 type Found<'a> = Option<(&'a str, &'a str)>;
 
 fn without_controls(text: &str) -> String {
-    let (mut plain, mut chars) = (String::with_capacity(text.len()), text.chars().peekable());
+    let mut plain = String::with_capacity(text.len());
+    let mut chars = text.chars().peekable();
     while let Some(char) = chars.next() {
         match char {
             // A control sequence, such as a colour. Source: ECMA-48 §5.4.

@@ -159,6 +159,7 @@ impl CardLoader {
 }
 
 fn log_skipped(source: &str, failure: &Failure) {
-    let (message, hint) = (&failure.message, &failure.hint);
+    let message = &failure.message;
+    let hint = &failure.hint;
     tracing::error!(source, message, hint, "skipped a card");
 }

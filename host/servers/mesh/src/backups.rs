@@ -84,10 +84,8 @@ pub(crate) fn record_losses(
     lease: Arc<Lease>,
     trust_domain: &str,
 ) -> impl Future<Output = ()> + use<> {
-    let (exchange, svid) = (
-        layers.nucleus.exchange.clone(),
-        format!("spiffe://{trust_domain}/nucleus"),
-    );
+    let exchange = layers.nucleus.exchange.clone();
+    let svid = format!("spiffe://{trust_domain}/nucleus");
     async move {
         loop {
             lease.loss_reported().await;
@@ -113,7 +111,8 @@ pub(crate) fn record_losses(
 
 /// Copies the databases whenever `kgents backup` asks, until the future is dropped.
 pub(crate) fn serve(layers: &Layers, data_dir: PathBuf) -> impl Future<Output = ()> + use<> {
-    let (store, cluster) = (Arc::clone(&layers.nucleus.store), layers.cluster.clone());
+    let store = Arc::clone(&layers.nucleus.store);
+    let cluster = layers.cluster.clone();
     let copy = move |folder: &Path| {
         store.copy_into(folder).map_err(|error| error.to_string())?;
         let resources = cluster

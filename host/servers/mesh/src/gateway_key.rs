@@ -36,7 +36,8 @@ pub struct GatewayKey {
 impl GatewayKey {
     /// Returns the stored key, or makes one if that is missing, revoked or near its expiry.
     pub(crate) async fn ensure(nucleus: &Nucleus) -> anyhow::Result<Self> {
-        let (exchange, documents) = (&nucleus.exchange, nucleus.state.documents());
+        let exchange = &nucleus.exchange;
+        let documents = nucleus.state.documents();
         let now_ms = exchange.clock.now_ms();
         let is_usable = |key: &Self| {
             key.expires_ms.saturating_sub(now_ms) >= LEFT_MS_MIN && key.is_accepted(exchange)

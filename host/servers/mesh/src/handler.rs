@@ -34,17 +34,16 @@ pub fn describe(config: &Config, addresses: Addresses, options: &Options) -> Run
 
 /// Builds the handler of the main listener.
 pub fn build(config: &Config, run: &Run, layers: &Layers) -> HttpHandler {
-    let (exchange, policies) = (&layers.nucleus.exchange, &layers.nucleus.policies);
+    let exchange = &layers.nucleus.exchange;
+    let policies = &layers.nucleus.policies;
     let mut handler = for_calls(config, run, exchange.clone(), Arc::clone(policies));
     handler.mcp.sessions = Sessions::saved_in(layers.nucleus.session_files.clone());
     handler.sidecars = Some(Arc::clone(&layers.sidecars) as _);
     handler.gateways = Arc::clone(&layers.gateways);
     handler.login = Some(Arc::clone(&layers.nucleus.login) as _);
     handler.console = Some(kgents_listener::console::file);
-    let (reflexes, loader) = (
-        Arc::clone(&layers.nucleus.reflexes),
-        Arc::clone(&layers.reflex_loader),
-    );
+    let reflexes = Arc::clone(&layers.nucleus.reflexes);
+    let loader = Arc::clone(&layers.reflex_loader);
     handler.reflex_status = Some(Arc::new(move || ReflexStatus {
         missing_guards: reflexes.missing_guards(),
         problems: loader.problems(),

@@ -98,10 +98,8 @@ impl Leadership {
         sleep(SETTLE_TIME).await;
         let _ = timeout(CHANGES_WAIT_MAX, wait_until(|| !self.needs_lease())).await;
 
-        let (link, sessions) = (
-            Arc::clone(&self.front.link),
-            self.handler.mcp.sessions.clone(),
-        );
+        let link = Arc::clone(&self.front.link);
+        let sessions = self.handler.mcp.sessions.clone();
         let drain = until.saturating_duration_since(Instant::now()) + DRAIN_EXTENSION_MAX;
         match FormerLeader::start(&self.routes, link, sessions, drain).await {
             Ok(former) => self.handed_over.former = Some(former),

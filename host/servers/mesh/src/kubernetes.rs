@@ -65,7 +65,8 @@ pub async fn start(
         tokio::task::block_in_place(|| kgents_nucleus_kubernetes::withdraw_all(&services.registry));
         return Ok(None);
     };
-    let (services, data_dir) = (Arc::new(services), &config.data_dir);
+    let services = Arc::new(services);
+    let data_dir = &config.data_dir;
     let start = || stored.start(Arc::clone(&services), data_dir, remote_reflexes::client);
     let resources = tokio::task::block_in_place(start).map_err(anyhow::Error::from_boxed)?;
     let cluster = Cluster::connect(services, resources, settings, state, gateway_only).await;

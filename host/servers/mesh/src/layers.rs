@@ -125,7 +125,8 @@ impl Layers {
         let accounts = Arc::clone(&nucleus.journal);
         let inference = crate::inference::gateway(prepared.catalog, accounts, metrics)?;
         let gateways = Arc::<SeenGateways>::default();
-        let (seen, clock) = (Arc::clone(&gateways), Arc::clone(&options.clock));
+        let seen = Arc::clone(&gateways);
+        let clock = Arc::clone(&options.clock);
         let components = move || deciders::components(&remotes, seen.list(clock.now_ms()));
         let governance = governance::start(
             config,
@@ -161,11 +162,13 @@ impl Layers {
 
     /// Spawns the periodic work of each layer. The result turns true once each card at a URL was tried.
     pub fn spawn_background(&self, config: &Config, tasks: &mut JoinSet<()>) -> Arc<AtomicBool> {
-        let (nucleus, governance) = (Arc::clone(&self.nucleus), self.governance.clone());
+        let nucleus = Arc::clone(&self.nucleus);
+        let governance = self.governance.clone();
         tasks.spawn(async move { nucleus.run().await });
         tasks.spawn(async move { governance.run().await });
         tasks.spawn(Arc::clone(&self.sidecars).run());
-        let (loader, clock) = (self.card_loader.clone(), &self.nucleus.exchange.clock);
+        let loader = self.card_loader.clone();
+        let clock = &self.nucleus.exchange.clock;
         let has_cards = Arc::<AtomicBool>::default();
         tasks.spawn(loader.fetch_urls(
             config.cards.clone(),

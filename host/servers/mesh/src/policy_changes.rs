@@ -100,7 +100,8 @@ impl Recorder {
 
 /// The lines `-NAME DIGEST` and `+NAME DIGEST` of each source that differs.
 fn diff(before: &PolicyDigests, after: &PolicyDigests) -> String {
-    let (before, after) = (&before.sources, &after.sources);
+    let before = &before.sources;
+    let after = &after.sources;
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let mut changed = names
         .into_iter()

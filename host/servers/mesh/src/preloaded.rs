@@ -62,7 +62,8 @@ impl Preloaded {
         preflight: Arc<Preflight>,
     ) -> impl Future<Output = ()> + use<> {
         let store = store(state).map(Arc::new);
-        let (model, vectors) = (self.model.clone(), Arc::clone(&self.vectors));
+        let model = self.model.clone();
+        let vectors = Arc::clone(&self.vectors);
         async move {
             let Some(store) = store else {
                 return;
@@ -101,7 +102,8 @@ async fn embed_missing(
     encoder: &Arc<dyn Encode>,
     vectors: &Arc<Mutex<CardVectors>>,
 ) -> anyhow::Result<()> {
-    let (store, synced) = (Arc::clone(store), Arc::clone(vectors));
+    let store = Arc::clone(store);
+    let synced = Arc::clone(vectors);
     spawn_blocking(move || synced.lock().sync(&store)).await??;
     let embed = |texts: Vec<String>| {
         let encoder = Arc::clone(encoder);

@@ -175,7 +175,8 @@ impl Application {
     /// is gone.
     fn sync(&mut self) -> Option<Duration> {
         let found = RemoteReflex::all(Arc::clone(&self.remote));
-        let (reflexes, is_down) = (self.reflexes.upgrade()?, found.is_err());
+        let reflexes = self.reflexes.upgrade()?;
+        let is_down = found.is_err();
         let (listed, mut problem) = match found {
             Ok(listed) => {
                 let problem = self.store_deny_rules(&listed).err();
@@ -227,7 +228,8 @@ impl Application {
             problem.get_or_insert(reason);
         }
         reflexes.set_missing_guards(self.remote.url(), missing);
-        let (url, mut problems) = (self.remote.url(), self.problems.lock());
+        let url = self.remote.url();
+        let mut problems = self.problems.lock();
         reflexes.set_failing(url, problem.is_some());
         let before = problems.remove(url);
         if let Some(problem) = problem {
@@ -329,7 +331,8 @@ mod tests {
         let serving = thread::spawn(move || {
             let _hung = listener.accept().unwrap();
             let (mut stream, _) = listener.accept().unwrap();
-            let (mut request, mut piece) = (Vec::new(), [0; 1024]);
+            let mut request = Vec::new();
+            let mut piece = [0; 1024];
             while !request.ends_with(b"\r\n\r\n") {
                 let count = stream.read(&mut piece).unwrap();
                 assert!(count > 0, "the next to ask is the look");

@@ -86,7 +86,8 @@ impl Mesh {
                 return Err(Error::classify(error));
             }
         };
-        let (lease, has_waited) = (standby.lease.clone(), standby.has_waited);
+        let lease = standby.lease.clone();
+        let has_waited = standby.has_waited;
         let started = Box::pin(Self::start(&config, standby, layers, loan)).await;
         if let Some(lease) = lease.filter(|_| started.is_err()) {
             release(&lease);
@@ -133,7 +134,8 @@ impl Mesh {
         let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, inspector));
         let mut routes = None;
         if let (Some(key), Some(lease), Some(candidacy)) = (key, lease.clone(), &candidacy) {
-            let (admin, preflight) = (Arc::clone(&admin), Arc::clone(&candidacy.preflight));
+            let admin = Arc::clone(&admin);
+            let preflight = Arc::clone(&candidacy.preflight);
             let leader = standby_calls::leader(config, key, lease, admin, &layers, preflight)?;
             handler.sidecars = Some(Arc::clone(routes.insert(Arc::new(leader))) as _);
         }
@@ -208,7 +210,8 @@ impl Mesh {
             servers.spawn(federation.serve(Arc::clone(&handler), listener, shutdown.clone()));
         }
         let is_closing = Arc::new(AtomicBool::new(false));
-        let (shared_handler, closing) = (Arc::clone(&handler), Arc::clone(&is_closing));
+        let shared_handler = Arc::clone(&handler);
+        let closing = Arc::clone(&is_closing);
         servers.spawn(HttpHandler::serve(
             Arc::new(move |request| {
                 if closing.load(Ordering::Relaxed) {

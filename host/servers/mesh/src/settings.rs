@@ -35,7 +35,8 @@ pub(crate) fn budgets(files: &[kgents_config::Budget]) -> Vec<kgents_budget::Bud
 
 /// Returns the retention of owners, which do not outlast their audit events.
 fn owner_retention(config: &Config) -> kgents_records::store::Retention {
-    let (owners, events) = (&config.mesh.owners, config.mesh.audit.retention);
+    let owners = &config.mesh.owners;
+    let events = config.mesh.audit.retention;
     kgents_records::store::Retention {
         owners: events.unwrap_or(owners.retention).0.min(owners.retention.0),
         tombstones: owners.tombstone_retention.map(|age| age.0),

@@ -77,8 +77,11 @@ impl Standby {
                     .map_err(Failure::from)?;
             block_in_place(|| data_dir::note_mesh_folder(config));
             let drain_timeout = config.mesh.drain_timeout.get();
-            let (mut candidacy, mut front, mut key) = (None, None, None);
-            let (mut config, mut shared) = (config.clone(), None);
+            let mut candidacy = None;
+            let mut front = None;
+            let mut key = None;
+            let mut config = config.clone();
+            let mut shared = None;
             if let Some(database) = state.database() {
                 front = Some(Front::new(drain_timeout)?);
                 key = Some(Key::random()?);
@@ -245,7 +248,8 @@ impl Standby {
                 .embed_cards(&self.state, Arc::clone(&candidacy.preflight)),
         );
         let admin = serve::serve(admin, stopping, move |request, _| {
-            let (pages, (head, _)) = (Arc::clone(&pages), request.into_parts());
+            let pages = Arc::clone(&pages);
+            let (head, _) = request.into_parts();
             async move { pages.answer(&head).await }
         });
         tokio::select! {

@@ -42,8 +42,10 @@ pub fn server(
     replica: &Replica<'_>,
     metrics: &mut Metrics,
 ) -> anyhow::Result<Server> {
-    let (mesh, clock) = (&config.mesh, &replica.options.clock);
-    let (trust_domain, cluster) = (mesh.trust_domain.get(), mesh.cluster.get());
+    let mesh = &config.mesh;
+    let clock = &replica.options.clock;
+    let trust_domain = mesh.trust_domain.get();
+    let cluster = mesh.cluster.get();
     let region = mesh.region.as_ref().map(|region| region.get().to_owned());
     let (deciders, _) = deciders::with_remotes(replica.deciders, mesh.deciders.as_ref())?;
     let policies = PolicyStore::open(deciders.policy, &[], cluster, trust_domain)?;

@@ -58,24 +58,25 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
         &folder::read_cards(rules_dir, &mesh).unwrap_or_default(),
     );
     let (reloaded, reloads) = watch::channel(());
-    let (loader, reflexes) = (
-        Arc::clone(&layers.reflex_loader),
-        Arc::clone(&layers.nucleus.reflexes),
-    );
+    let loader = Arc::clone(&layers.reflex_loader);
+    let reflexes = Arc::clone(&layers.nucleus.reflexes);
     tasks.spawn(reload_reflexes(
         rules_dir.clone(),
         loader,
         reflexes,
         reloads,
     ));
-    let (reloader, cluster) = (Arc::clone(&layers.reloader), layers.cluster.clone());
+    let reloader = Arc::clone(&layers.reloader);
+    let cluster = layers.cluster.clone();
     tasks.spawn(async move {
         let _watcher = watcher;
         while changes.recv().await.is_some() {
             tokio::time::sleep(DEBOUNCE).await;
             while changes.try_recv().is_ok() {}
-            let (dir, mesh) = (dir.clone(), mesh.clone());
-            let (reloader, cluster) = (Arc::clone(&reloader), cluster.clone());
+            let dir = dir.clone();
+            let mesh = mesh.clone();
+            let reloader = Arc::clone(&reloader);
+            let cluster = cluster.clone();
             let reloading = tokio::task::spawn_blocking(move || {
                 reloader.reload(&dir, &mesh, cluster.as_deref())
             });
@@ -162,7 +163,8 @@ async fn reload_reflexes(
             () = reflexes.wait_for_rollback() => {}
             () = tokio::time::sleep(GUARD_RETRY), if !loader.is_complete() => {}
         }
-        let (dir, loader) = (dir.clone(), Arc::clone(&loader));
+        let dir = dir.clone();
+        let loader = Arc::clone(&loader);
         let reloading = tokio::task::spawn_blocking(move || loader.reload(&dir));
         if let Err(error) = reloading.await {
             tracing::error!(%error, "cannot reload the reflexes");

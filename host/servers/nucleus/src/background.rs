@@ -50,7 +50,8 @@ impl Nucleus {
     }
 
     async fn expire_owners(&self) {
-        let (clock, retention) = (&self.exchange.clock, self.owner_retention);
+        let clock = &self.exchange.clock;
+        let retention = self.owner_retention;
         let every = (retention.owners / 16).clamp(Duration::from_secs(1), SWEEP_INTERVAL_MAX);
         clock.sleep(every.min(FIRST_SWEEP_AFTER)).await;
         loop {
@@ -87,7 +88,8 @@ impl Nucleus {
     }
 
     pub(super) async fn maintain_api_keys(&self) {
-        let (keys, now_ms) = (Arc::clone(&self.api_keys), self.exchange.clock.now_ms());
+        let keys = Arc::clone(&self.api_keys);
+        let now_ms = self.exchange.clock.now_ms();
         // A failure is logged, and the next run retries.
         let _ = blocking(move || keys.maintain(now_ms)).await;
     }
@@ -112,8 +114,10 @@ impl Nucleus {
     async fn steer_by_pheromones(&self) {
         let clock = &self.exchange.clock;
         loop {
-            let (pheromones, directory) = (Arc::clone(&self.pheromones), self.registry.directory());
-            let (now_ms, began) = (clock.now_ms(), std::time::Instant::now());
+            let pheromones = Arc::clone(&self.pheromones);
+            let directory = self.registry.directory();
+            let now_ms = clock.now_ms();
+            let began = std::time::Instant::now();
             // A failure is logged, and the last intensities stay.
             if let Ok(intensities) = blocking(move || pheromones.steering(&directory, now_ms)).await
             {

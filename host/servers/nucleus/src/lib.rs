@@ -370,7 +370,8 @@ fn history(
     metrics: &mut prometheus_client::registry::Registry,
 ) -> Option<History> {
     let retention = settings.history?;
-    let (dir, clock) = (settings.state.data_dir().join(HISTORY), Arc::clone(clock));
+    let dir = settings.state.data_dir().join(HISTORY);
+    let clock = Arc::clone(clock);
     match History::open(&dir, retention.limits, move || clock.now_ms()) {
         Ok(history) => {
             HistoryMetrics::register(&history, metrics);

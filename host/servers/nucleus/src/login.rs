@@ -39,7 +39,8 @@ pub(super) fn open(
 }
 
 fn list_check(state: &State) -> connections::ListCheck {
-    let (catalog, policies) = (Arc::clone(&state.catalog), Arc::clone(&state.policies));
+    let catalog = Arc::clone(&state.catalog);
+    let policies = Arc::clone(&state.policies);
     Box::new(move |user, name| {
         let directory = catalog.directory();
         let Some(server) = directory.agent(name) else {

@@ -28,7 +28,8 @@ impl Nucleus {
                 _ = ticks.tick() => {}
                 Some(()) = fetches.next() => continue,
             }
-            let (directory, now) = (self.registry.directory(), self.exchange.clock.instant());
+            let directory = self.registry.directory();
+            let now = self.exchange.clock.instant();
             // MCP servers are refreshed in `servers`.
             let mut agents = directory.agents().filter(|agent| !agent.card.is_server());
             while fetches.len() < CONCURRENT_FETCHES_MAX
@@ -61,7 +62,8 @@ impl Nucleus {
             .renewal
             .end(self.exchange.clock.instant(), freshness, why.clone())
         {
-            let (agent, why) = (&agent.name, why.unwrap_or_default());
+            let agent = &agent.name;
+            let why = why.unwrap_or_default();
             tracing::warn!(
                 agent,
                 url,
@@ -97,7 +99,8 @@ impl Nucleus {
 
     /// Runs [`Registry::renew`](kgents_registry::Registry::renew) on a blocking thread.
     pub(super) async fn renew(&self, agent: &Arc<Agent>, card: Card) -> Result<bool, Failure> {
-        let (registry, agent) = (Arc::clone(&self.registry), Arc::clone(agent));
+        let registry = Arc::clone(&self.registry);
+        let agent = Arc::clone(agent);
         let renewing = tokio::task::spawn_blocking(move || registry.renew(&agent, card));
         renewing.await.unwrap_or(Ok(false))
     }

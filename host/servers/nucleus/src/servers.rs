@@ -23,7 +23,8 @@ impl Nucleus {
     pub(super) async fn refresh_servers(&self) {
         let mut ticks = self.interval(CHECK_INTERVAL);
         let mut tasks = RefreshTasks::new();
-        let (mut revision, mut servers) = (None, Vec::new());
+        let mut revision = None;
+        let mut servers = Vec::new();
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}

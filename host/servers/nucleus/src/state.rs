@@ -151,7 +151,8 @@ impl State {
         settings: &Settings,
     ) -> Result<Trainer, Error> {
         let feedback = Feedback::open(Arc::clone(&self.store))?;
-        let (registry, router) = (Arc::clone(&self.registry), deciders.router.clone());
+        let registry = Arc::clone(&self.registry);
+        let router = deciders.router.clone();
         Trainer::start(registry, feedback, router, &settings.state.documents())
             .map_err(Error::Trainer)
     }
@@ -178,7 +179,8 @@ impl State {
         let directory = self.registry.directory();
         let decisions = RouteCache::new(settings.entries, &directory, encode, shared.transpose()?);
         let decisions = Arc::new(decisions);
-        let (cache, registry) = (Arc::clone(&decisions), Arc::downgrade(&self.registry));
+        let cache = Arc::clone(&decisions);
+        let registry = Arc::downgrade(&self.registry);
         self.registry.on_change(Box::new(move || {
             if let Some(registry) = registry.upgrade() {
                 cache.fleet_changed(&registry.directory());
@@ -192,7 +194,8 @@ impl State {
         deciders: &Deciders,
         history: Option<&History>,
     ) -> Result<Arc<Pheromones>, Error> {
-        let (decider, store) = (deciders.pheromone.clone(), Arc::clone(&self.store));
+        let decider = deciders.pheromone.clone();
+        let store = Arc::clone(&self.store);
         let pheromones = Pheromones::open(decider, store)?;
         Ok(Arc::new(match history {
             Some(history) => pheromones.with_history(history.clone()),

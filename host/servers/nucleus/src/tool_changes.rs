@@ -44,8 +44,8 @@ impl Nucleus {
                 .agents()
                 .filter(|agent| agent.card.is_server() && !agent.is_remote())
             {
-                let (name, mut offer) =
-                    (server.qualified_name(), self.upstream.listed_offer(server));
+                let name = server.qualified_name();
+                let mut offer = self.upstream.listed_offer(server);
                 let is_same = before.remove(&name).is_some_and(|(known, old)| {
                     known.number() == server.number()
                         && old
@@ -86,15 +86,15 @@ impl Nucleus {
         else {
             return Ok(());
         };
-        let (pins, name, listed) = (
-            Arc::clone(&self.pins),
-            server.qualified_name(),
-            offer.clone(),
-        );
+        let pins = Arc::clone(&self.pins);
+        let name = server.qualified_name();
+        let listed = offer.clone();
         let changes = blocking(move || Ok(pins.changes(&name, &listed))).await?;
         self.audit_changes(&server, &changes).await?;
-        let (pins, approvals) = (Arc::clone(&self.pins), Arc::clone(&self.approvals));
-        let (agent, now_ms) = (Arc::clone(&server), self.exchange.clock.now_ms());
+        let pins = Arc::clone(&self.pins);
+        let approvals = Arc::clone(&self.approvals);
+        let agent = Arc::clone(&server);
+        let now_ms = self.exchange.clock.now_ms();
         blocking(move || {
             let review = agent
                 .card

@@ -38,7 +38,8 @@ pub struct Admin {
 
 impl Admin {
     pub fn new(wiring: &Wiring, mut registry: Registry, probes: Vec<Probe>) -> Self {
-        let (age, unshipped) = (Gauge::default(), Gauge::default());
+        let age = Gauge::default();
+        let unshipped = Gauge::default();
         registry.register(
             "kgents_sidecar_replica_age_seconds",
             "Time since the sidecar last synchronised with the nucleus",

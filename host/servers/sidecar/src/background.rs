@@ -21,7 +21,8 @@ pub async fn follow(
     handlers: &ArcSwap<Handlers>,
     follower: &mut Follower,
 ) {
-    let (inbound, reported) = (&wiring.inbound, follower.not_ready.clone());
+    let inbound = &wiring.inbound;
+    let reported = follower.not_ready.clone();
     let replica = &inbound.replica;
     let apply = |update: &kgents_replication::Update<'_>, requested_at| {
         replica.apply(update, requested_at)?;
@@ -61,7 +62,8 @@ pub async fn follow(
 /// Only a successful write shows that the log works again, and a sidecar that is not ready gets no
 /// calls to write about. That write begins a new segment, so the shipped ones can then be deleted.
 async fn retry_failing_log(wiring: &Wiring, handlers: &ArcSwap<Handlers>) {
-    let (log, shipper) = (&wiring.journal.log, &wiring.journal.shipper);
+    let log = &wiring.journal.log;
+    let shipper = &wiring.journal.shipper;
     let mut failure_log = FailureLog::default();
     loop {
         tokio::time::sleep(WRITE_AGAIN_AFTER).await;

@@ -15,7 +15,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const REFRESH_EVERY: Duration = Duration::from_secs(30);
 
 pub async fn keep_registered(inbound: &Inbound, upstream: &str) {
-    let (who, mut failure_log) = (&inbound.link.who, FailureLog::default());
+    let who = &inbound.link.who;
+    let mut failure_log = FailureLog::default();
     let mut registered: Option<(Payload, Instant)> = None;
     loop {
         let own = inbound.replica.agents.own();

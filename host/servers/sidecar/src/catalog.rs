@@ -110,7 +110,8 @@ impl ReplicaCatalog {
         if !self.memory.queue_holder(&owner.task, (**holder).clone()) {
             return;
         }
-        let (link, memory) = (Arc::clone(&self.link), Arc::clone(&self.memory));
+        let link = Arc::clone(&self.link);
+        let memory = Arc::clone(&self.memory);
         let context = owner.task.clone();
         runtime.spawn(async move {
             while let Some(holder) = memory.next_holder(&context) {

@@ -61,7 +61,8 @@ impl Inbound {
     /// the nucleus does not know its calls, so an audit record reports them.
     pub fn cancel_delivered(&self, exchange: &Exchange, task: &str) {
         let agent = &self.link.who;
-        let (calls, name) = (&exchange.delegation.calls, agent.agent_name());
+        let calls = &exchange.delegation.calls;
+        let name = agent.agent_name();
         let latest = calls.of_task(name, task);
         let is_unknown = latest.is_some_and(|call| !call.token.flags().is_from_nucleus);
         let cancelled = calls.cancel_task(name, task, exchange.clock.now_ms());
@@ -85,12 +86,14 @@ impl Inbound {
 
     /// Opens a call that the nucleus delivers, under the nucleus's own token.
     pub fn open_delivered(&self, sent: Option<SentHop>, trace: &TraceContext) -> Option<CallGuard> {
-        let (token, own) = (trace.token?, self.replica.agents.own()?);
+        let token = trace.token?;
+        let own = self.replica.agents.own()?;
         // Without an entry, the agent's calls are relayed, and the nucleus finds their chain.
         let mut hop = self.link.peers.verify(sent?, &self.link.nucleus.id).ok()?;
         hop.tickets.push(token);
         hop.traceparent = Some(trace.traceparent());
-        let (hop, now_ms) = (Arc::new(hop), SystemClock.now_ms());
+        let hop = Arc::new(hop);
+        let now_ms = SystemClock.now_ms();
         Some(
             self.replica
                 .calls
@@ -101,7 +104,8 @@ impl Inbound {
     /// Has the restrictions of a delivered message apply to its task. If only the nucleus has them, the
     /// task's chains end here, so that their calls are relayed.
     pub fn restrict_delivered(&self, task: &str, delivered: Option<&CallGuard>) {
-        let (calls, agent) = (&self.replica.calls, self.link.who.agent_name());
+        let calls = &self.replica.calls;
+        let agent = self.link.who.agent_name();
         if let Some(guard) = delivered {
             guard.call.set_continued_task(task);
             calls.restrict_task(agent, task, &guard.call.hop);
@@ -117,10 +121,8 @@ impl Inbound {
     /// Notes a delivered call whose chain only the nucleus has, for the check of shared MCP sessions.
     /// Nobody gets the entry's own token, so it continues no chain.
     pub fn open_relayed(&self, caller: &Principal, ticket: Token) -> Option<CallGuard> {
-        let (calls, callee) = (
-            &self.replica.calls,
-            Callee::of(&*self.replica.agents.own()?),
-        );
+        let calls = &self.replica.calls;
+        let callee = Callee::of(&*self.replica.agents.own()?);
         let mut hop = Hop::default().made_by(caller.origin().clone(), "relayed".into());
         hop.tickets.push(ticket);
         let token = calls.issue(Flags::default());

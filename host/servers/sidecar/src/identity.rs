@@ -88,7 +88,8 @@ impl Identity {
     pub async fn obtain(args: &Args, folder: &mut Folder) -> anyhow::Result<Arc<Self>> {
         loop {
             let identity = Arc::new(Self::new(args, folder));
-            let (renewing, mut current) = (Arc::clone(&identity), identity.current.subscribe());
+            let renewing = Arc::clone(&identity);
+            let mut current = identity.current.subscribe();
             let renewing = tokio::spawn(async move { renewing.renew_loop().await });
             let refused = tokio::select! {
                 _ = current.wait_for(Option::is_some) => return Ok(identity),
@@ -155,7 +156,8 @@ impl Identity {
 
     /// Renews the SVID for ever. Fails only if the first one is refused.
     async fn renew_loop(&self) -> anyhow::Error {
-        let (mut failure_log, mut steps) = (FailureLog::default(), StepDetector::default());
+        let mut failure_log = FailureLog::default();
+        let mut steps = StepDetector::default();
         loop {
             let renewed = self.renew().await;
             let is_final = |error: &anyhow::Error| error.is::<Refused>() || error.is::<Revoked>();
@@ -321,8 +323,8 @@ impl Identity {
 
     /// Chooses an agent's SVID: that of the current identity, else one that is no pod's ID.
     fn choose<'a>(&self, svids: &'a [Arc<X509Svid>], trust_domain: &str) -> Option<&'a X509Svid> {
-        let (current, accepts_pod_ids) =
-            (self.peers.credentials(), self.parts.lock().accepts_pod_ids);
+        let current = self.peers.credentials();
+        let accepts_pod_ids = self.parts.lock().accepts_pod_ids;
         let ranked = svids.iter().filter_map(|svid| {
             let id = svid.spiffe_id().to_string();
             let of_pod = kgents_svid::agent_id_of_pod(&id).filter(|_| accepts_pod_ids);

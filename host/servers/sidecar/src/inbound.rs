@@ -157,10 +157,8 @@ impl Inbound {
         };
         let origin = on_behalf_of.map(parse);
         let who = caller.map(|it| parse(it).acting_for(origin.as_slice(), OriginCheck::Elsewhere));
-        let (trace, activated) = (
-            TraceContext::resume(&context.traceparent, &context.propagated),
-            OnceLock::new(),
-        );
+        let trace = TraceContext::resume(&context.traceparent, &context.propagated);
+        let activated = OnceLock::new();
         let about = CallContext {
             trace: &trace,
             extensions: context.extensions.as_deref(),
@@ -228,7 +226,8 @@ impl Inbound {
                 )
                 .await?;
                 let activity = Activity::default();
-                let (exchange, of_agent) = (handler.exchange.clone(), activity.clone());
+                let exchange = handler.exchange.clone();
+                let of_agent = activity.clone();
                 let deliver = || self.deliver(exchange, delivery, of_agent);
                 respond_in_lines(deliver, Some(activity)).await
             }

@@ -47,7 +47,8 @@ impl LeaseFile {
 
     /// Stores the number of a lease that has no tokens yet. Blocks.
     pub fn begin(&self, lease: u64) -> Result<(), kgents_svid::Error> {
-        let (from, folder) = (self.log.records(), self.folder);
+        let from = self.log.records();
+        let folder = self.folder;
         files::write_json(
             &self.path,
             &Stored {
@@ -71,7 +72,8 @@ impl LeaseFile {
         else {
             return Ok(None);
         };
-        let (first_kept, records) = (self.log.discard_before(0)?, self.log.records());
+        let first_kept = self.log.discard_before(0)?;
+        let records = self.log.records();
         anyhow::ensure!(
             folder == self.folder && from <= records,
             "the data folder was copied or changed since the lease began"

@@ -113,7 +113,8 @@ impl Leases {
             state.logged.push_back((place.index(), tokens));
             return Ok(place);
         }
-        let (available, account) = (state.wallet.available(), &state.account);
+        let available = state.wallet.available();
+        let account = &state.account;
         let (message, hint, seconds) = if self.link.is_up() {
             (
                 format!(

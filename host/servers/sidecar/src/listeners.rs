@@ -149,7 +149,8 @@ impl Bound {
             serving.outbound.stop.subscribe().into(),
         ));
         if let Some((listener, _)) = self.inbound {
-            let (peers, current) = (Arc::clone(&identity.peers), Arc::clone(handlers));
+            let peers = Arc::clone(&identity.peers);
+            let current = Arc::clone(handlers);
             let tls = MutualTls {
                 peers,
                 trust_domain: identity.trust_domain(),
@@ -164,7 +165,8 @@ impl Bound {
             ));
         }
         if let Some((listener, _)) = self.admin {
-            let (admin, stop) = (Arc::new(admin), serving.outbound.stop.subscribe());
+            let admin = Arc::new(admin);
+            let stop = serving.outbound.stop.subscribe();
             tokio::spawn(serve(listener, stop, move |request, from| {
                 let admin = Arc::clone(&admin);
                 async move { admin.answer(request.into_parts().0, from).await }

@@ -180,7 +180,8 @@ impl AgentTransport for Outbound {
                 let key = self.replica.receipt_key.load_full();
                 let call = PeerCall::new(target, operation, about)
                     .with_receipt(key.as_deref(), &agent.name);
-                let (peers, to) = (&self.link.peers, &item.endpoint);
+                let peers = &self.link.peers;
+                let to = &item.endpoint;
                 let call = call.with_chain(peers, to, about)?;
                 call::send_to_agent(peers, to, call::CALL, &call, operation, about).await
             }),

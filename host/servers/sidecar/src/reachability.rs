@@ -119,7 +119,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_waits_for_the_next_leader() {
-        let (nucleus, began) = (Reachability::default(), Instant::now());
+        let nucleus = Reachability::default();
+        let began = Instant::now();
         assert!(nucleus.wait_through_failover().await);
         nucleus.note(false, Instant::now());
         assert!(!nucleus.is_up());
@@ -149,7 +150,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_waits_longer_while_a_standby_holds_requests() {
-        let (nucleus, sent) = (Reachability::default(), Instant::now());
+        let nucleus = Reachability::default();
+        let sent = Instant::now();
         tokio::time::sleep(HELD_AFTER * 2).await;
         nucleus.note(false, sent);
         let lost = Instant::now();

@@ -227,7 +227,8 @@ mod tests {
             ],
         ];
         for probes in cases {
-            let (mut agent, start) = (AgentState::default(), Instant::now());
+            let mut agent = AgentState::default();
+            let start = Instant::now();
             for &(probed, is_busy, second, expected) in probes {
                 agent.note_probe(probed, is_busy, start + Duration::from_secs(second));
                 assert_eq!(agent.answers, expected, "{probes:?} at {second}");

@@ -115,8 +115,10 @@ impl Sidecar {
     ) -> anyhow::Result<Self> {
         let loan = block_in_place(|| Loan::for_start(&folder.path));
         let mut follower = connect(args, folder, identity, &bound).await?;
-        let (link, log) = (Arc::clone(&follower.link), follower.log.clone());
-        let (mut registry, reflex_metrics) = (Registry::default(), ReflexMetrics::default());
+        let link = Arc::clone(&follower.link);
+        let log = follower.log.clone();
+        let mut registry = Registry::default();
+        let reflex_metrics = ReflexMetrics::default();
         reflex_metrics.register(&mut registry);
         let first = |update: &kgents_replication::Update<'_>, requested_at| {
             let replica = Replica::new(
@@ -224,7 +226,8 @@ impl Sidecar {
             serving,
             ..
         } = self;
-        let (link, drain) = (&wiring.inbound.link, &wiring.inbound.readiness.drain);
+        let link = &wiring.inbound.link;
+        let drain = &wiring.inbound.readiness.drain;
         tokio::select! {
             () = follow(args, wiring, handlers, follower) => {}
             () = signals.stop() => {}
@@ -276,7 +279,8 @@ impl Sidecar {
 
     /// Ships the log and returns the lease, unless `give_up` resolves first.
     async fn stop(self, give_up: impl Future<Output = ()>) -> anyhow::Result<()> {
-        let (link, journal) = (&self.wiring.inbound.link, &self.wiring.journal);
+        let link = &self.wiring.inbound.link;
+        let journal = &self.wiring.journal;
         let stopped = Stopping {
             id: link.id.clone(),
             is_drained: true,
@@ -323,12 +327,10 @@ async fn connect(
     bound: &Bound,
 ) -> anyhow::Result<Follower> {
     let credentials = identity.peers.credentials();
-    let (svid, trust_domain) = (
-        credentials
-            .map(|credentials| credentials.certificate.id.clone())
-            .unwrap_or_default(),
-        identity.trust_domain(),
-    );
+    let svid = credentials
+        .map(|credentials| credentials.certificate.id.clone())
+        .unwrap_or_default();
+    let trust_domain = identity.trust_domain();
     let who = identity::principal(&svid, &trust_domain)
         .with_context(|| format!("`{svid}` is not an agent's identity"))?;
     if let Some(agent) = args.agent_name() {

@@ -122,7 +122,8 @@ impl Shipper {
 
     /// Ships for ever.
     pub async fn keep_shipping(&self) {
-        let (mut failure_log, mut saved) = (FailureLog::default(), (0, Instant::now()));
+        let mut failure_log = FailureLog::default();
+        let mut saved = (0, Instant::now());
         let mut confirmed_at: Option<Instant> = None;
         loop {
             let mut is_behind = false;

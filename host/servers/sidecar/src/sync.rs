@@ -36,7 +36,8 @@ impl Follower {
         mut apply: impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
     ) -> T {
         let mut has_failed = false;
-        let (mut trust_log, mut renewed) = (FailureLog::default(), Instant::now());
+        let mut trust_log = FailureLog::default();
+        let mut renewed = Instant::now();
         loop {
             let result = self.attempt(&mut apply).await;
             self.failure_log.note("sync with the nucleus", &result);

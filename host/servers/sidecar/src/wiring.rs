@@ -82,7 +82,8 @@ pub struct Handlers {
 
 impl Wiring {
     pub fn handlers(&self, settings: Arc<Settings>) -> std::io::Result<Handlers> {
-        let (replica, who) = (&self.outbound.replica, &self.outbound.link.who);
+        let replica = &self.outbound.replica;
+        let who = &self.outbound.link.who;
         let [outbound_memory, inbound_memory] = &self.memories;
         let catalog = self.catalog(&settings, outbound_memory, false);
         let routing = Routing::new(pipeline::Parts {
@@ -137,11 +138,9 @@ impl Wiring {
     where
         Side: ports::Identity + ports::Budget + ports::Interceptor + AgentTransport + 'static,
     {
-        let (replica, settings, is_inbound) = (
-            &self.outbound.replica,
-            Arc::clone(&catalog.settings),
-            catalog.is_inbound,
-        );
+        let replica = &self.outbound.replica;
+        let settings = Arc::clone(&catalog.settings);
+        let is_inbound = catalog.is_inbound;
         let dial = client(Allow::default())?;
         dial.divert(side.clone());
         let timeout = Duration::from_millis(settings.timeout_ms);

@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn a_call_is_open_with_its_users_token_until_it_returns_and_a_late_batch_does_not_reopen_it() {
-        let (mut leader, (token, guard, mut announcer)) = (leader(&[]), begin(&standby(), "a"));
+        let mut leader = leader(&[]);
+        let (token, guard, mut announcer) = begin(&standby(), "a");
         let first = announcer.take_changes();
         leader.apply("s", 1, over_the_wire(&first));
         let user_token = leader.calls.get(token).unwrap().hop.user_token.clone();
@@ -193,7 +194,8 @@ mod tests {
 
     #[test]
     fn model_calls_under_a_stored_task_count_before_and_after_its_call_is_announced() {
-        let (mut leader, (token, guard, mut announcer)) = (leader(&["s"]), begin(&standby(), "a"));
+        let mut leader = leader(&["s"]);
+        let (token, guard, mut announcer) = begin(&standby(), "a");
         guard.set_task(Some("t".to_owned()));
         leader.calls.keep(guard.call.record());
         let stored = leader.calls.get(token).unwrap();
@@ -206,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_task_keeps_its_chain_at_a_leader_that_missed_the_start_and_not_on_the_standby() {
-        let (mut leader, standby) = (leader(&[]), standby());
+        let mut leader = leader(&[]);
+        let standby = standby();
         let (token, guard, mut announcer) = begin(&standby, "a");
         guard.set_task(Some("t".to_owned()));
         drop((announcer.take_changes(), guard));

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_message_opens_only_with_its_key_and_as_the_response_to_its_request() {
-        let (key, other) = (Key([1; 32]), Key([2; 32]));
+        let key = Key([1; 32]);
+        let other = Key([2; 32]);
         let [request, second] = [(); 2].map(|()| key.seal(b"ask".to_vec(), None).unwrap());
         let mut response = key.seal(b"answer".to_vec(), Some(&request)).unwrap();
         assert_eq!(key.open(&request, None).unwrap(), b"ask");

@@ -37,7 +37,8 @@ impl Attempt {
         let mut credential = self.credential.lock();
         if credential.checked.elapsed() >= VERIFY_EVERY {
             credential.checked = Instant::now();
-            let (link, credential) = (Arc::clone(&self.shared.link), Arc::clone(&self.credential));
+            let link = Arc::clone(&self.shared.link);
+            let credential = Arc::clone(&self.credential);
             let token = self.tracker.basis.token.clone();
             self.shared.runtime.spawn(async move {
                 let request = Request::Identify { token, at_ms };

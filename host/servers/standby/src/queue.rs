@@ -155,7 +155,9 @@ impl Queue {
         standby: &str,
     ) {
         for batch in 1.. {
-            let (mut trackers, mut entries, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut trackers = Vec::new();
+            let mut entries = Vec::new();
+            let mut bytes = 0;
             let mut chains = Vec::new();
             let mut next = receiver.recv().await;
             if next.is_none() {

@@ -56,7 +56,8 @@ impl Rules {
     ) -> bool {
         let is_from =
             |from: &Option<String>| from.as_deref().is_none_or(|it| it == caller.entity());
-        let (reflexes, limits) = (self.at_leader.read(), self.limits.read());
+        let reflexes = self.at_leader.read();
+        let limits = self.limits.read();
         (reflexes.values()).any(|(item, kinds)| is_from(&item.from) && reflex_applies(item, kinds))
             || (limits.iter()).any(|(to, from)| is_from(from) && limit_applies(to))
     }

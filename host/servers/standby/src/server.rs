@@ -110,7 +110,8 @@ impl Server {
         });
         upstream.divert(transport.clone());
         let directory: Arc<ArcSwap<Directory>> = Arc::default();
-        let (agents, reflex_metrics) = (Arc::clone(&directory), ReflexMetrics::default());
+        let agents = Arc::clone(&directory);
+        let reflex_metrics = ReflexMetrics::default();
         reflex_metrics.register(metrics);
         let reflexes = Arc::new(Reflexes::in_sidecar(
             parts.policies.clone(),
@@ -172,9 +173,11 @@ impl Server {
             region: parts.region,
             strict: true,
         });
-        let (synced, hold_max) = (shared.view.synced.subscribe(), shared.link.hold_max);
+        let synced = shared.view.synced.subscribe();
+        let hold_max = shared.link.hold_max;
         exchange.add_stream_check(move |_, _| check_age(*synced.borrow(), hold_max));
-        let (id, following) = (hex::encode(crate::key::random::<8>()?), Arc::clone(&shared));
+        let id = hex::encode(crate::key::random::<8>()?);
+        let following = Arc::clone(&shared);
         let mut background = JoinSet::new();
         background.spawn(async move {
             let Shared {
@@ -334,7 +337,8 @@ impl Local for Server {
 
 /// Whether a request is an A2A call, a model call, or one MCP tool call outside a session.
 fn may_serve(head: &http::request::Parts) -> bool {
-    let (path, headers) = (head.uri.path(), &head.headers);
+    let path = head.uri.path();
+    let headers = &head.headers;
     if grpc::is_grpc(headers) {
         return path.starts_with(grpc::PATH);
     }

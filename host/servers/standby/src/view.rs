@@ -180,7 +180,9 @@ impl Follower for View {
             return Ok(());
         }
         let before = self.directory.load_full();
-        let (revision, mut removed, mut added) = (before.revision + 1, Vec::new(), Vec::new());
+        let revision = before.revision + 1;
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         for (name, value) in changes.below(Self::AGENT) {
             let whole = parse::<WholeAgent>(value);
             let Some(whole) = whole.with_context(|| format!("cannot read the agent `{name}`"))?
@@ -194,8 +196,8 @@ impl Follower for View {
             (agent.card.interfaces, agent.card.credentials) = (whole.interfaces, whole.credentials);
             agent.card.call_settings.ca_file = whole.ca_file.map(Arc::from);
             added.push(Arc::new(agent));
-            let (mut offers, mut for_leader) =
-                (self.transport.offers.write(), self.for_leader.write());
+            let mut offers = self.transport.offers.write();
+            let mut for_leader = self.for_leader.write();
             offers.remove(name);
             offers.extend(whole.item.offer.map(|offer| (name.to_owned(), offer)));
             for_leader.remove(name);

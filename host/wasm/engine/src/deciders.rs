@@ -244,7 +244,8 @@ impl<T: Send + 'static> Handle<T> {
     ) -> Result<Self, Error> {
         let limits = engine.config().small;
         let make = {
-            let (engine, decider) = (engine.clone(), decider.clone());
+            let engine = engine.clone();
+            let decider = decider.clone();
             move || {
                 PooledInstance::load(&engine, &limits, &instantiate)
                     .map_err(|error| instance_error(&decider, &error))

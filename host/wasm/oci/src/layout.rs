@@ -372,7 +372,8 @@ mod tests {
 
     #[test]
     fn the_configuration_names_its_application() {
-        let (one, two) = (Digest::of(b"one"), Digest::of(b"two"));
+        let one = Digest::of(b"one");
+        let two = Digest::of(b"two");
         let bytes = image(one).unwrap();
         assert!(check_image("c", &bytes, one).is_ok());
         let error = check_image("c", &bytes, two).unwrap_err().to_string();

@@ -40,7 +40,8 @@ pub async fn push(
         manifest,
         digest,
     } = {
-        let (packed, reference) = (packed.clone(), reference.clone());
+        let packed = packed.clone();
+        let reference = reference.clone();
         run_blocking("the artefact", move || assemble(&packed, &reference)).await??
     };
     if let Some(expected) = reference.digest()
@@ -186,12 +187,15 @@ impl Source<'_> {
         let Some(cache) = self.cache else {
             return self.registry.blob(what, *digest, *size).await;
         };
-        let (cache_reader, digest, size) = (cache.clone(), *digest, *size);
+        let cache_reader = cache.clone();
+        let digest = *digest;
+        let size = *size;
         if let Some(bytes) = run_blocking(what, move || cache_reader.get(digest, size)).await? {
             return Ok(bytes);
         }
         let bytes = self.registry.blob(what, digest, size).await?;
-        let (cache_writer, cached_bytes) = (cache.clone(), bytes.clone());
+        let cache_writer = cache.clone();
+        let cached_bytes = bytes.clone();
         run_blocking(what, move || cache_writer.put(digest, &cached_bytes)).await?;
         Ok(bytes)
     }

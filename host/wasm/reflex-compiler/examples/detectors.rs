@@ -76,7 +76,8 @@ fn count(
     counts: &mut Counts,
     is_verbose: bool,
 ) -> anyhow::Result<()> {
-    let (text, name) = (sample.text.as_str(), detector.name());
+    let text = sample.text.as_str();
+    let name = detector.name();
     let mut matches = Vec::new();
     let mut add = |start, end, _| {
         matches.push((start, end));

@@ -141,7 +141,8 @@ fn facts(test: &Expr, truth: bool) -> Vec<Assumption<'_>> {
     let fact = match (&test.kind, &test.parts()[..]) {
         (Kind::Call(Function::Not, _), [inner]) => return facts(inner, !truth),
         (Kind::And(left, right) | Kind::Or(left, right), _) => {
-            let (mut left, right) = (facts(left, truth), facts(right, truth));
+            let mut left = facts(left, truth);
+            let right = facts(right, truth);
             if truth == matches!(test.kind, Kind::And(..)) {
                 left.extend(right);
             } else {

@@ -161,7 +161,8 @@ impl Mistake {
             None => writeln!(shown, "{margin}--> {file}"),
             Some(line) => {
                 let (line, underline) = self.excerpt(line);
-                let (number, column) = (self.line, self.column.max(1));
+                let number = self.line;
+                let column = self.column.max(1);
                 writeln!(
                     shown,
                     "{margin}--> {file}:{number}:{column}\n{margin} |\n\

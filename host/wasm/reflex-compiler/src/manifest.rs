@@ -81,7 +81,8 @@ pub(crate) fn version(of: &impl std::fmt::Debug) -> String {
 
 /// Adds the inputs, categories and canaries that the rule needs to its `calls`.
 fn with_inputs(mut calls: CallTrigger, program: &Program, may: &[ReflexAction]) -> CallTrigger {
-    let (mut sets_argument, mut truncates) = (false, false);
+    let mut sets_argument = false;
+    let mut truncates = false;
     let is_secret =
         |kind: &program::Kind| matches!(kind, program::Kind::Detects(_, Detector::Secret));
     let mut reads_names = assumed::any(program, &is_secret);

@@ -38,7 +38,8 @@ fn read_span(text: &str) -> Option<i128> {
     if unsigned == "0" {
         return Some(0);
     }
-    let (mut rest, mut total) = (unsigned, 0_i128);
+    let mut rest = unsigned;
+    let mut total = 0_i128;
     while !rest.is_empty() || unsigned.is_empty() {
         let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, tail) = rest.split_at(end);

@@ -195,7 +195,8 @@ fn ports(port: &str, scheme: &str) -> Result<Ports, Problem> {
         let port = number(port)?;
         return Ok(Ports::Only(port..port + 1));
     };
-    let (first, end) = (number(first)?, number(end)?);
+    let first = number(first)?;
+    let end = number(end)?;
     if first >= end {
         return Err(Problem::new(format!(
             "the port range {} is empty; the end of a range is exclusive",
@@ -445,7 +446,8 @@ mod tests {
             ("foo://h:7", "foo://h:7", true),
         ] {
             let uri: http::Uri = address.parse().unwrap();
-            let (scheme, host) = (uri.scheme_str().unwrap(), uri.host().unwrap());
+            let scheme = uri.scheme_str().unwrap();
+            let host = uri.host().unwrap();
             let allowed = hosts(&[pattern]).allows(scheme, host, uri.port_u16());
             assert_eq!(allowed, expected, "{pattern} {address}");
         }

@@ -115,7 +115,8 @@ pub(crate) struct GuestLogger {
 
 impl GuestLogger {
     fn log(&self, channel: Channel, line: &str, now: Instant) {
-        let (app, component) = (&*self.app, &*self.component);
+        let app = &*self.app;
+        let component = &*self.component;
         let stream = channel.name();
         match self.budget.take(line.len(), now) {
             LogDecision::Write if channel == Channel::Stderr => {

@@ -40,7 +40,8 @@ pub fn trail(calls: &[Call], arrivals: &Arrivals, trail: &Arc<dyn Disk>) -> Vec<
                 open.insert(intent.event.to_string(), caller.to_owned());
             }
             Record::Outcome(outcome) => {
-                let (name, spec) = (&outcome.event.metadata.name, &outcome.event.spec);
+                let name = &outcome.event.metadata.name;
+                let spec = &outcome.event.spec;
                 open.remove(name.as_str());
                 let of_trace = events.entry(spec.trace.trace_id.to_string()).or_default();
                 of_trace.push(name.to_string());
@@ -89,7 +90,9 @@ pub fn checkpoints(heads: &[Head], trail: &dyn Disk) -> Vec<String> {
 pub fn budgets(calls: &[Call], arrivals: &Arrivals, mesh: &Mesh) -> Vec<String> {
     let limit = CALLS_PER_BUDGET as u64 * TOKENS;
     let check = |index: usize| {
-        let (account, mut real, mut possible) = (spender(index), 0, 0);
+        let account = spender(index);
+        let mut real = 0;
+        let mut possible = 0;
         for call in calls
             .iter()
             .filter(|it| it.operation == Operation::Spend(index))

@@ -27,12 +27,14 @@ const VIOLATIONS_SHOWN: usize = 20;
 
 /// Plays rounds under load until there have been `count` faults. Returns the checkpoints seen.
 fn run(world: &mut World, load: &Load, count: usize) -> Vec<kgents_audit::Head> {
-    let (mut random, mut heads) = (Rng::with_seed(world.seed), Vec::new());
+    let mut random = Rng::with_seed(world.seed);
+    let mut heads = Vec::new();
     let is_stopped = AtomicBool::new(false);
     thread::scope(|scope| {
         let _stop = SetOnDrop(&is_stopped);
         for client in 0..REPLICAS * CLIENTS_PER_REPLICA {
-            let (mut random, is_stopped) = (random.fork(), &is_stopped);
+            let mut random = random.fork();
+            let is_stopped = &is_stopped;
             scope.spawn(move || {
                 while !is_stopped.load(SeqCst) {
                     load.send(client % REPLICAS, load.choose(&mut random));
@@ -83,13 +85,15 @@ mod replicas {
         let Some(primary) = Postgres::start() else {
             return;
         };
-        let (seed, agent) = (number("SEED", 1), Agent::start());
+        let seed = number("SEED", 1);
+        let agent = Agent::start();
         let mut world = World::start(primary, &agent, seed);
         let load = world.load.clone();
         let heads = run(&mut world, &load, number("FAULTS", 200) as usize);
         finish(&load);
 
-        let (calls, mesh) = (load.calls(), &world.replicas[0]);
+        let calls = load.calls();
+        let mesh = &world.replicas[0];
         mesh.verified();
         let arrivals = judge::arrivals(&agent);
         let violations = [
@@ -101,7 +105,8 @@ mod replicas {
         ]
         .concat();
         let failed = calls.iter().filter(|call| call.has_failed()).count();
-        let (faults, calls) = (world.faults.len(), calls.len());
+        let faults = world.faults.len();
+        let calls = calls.len();
         println!("SEED={seed}: {faults} faults, {calls} calls, of which {failed} failed");
         let shown = &violations[..violations.len().min(VIOLATIONS_SHOWN)];
         assert!(

@@ -82,7 +82,8 @@ impl Partition {
         let table = format!("ip partition{}", fastrand::u64(..));
         let rules = ["s", "d"].map(|end| {
             let port = port.map(|port| format!("tcp {end}port {port}"));
-            let (ips, port) = (ips.join(", "), port.unwrap_or_default());
+            let ips = ips.join(", ");
+            let port = port.unwrap_or_default();
             format!("ip {end}addr {{ {ips} }} {port} drop;")
         });
         let rules = rules.join(" ");

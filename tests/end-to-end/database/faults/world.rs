@@ -125,7 +125,8 @@ impl World {
         let kinds = [round.leader, round.standbys[0], round.standbys[1]];
         let mut spared = Vec::new();
         for (offset, kind) in kinds.into_iter().enumerate() {
-            let (index, was_leader) = ((leader + offset) % REPLICAS, offset == 0);
+            let index = (leader + offset) % REPLICAS;
+            let was_leader = offset == 0;
             match kind {
                 Some(kind) => self.inject(Target::Replica {
                     index,
@@ -187,7 +188,8 @@ impl World {
     }
 
     fn inject_in_database(&mut self, kind: DatabaseFault) {
-        let (ips, port) = (ips(&self.primary), port(&self.primary).to_owned());
+        let ips = ips(&self.primary);
+        let port = port(&self.primary).to_owned();
         let cut = |ips: &[String]| Partition::start(ips, Some(&port));
         match kind {
             DatabaseFault::Crash => self.primary.kill(),

@@ -47,7 +47,8 @@ impl Balancer {
         let address = replica.url().trim_start_matches("http://").to_owned();
         let known = self.backends.lock().unwrap().insert(address.clone(), false);
         if known.is_none() {
-            let (backends, address) = (Arc::clone(&self.backends), address.clone());
+            let backends = Arc::clone(&self.backends);
+            let address = address.clone();
             thread::spawn(move || {
                 loop {
                     let probe = Client::new(&address, None).request("GET", "/readyz");
@@ -65,7 +66,8 @@ impl Balancer {
 }
 
 fn copy(from: &TcpStream, to: &TcpStream) {
-    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+    let mut from = from.try_clone().unwrap();
+    let mut to = to.try_clone().unwrap();
     thread::spawn(move || {
         let _ = to.set_nodelay(true);
         let _ = io::copy(&mut from, &mut to);

@@ -128,7 +128,8 @@ fn collect(schema: &Value, node: &Value, path: String, found: &mut BTreeMap<Stri
 fn broken_values(path: &str, format: &str, open: &str, closed: &str) -> Vec<String> {
     let plain = path.replace("[]", "").replace(".*", "");
     let key = plain.rsplit('.').next().unwrap();
-    let (file, url) = (MISSING_FILE.to_owned(), format!("http://{closed}/v1"));
+    let file = MISSING_FILE.to_owned();
+    let url = format!("http://{closed}/v1");
     let lowercase = key.to_lowercase();
     match (plain.as_str(), format, key) {
         ("federation.listen", ..) => vec![open.trim_start_matches("http://").to_owned()],

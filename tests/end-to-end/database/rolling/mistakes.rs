@@ -40,7 +40,8 @@ fn each_mistake_stops_the_rollout(flags: &[&str]) {
     let Some(server) = Postgres::start() else {
         return;
     };
-    let (agent, balancer) = (Agent::start(), Balancer::start());
+    let agent = Agent::start();
+    let balancer = Balancer::start();
     let mut replicas = [(); 3].map(|()| {
         let mut setup = replica(&server, &server.url(), 1_000);
         setup.args.extend(flags.iter().map(ToString::to_string));
@@ -73,7 +74,8 @@ fn each_mistake_stops_the_rollout(flags: &[&str]) {
         let done = SetOnDrop(&is_done);
         let mut unnamed = Vec::new();
         for mistake in &mistakes {
-            let (path, settings) = (&mistake.path, mistake.settings.to_string());
+            let path = &mistake.path;
+            let settings = mistake.settings.to_string();
             let log = roll_out(&mut replicas, &balancer, &settings).expect_err(&settings);
             assert!(!log.contains("s3cret-value"), "{log}");
             let names_it = |line: &str| mistake.names().iter().all(|name| line.contains(name));

@@ -70,10 +70,13 @@ impl Deployment {
 
     /// Starts the upstreams, the sidecars and the callers. All reach the mesh through the balancer.
     fn start_traffic(&mut self) -> Traffic {
-        let (leader, url) = (&self.replicas[0], self.balancer.url.as_str());
+        let leader = &self.replicas[0];
+        let url = self.balancer.url.as_str();
         for (name, address) in UPSTREAMS.into_iter().zip(&self.addresses) {
-            let (has_sidecar, is_mcp) = (name.starts_with("injected"), name.ends_with("tools"));
-            let (mut serve, listen) = (script("serve.py"), free_address());
+            let has_sidecar = name.starts_with("injected");
+            let is_mcp = name.ends_with("tools");
+            let mut serve = script("serve.py");
+            let listen = free_address();
             serve.args([name, address.as_str(), "--mesh"]);
             if has_sidecar {
                 serve.arg(format!("http://{listen}"));
@@ -94,7 +97,8 @@ impl Deployment {
             }
         }
         let caller = Sidecar::join_with(leader, "caller", None, &[("--server", url)]);
-        let (mut direct, mut injected) = (script("load.py"), script("load.py"));
+        let mut direct = script("load.py");
+        let mut injected = script("load.py");
         direct.args([url, "--token", &leader.token(&["--user", "ada"])]);
         injected.arg(caller.url());
         self.sidecars.push(caller);
@@ -116,7 +120,8 @@ impl Deployment {
         // A stopping sidecar ships its records and returns its lease.
         self.sidecars.iter_mut().for_each(Sidecar::stop);
         let leader = &self.replicas[self.leader()];
-        let (used, trail) = (settled_use(leader, "mesh"), leader.trail());
+        let used = settled_use(leader, "mesh");
+        let trail = leader.trail();
         flows.assert_recorded_once(&trail);
         assert_nothing_lost(leader);
         assert_eq!(used, flows.tokens());

@@ -16,7 +16,8 @@ pub(super) const HELD_TOKENS: u64 = 7;
 
 /// Starts a call that the agent holds until it is released. The thread ends with the result.
 pub(super) fn hold(client: &Client, agent: &Agent) -> JoinHandle<Result<String, String>> {
-    let (client, before) = (client.clone(), arrivals(agent, "hold"));
+    let client = client.clone();
+    let before = arrivals(agent, "hold");
     let waiting = thread::spawn(move || call(&client, &format!("hold {HELD_TOKENS}")));
     until("the call to arrive", || {
         (arrivals(agent, "hold") > before).then_some(())
@@ -53,7 +54,8 @@ fn calls_on_a_standby_outlast_a_killed_leader_and_its_own_stop_and_are_charged_o
     let Some(mut replicas) = Replicas::start() else {
         return;
     };
-    let (agent, teller) = (&replicas.agent, Agent::named("teller"));
+    let agent = &replicas.agent;
+    let teller = Agent::named("teller");
     replicas.leader.json(&["agents", "add", &teller.card_url()]);
     let token = replicas.leader.token(&["--agent", "planner"]);
     let planner = |replica: &Mesh| Client::new(replica.url(), Some(&token));
@@ -106,7 +108,8 @@ mod replicas {
         let Some(mut replicas) = Replicas::start() else {
             return;
         };
-        let (leader, [standby, _]) = (&replicas.leader, &mut replicas.standbys);
+        let leader = &replicas.leader;
+        let [standby, _] = &mut replicas.standbys;
         let token = leader.token(&["--agent", "planner"]);
         let waiting = hold(&Client::new(standby.url(), Some(&token)), &replicas.agent);
         let account = leader.json(&["budget", "show", "planner"]);

@@ -59,7 +59,8 @@ impl Replicas {
     /// Like [`Self::start`], with more lines of mesh.yaml and more policies.
     fn with(settings: &str, policies: &str) -> Option<Self> {
         let database = Postgres::start()?;
-        let (agent, provider) = (Agent::start(), Provider::start());
+        let agent = Agent::start();
+        let provider = Provider::start();
         let shop = Scripted::start(serve_tools);
         let yaml = format!(
             "notifications: {{ allow: [loopback] }}\n{settings}\
@@ -190,10 +191,12 @@ struct Provider {
 
 impl Provider {
     fn start() -> Self {
-        let (is_released, responses) = (Arc::new(AtomicBool::new(false)), AtomicUsize::new(0));
+        let is_released = Arc::new(AtomicBool::new(false));
+        let responses = AtomicUsize::new(0);
         let gate = Arc::clone(&is_released);
         let http = Scripted::start(move |request, reply| {
-            let (body, id) = (request.json(), responses.fetch_add(1, SeqCst));
+            let body = request.json();
+            let id = responses.fetch_add(1, SeqCst);
             let usage = json!({ "input_tokens": 10, "output_tokens": MODEL_TOKENS - 10 });
             let response = json!({ "id": format!("resp_{id}"), "output": [], "usage": usage });
             if body["stream"] != true {

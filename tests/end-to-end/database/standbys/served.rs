@@ -230,7 +230,8 @@ fn a_new_forbid_refuses_the_next_call(replicas: &Replicas) {
 }
 
 fn an_agent_is_reached_through_its_sidecar(replicas: &Replicas) {
-    let (standby, agent) = (&replicas.standbys[0], Agent::named("hidden"));
+    let standby = &replicas.standbys[0];
+    let agent = Agent::named("hidden");
     let _sidecar = Sidecar::join(&replicas.leader, "hidden", Some(&agent.card_url()));
     let say = || replicas.ada(standby).say("/agents/hidden", "hello").words();
     until("the sidecar's address", || (say() == "hello").then_some(()));

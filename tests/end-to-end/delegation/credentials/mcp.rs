@@ -36,7 +36,8 @@ fn legacy(client: &Client, method: &str, params: Value) -> Answer {
 
 #[test]
 fn an_agents_one_mcp_session_has_a_token_and_an_upstream_session_for_each_user() {
-    let (login, server) = (Login::start(), mcp_server());
+    let login = Login::start();
+    let server = mcp_server();
     let credentials = login.exchange(json!({"audience": "drive", "listAsClient": true}));
     let mesh = Mesh::with(login.setup(vec![drive_card(&server, credentials)]));
     let planner = Relay::join(&mesh, "planner");
@@ -74,12 +75,12 @@ fn an_agents_one_mcp_session_has_a_token_and_an_upstream_session_for_each_user()
         assert_eq!(is_error, !expected.starts_with("Bearer"));
     }
 
-    let (requests, mut owners, mut calls) = (server.received(), HashMap::new(), Vec::new());
+    let requests = server.received();
+    let mut owners = HashMap::new();
+    let mut calls = Vec::new();
     for request in &requests {
-        let (session, bearer) = (
-            request.header("mcp-session-id"),
-            request.header("authorization"),
-        );
+        let session = request.header("mcp-session-id");
+        let bearer = request.header("authorization");
         if !session.is_empty() {
             assert_eq!(*owners.entry(session).or_insert(bearer), bearer);
         }
@@ -93,7 +94,8 @@ fn an_agents_one_mcp_session_has_a_token_and_an_upstream_session_for_each_user()
 
 #[test]
 fn a_server_that_lists_no_tools_without_a_token_can_still_be_called_by_a_user() {
-    let (login, server) = (Login::start(), mcp_server());
+    let login = Login::start();
+    let server = mcp_server();
     let credentials = login.exchange(json!({"audience": "drive"}));
     let mesh = Mesh::with(login.setup(vec![drive_card(&server, credentials)]));
     let list = |client: &Client| client.mcp(DRIVE, "tools/list", &json!({})).send().text();

@@ -102,7 +102,8 @@ fn issue(request: &Received, reply: &mut Reply) {
 pub fn mcp_server() -> Scripted {
     let sessions = AtomicU32::new(0);
     Scripted::start(move |request, reply| {
-        let (body, bearer) = (request.json(), request.header("authorization"));
+        let body = request.json();
+        let bearer = request.header("authorization");
         let result = match body["method"].as_str().unwrap_or_default() {
             _ if request.method != "POST" => return reply.head(405, &[]),
             _ if bearer.is_empty() => return reply.head(401, &[]),

@@ -67,7 +67,8 @@ impl Keycloak {
     /// Starts it with these files of `tests/third-party`, and the variables that they use.
     pub fn start(realms: &[&str], variables: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (home, address) = (folder.path().to_owned(), free_address());
+        let home = folder.path().to_owned();
+        let address = free_address();
         Self::install(&home);
         fs::create_dir_all(home.join("data/import")).unwrap();
         for realm in realms {
@@ -152,7 +153,8 @@ fn keycloak_exchanges_each_users_token_for_what_an_agent_calls() {
         return;
     }
     let keycloak = Keycloak::start(&["company-realm.json"], &[]);
-    let (files, drive) = (Relay::start("files"), mcp_server());
+    let files = Relay::start("files");
+    let drive = mcp_server();
     let at = |endpoint: &str| format!("{}{ENDPOINTS}/{endpoint}", keycloak.url);
     let credentials = |keys: Value| exchange(&at("token"), keys);
     let cards = vec![

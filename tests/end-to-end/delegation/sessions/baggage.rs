@@ -37,7 +37,8 @@ fn model_error(client: &Client) -> Option<String> {
 #[test]
 #[ignore = "slow"]
 fn a_chain_counts_whatever_the_other_members_of_baggage_are() {
-    let ((mesh, _provider), cart) = (with_model("{}"), Cart::start());
+    let (mesh, _provider) = with_model("{}");
+    let cart = Cart::start();
     add_server(&mesh, "cart", &cart.url());
     let (pod, _sidecar) = Relay::behind_sidecar(&mesh, "pod");
     let planner = Relay::join(&mesh, "planner");

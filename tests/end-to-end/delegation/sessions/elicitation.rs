@@ -18,7 +18,8 @@ pub fn asking_server() -> Scripted {
     // By session: null once its tool has been called, and then the client's answer.
     let answers = Arc::new(Mutex::new(HashMap::<String, Value>::new()));
     Scripted::start(move |request, reply| {
-        let (body, mut session) = (request.json(), request.header("mcp-session-id").to_owned());
+        let body = request.json();
+        let mut session = request.header("mcp-session-id").to_owned();
         let answer = |session: &str| answers.lock().unwrap().get(session).cloned();
         let result = match (request.method.as_str(), body["method"].as_str()) {
             ("GET", _) if !session.is_empty() => {
@@ -59,7 +60,8 @@ pub fn asking_server() -> Scripted {
 #[test]
 #[ignore = "slow"]
 fn an_answer_resumes_its_own_users_call_whatever_chain_it_is_sent_with() {
-    let (mesh, server) = (Mesh::with(setup("", "")), asking_server());
+    let mesh = Mesh::with(setup("", ""));
+    let server = asking_server();
     add_server(&mesh, "cart", &format!("{}/mcp", server.url));
     let planner = Relay::join(&mesh, "planner");
     let session = Session::open(&planner.client(""), CART, "cart");

@@ -125,7 +125,8 @@ fn check_messages(callers: &[Client; 5], server: &str) {
 #[test]
 #[ignore = "slow"]
 fn each_original_caller_has_her_own_session_at_a_server() {
-    let (mesh, cart) = (Mesh::with(setup("", "")), Cart::start());
+    let mesh = Mesh::with(setup("", ""));
+    let cart = Cart::start();
     add_server(&mesh, "cart", &cart.url());
     let planner = Relay::join(&mesh, "planner");
     let callers = callers(&mesh, &planner);
@@ -141,7 +142,9 @@ fn each_original_caller_has_her_own_session_at_a_server() {
 #[test]
 #[ignore = "slow"]
 fn original_callers_have_their_own_sessions_through_sidecars() {
-    let (mesh, cart, basket) = (Mesh::with(setup("", "")), Cart::start(), Cart::start());
+    let mesh = Mesh::with(setup("", ""));
+    let cart = Cart::start();
+    let basket = Cart::start();
     let _callee = Sidecar::join(&mesh, "cart", Some(&cart.url()));
     add_server(&mesh, "basket", &basket.url());
     let (planner, _caller) = Relay::behind_sidecar(&mesh, "planner");
@@ -161,7 +164,8 @@ fn original_callers_have_their_own_sessions_in_another_cluster() {
         Mesh::with(cluster)
     });
     join(&eu, &us);
-    let (planner, cart) = (Relay::join(&us, "planner"), Cart::start());
+    let planner = Relay::join(&us, "planner");
+    let cart = Cart::start();
     add_server(&eu, "cart", &cart.url());
     until_health(&us, "cart--eu", "healthy");
     let callers = callers(&us, &planner);
@@ -172,7 +176,8 @@ fn original_callers_have_their_own_sessions_in_another_cluster() {
 #[test]
 #[ignore = "slow"]
 fn users_sessions_outlast_a_restart_and_end_with_the_agents() {
-    let (mut mesh, cart) = (Mesh::with(setup("", "")), Cart::start());
+    let mut mesh = Mesh::with(setup("", ""));
+    let cart = Cart::start();
     add_server(&mesh, "cart", &cart.url());
     let planner = Relay::join(&mesh, "planner");
     let [ada, bob, eve] =

@@ -133,7 +133,8 @@ fn other_servers_sessions_and_those_before_an_agents_restart_excuse_no_shared_se
     });
     assert_has(earlier.add(&joe), "no open call");
 
-    let (used, ada) = (cart.used_sessions(), begin("ada"));
+    let used = cart.used_sessions();
+    let ada = begin("ada");
     let shared = Session::open(&ada, CART, "cart");
     Session::open(&begin("bob"), "/mcp", "cart");
     assert_has(shared.add(&ada), REFUSAL);

@@ -118,11 +118,13 @@ fn check<A: Api>() {
     println!("SEED={seed}");
     let script = Arc::new(script::generate(seed, A::TOKENIZER));
     let direct = direct_bill::<A>(&script);
-    let (token_limit, cost_limit) = (direct.tokens * 10 / 9, direct.cost / 0.9);
+    let token_limit = direct.tokens * 10 / 9;
+    let cost_limit = direct.cost / 0.9;
 
     let provider = Arc::new(Mutex::new(Provider::default()));
     let server = Scripted::start({
-        let (script, provider) = (Arc::clone(&script), Arc::clone(&provider));
+        let script = Arc::clone(&script);
+        let provider = Arc::clone(&provider);
         move |request, reply| serve::<A>(&script, &provider, request, reply)
     });
     let keys = json!({
@@ -133,7 +135,8 @@ fn check<A: Api>() {
         &json!({ "reservations": "estimate", "providers": { "p": entry(&server, &keys) } }),
         &format!("tokens: {token_limit}, cost: {cost_limit:.6}, window: total"),
     );
-    let (client, bill) = (mesh.client_of("ada"), || provider.lock().unwrap().bill);
+    let client = mesh.client_of("ada");
+    let bill = || provider.lock().unwrap().bill;
 
     let mut requests = requests::<A>(&script);
     for (turn, request) in requests.by_ref().take(TURNS) {

@@ -79,7 +79,8 @@ impl Api for Responses {
     }
 
     fn events(turn: &Turn, usage: &Usage) -> Vec<Value> {
-        let (id, output) = (format!("resp_{}", turn.number), Self::output(turn));
+        let id = format!("resp_{}", turn.number);
+        let output = Self::output(turn);
         let created = json!({ "id": id, "status": "in_progress", "output": [], "usage": null });
         let mut events = vec![json!({ "type": "response.created", "response": created })];
         for item in &output {

@@ -98,7 +98,8 @@ pub fn parameters() -> Value {
 
 pub fn generate(seed: u64, tokenizer: Tokenizer) -> Vec<Turn> {
     let rng = &mut Rng::with_seed(seed);
-    let (mut turns, mut context) = (Vec::<Turn>::new(), 0);
+    let mut turns = Vec::<Turn>::new();
+    let mut context = 0;
     for number in 1..=TURNS + SPARE_TURNS {
         let is_tool_result = turns.last().is_some_and(|last| last.call.is_some());
         // Most inputs are short. A long one makes up for them, so the context grows in steps.
@@ -114,7 +115,8 @@ pub fn generate(seed: u64, tokenizer: Tokenizer) -> Vec<Turn> {
         } else {
             sentence
         };
-        let (mut input, mut tokens) = (String::new(), 0);
+        let mut input = String::new();
+        let mut tokens = 0;
         while tokens < wanted.max(40) {
             let line = line(rng);
             tokens += tokenizer.count(&line);
@@ -140,7 +142,8 @@ fn turn(rng: &mut Rng, number: usize, input: String, is_tool_result: bool) -> Tu
     let words: Vec<&str> = text.split_inclusive(' ').collect();
     let patch: String = (0..rng.u8(..4)).map(|_| code(rng)).collect();
     let command = format!("cat >>src/{}.rs <<EOF\n{patch}EOF", word(rng));
-    let (reasoning_tokens, search_tokens) = (rng.u64(20..400), rng.u64(1000..3000));
+    let reasoning_tokens = rng.u64(20..400);
+    let search_tokens = rng.u64(1000..3000);
     Turn {
         number,
         input,

@@ -67,7 +67,8 @@ enum Fix<W> {
 
 /// Stages and mends each mistake in turn, and compares the messages with the page's section.
 fn check<W: World>(section: &str, mut world: W, mistakes: &[Mistake<W>]) {
-    let (mut rows, mut faults) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut faults = Vec::new();
     for mistake in mistakes {
         match mistake.play(&mut world) {
             Ok(row) => rows.push(row),
@@ -158,7 +159,8 @@ fn run(world: &mut impl World, line: &str) -> Result<String, String> {
         };
     }
     let path = format!("{}:{}", bin.path().display(), env::var("PATH").unwrap());
-    let (stdout, stderr) = (bin.path().join("stdout"), bin.path().join("stderr"));
+    let stdout = bin.path().join("stdout");
+    let stderr = bin.path().join("stderr");
     shell
         .args(["-c", &format!("exec {line} >\"$0\"")])
         .arg(&stdout)

@@ -83,14 +83,16 @@ pub fn is_rewritten() -> bool {
 }
 
 pub fn write(section: &str, rows: &[Row]) {
-    let (_lock, path) = (lock(PAGE), root().join(PAGE));
+    let _lock = lock(PAGE);
+    let path = root().join(PAGE);
     let page = fs::read_to_string(&path).unwrap();
     let [before, _, after] = split(&page, section);
     fs::write(path, [before, &table(rows), after].concat()).unwrap();
 }
 
 pub fn compare(section: &str, rows: &[Row]) {
-    let (page, table) = (read(), table(rows));
+    let page = read();
+    let table = table(rows);
     let [_, found, _] = split(&page, section);
     let update = format!("run with {WRITE}=1 to update {PAGE}");
     for (found, real) in found.lines().zip(table.lines()) {

@@ -77,7 +77,8 @@ fn until_compiled(mesh: &Mesh, name: &str) {
 #[test]
 #[ignore = "slow"]
 fn each_mistake_is_named_and_its_advice_mends_it() {
-    let (mut mesh, agent) = (Mesh::folders(Setup::default()), Agent::start());
+    let mut mesh = Mesh::folders(Setup::default());
+    let agent = Agent::start();
     register(&mesh, &agent);
     mesh.up();
     check("Rules", mesh, MISTAKES);

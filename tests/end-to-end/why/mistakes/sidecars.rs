@@ -134,7 +134,8 @@ pub const MISTAKES: &[Mistake<Sidecars>] = &[
 #[test]
 #[ignore = "slow"]
 fn each_mistake_is_named_and_its_advice_mends_it() {
-    let (mesh, address) = (Mesh::start(), free_address());
+    let mesh = Mesh::start();
+    let address = free_address();
     let agent = start_agent(&address);
     let world = Sidecars {
         callee: Sidecar::join(&mesh, "expenses", Some(&agent.url)),

@@ -40,7 +40,8 @@ impl TlsServer {
             ca: pem(ca.der()),
             certificate: Arc::new(Mutex::new(Certificate::Valid)),
         };
-        let (certificate, backend) = (Arc::clone(&server.certificate), backend.to_owned());
+        let certificate = Arc::clone(&server.certificate);
+        let backend = backend.to_owned();
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let config = configure(*certificate.lock().unwrap(), &ca);

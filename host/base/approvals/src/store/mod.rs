@@ -284,10 +284,8 @@ impl Approvals {
                 && record.approval.status == Status::Used
         });
         let earlier = earlier.max_by_key(|record| record.updated_ms)?;
-        let (id, seconds) = (
-            &earlier.approval.id,
-            now_ms.saturating_sub(earlier.updated_ms) / 1000,
-        );
+        let id = &earlier.approval.id;
+        let seconds = now_ms.saturating_sub(earlier.updated_ms) / 1000;
         Some(format!(
             "{REPEATED}: an identical call ran {seconds} s ago ({id}), and approving runs it again; "
         ))

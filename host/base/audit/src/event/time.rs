@@ -12,7 +12,8 @@ const TIMESTAMP: [u8; 24] = *b"YYYY-MM-DDThh:mm:ss.SSSZ";
 /// Unix epoch) and 5 random bytes. Two names from the same second collide about once in 10^12.
 #[must_use]
 pub fn event_name(timestamp_ms: u64, random: [u8; 5]) -> SmolStr {
-    let (time, mut name) = (format(timestamp_ms), *b"evt-YYYY-MM-DD-hhmmss-##########");
+    let time = format(timestamp_ms);
+    let mut name = *b"evt-YYYY-MM-DD-hhmmss-##########";
     name[4..14].copy_from_slice(&time[..10]);
     name[15..17].copy_from_slice(&time[11..13]);
     name[17..19].copy_from_slice(&time[14..16]);

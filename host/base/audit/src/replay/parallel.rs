@@ -24,7 +24,8 @@ impl Replay {
         mut count: u64,
         mut visit: impl FnMut(Position, Record) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (cores, mut decoded) = (threads::cores(), Vec::<Vec<(Position, Record)>>::new());
+        let cores = threads::cores();
+        let mut decoded = Vec::<Vec<(Position, Record)>>::new();
         loop {
             let batch = self.read_batch(count)?;
             count = count.saturating_sub(batch.len() as u64);
@@ -46,7 +47,8 @@ impl Replay {
     }
 
     fn read_batch(&mut self, count: u64) -> Result<Vec<Encoded>, Error> {
-        let (mut batch, mut bytes) = (Vec::new(), 0_usize);
+        let mut batch = Vec::new();
+        let mut bytes = 0_usize;
         while bytes < BATCH_BYTES
             && (batch.len() as u64) < count
             && let Some(record) =

@@ -54,7 +54,9 @@ proptest! {
     ) {
         let (log, _) = open_log(&SimDisk::new(0));
         log.keep_recent(bytes_max);
-        let (mut appended, mut next, mut bookmark) = (0, 0, None);
+        let mut appended = 0;
+        let mut next = 0;
+        let mut bookmark = None;
         for (appends, reads, is_acknowledged) in rounds {
             append(&log, appended..appended + appends).unwrap();
             appended += appends;

@@ -14,7 +14,8 @@ fn any_number_of_runs_gives_the_report_of_one_pass() {
         assert_eq!(verify_intact(&disk, None, 0, runs), Some(verified(&disk)));
     }
     let from = chain::load(&disk).unwrap().links[2].header.first;
-    let (rest, whole) = (verify_from(&disk, None, from).unwrap(), verified(&disk));
+    let rest = verify_from(&disk, None, from).unwrap();
+    let whole = verified(&disk);
     assert_eq!(
         (rest.events, rest.head),
         (whole.events - from / 2, whole.head)

@@ -131,7 +131,8 @@ fn a_cursor_sees_each_record_once_and_an_idle_poll_reads_nothing() {
     let disk = SimDisk::new(1);
     let (mut store, _) = open_store(&disk).unwrap();
     let (trail, probe) = remote(&disk);
-    let (mut cursor, mut seen) = (Cursor::default(), Vec::new());
+    let mut cursor = Cursor::default();
+    let mut seen = Vec::new();
     for (from, to) in (0..30).zip(1..) {
         let mut group = group(from, to);
         store.commit(&mut group).unwrap();

@@ -99,7 +99,8 @@ fn a_retired_key_expires_no_further_records() {
     log.expire_before(first).unwrap();
     drop(log);
     // Only the log tells a rotation how far the records have expired, also after a restart.
-    let ((log, _), dir) = (open_log(&disk), tempfile::tempdir().unwrap());
+    let (log, _) = open_log(&disk);
+    let dir = tempfile::tempdir().unwrap();
     let key = Keys::request_rotation(&dir.path().into(), &config().origin()).unwrap();
     log.begin_rotation(&dir.path().into()).unwrap();
     callers::runtime().block_on(async {

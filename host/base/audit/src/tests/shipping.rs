@@ -18,7 +18,8 @@ async fn a_log_is_read_in_steps_and_reopens_after_old_records_are_discarded() {
         .unwrap()
         .0
     };
-    let (log, mut bookmark) = (open(), None);
+    let log = open();
+    let mut bookmark = None;
     for index in 0..60 {
         log.durable(log.append(record(index)).unwrap())
             .await

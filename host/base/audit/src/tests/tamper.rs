@@ -177,7 +177,8 @@ fn swapped_records_name_the_first() {
     for index in [0, 6, 36] {
         let disk = written(RECORDS);
         let file = tamper(&disk, index, |bytes, frames, at| {
-            let (first, second) = (frames[at], frames[at + 1]);
+            let first = frames[at];
+            let second = frames[at + 1];
             let one = bytes[first.0..first.1].to_vec();
             let two = bytes[second.0..second.1].to_vec();
             bytes.splice(first.0..second.1, [two, one].concat());
@@ -378,7 +379,8 @@ fn timed_event_name(index: u64) -> Option<String> {
 
 #[test]
 fn a_trail_whose_heads_were_emptied_is_damaged_from_its_first_record() {
-    let (log, heads) = (file_name(0, Part::Log), file_name(0, Part::Heads));
+    let log = file_name(0, Part::Log);
+    let heads = file_name(0, Part::Heads);
     let zero = crate::Head {
         size: 0,
         root: crate::merkle::Tree::default().root(),

@@ -35,7 +35,8 @@ pub(crate) fn verify_intact(
     let start = segment_at(links, first).ok()?;
     let length = links.len().saturating_sub(start).div_ceil(runs).max(1);
     let verify = |start: usize| {
-        let (mut verifier, run) = (Verifier::new(disk), start..start.saturating_add(length));
+        let mut verifier = Verifier::new(disk);
+        let run = start..start.saturating_add(length);
         verifier.check_segments(links, run, keys).ok()?;
         Some(verifier.report(None))
     };

@@ -151,7 +151,8 @@ impl Entry {
                 Fault::Forged
             }
         };
-        let (id, mut key) = (self.author.to_string(), self.author);
+        let id = self.author.to_string();
+        let mut key = self.author;
         for rotation in &self.rotations {
             key = key.verify(rotation_scope(&id), rotation).map_err(fault)?;
         }

@@ -199,7 +199,8 @@ mod tests {
 
     /// Relays an entry from cluster 1 to cluster 0. Returns the fault, and whether anything changed.
     fn relay(network: &mut Network, entry: Entry) -> (Option<Fault>, bool) {
-        let (from, node) = (network.nodes[1].identity.id(), &mut network.nodes[0]);
+        let from = network.nodes[1].identity.id();
+        let node = &mut network.nodes[0];
         let before = node.changes();
         node.receive(
             &from,
@@ -226,10 +227,8 @@ mod tests {
     #[test]
     fn forged_replayed_and_conflicting_entries_are_refused_and_blamed_on_the_sender() {
         let mut network = Network::joined(3, 1).unwrap();
-        let (third, stranger) = (
-            network.nodes[2].identity.clone(),
-            Identity::new([9; 32]).unwrap(),
-        );
+        let third = network.nodes[2].identity.clone();
+        let stranger = Identity::new([9; 32]).unwrap();
         let mut altered = signed(&third, 9, "c2").entry.clone();
         *altered.signed.last_mut().unwrap() ^= 1;
         let impostor = Entry {
@@ -299,7 +298,8 @@ mod tests {
             .0
         });
         assert_eq!(faults.collect::<Vec<_>>(), [Fault::Full; 2]);
-        let (from, node) = (network.nodes[1].identity.id(), &mut network.nodes[0]);
+        let from = network.nodes[1].identity.id();
+        let node = &mut network.nodes[0];
         node.receive(
             &from,
             Message {

@@ -203,7 +203,8 @@ impl Node {
     pub fn publish(&mut self, head: Head, items: Vec<(Bytes, u8)>) -> Result<(), Fault> {
         let mut listing = Vec::new();
         for (item, state) in items {
-            let (digest, bytes) = (digest(&item), u32::try_from(item.len()).unwrap_or(u32::MAX));
+            let digest = digest(&item);
+            let bytes = u32::try_from(item.len()).unwrap_or(u32::MAX);
             listing.push(Listing {
                 digest,
                 bytes,
@@ -302,7 +303,8 @@ impl Node {
 
     /// Chooses this round's peers. Every peer is chosen once before any is chosen again.
     pub fn choose(&mut self, now_ms: u64, mut random: impl FnMut() -> u64) -> Vec<Id> {
-        let (mut chosen, mut silent) = (Vec::new(), Vec::new());
+        let mut chosen = Vec::new();
+        let mut silent = Vec::new();
         let members = || self.peers().filter(|(_, one)| one.entry.member().is_some());
         for (id, Cluster { contact, .. }) in members() {
             silent.extend(

@@ -82,7 +82,8 @@ impl Network {
         let phase = (self.now_ms / 100 % 10) as usize;
         self.now_ms += 100;
         for from in (phase..self.nodes.len()).step_by(10) {
-            let (now_ms, mut random) = (self.now_ms, [self.random(), self.random()].into_iter());
+            let now_ms = self.now_ms;
+            let mut random = [self.random(), self.random()].into_iter();
             let chosen = self
                 .nodes
                 .get_mut(from)
@@ -157,7 +158,8 @@ mod tests {
     /// Applies one random event. Only the last two clusters can be evicted.
     fn disturb(network: &mut Network, backups: &[Node]) {
         let number = network.random() as usize % CLUSTERS;
-        let (seed, now_ms) = (digest(&network.random().to_le_bytes()), network.now_ms);
+        let seed = digest(&network.random().to_le_bytes());
+        let now_ms = network.now_ms;
         match network.random() % 12 {
             0 => {
                 network.sides = (0..CLUSTERS)

@@ -37,7 +37,8 @@ pub async fn restart(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<
 
 pub async fn remove(args: &RemoveArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
     // The mesh responds once every grant is out of force.
-    let (name, client) = (args.name.get(), mesh.with_long_timeout());
+    let name = args.name.get();
+    let client = mesh.with_long_timeout();
     let request = Retirement {
         keep_access: args.keep_access,
         to_namespace: args.to_namespace.as_ref().map(|it| it.get().to_owned()),

@@ -38,10 +38,8 @@ pub async fn run(command: TasksCommand, context: &Context) -> Result<Exit, Failu
             Ok(exit(&answer.head, &content_of(&answer.result)))
         }
         TasksCommand::Reply { task, text } => {
-            let (agent, text) = (
-                task.agent.as_ref().map(Label::get),
-                message_text(&text.join(" "))?,
-            );
+            let agent = task.agent.as_ref().map(Label::get);
+            let text = message_text(&text.join(" "))?;
             let message = Message {
                 text: &text,
                 data: None,
@@ -125,7 +123,8 @@ pub async fn request(
 /// Polls a task until it ends or needs input. Polling works with agents that do not stream.
 /// Changes of its state go to standard error.
 pub async fn wait(agent: Option<&str>, id: &str, context: &Context) -> Result<Answer, Failure> {
-    let (mut pause, mut shown_state) = (POLL_FIRST, None);
+    let mut pause = POLL_FIRST;
+    let mut shown_state = None;
     let mut is_hold_shown = false;
     loop {
         let answer = request("GetTask", agent, id, context).await?;
@@ -166,10 +165,8 @@ pub(super) fn note_hold(content: &Content, context: &Context) {
 }
 
 async fn list(args: &TaskListArgs, context: &Context) -> Result<Exit, Failure> {
-    let (agent, params) = (
-        args.agent.as_ref().map(Label::get),
-        json!({ "pageSize": args.limit }),
-    );
+    let agent = args.agent.as_ref().map(Label::get);
+    let params = json!({ "pageSize": args.limit });
     let Answer { head, result } = context.mesh()?.rpc(agent, "ListTasks", &params).await?;
     context.output.show(&result, |style| {
         list_text(&result, context.output.columns, style)

@@ -55,7 +55,9 @@ pub fn address(endpoint: Option<&str>) -> &str {
 
 /// Checks that the download of a file begins promptly, also behind a firewall that drops packets.
 pub async fn probe(access: Access<'_>, name: &str) -> Result<(), Failure> {
-    let (hub, url, token) = (address(access.endpoint), access.url(name), access.token);
+    let hub = address(access.endpoint);
+    let url = access.url(name);
+    let token = access.token;
     let problem = match tokio::time::timeout(PROBE_TIMEOUT, follow(&url, token)).await {
         Ok(Ok(_)) => return Ok(()),
         Ok(Err(problem)) => problem,
@@ -68,7 +70,8 @@ pub async fn probe(access: Access<'_>, name: &str) -> Result<(), Failure> {
 
 /// Downloads one file and reports progress to `bar`.
 pub async fn fetch(access: Access<'_>, name: &str, bar: &ProgressBar) -> Result<Bytes, Failure> {
-    let (url, token) = (access.url(name), access.token);
+    let url = access.url(name);
+    let token = access.token;
     let fetching = async {
         let response = follow(&url, token).await?;
         read(response, bar).await

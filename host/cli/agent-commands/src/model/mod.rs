@@ -224,7 +224,8 @@ async fn pack_and_write(
     };
     // Check that the target is writable before the download starts.
     drop(temp_file(target).map_err(unwritable)?);
-    let (model, vocabulary_file) = (hub.model, hub.model.vocabulary_file);
+    let model = hub.model;
+    let vocabulary_file = hub.model.vocabulary_file;
     let (weights, vocabulary) = match from {
         Some(dir) => (
             read(dir, model, WEIGHTS)?,
@@ -436,7 +437,8 @@ mod tests {
     fn concurrent_installs_write_a_complete_model() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("models/one");
-        let (first, second) = (temp_file(&target).unwrap(), temp_file(&target).unwrap());
+        let first = temp_file(&target).unwrap();
+        let second = temp_file(&target).unwrap();
         write(first, b"packed", &target).unwrap();
         write(second, b"packed", &target).unwrap();
         assert_eq!(std::fs::read(&target).unwrap(), b"packed");

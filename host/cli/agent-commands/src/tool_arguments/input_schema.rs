@@ -18,7 +18,8 @@ impl InputSchema {
     /// Compiles a schema. It reads no file or URL.
     pub fn compile(json: &Value) -> Result<Self, String> {
         let compile = |draft| {
-            let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+            let mut compiler = Compiler::new();
+            let mut schemas = Schemas::new();
             compiler.use_loader(Box::new(SchemeUrlLoader::new()));
             compiler.set_default_draft(draft);
             let explain = |error| clip(&format!("{error:#}").replace('\n', " "), DETAIL_CHARS_MAX);

@@ -109,7 +109,8 @@ impl Output {
 
     fn failure_text(&self, failure: &Failure) -> String {
         let style = &self.error_style;
-        let (origin, message) = (&failure.origin, &failure.message);
+        let origin = &failure.origin;
+        let message = &failure.message;
         let message = match &origin.agent {
             Some(agent) if origin.source.is_some() => format!("`{agent}` failed: {message}"),
             Some(agent)

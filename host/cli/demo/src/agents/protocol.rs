@@ -185,7 +185,8 @@ impl TaskStore {
         solution: &Solution,
         now: &str,
     ) -> Vec<Value> {
-        let (task, context) = (self.id(agent, "task"), self.context(agent, params));
+        let task = self.id(agent, "task");
+        let context = self.context(agent, params);
         let status = |state: &str| json!({"state": state, "timestamp": now});
         let mut events = vec![json!({"task": {
             "id": task, "contextId": context, "status": status("TASK_STATE_WORKING"),

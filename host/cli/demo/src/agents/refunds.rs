@@ -28,7 +28,8 @@ pub async fn open(data_dir: PathBuf) -> std::io::Result<AgentServer> {
     let base = format!("http://{}", listener.local_addr()?);
     let url = format!("{base}/");
     Ok(AgentServer::spawn(url, listener, move |request, _| {
-        let (base, data_dir) = (base.clone(), data_dir.clone());
+        let base = base.clone();
+        let data_dir = data_dir.clone();
         async move { respond(&base, &data_dir, request).await }
     }))
 }

@@ -103,7 +103,9 @@ pub fn open_on(agent: Arc<dyn Agent>, listener: TcpListener) -> std::io::Result<
     let store = Arc::new(TaskStore::default());
     let card: Arc<Value> = Arc::new(card(&*agent, &url));
     Ok(AgentServer::spawn(url, listener, move |request, _| {
-        let (agent, store, card) = (Arc::clone(&agent), Arc::clone(&store), Arc::clone(&card));
+        let agent = Arc::clone(&agent);
+        let store = Arc::clone(&store);
+        let card = Arc::clone(&card);
         async move { respond(&*agent, &store, &card, request).await }
     }))
 }

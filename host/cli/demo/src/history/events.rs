@@ -17,7 +17,8 @@ const OUTAGE_AGO_MS: std::ops::Range<u64> = 20 * MINUTE_MS..5 * HOUR_MS;
 /// Returns the events of today and the six days before (UTC), in the order in which their calls end.
 /// A seventh day would give anomaly detection a baseline, against which all live traffic is new.
 pub fn week(cluster: &str, now_ms: u64) -> Vec<AgentAuditEvent> {
-    let (random, events) = (fastrand::Rng::with_seed(7), Vec::new());
+    let random = fastrand::Rng::with_seed(7);
+    let events = Vec::new();
     let mut week = Week {
         cluster,
         now_ms,
@@ -120,7 +121,8 @@ impl Week<'_> {
             .chain
             .as_ref()
             .and_then(|chain| chain.on_behalf_of.as_ref());
-        let (decision, processing) = (&mut event.spec.decision, &mut event.spec.processing);
+        let decision = &mut event.spec.decision;
+        let processing = &mut event.spec.processing;
         if matches!(target, Target::Tool(..)) && origin.is_some_and(|user| user.name == TRAINEE) {
             (decision.outcome, decision.policy) = (DecisionOutcome::Denied, "default-deny".into());
             decision.reason = Some("DENIED".to_owned());
@@ -169,7 +171,8 @@ impl Week<'_> {
             Target::Model(model, usual_tokens) => {
                 (action.kind, action.method) = ("INFER".into(), "CreateChatCompletion".into());
                 action.target = format!("model:{model}").into();
-                let (input, output) = (self.vary(usual_tokens), self.vary(usual_tokens / 8));
+                let input = self.vary(usual_tokens);
+                let output = self.vary(usual_tokens / 8);
                 let prices = MODELS.iter().find(|(name, ..)| *name == model);
                 processing.tokens = Some(input + output);
                 processing.inference = Some(Inference {
@@ -206,7 +209,8 @@ impl Week<'_> {
             trace_id: format!("{:032x}", source.trace_id).into(),
             span_id: format!("{:016x}", self.random.u64(1..)).into(),
         };
-        let (timestamp, agent) = (timestamp(start_ms), source.caller.clone());
+        let timestamp = timestamp(start_ms);
+        let agent = source.caller.clone();
         let spec = Spec {
             timestamp,
             agent,
@@ -238,7 +242,8 @@ mod tests {
         for now_ms in (0..7).map(|day| 1_800_000_000_000 + day * (DAY_MS + 3 * HOUR_MS)) {
             let events = week("eu", now_ms);
             assert!((4_000..8_000).contains(&events.len()), "{}", events.len());
-            let (mut spans, mut last_ms) = (HashMap::new(), now_ms);
+            let mut spans = HashMap::new();
+            let mut last_ms = now_ms;
             for AgentAuditEvent { metadata, spec, .. } in events.iter().rev() {
                 assert_eq!(spec.action.input_hash, GENERATED);
                 let start_ms = read_timestamp(&spec.timestamp).unwrap();

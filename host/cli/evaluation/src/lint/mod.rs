@@ -285,7 +285,9 @@ fn out_of_reach(route: &RouteReport) -> Option<Finding> {
     if is_same_agent || route.held_out < HELD_OUT_FEW || share < TAKEN_SHARE_MIN {
         return None;
     }
-    let (lines, held_out, other) = (taker.lines, route.held_out, &taker.agent);
+    let lines = taker.lines;
+    let held_out = route.held_out;
+    let other = &taker.agent;
     Some(Finding {
         kind: Kind::OutOfReach,
         agent: route.agent.clone(),

@@ -130,7 +130,8 @@ impl<'a> Profiles<'a> {
         let mut left: Vec<&Profile<'a>> = self.agents.iter().filter(is_current).collect();
         let mut found = Vec::new();
         while let Some((first, others)) = left.split_first() {
-            let (first, mut others) = (*first, others.to_vec());
+            let first = *first;
+            let mut others = others.to_vec();
             let mut group = vec![first];
             let mut next = 0;
             while let Some(&one) = group.get(next) {
@@ -235,7 +236,8 @@ fn contradiction(
     fits: f32,
     cosine: f32,
 ) -> Finding {
-    let (other, shown) = (&other.name, clipped(example.text));
+    let other = &other.name;
+    let shown = clipped(example.text);
     Finding {
         kind: Kind::Contradiction,
         agent: agent.name.clone(),

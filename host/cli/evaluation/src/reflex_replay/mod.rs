@@ -62,7 +62,8 @@ pub fn replay_reflex(
         .filter(|other| other.manifest().trigger == trigger && other.manifest().calls.is_none());
     let mut other = comparable.map(DryRun::new);
     let mut cases = Cases::default();
-    let (mut differences, mut fired) = (Cases::default(), 0);
+    let mut differences = Cases::default();
+    let mut fired = 0;
     let reads_words = |run: &DryRun, woken: &TriggerEvent<'_>| {
         (woken.missing).filter(|_| run.manifest().reads_words && runs(run, woken.stimulus))
     };

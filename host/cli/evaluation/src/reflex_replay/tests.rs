@@ -206,7 +206,9 @@ fn pheromones_decay_and_each_group_triggers_separately() {
 
 #[test]
 fn matching_requests_are_replayed_with_their_repeats() {
-    let (a, b, lost) = (Id::of(&[b"a"]), Id::of(&[b"b"]), Id::of(&[b"lost"]));
+    let a = Id::of(&[b"a"]);
+    let b = Id::of(&[b"b"]);
+    let lost = Id::of(&[b"lost"]);
     let dir = write_history(vec![
         note(1_000, move |writer| writer.write(Some(a), &request("a"))),
         note(1_000, move |writer| writer.write(Some(b), &request("b"))),
@@ -247,7 +249,8 @@ fn matching_requests_are_replayed_with_their_repeats() {
 
 #[test]
 fn a_rule_that_reads_text_needs_the_stored_text() {
-    let (open, record) = (Id::of(&[b"open"]), Id::of(&[b"kept"]));
+    let open = Id::of(&[b"open"]);
+    let record = Id::of(&[b"kept"]);
     let dir = write_history(vec![
         note(1_000, move |writer| writer.write(Some(open), &request("a"))),
         note(2_000, move |writer| {
@@ -368,7 +371,8 @@ fn a_schedule_is_aligned_to_the_clock() {
 fn a_rule_that_only_routes_is_not_run_for_a_named_agent() {
     let mut unnamed = request("a");
     unnamed.request.target = None;
-    let (a, b) = (Id::of(&[b"a"]), Id::of(&[b"b"]));
+    let a = Id::of(&[b"a"]);
+    let b = Id::of(&[b"b"]);
     let dir = write_history(vec![
         note(1_000, move |writer| writer.write(Some(a), &request("a"))),
         note(2_000, move |writer| writer.write(Some(b), &unnamed)),

@@ -210,7 +210,8 @@ impl TriggerHistory {
         };
         let mut secrets = Secrets::of(&self.history);
         let mut opened = HashMap::new();
-        let (mut count, mut unknown) = (0, 0);
+        let mut count = 0;
+        let mut unknown = 0;
         while let Some(Reverse(mut times)) = self.times.pop() {
             let at_ms = times.at_ms;
             if times.count > 1 {
@@ -288,7 +289,8 @@ fn sense(
     on_event: &mut dyn FnMut(&TriggerEvent<'_>),
 ) -> Result<(), Error> {
     let every = u64::try_from(every.as_millis()).unwrap_or(u64::MAX).max(1);
-    let (mut at_ms, mut count) = (span.from_ms, 0);
+    let mut at_ms = span.from_ms;
+    let mut count = 0;
     while at_ms <= span.to_ms {
         if count % PROGRESS_EVERY == 0 {
             report_progress(span, at_ms, progress);
@@ -354,6 +356,7 @@ fn stimulus(at_ms: u64, cause: Cause) -> Stimulus {
 }
 
 fn report_progress(span: Span, at_ms: u64, progress: &dyn ProgressSink) {
-    let (done, of) = (at_ms - span.from_ms, span.to_ms - span.from_ms);
+    let done = at_ms - span.from_ms;
+    let of = span.to_ms - span.from_ms;
     progress.at(Step::Rehearsing, done as usize, of as usize);
 }

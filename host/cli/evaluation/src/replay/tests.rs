@@ -365,7 +365,9 @@ fn repeats_within_the_period_are_counted() {
     let now = Arc::clone(&clock);
     let tick = move || now.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let history = History::open(dir.path(), Limits::default(), tick).unwrap();
-    let (old, unsure, lost) = (Id::of(&[b"old"]), Id::of(&[b"unsure"]), Id::of(&[b"lost"]));
+    let old = Id::of(&[b"old"]);
+    let unsure = Id::of(&[b"unsure"]);
+    let lost = Id::of(&[b"lost"]);
     // Recorded before the replayed period, and repeated within it.
     history.note(move |writer| writer.write(Some(old), &question()));
     let from_ms = clock.load(std::sync::atomic::Ordering::Relaxed);

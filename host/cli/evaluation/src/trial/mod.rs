@@ -151,7 +151,8 @@ impl Trial {
         let input = &plan.training_input;
         let refuted = rejections(fleet.directory(), &input.files, &input.feedback);
         fleet.teach(&input.files, &input.feedback, &refuted, progress)?;
-        let (mut trained, mut training_error) = (None, None);
+        let mut trained = None;
+        let mut training_error = None;
         if plan.tier != Tier::Search {
             match learn(
                 &fleet,
@@ -169,7 +170,8 @@ impl Trial {
                 Err(error) => return Err(error),
             }
         }
-        let (registry, router) = (Arc::clone(fleet.registry()), plan.router.clone());
+        let registry = Arc::clone(fleet.registry());
+        let router = plan.router.clone();
         let feedback = Feedback::open(Arc::clone(fleet.store()))?;
         let (model, trained) = trained.unzip();
         let trainer = Arc::new(match trained {
@@ -180,7 +182,8 @@ impl Trial {
         let tasks = Arc::clone(fleet.store()) as Arc<dyn TaskStore>;
         let tasks = Arc::new(Tasks::new(tasks));
         let catalog = Arc::new(LocalCatalog::new(registry, tasks, fallback));
-        let (router, policy) = (plan.router, plan.policy);
+        let router = plan.router;
+        let policy = plan.policy;
         Ok(Self {
             routing: routing(0, &router, &policy, &catalog, &trainer)?,
             principal: Principal::anonymous(TRUST_DOMAIN),
@@ -244,7 +247,8 @@ impl Trial {
     /// # Errors
     /// [`Error::Learn`] when the static encoder is damaged.
     pub fn routing(&self, entries: usize) -> Result<Routing, Error> {
-        let (router, policy) = (&self.router, &self.policy);
+        let router = &self.router;
+        let policy = &self.policy;
         routing(entries, router, policy, &self.catalog, &self.trainer)
     }
 
@@ -276,7 +280,8 @@ impl Trial {
         routing: &Routing,
         text: &str,
     ) -> Result<(Routed, Times), Error> {
-        let (began, encoded) = (Instant::now(), self.encoded());
+        let began = Instant::now();
+        let encoded = self.encoded();
         let request = RouteRequest {
             text,
             ..RouteRequest::default()
@@ -333,7 +338,8 @@ impl Trial {
         &self,
         question: Question<'_>,
     ) -> Result<(Decision, Times, Option<Memory>), Error> {
-        let (began, encoded) = (Instant::now(), self.encoded());
+        let began = Instant::now();
+        let encoded = self.encoded();
         let mut state = self.start_question(&self.principal, question);
         let decision = self.decide_at(&mut state, ACCEPT)?;
         let memory = self

@@ -44,10 +44,8 @@ fn export(args: &AppExportArgs, context: &Context) -> Result<Exit, Failure> {
     let files = write_suite(&args.dir, args.force)?;
     let report = serde_json::json!({ "dir": args.dir, "files": files });
     context.output.show(&report, |_| {
-        let (kgents, dir) = (
-            context.environment.invocation(&context.data_dir),
-            args.dir.to_string_lossy(),
-        );
+        let kgents = context.environment.invocation(&context.data_dir);
+        let dir = args.dir.to_string_lossy();
         let env_file = shell_word(&args.dir.join(".env").to_string_lossy());
         format!(
             "wrote the Spin application to {}\nrun it:\n  {kgents} up MESH_DIR --gateway-only \

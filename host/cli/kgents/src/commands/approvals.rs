@@ -42,7 +42,8 @@ async fn decide<O>(args: DecisionArgs, context: &Context) -> Result<Approval, Fa
 where
     O: TypedOperation<Request = Decision, Response = Approval>,
 {
-    let (id, comment) = (checked(&args.id)?, args.comment);
+    let id = checked(&args.id)?;
+    let comment = args.comment;
     Ok(context.mesh()?.call::<O>(id, &Decision { comment }).await?)
 }
 

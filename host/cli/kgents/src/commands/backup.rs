@@ -86,7 +86,8 @@ pub fn restore(args: &RestoreArgs, context: &Context) -> Result<Exit, Failure> {
         confirm(args, &mut restore.plan)?;
     }
     let replaced = restore.apply(clock::now_ms()).map_err(failed)?;
-    let (plan, replaced) = (&restore.plan, replaced.map(|dir| dir.display().to_string()));
+    let plan = &restore.plan;
+    let replaced = replaced.map(|dir| dir.display().to_string());
     let mut lines = Vec::from_iter(args.yes.then(|| describe(plan)));
     lines.push("Restored. Start the mesh with `kgents up`.".to_owned());
     lines.extend(plan.suspended.then(|| RESUME.to_owned()));

@@ -119,7 +119,9 @@ fn find<'a>(list: &'a BudgetList, account: &str) -> Result<&'a BudgetView, Failu
 fn details(view: &BudgetView, currency: &str) -> impl Iterator<Item = (&'static str, String)> {
     let time = |ms: u64| format!("{:.16} UTC", kgents_audit::timestamp(ms).replace('T', " "));
     let forecast = view.forecast.map(|it| {
-        let (tokens, cost, end) = (number(it.tokens), it.cost, time(it.at_ms));
+        let tokens = number(it.tokens);
+        let cost = it.cost;
+        let end = time(it.at_ms);
         format!("{tokens} tokens and {cost:.4} {currency} by {end}")
     });
     let runs_out = view.forecast.and_then(|it| it.exhausted_at_ms);
@@ -185,7 +187,8 @@ fn breakdown_table(
         .map(|it| breakdown_row(it, currency))
         .collect();
     let text = table(style, columns, &head, &rows, |_, _, cell| cell.to_owned());
-    let (tokens, cost) = (number(breakdown.other_tokens), breakdown.other_cost);
+    let tokens = number(breakdown.other_tokens);
+    let cost = breakdown.other_cost;
     Some(if breakdown.other_tokens > 0 || cost > 0.0 {
         format!(
             "\n{text}\nother usage, such as calls of agents and calls cut off by a crash: {tokens} tokens, {cost:.4} {currency}"

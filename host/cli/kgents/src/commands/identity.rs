@@ -127,16 +127,13 @@ fn show(
     ttl: Duration,
     context: &Context,
 ) -> Result<(), Failure> {
-    let (trust_domain, key) = (
-        authorities.trust_domain(),
-        keys.signer().map_err(failed)?.public_key().to_string(),
-    );
-    let (mut listed, mut rows) = (Vec::new(), Vec::new());
+    let trust_domain = authorities.trust_domain();
+    let key = keys.signer().map_err(failed)?.public_key().to_string();
+    let mut listed = Vec::new();
+    let mut rows = Vec::new();
     for authority in authorities.bundle(ttl, clock::now_ms()) {
-        let (from, until) = (
-            timestamp(authority.signs_from_ms),
-            timestamp(authority.trusted_until_ms),
-        );
+        let from = timestamp(authority.signs_from_ms);
+        let until = timestamp(authority.trusted_until_ms);
         listed.push(json!({ "fingerprint": authority.fingerprint, "state": authority.state, "signs_from": from, "trusted_until": until }));
         rows.push(vec![
             format!("{:.16}", authority.fingerprint),

@@ -88,13 +88,12 @@ fn cedar_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 fn format(dir: &Path, only_checks: bool, context: &Context) -> Result<Exit, Failure> {
-    let (dir, decider, mut changed) = (
-        dir.join(folder::POLICIES),
-        up::policy().map_err(invalid)?,
-        Vec::new(),
-    );
+    let dir = dir.join(folder::POLICIES);
+    let decider = up::policy().map_err(invalid)?;
+    let mut changed = Vec::new();
     for file in cedar_files(&dir)? {
-        let (path, name) = (dir.join(&file), file.display().to_string());
+        let path = dir.join(&file);
+        let name = file.display().to_string();
         let text = read_text(&path, context)?;
         let formatted = decider.format(&text).map_err(invalid)?.map_err(|why| {
             invalid(format!("{name}: {why}")).hint("`kgents policy check` names the line")
@@ -134,7 +133,8 @@ fn format(dir: &Path, only_checks: bool, context: &Context) -> Result<Exit, Fail
 fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
     let content = folder::read(dir).map_err(|problems| failure_of(&problems))?;
     validate(&content.policies)?;
-    let (cluster, trust_domain) = (content.mesh.cluster.get(), content.mesh.trust_domain.get());
+    let cluster = content.mesh.cluster.get();
+    let trust_domain = content.mesh.trust_domain.get();
     let store = PolicyStore::open(
         up::policy().map_err(invalid)?,
         &up::sources(&content.policies),

@@ -69,7 +69,8 @@ fn checked(event: &str) -> Result<&str, Failure> {
 }
 
 fn text(tree: &Tree, style: &Style) -> String {
-    let (mut calls, mut rows) = (vec!["CALL".to_owned()], Vec::new());
+    let mut calls = vec!["CALL".to_owned()];
+    let mut rows = Vec::new();
     for node in &tree.calls {
         flatten(node, ("", ""), &mut calls, &mut rows);
     }
@@ -103,7 +104,8 @@ fn text(tree: &Tree, style: &Style) -> String {
         lines.push(style.yellow("incomplete: the search reached its limit of size or time"));
     }
     for missing in &tree.missing {
-        let (cluster, error) = (&missing.cluster, &missing.error);
+        let cluster = &missing.cluster;
+        let error = &missing.error;
         let note = format!("incomplete: cannot read `{cluster}`: {error}");
         lines.push(style.yellow(&one_line(&note)));
     }
@@ -120,7 +122,8 @@ fn flatten(
     let prefixed = |prefix: &str, text: &Option<String>| {
         (text.as_ref()).map_or_else(String::new, |text| format!("{prefix}{text}"))
     };
-    let (tool, cluster) = (prefixed("/", &node.tool), prefixed("in ", &node.cluster));
+    let tool = prefixed("/", &node.tool);
+    let cluster = prefixed("in ", &node.cluster);
     let call = format!("{} → {}{tool}", node.caller, node.target);
     calls.push(format!("{branch}{}", escape_invisible(&call)));
     let outcome = match node.outcome {
@@ -132,7 +135,8 @@ fn flatten(
         CallOutcome::Unknown => "unknown",
     };
     let unless_zero = |figure: String| if figure == "0" { String::new() } else { figure };
-    let (reason, policy) = (prefixed("", &node.reason), prefixed("by ", &node.policy));
+    let reason = prefixed("", &node.reason);
+    let policy = prefixed("by ", &node.policy);
     rows.push(vec![
         outcome.to_owned(),
         (node.duration_ms).map_or_else(String::new, |ms| format!("{ms} ms")),
@@ -147,7 +151,8 @@ fn flatten(
         } else {
             ("├─ ", "│  ")
         };
-        let (branch, below) = (format!("{indent}{branch}"), format!("{indent}{below}"));
+        let branch = format!("{indent}{branch}");
+        let below = format!("{indent}{below}");
         flatten(child, (branch.as_str(), below.as_str()), calls, rows);
     }
 }

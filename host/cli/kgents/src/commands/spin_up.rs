@@ -101,7 +101,8 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
     let answering = runner.clone();
     let (close, is_closing) = signal::channel(false);
     let accepting = tokio::spawn(serve(listener, stopping, move |request, client| {
-        let (runner, is_closing) = (answering.clone(), is_closing.clone());
+        let runner = answering.clone();
+        let is_closing = is_closing.clone();
         async move {
             let version = request.version();
             let mut response = runner.answer(request, client).await;

@@ -53,7 +53,8 @@ fn settings(args: StateArgs) -> Option<Settings> {
 }
 
 fn show(done: &Transfer, next: &str, context: &Context) {
-    let (head, unsigned) = (done.trail.head.as_ref(), done.trail.unsigned);
+    let head = done.trail.head.as_ref();
+    let unsigned = done.trail.unsigned;
     let records = head.map_or(0, |head| head.size);
     let root = head.map(|head| BASE64.encode(head.root));
     let replaced = done.replaced.as_ref().map(|dir| dir.display().to_string());
@@ -71,7 +72,8 @@ fn show(done: &Transfer, next: &str, context: &Context) {
     }));
     let files = Vec::from_iter(done.mesh_files.iter().map(|it| it.display().to_string()));
     if !files.is_empty() {
-        let (names, aside) = (one_line(&files.join(", ")), transfer::REPLACED_MESH_FILES);
+        let names = one_line(&files.join(", "));
+        let aside = transfer::REPLACED_MESH_FILES;
         lines.push(format!(
             "These files now match the stored configuration: {names}. Their earlier versions are in \
              `{aside}` of the data folder."

@@ -35,7 +35,8 @@ struct Announcement<'a> {
 
 impl Announcer<'_> {
     pub async fn leader(&self, mesh: &Mesh, mut suite: Option<&mut Suite>) -> anyhow::Result<()> {
-        let (run, listen) = (mesh.run(), mesh.listen_address());
+        let run = mesh.run();
+        let listen = mesh.listen_address();
         match (&mut suite, mesh.gateway_key()) {
             (Some(suite), Some(key)) => {
                 suite

@@ -111,7 +111,8 @@ async fn serve_until_stopped(
     announcer: &Announcer<'_>,
     suite: &mut Option<Suite>,
 ) -> anyhow::Result<Option<Mesh>> {
-    let (config, options) = (announcer.config, options(announcer.args, suite.as_ref()));
+    let config = announcer.config;
+    let options = options(announcer.args, suite.as_ref());
     let mut standby = Standby::open(config, options).await.map_err(not_started)?;
     let config = &standby.config().clone();
     let announcer = &Announcer {
@@ -129,7 +130,8 @@ async fn serve_until_stopped(
     let was_standby = !standby.try_to_lead().await.map_err(not_started)?;
     let mut is_announced = false;
     if was_standby {
-        let (run, listen) = (standby.run().clone(), standby.listen_address()?);
+        let run = standby.run().clone();
+        let listen = standby.listen_address()?;
         let keys = standby.gateway_keys();
         let failed = async {
             announcer

@@ -49,10 +49,8 @@ fn line(query: &str, route: Option<&str>) -> String {
 /// Creates a folder with a training file and a test file.
 fn files() -> (tempfile::TempDir, PathBuf, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
-    let (train, data) = (
-        dir.path().join("train.jsonl"),
-        dir.path().join("data.jsonl"),
-    );
+    let train = dir.path().join("train.jsonl");
+    let data = dir.path().join("data.jsonl");
     let lines = TRAINING.iter().flat_map(|(route, queries)| {
         let line = |query: &&str| line(query, Some(route));
         queries.iter().map(line).collect::<Vec<_>>()
@@ -168,7 +166,8 @@ fn too_few_examples_use_the_default_threshold() {
 #[test]
 fn overlap_with_the_calibration_set_is_reported() {
     let (dir, train, data) = files();
-    let (train, data) = (path(&train), path(&data));
+    let train = path(&train);
+    let data = path(&data);
     for (calibrate, expects_note) in [(data, true), (train, false)] {
         let arguments = [
             "router",

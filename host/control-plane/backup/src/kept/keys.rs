@@ -49,7 +49,8 @@ impl Folders<'_> {
     ) -> Outcome {
         let [present, backup] = self.documents(IDENTITY);
         for group in GROUPS {
-            let (new, old) = (read_group(&present, group)?, read_group(&backup, group)?);
+            let new = read_group(&present, group)?;
+            let old = read_group(&backup, group)?;
             if new.is_empty() || new == old {
                 continue;
             }
@@ -109,7 +110,8 @@ impl Folders<'_> {
                 file,
             }))
         };
-        let (signer, next) = (read(SIGNER_FILE)?, read(NEXT_SIGNER_FILE)?);
+        let signer = read(SIGNER_FILE)?;
+        let next = read(NEXT_SIGNER_FILE)?;
         // The log has the last word, since a damaged seed can be a valid one.
         let logged = keyring(self.present)
             .ok()

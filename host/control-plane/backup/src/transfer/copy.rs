@@ -42,7 +42,8 @@ fn copy(source: &dyn Storage, target: &mut dyn Storage) -> Result<(), Error> {
             target.commit(table, &changes.collect::<Vec<_>>())
         })?;
     }
-    let (from, to) = (source.read_trail(), target.write_trail()?);
+    let from = source.read_trail();
+    let to = target.write_trail()?;
     for name in source.trail_names()? {
         let mut file = to.create(&name).map_err(failed("create", &*to, &name))?;
         for_each_chunk(&*from, &name, |chunk| {
@@ -146,7 +147,8 @@ fn for_each_chunk(
     mut visit: impl FnMut(&[u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let file = disk.open(name).map_err(failed("open", disk, name))?;
-    let (mut buffer, mut offset) = (vec![0; CHUNK_BYTES], 0);
+    let mut buffer = vec![0; CHUNK_BYTES];
+    let mut offset = 0;
     loop {
         let read = file.read(offset, &mut buffer);
         let count = read.map_err(failed("read", disk, name))?;
@@ -194,7 +196,8 @@ mod tests {
     fn a_copy_has_every_row_and_byte_and_is_private() {
         let dir = tempfile::tempdir().unwrap();
         let [from, to] = ["from", "to"].map(|name| dir.path().join(name));
-        let (source, mut target) = (filled(&from), Folder::create(&to).unwrap());
+        let source = filled(&from);
+        let mut target = Folder::create(&to).unwrap();
         copy(&source, &mut target).unwrap();
         compare(&digests(&source).unwrap(), &digests(&target).unwrap()).unwrap();
         for table in tables() {
@@ -228,7 +231,8 @@ mod tests {
         };
         folder.write_document("holds.json", b"{}").unwrap();
         check(&folder, "holds.json");
-        let (table, key) = (Table("tasks/1"), format!("{:020}", 449));
+        let table = Table("tasks/1");
+        let key = format!("{:020}", 449);
         folder.commit(table, &[table.put(key, "other")]).unwrap();
         check(&folder, "tasks/1");
         fs::remove_file(dir.path().join("audit/empty")).unwrap();

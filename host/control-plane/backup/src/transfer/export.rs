@@ -40,8 +40,10 @@ pub fn export(data_dir: &Path, source: Source<'_>) -> Result<Transfer, Error> {
         (ENTERING_MESH, ENTERING_COPY)
     };
     layout::refuse_unfinished(data_dir, &[IMPORTED, other])?;
-    let (staging, entering) = (data_dir.join(STAGING), data_dir.join(own));
-    let (mut trail, mut mesh_files) = (None, Vec::new());
+    let staging = data_dir.join(STAGING);
+    let entering = data_dir.join(own);
+    let mut trail = None;
+    let mut mesh_files = Vec::new();
     if !entering.exists() {
         trail = stage(data_dir, source, &mut mesh_files)?;
         swap::rename(&staging, &entering).map_err(cannot("move", &staging))?;
@@ -72,7 +74,8 @@ fn stage(
     let link = Link::read(data_dir)?;
     let settings = source.settings.or(link.as_ref().map(|link| &link.settings));
     let settings = settings.ok_or_else(|| Error::NotLinked(data_dir.to_owned()))?;
-    let (database, staging) = (Database::connect(settings)?, data_dir.join(STAGING));
+    let database = Database::connect(settings)?;
+    let staging = data_dir.join(STAGING);
     let is_staged = || -> Result<bool, Error> {
         Ok(staging.exists() && Direction::Export.has_moved(&database, link.as_ref())?)
     };

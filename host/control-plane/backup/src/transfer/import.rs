@@ -27,7 +27,8 @@ pub fn import(data_dir: &Path, settings: &Settings) -> Result<Transfer, Error> {
     }
     let _lock = layout::lock(data_dir)?;
     layout::refuse_unfinished(data_dir, &[STAGING, ENTERING_MESH, ENTERING_COPY])?;
-    let (database, old) = (Database::connect(settings)?, data_dir.join(IMPORTED));
+    let database = Database::connect(settings)?;
+    let old = data_dir.join(IMPORTED);
     let mut leadership = None;
     if let Some(link) = Link::read(data_dir)? {
         if !old.exists() {

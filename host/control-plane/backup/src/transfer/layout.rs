@@ -127,7 +127,8 @@ fn state_entries(data_dir: &Path) -> Result<Vec<String>, Error> {
 /// # Errors
 /// If an entry could not be stored in a database.
 pub(super) fn state_files(data_dir: &Path) -> Result<Vec<String>, Error> {
-    let (mut files, mut pending) = (Vec::new(), state_entries(data_dir)?);
+    let mut files = Vec::new();
+    let mut pending = state_entries(data_dir)?;
     while let Some(relative) = pending.pop() {
         let (folder, name) = relative.rsplit_once('/').unwrap_or(("", relative.as_str()));
         let is_temporary = name.starts_with(".tmp") || TEMPORARY.contains(&relative.as_str());
@@ -170,7 +171,8 @@ pub(super) fn is_document(path: &str) -> bool {
 /// Moves the state from one folder to another. An interrupted call can be repeated.
 pub(super) fn move_state(folders: Folders<'_>) -> Result<(), Error> {
     for name in &state_entries(folders.from)? {
-        let (from, to) = (folders.from.join(name), folders.to.join(name));
+        let from = folders.from.join(name);
+        let to = folders.to.join(name);
         // A command may have created the folder for its lock. Any other content fails the rename.
         if TEMPORARY.contains(&format!("{name}/lock").as_str()) {
             let lock = to.join("lock");
@@ -280,7 +282,8 @@ mod tests {
         assert_eq!(state_files(to.path()).unwrap(), ["identity/key"]);
 
         for name in ["holds.json", "identity/key"] {
-            let (from, to) = (folder(&[name]), folder(&[name]));
+            let from = folder(&[name]);
+            let to = folder(&[name]);
             let folders = Folders {
                 from: from.path(),
                 to: to.path(),

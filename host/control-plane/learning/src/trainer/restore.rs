@@ -43,10 +43,8 @@ impl Shared {
             version = classifier.report.version,
             "routing model restored"
         );
-        let (revision, base) = (
-            header.sources.revision(&directory),
-            header.base.as_str().into(),
-        );
+        let revision = header.sources.revision(&directory);
+        let base = header.base.as_str().into();
         let model = TrainedModel::new(
             Arc::new(classifier),
             router,

@@ -21,7 +21,8 @@ pub(super) fn run(shared: &Shared) {
 }
 
 fn train_until_stopped(shared: &Shared, mut training: Training<'_>) {
-    let (mut changes_seen, mut worked) = (0, Duration::ZERO);
+    let mut changes_seen = 0;
+    let mut worked = Duration::ZERO;
     // When the burst began, and the number of agents then. It outlasts a cancelled training.
     let mut first_change: Option<(Instant, usize)> = None;
     loop {
@@ -86,10 +87,8 @@ fn round(shared: &Shared, training: &mut Training<'_>, burst_began: Instant) -> 
     } else {
         Priority::Low
     };
-    let (status, agents_before) = (
-        shared.status.lock().clone(),
-        shared.registry.directory().len(),
-    );
+    let status = shared.status.lock().clone();
+    let agents_before = shared.registry.directory().len();
     let supervise = || {
         let directory = shared.registry.directory();
         let burst = Burst {

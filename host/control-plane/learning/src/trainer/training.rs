@@ -288,7 +288,8 @@ impl<'a> Training<'a> {
         };
         let old = self.shared.trained_model.load_full();
         let worse = old.and_then(|old| {
-            let (before, after) = (&old.model.report, model.report());
+            let before = &old.model.report;
+            let after = model.report();
             self.policy.find_regression(before, after, &training_set)
         });
         if let Some(worse) = worse {

@@ -57,9 +57,11 @@ impl Connections {
         read: Result<ProtectedResource, Error>,
     ) -> Result<ProtectedResource, Failure> {
         let found = read.map_err(|error| failure(&server.name, &error))?;
-        let (settings, redirect_uri) = (&server.settings, self.redirect_uri(&server.name)?);
+        let settings = &server.settings;
+        let redirect_uri = self.redirect_uri(&server.name)?;
         let refused = |problem: &str| {
-            let (name, issuer) = (&server.name, &found.server.issuer);
+            let name = &server.name;
+            let issuer = &found.server.issuer;
             let message =
                 format!("`{name}` needs each user's login, but `{issuer:.256}` {problem}");
             Failure::new(FailureKind::Refused, message)
@@ -85,7 +87,8 @@ impl Connections {
         key: &Key,
     ) -> Result<BoundClient, Failure> {
         let found = self.discover(server).await?;
-        let (scopes, settings) = (self.scopes(server, key, &found)?, &server.settings);
+        let scopes = self.scopes(server, key, &found)?;
+        let settings = &server.settings;
         let redirect_uri = self.redirect_uri(&server.name)?;
         let with_id = |id: &str| Client::new(found.server.clone(), id, redirect_uri.clone());
         let (mut oauth, registered_ms) = if let Some(id) = &settings.client_id {
@@ -95,8 +98,10 @@ impl Connections {
         {
             (known.oauth, known.registered_ms)
         } else {
-            let (http, name) = (self.http(&server.url), client_name(&server.name));
-            let (issuer, uri) = (found.server.clone(), redirect_uri.clone());
+            let http = self.http(&server.url);
+            let name = client_name(&server.name);
+            let issuer = found.server.clone();
+            let uri = redirect_uri.clone();
             let registered = Client::register(&http, issuer, &name, uri, &scopes).await;
             match (registered, self.document_id(server, &found.server)) {
                 (Ok(client), _) => (client, Some(self.clock.now_ms())),
@@ -157,7 +162,8 @@ impl Connections {
         scopes: &[String],
     ) -> Option<BoundClient> {
         let records = self.store.records(|key| key.server == server.name);
-        let (now_ms, redirect_uri) = (self.clock.now_ms(), self.redirect_uri(&server.name).ok()?);
+        let now_ms = self.clock.now_ms();
+        let redirect_uri = self.redirect_uri(&server.name).ok()?;
         let grants = records.iter().flat_map(|record| &record.grant);
         let in_use = grants.filter(|grant| !grant.has_expired(now_ms));
         let attempts = records.iter().flat_map(|record| &record.attempts);
@@ -225,10 +231,8 @@ fn needs_resource(server: &LoginServer, found: &ProtectedResource) -> bool {
 
 /// Adds the secret that the card names. The client's target must be this server.
 pub(super) fn with_secret(client: &BoundClient, server: &LoginServer) -> Result<Client, Error> {
-    let (file, env) = (
-        server.settings.secret_file.as_deref(),
-        server.settings.secret_env.as_deref(),
-    );
+    let file = server.settings.secret_file.as_deref();
+    let env = server.settings.secret_env.as_deref();
     let mut oauth = client.oauth.clone();
     if file.or(env).is_some() {
         oauth.secret = Some(secret(file, env).map_err(Error::Invalid)?);

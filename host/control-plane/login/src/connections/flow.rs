@@ -68,7 +68,8 @@ impl Connections {
         let key = self.key(&server.name, &user).map_err(|_| unknown.clone())?;
         let is_permitted = self.is_permitted(&key, user.groups())?;
         detached(async move {
-            let (mut writer, now_ms) = (self.store.writer(&key).await?, self.clock.now_ms());
+            let mut writer = self.store.writer(&key).await?;
+            let now_ms = self.clock.now_ms();
             let attempt = writer.record.take_attempt(&server, &redirect.state, now_ms);
             let Attempt { client, verifier, .. } = attempt.ok_or(unknown)?;
             let callback = Callback {

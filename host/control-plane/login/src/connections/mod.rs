@@ -182,7 +182,8 @@ impl Connections {
 
     /// The link does not name the user, since agents pass it on.
     fn link(&self, key: &Key) -> Result<String, Failure> {
-        let (base, id) = (self.base_url()?, self.store.id(key));
+        let base = self.base_url()?;
+        let id = self.store.id(key);
         Ok(format!("{base}/ui/#/connect/{}?link={id}", key.server))
     }
 

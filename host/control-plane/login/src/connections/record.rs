@@ -218,7 +218,8 @@ mod tests {
 
     #[test]
     fn each_tabs_attempt_works_once_in_time_and_for_the_same_server() {
-        let (mut record, server) = (Record::default(), LoginServer::default());
+        let mut record = Record::default();
+        let server = LoginServer::default();
         for state in ["first", "second"] {
             record.add_attempt(Attempt {
                 client: client(),

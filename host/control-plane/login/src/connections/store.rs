@@ -164,7 +164,8 @@ impl Store {
 impl Writer<'_> {
     /// Stores the record, or deletes an empty one. After a failure, the earlier one stays in use.
     pub async fn save(&self) -> Result<(), Failure> {
-        let (documents, record) = (Arc::clone(&self.store.documents), self.record.clone());
+        let documents = Arc::clone(&self.store.documents);
+        let record = self.record.clone();
         let id = self.store.id(&record.key);
         blocking(move || {
             let written = if record.is_empty() {

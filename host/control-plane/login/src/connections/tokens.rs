@@ -55,7 +55,8 @@ impl UserTokens for Connections {
             if !(is_rejected || is_unsaved || grant.is_due(self.clock.now_ms())) {
                 return Ok(grant.access_token.clone());
             }
-            let (this, rejected) = (Arc::clone(&self), rejected.map(str::to_owned));
+            let this = Arc::clone(&self);
+            let rejected = rejected.map(str::to_owned);
             let mut renewing = pin!(detached(this.renew(key.clone(), server.clone(), rejected)));
             // During an outage, the old token serves for as long as it is valid.
             let is_valid = || {
@@ -135,10 +136,8 @@ impl Connections {
         let mut writer = self.store.writer(&key).await?;
         let grant = writer.record.grant_for(&server).cloned();
         let grant = grant.ok_or_else(|| self.must_connect(&key, NEEDS_LOGIN))?;
-        let (notes, now_ms) = (
-            self.store.notes(&key, |notes| Notes::clone(notes)),
-            self.clock.now_ms(),
-        );
+        let notes = self.store.notes(&key, |notes| Notes::clone(notes));
+        let now_ms = self.clock.now_ms();
         let is_recent = |at_ms: u64, span_ms| now_ms.abs_diff(at_ms) < span_ms;
         // A 401 alone deletes nothing, since a faulty server would disconnect all its users.
         let is_rejected = rejected.as_ref() == Some(&grant.access_token)
@@ -171,11 +170,13 @@ impl Connections {
         server: &LoginServer,
         grant: Grant,
     ) -> Result<String, Failure> {
-        let (key, name) = (writer.record.key.clone(), &server.name);
+        let key = writer.record.key.clone();
+        let name = &server.name;
         if let Some(token) = &grant.refresh_token {
             // A fence: a deposed leader, or one with a full disk, must not spend the refresh token.
             writer.save().await?;
-            let (http, now_ms) = (self.http(&server.url), self.clock.now_ms());
+            let http = self.http(&server.url);
+            let now_ms = self.clock.now_ms();
             let request = async {
                 with_secret(&grant.client, server)?
                     .refresh(&http, token, &grant.client.scopes)

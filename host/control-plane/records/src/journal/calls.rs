@@ -89,7 +89,8 @@ impl Journal {
             failure,
         } = effects;
         if let Some(text) = failure {
-            let (caller, name) = (&event.spec.agent.svid, &event.metadata.name);
+            let caller = &event.spec.agent.svid;
+            let name = &event.metadata.name;
             self.failure_texts.insert(caller, name, *text);
         }
         // This process has changed the chains of its own calls already.

@@ -115,7 +115,8 @@ mod tests {
 
     /// Writes as this caller until it is refused or the disk is full, and returns the free bytes.
     fn flood(shares: &DiskShares, name: &str, mut free_bytes: u64) -> u64 {
-        let (svid, low_bytes) = (format!("spiffe://home/{name}"), LOW_BYTES);
+        let svid = format!("spiffe://home/{name}");
+        let low_bytes = LOW_BYTES;
         loop {
             shares.update(Room {
                 free_bytes,

@@ -116,8 +116,9 @@ impl RecordEffects {
 /// The JSON of effects that only reserve or settle tokens, as those of most records do. It takes a
 /// third of the time of `Serialize`. `None` for any other entry.
 fn plain_json(at_ms: u64, entry: &Entry) -> Option<Box<RawValue>> {
-    let (mut at, mut reserved_tokens, mut used_tokens) =
-        (Buffer::new(), Buffer::new(), Buffer::new());
+    let mut at = Buffer::new();
+    let mut reserved_tokens = Buffer::new();
+    let mut used_tokens = Buffer::new();
     let (reserved, before, [after, used]) = match entry {
         Entry::Reserve(reserved) => (reserved, r#""reserve","#, ["", ""]),
         Entry::Settle { reserved, used } => (

@@ -51,7 +51,8 @@ pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> 
 
 /// Names the limits of a user's default account, and how to raise them.
 fn default_hint(user: &str, account: &ledger::Account) -> String {
-    let (tokens, cost) = (account.allocated(), account.terms.cost_micros);
+    let tokens = account.allocated();
+    let cost = account.terms.cost_micros;
     let cost = cost.map(|micros| format!(" and a cost of {}", micros as f64 / 1e6));
     format!(
         "each user's limit is {tokens} tokens{}: raise `perUser` in the Budget of `mesh`, or add a \

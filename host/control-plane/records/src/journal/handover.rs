@@ -59,7 +59,8 @@ impl Journal {
     fn redirect(&self, id: &str, successor: Arc<dyn Successor>) {
         let state = &mut *self.state.lock();
         for call in self.calls().all() {
-            let (event, tokens) = (call.hop.event.as_str(), call.model_tokens());
+            let event = call.hop.event.as_str();
+            let tokens = call.model_tokens();
             let mut accounts = state.standbys.accounts.values_mut();
             if let Some(account) = accounts.find(|it| tokens > 0 && it.open.contains(event)) {
                 *account.model_tokens.entry(event.to_owned()).or_default() += tokens;

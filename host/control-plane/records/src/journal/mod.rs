@@ -147,7 +147,8 @@ impl Journal {
         // state and continue from the end of the new log.
         let position = checkpoint.position.min(log.records());
         if position < checkpoint.position {
-            let (known, records) = (checkpoint.position, log.records());
+            let known = checkpoint.position;
+            let records = log.records();
             tracing::warn!(
                 known,
                 records,
@@ -226,7 +227,8 @@ impl Journal {
     /// # Errors
     /// If the store fails. The changes stay in memory for the next attempt.
     pub async fn write_chains(&self) -> Result<(), Error> {
-        let (chains, now_ms) = (Arc::clone(&self.chains), self.clock.now_ms());
+        let chains = Arc::clone(&self.chains);
+        let now_ms = self.clock.now_ms();
         let saving = tokio::task::spawn_blocking(move || chains.save(now_ms));
         Ok(saving
             .await
@@ -261,7 +263,8 @@ impl Journal {
     /// Reapplies the budgets after their files or resources changed. Creates the accounts of
     /// `namespaces`, so that they are listed before their first use.
     pub fn configure(&self, budgets: &[Budget], namespaces: &[&str]) {
-        let (now_ms, ledger) = (self.clock.now_ms(), &mut self.state.lock().ledger);
+        let now_ms = self.clock.now_ms();
+        let ledger = &mut self.state.lock().ledger;
         ledger.configure(budgets, now_ms);
         for namespace in namespaces {
             ledger.open_share(namespace, now_ms);
@@ -401,7 +404,8 @@ impl Journal {
             return Ok(());
         }
         let number = self.owner_writes.fetch_add(1, Ordering::SeqCst) + 1;
-        let (store, owners) = (Arc::clone(&self.store), self.tasks.fresh());
+        let store = Arc::clone(&self.store);
+        let owners = self.tasks.fresh();
         if checkpoint.is_none() && owners.is_empty() {
             return Ok(());
         }

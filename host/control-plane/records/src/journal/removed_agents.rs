@@ -15,7 +15,8 @@ impl Journal {
         // Otherwise a replay of the log would bring the latest owners back.
         self.write_checkpoint().await?;
         self.write_owners(None).await?;
-        let (agent, as_caller) = (agent.to_owned(), format!("agent/{agent}"));
+        let as_caller = format!("agent/{agent}");
+        let agent = agent.to_owned();
         let is_ended = move |owner: &TaskOwner| match &owner.holder {
             Some(holder) => holder.agent == agent,
             // The `agent` of such a record is a model provider.

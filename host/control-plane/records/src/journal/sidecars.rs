@@ -65,7 +65,8 @@ impl Journal {
                 return Err(Failure::new(FailureKind::Unavailable, message));
             }
             let (principal, report) = request;
-            let (before, grant) = (account.grant.clone(), &mut account.grant);
+            let before = account.grant.clone();
+            let grant = &mut account.grant;
             let (answer, renewal) =
                 grant.renew(&mut state.ledger, principal, report, limits, now_ms);
             if renewal.entries.is_empty() {
@@ -97,7 +98,8 @@ impl Journal {
         id: &str,
         event: impl FnOnce(&SidecarAccount) -> AgentAuditEvent,
     ) -> Result<LogPosition, Failure> {
-        let (now_ms, state) = (self.clock.now_ms(), &mut *self.state.lock());
+        let now_ms = self.clock.now_ms();
+        let state = &mut *self.state.lock();
         let account = state.sidecars.entry(id.to_owned()).or_default();
         let event = event(account);
         let entry = account.grant.forfeit(&mut state.ledger, now_ms);

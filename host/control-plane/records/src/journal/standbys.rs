@@ -191,7 +191,8 @@ impl Journal {
     /// Charges the reservations of standbys that have not been heard from in `checks_max` calls of
     /// this function. Returns the number of their calls. A late outcome is still recorded.
     pub fn expire_standbys(&self, checks_max: u32) -> usize {
-        let (now_ms, state) = (self.clock.now_ms(), &mut *self.state.lock());
+        let now_ms = self.clock.now_ms();
+        let state = &mut *self.state.lock();
         let events = state.standbys.expire(checks_max);
         for event in &events {
             if let Some(reservation) = state.open.remove(event.as_str()) {
@@ -224,7 +225,8 @@ mod tests {
 
     #[test]
     fn the_next_leader_knows_which_records_of_a_batch_are_appended() {
-        let (mut first, position) = (Standbys::default(), Some(LogPosition::at(9)));
+        let mut first = Standbys::default();
+        let position = Some(LogPosition::at(9));
         first.note(&origin(1, 0), intent("a"), position);
         first.note(&origin(2, 1), intent("b"), position);
         assert_eq!(first.known(&origin(2, 1)), Known::Appended(position));

@@ -43,7 +43,8 @@ impl Store {
         let page = self.tables.rows_after(TASKS, after, PAGE_ROWS)?;
         let keys: Vec<&str> = page.iter().map(|(key, _)| key.as_str()).collect();
         let webhooks = self.tables.get_many(PUSH, &keys)?;
-        let (mut changes, mut expired) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut expired = Vec::new();
         for ((key, row), webhook) in page.iter().zip(webhooks) {
             // A damaged row refuses every caller, and the lookup reports it.
             let Ok(mut row) = decode::<Row>(key, row) else {
@@ -83,7 +84,8 @@ impl Store {
         &self,
         is_ended: impl Fn(&TaskOwner) -> bool,
     ) -> Result<Vec<TaskOwner>, Error> {
-        let (mut after, mut all) = (None::<String>, Vec::new());
+        let mut after = None::<String>;
+        let mut all = Vec::new();
         loop {
             let _exclusive = self.checkpointing.lock();
             let page = self.tables.rows_after(TASKS, after.as_deref(), PAGE_ROWS)?;

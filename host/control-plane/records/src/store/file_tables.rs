@@ -123,7 +123,8 @@ impl FileTables {
     }
 
     fn copy_all(&self, from: &Database, to: &Database) -> Result<(), Error> {
-        let (read, write) = (from.begin_read()?, to.begin_write()?);
+        let read = from.begin_read()?;
+        let write = to.begin_write()?;
         for table in self.tables {
             match *table {
                 CALLERS => copy_table(&read, &write, CALLERS_IN_FILE)?,

@@ -249,7 +249,8 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_opened_now_is_left_alone_and_opened_later() {
         let dir = tempfile::tempdir().unwrap();
-        let (state, path) = (dir.path().join("state.redb"), dir.path().join(FILE));
+        let state = dir.path().join("state.redb");
+        let path = dir.path().join(FILE);
         let store = Store::open(&state).unwrap();
         store.put_vectors(&[(CONTENT, VECTOR.to_vec())]);
         drop(store);

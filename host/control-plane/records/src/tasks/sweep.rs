@@ -31,12 +31,10 @@ impl Tasks {
         };
         let mut after: Option<String> = None;
         loop {
-            let (tasks, store, calls, earlier) = (
-                Arc::clone(self),
-                Arc::clone(store),
-                Arc::clone(calls),
-                Arc::clone(&used),
-            );
+            let tasks = Arc::clone(self);
+            let store = Arc::clone(store);
+            let calls = Arc::clone(calls);
+            let earlier = Arc::clone(&used);
             let page = tokio::task::spawn_blocking(move || {
                 let is_used = |owner: &TaskOwner| {
                     let key = usage_key(&owner.caller, &owner.task);

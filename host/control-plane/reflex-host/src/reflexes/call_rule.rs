@@ -70,7 +70,8 @@ impl CallInput {
         is_server: bool,
         now: Now,
     ) -> Result<Self, content::Error> {
-        let (who, now_ms) = (intercepted.who, now.wall_ms);
+        let who = intercepted.who;
+        let now_ms = now.wall_ms;
         let now = super::moment(now_ms);
         let kind = match intercepted.call.operation {
             Operation::Infer(_) => Kind::Model,
@@ -244,7 +245,8 @@ pub(super) fn apply(
     mut changes: Vec<Change>,
     masks: &mut Option<Arc<Masks>>,
 ) -> Result<Changed, content::Error> {
-    let (call, mut changed) = (seen.call, Changed::default());
+    let call = seen.call;
+    let mut changed = Changed::default();
     // The offsets are those of the text that the rule saw, so redactions come first.
     changed.call = redact(manifest, seen, &mut changes, masks)?;
     for change in changes {

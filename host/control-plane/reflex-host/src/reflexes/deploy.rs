@@ -107,7 +107,8 @@ impl Reflexes {
 
     /// The caller must hold `deploy_lock`.
     fn install(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
-        let (manifest, now) = (rule.manifest().clone(), self.now());
+        let manifest = rule.manifest().clone();
+        let now = self.now();
         let existing = self.deployed.read().get(&*manifest.name).cloned();
         let before = existing.as_ref().map(|existing| existing.version());
         let (reflex, deployment) = match &existing {

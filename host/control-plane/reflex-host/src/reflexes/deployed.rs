@@ -155,7 +155,8 @@ impl Deployed {
     /// Whether this version is active or was rolled back. A remote manifest is written by hand, and can
     /// change without a new version.
     pub fn is_active_or_rolled_back(&self, manifest: &Manifest) -> bool {
-        let (current, version) = (self.current.load(), manifest.version.as_str());
+        let current = self.current.load();
+        let version = manifest.version.as_str();
         let is_edited = current.rule.is_elsewhere() && current.manifest() != manifest;
         let refused = current.refused.as_ref();
         (current.manifest().version == version && !is_edited)

@@ -367,7 +367,8 @@ fn length(field: &str, nanoseconds: wit::Span) -> Result<Duration, Refusal> {
 }
 
 fn log(reflex: &Deployed, line: &wit::Line) {
-    let (reflex, text) = (&*reflex.name, line.text.as_str());
+    let reflex = &*reflex.name;
+    let text = line.text.as_str();
     match line.level {
         wit::Level::Debug => tracing::debug!(reflex, text, "reflex"),
         wit::Level::Info => tracing::info!(reflex, text, "reflex"),

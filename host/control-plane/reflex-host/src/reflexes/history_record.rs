@@ -82,7 +82,8 @@ pub(super) fn record_request(
         words: None,
     };
     if config.has_text && who.subject().is_none() {
-        let (record, words) = (record(), words());
+        let record = record();
+        let words = words();
         return (config.history).note(move |writer| _ = write(writer, record, Some(words)));
     }
     let key = [

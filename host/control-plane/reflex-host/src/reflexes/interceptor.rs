@@ -48,7 +48,8 @@ impl Interceptor for Reflexes {
     /// Runs the matching reflexes in order before routing, until one denies the request.
     fn run_pre_route_rules(&self, intercepted: &InterceptedCall<'_>) -> Verdict {
         let request_filters = self.request_filters.load();
-        let (call, caller) = (intercepted.call, intercepted.who.entity());
+        let call = intercepted.call;
+        let caller = intercepted.who.entity();
         let target = match &call.target {
             Target::Agent(name) => Some(name.as_str()),
             Target::Mesh => None,
@@ -89,7 +90,8 @@ impl Interceptor for Reflexes {
         agent: &str,
         skill: Option<String>,
     ) -> Verdict {
-        let (call, caller) = (intercepted.call, intercepted.who.entity());
+        let call = intercepted.call;
+        let caller = intercepted.who.entity();
         let request_filters = self.request_filters.load();
         let mut rules = request_filters
             .requests
@@ -138,7 +140,8 @@ impl Interceptor for Reflexes {
         intercepted: &InterceptedCall<'_>,
         agent: Option<&str>,
     ) -> Option<Box<dyn ResponseRules>> {
-        let (call, caller) = (intercepted.call, intercepted.who.entity());
+        let call = intercepted.call;
+        let caller = intercepted.who.entity();
         let request_filters = self.request_filters.load();
         let [before, after] = self.answer_stages(&request_filters, intercepted);
         let has_placeholders = before.is_some() || after.is_some();
@@ -154,7 +157,8 @@ impl Interceptor for Reflexes {
             return None;
         }
         let facts = self.facts(intercepted, agent, None);
-        let (mut stages, mut unreadable) = (Vec::new(), None);
+        let mut stages = Vec::new();
+        let mut unreadable = None;
         for reflex in matching.into_iter().filter(|it| self.may_see(it, agent)) {
             let version = reflex.version();
             let calls = version.manifest().calls.as_ref();
@@ -253,10 +257,12 @@ impl Reflexes {
             return verdict;
         }
         let facts = self.facts(intercepted, target, skill);
-        let (mut allowed_by, mut model) = (None, None);
+        let mut allowed_by = None;
+        let mut model = None;
         self.executor.metrics.record_runs("request", matching.len());
         for &reflex in matching {
-            let (tenant, version) = (reflex.tenant(), reflex.version());
+            let tenant = reflex.tenant();
+            let version = reflex.version();
             let manifest = version.manifest();
             if (allowed_by == Some(tenant) && !version.rule.is_placeholder())
                 || !self.may_see(reflex, target)
@@ -323,7 +329,8 @@ impl Reflexes {
             };
             sized(bytes, || reflex.run(&activation, act))
         };
-        let (now, subject) = (facts.now, facts.subject.as_deref());
+        let now = facts.now;
+        let subject = facts.subject.as_deref();
         let Some(calls) = &manifest.calls else {
             let mut request = facts.request.to_request();
             if manifest.reads_words {

@@ -156,7 +156,8 @@ impl Limits {
 
     /// Drops the limits that `keep` rejects, and counts the rest.
     fn retain(&self, keep: impl Fn(&Limit) -> bool) {
-        let (mut active, mut counts) = (self.active.write(), HashMap::new());
+        let mut active = self.active.write();
+        let mut counts = HashMap::new();
         active.retain(|_, limits| {
             limits.retain(&keep);
             for limit in &*limits {
@@ -220,7 +221,8 @@ impl Limits {
             LimitedCall::Tool { .. } => CallKind::Tools,
             LimitedCall::Model(_) => CallKind::Models,
         };
-        let (targets, mut matching) = (targets(call), Vec::new());
+        let targets = targets(call);
+        let mut matching = Vec::new();
         for caller in [Some(caller), None] {
             for target in targets.iter().flatten().map(Some).chain([None]) {
                 let limits = active.get(&key(target.map(SmolStr::as_str), caller));
@@ -471,7 +473,8 @@ mod tests {
         limits.revoke("r");
         assert_eq!(passing(&limits, "books", "ada", SECOND * 81), 100);
         // An action that was still running when the limits were revoked.
-        let (none, is_active) = (rate(0, 2), || false);
+        let none = rate(0, 2);
+        let is_active = || false;
         let late = limits.set(&origin(0), &books, none, MINUTE, SECOND * 81, is_active);
         late.unwrap();
         assert_eq!(passing(&limits, "books", "ada", SECOND * 81), 100);
@@ -588,7 +591,8 @@ mod tests {
         fn no_allowance_breaks_the_arithmetic(
             requests: u32, per: u64, burst: u32, factor: f64, lasts: u64, now in 0..1_u64 << 50,
         ) {
-            let (per, lasts) = (Duration::from_nanos(per), Duration::from_nanos(lasts));
+            let per = Duration::from_nanos(per);
+            let lasts = Duration::from_nanos(lasts);
             let now = Duration::from_nanos(now);
             for allowance in [Allowance::Rate { requests, per, burst }, Allowance::Factor(factor)] {
                 let limits = Limits::default();

@@ -249,7 +249,8 @@ mod tests {
 
     #[test]
     fn a_new_version_keeps_convertible_entries() {
-        let (int, uint) = (Scalar::Int, Scalar::Uint);
+        let int = Scalar::Int;
+        let uint = Scalar::Uint;
         for (value, of, expected) in [
             (Value::Whole(7), int, Some(Value::Whole(7))),
             (Value::Whole(7), uint, Some(Value::Natural(7))),

@@ -155,7 +155,8 @@ impl Reflexes {
     }
 
     fn deploy_placeholder(&self, name: &str, guard: &MissingGuard) {
-        let (reflex, reason) = (&guard.name, &guard.reason);
+        let reflex = &guard.name;
+        let reason = &guard.reason;
         tracing::error!(
             reflex,
             reason,
@@ -243,7 +244,8 @@ mod tests {
 
     #[test]
     fn an_invalid_spec_is_a_guard_unless_it_clearly_is_not() {
-        let (deny, request) = (json!([{"deny": {}}]), json!({"request": {}}));
+        let deny = json!([{"deny": {}}]);
+        let request = json!({"request": {}});
         let all = || Some(GuardedCalls::all());
         let tools_of_notes = GuardedCalls {
             to: Some("notes".into()),
@@ -270,7 +272,8 @@ mod tests {
 
     #[test]
     fn placeholders_have_distinct_valid_names() {
-        let (mut names, long) = (Vec::<String>::new(), "a".repeat(63));
+        let mut names = Vec::<String>::new();
+        let long = "a".repeat(63);
         for guard in ["guard", "guard", "reflexes/Ä b.yaml#2", "-", &long, &long] {
             let name = placeholder_name(guard, |name| names.iter().any(|it| it == name));
             assert!(kgents_types::is_label(&name), "{name}");

@@ -225,7 +225,8 @@ impl Reflexes {
 
     /// Starts the scheduler thread, which ends when these reflexes are dropped.
     pub fn start(self: &Arc<Self>) -> std::io::Result<()> {
-        let (reflexes, inbox) = (Arc::downgrade(self), Arc::clone(&self.inbox));
+        let reflexes = Arc::downgrade(self);
+        let inbox = Arc::clone(&self.inbox);
         std::thread::Builder::new()
             .name("kgents-reflexes".to_owned())
             .spawn(move || scheduler::run_loop(&reflexes, &inbox))

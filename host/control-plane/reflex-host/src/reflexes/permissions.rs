@@ -55,7 +55,8 @@ impl Reflexes {
     /// Returns the manifest of the named reflex, and every Cedar action that it can need.
     pub fn possible_actions(&self, name: &str) -> Option<(Manifest, Vec<Action>)> {
         let version = self.deployed.read().get(name)?.version();
-        let (manifest, mut actions) = (version.manifest(), needed_actions(&version));
+        let manifest = version.manifest();
+        let mut actions = needed_actions(&version);
         let may = |action| manifest.mode.is_enforce() && manifest.may.contains(&action);
         actions.extend(may(ReflexAction::Call).then_some(Action::List));
         if may(ReflexAction::Route) && may_route_to_model(manifest) {
@@ -156,7 +157,8 @@ impl Reflexes {
         };
         let listed = actions.iter().map(|one| format!("Action::\"{one}\""));
         let listed = listed.collect::<Vec<_>>().join(", ");
-        let (name, actions) = (&reflex.name, actions.join(", "));
+        let name = &reflex.name;
+        let actions = actions.join(", ");
         Some(format!(
             "{effect}: no policy permits it to {actions}; {}: \
              permit (principal == Reflex::\"{name}\", action in [{listed}], resource);",
@@ -165,7 +167,8 @@ impl Reflexes {
     }
 
     fn missing_actions(&self, reflex: &Deployed) -> Vec<&'static str> {
-        let (version, directory) = (reflex.version(), (self.executor.directory)());
+        let version = reflex.version();
+        let directory = (self.executor.directory)();
         let policy_generation = self.executor.policy.generation();
         let mut cached = version.missing.lock();
         if let Some(cached) = cached.as_ref().filter(|cached| {

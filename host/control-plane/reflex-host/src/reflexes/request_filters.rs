@@ -40,8 +40,8 @@ impl RequestFilters {
             let Trigger::Request { to, from } = &version.manifest().trigger else {
                 continue;
             };
-            let (calls, is_placeholder) =
-                (&version.manifest().calls, version.rule.is_placeholder());
+            let calls = &version.manifest().calls;
+            let is_placeholder = version.rule.is_placeholder();
             let is_on_responses = calls.as_ref().is_some_and(|it| it.phase == Phase::Response);
             if !is_on_responses {
                 (request_filters.requests).add(reflex, to.as_ref(), from.as_ref());

@@ -91,7 +91,8 @@ impl Stage {
         } else {
             Delivery::Incremental
         };
-        let (reads_text, is_guard) = (reads(Input::Text), manifest.is_guard());
+        let reads_text = reads(Input::Text);
+        let is_guard = manifest.is_guard();
         let mut filter = ResponseFilter::new(protocol, delivery);
         let skips = manifest.calls.as_ref().and_then(|it| it.skips);
         filter.skips_tool_calls = skips == Some(Skipped::ToolCalls);
@@ -179,7 +180,8 @@ impl StageRule {
         is_last: bool,
         ending: Option<Ending>,
     ) -> Result<Edits, Failure> {
-        let (now, ending) = (context.now(), ending.filter(|_| is_last));
+        let now = context.now();
+        let ending = ending.filter(|_| is_last);
         if self.reads_text {
             self.input.set_text(text);
         }
@@ -200,7 +202,8 @@ impl StageRule {
     }
 
     fn run(&mut self, context: &Context, now: Now, has_effects: bool) -> Option<RequestDecision> {
-        let (reflex, executor) = (&self.reflex, &context.executor);
+        let reflex = &self.reflex;
+        let executor = &context.executor;
         let lineage = |_: &str| context.lineage.clone();
         let activation = (self.input).activation(now, context.subject.as_deref(), &lineage);
         let act =
@@ -283,7 +286,8 @@ impl ResponseRules for Pipeline {
         if ending.outcome == ResponseOutcome::Error {
             self.skip_caller_error();
         }
-        let (context, has_last) = (&self.context, last.is_some());
+        let context = &self.context;
+        let has_last = last.is_some();
         let mut events = Vec::from_iter(last);
         if let Some(stage) = &mut self.before {
             events = stage.end(events, has_last)?;

@@ -113,7 +113,8 @@ pub(super) fn warm(rule: &dyn Rule) -> Result<(), Error> {
         };
         return rule.inspect(&call, &[]).map(drop);
     }
-    let (mut group, name) = (None, String::new);
+    let mut group = None;
+    let name = String::new;
     let cause = match &rule.manifest().trigger {
         Trigger::Sense { group_by, .. } => {
             group = group_by.map(|_| name());

@@ -124,7 +124,8 @@ mod tests {
     fn shorter_vectors_keep_their_cosines() {
         let mut rng = SplitMix64(1);
         for length in [1, 2, 100, 383, 384] {
-            let (a, b) = (noise(&mut rng, length), noise(&mut rng, length));
+            let a = noise(&mut rng, length);
+            let b = noise(&mut rng, length);
             let found = fit(&a).unwrap().cosine(&fit(&b).unwrap());
             assert!((f64::from(found) - cosine(&a, &b)).abs() < 1e-5, "{length}");
         }
@@ -135,7 +136,8 @@ mod tests {
         let mut rng = SplitMix64(2);
         for length in [385, 512, 768, 1_024, 1_536, 3_072, 4_096] {
             for share in [0.0f32, 0.5, 0.9, 1.0] {
-                let (mut squares, pairs) = (0.0, 200);
+                let mut squares = 0.0;
+                let pairs = 200;
                 let mut stated = 0.0;
                 for _ in 0..pairs {
                     let a = noise(&mut rng, length);

@@ -199,7 +199,9 @@ impl Endpoint {
         texts: &[&str],
         limit: Duration,
     ) -> Result<Vec<Embedding>, EncodeError> {
-        let (started, mut remaining, mut bytes_max) = (Instant::now(), limit, TEXT_BYTES_MAX);
+        let started = Instant::now();
+        let mut remaining = limit;
+        let mut bytes_max = TEXT_BYTES_MAX;
         loop {
             let truncated = texts
                 .iter()

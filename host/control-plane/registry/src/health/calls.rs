@@ -23,7 +23,8 @@ pub struct CallOutcome<Name> {
 impl Health {
     /// Adds calls in the order of the audit trail, and has their agents assessed. Blocks.
     pub fn record_calls(&self, outcomes: &[CallOutcome<impl AsRef<str>>]) {
-        let (directory, mut touched) = (self.registry.directory(), HashMap::new());
+        let directory = self.registry.directory();
+        let mut touched = HashMap::new();
         let mut all = self.known.lock();
         for CallOutcome {
             agent,
@@ -120,7 +121,8 @@ impl Health {
             .verdict
             .as_ref()
             .map_or((Status::Unknown, ""), |it| (it.0, &it.1));
-        let (outcomes, is_failed) = (&known.outcomes, status == Status::Failed);
+        let outcomes = &known.outcomes;
+        let is_failed = status == Status::Failed;
         if outcomes.calls.is_empty() || !(is_failed || outcomes.has_faults()) {
             return Ok(None);
         }

@@ -60,7 +60,8 @@ impl Cipher {
 
     pub fn open(&self, kind: &str, key: &str, sealed: &[u8]) -> io::Result<Vec<u8>> {
         let opened = sealed.split_last_chunk().and_then(|(value, nonce)| {
-            let (mut value, row) = (value.to_vec(), Aad::from(format!("{kind}\0{key}")));
+            let mut value = value.to_vec();
+            let row = Aad::from(format!("{kind}\0{key}"));
             let plain =
                 self.values
                     .open_in_place(Nonce::assume_unique_for_key(*nonce), row, &mut value);

@@ -184,7 +184,8 @@ impl Hosts {
 
     /// Starts, continues or ends an outage.
     fn note(&self, sql: &str, started: Instant, fault: Option<&Fault>) {
-        let (mut outage, database) = (self.outage.lock(), &self.place);
+        let mut outage = self.outage.lock();
+        let database = &self.place;
         if let Some(fault) = fault.filter(|fault| fault.is_transient() || fault.is_refusal) {
             let outage = outage.get_or_insert_with(|| Outage::new(started));
             if outage.note(sql, fault, Instant::now()) {

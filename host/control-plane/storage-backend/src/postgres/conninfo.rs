@@ -89,7 +89,9 @@ impl Conninfo {
     /// # Errors
     /// If the URL is malformed, or a parameter cannot be honoured. The message names the parameter.
     pub fn parse(url: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
-        let (mut given, mut values, mut in_url) = (split(url)?, BTreeMap::new(), Vec::new());
+        let mut given = split(url)?;
+        let mut values = BTreeMap::new();
+        let mut in_url = Vec::new();
         for (name, variable_name, allowed) in PARAMETERS {
             let (source, value) = match given.remove(*name) {
                 Some(value) => (name, percent_decode_str(&value).collect()),
@@ -179,7 +181,8 @@ fn split(url: &str) -> Result<BTreeMap<String, String>, Error> {
         })
         .map(|(host, port)| (host.trim_matches(['[', ']']), port))
         .unzip();
-    let (hosts, ports) = (hosts.join(","), ports.join(","));
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
     let names = ["user", "password", "dbname", "host", "port"].map(str::to_owned);
     let parts = [user, password, database, &hosts, &ports].map(str::to_owned);
     let mut given: BTreeMap<_, _> = names.into_iter().zip(parts).collect();

@@ -83,7 +83,8 @@ impl Servers {
         let Some(path) = self.file("passfile", ".pgpass").filter(|_| given.is_none()) else {
             return Ok(given);
         };
-        let (file, port) = (read_secret(&path)?, server.port.to_string());
+        let file = read_secret(&path)?;
+        let port = server.port.to_string();
         let find = |host| {
             find_password(
                 &file,

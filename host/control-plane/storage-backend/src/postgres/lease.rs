@@ -149,7 +149,8 @@ impl Election {
     /// If the database is unavailable. The call can be repeated.
     pub fn poll(&mut self) -> io::Result<Poll> {
         let pool = Arc::clone(&self.pool);
-        let (started, mut first) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut first = None;
         loop {
             let polled = pool.block(self.poll_async())?;
             let is_renewed = *first.get_or_insert(self.watch.last) != self.watch.last;
@@ -283,7 +284,8 @@ async fn has_ended(leader: &Leader) -> bool {
 /// Watches the lease without being a candidate. Returns its holder once that has renewed it.
 pub(super) fn live_leader(pool: &Pool) -> io::Result<Option<Leader>> {
     let sql = "select renewals, holder, leader from kgents_mesh where holder is not null";
-    let (started, mut first) = (Instant::now(), None);
+    let started = Instant::now();
+    let mut first = None;
     loop {
         let has_expired = started.elapsed() >= LEASE;
         let rows = pool.read(sql, &[])?;
@@ -470,7 +472,8 @@ mod tests {
 
     #[test]
     fn a_lease_expires_only_if_it_is_seen_to_stand_still() {
-        let (mut watch, start) = (Watch::default(), Instant::now());
+        let mut watch = Watch::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         // The renewals at each second that has a reading. There is a pause, and then a renewal.
         let readings = [(1, 0..4), (1, 9..13), (2, 13..18)];

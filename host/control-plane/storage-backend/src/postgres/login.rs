@@ -105,7 +105,8 @@ impl Servers {
         } else {
             server.mode
         };
-        let (servers, server) = (Arc::clone(self), server.clone());
+        let servers = Arc::clone(self);
+        let server = server.clone();
         let read =
             tokio::task::spawn_blocking(move || (servers.tls(mode), servers.password(&server)));
         let (tls, password) = read.await.map_err(Fault::new)?;

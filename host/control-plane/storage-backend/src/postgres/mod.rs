@@ -141,10 +141,8 @@ impl Database {
     /// # Errors
     /// If it cannot be reached, or this version or state key cannot use it.
     pub fn phase(&self) -> Result<Option<Phase>, Error> {
-        let (pool, sql) = (
-            &self.0,
-            "select phase, schema_version_min, key_check from kgents_mesh",
-        );
+        let pool = &self.0;
+        let sql = "select phase, schema_version_min, key_check from kgents_mesh";
         let rows = pool.block(async {
             match pool.hosts.query_once(&pool.lease, sql, &[]).await {
                 Err(fault) if fault.code.as_deref() == Some(UNDEFINED_TABLE) => Ok(Vec::new()),

@@ -64,7 +64,8 @@ mod tests {
     fn reads_do_not_end_an_outage_of_writes_and_only_a_refusal_counts_at_once() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let (mut outage, mut fault) = (Outage::new(start), Fault::new("timed out"));
+        let mut outage = Outage::new(start);
+        let mut fault = Fault::new("timed out");
         for second in [10, 20, 30] {
             assert_eq!(outage.note("write", &fault, at(second)), second == 10);
             assert!(!outage.is_ended_by("read", at(second + 10)));

@@ -53,7 +53,8 @@ pub(super) struct Pool {
 
 impl Pool {
     pub fn new(settings: &Settings) -> Result<Self, Error> {
-        let (servers, cipher) = (settings.servers()?, Cipher::read(&settings.key_file)?);
+        let servers = settings.servers()?;
+        let cipher = Cipher::read(&settings.key_file)?;
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("database")
@@ -132,8 +133,9 @@ impl Pool {
                 return Err(io::Error::other(why));
             }
             numbers.sent += 1;
-            let (holder, number, acknowledged) =
-                (self.holder.get(), numbers.sent, numbers.acknowledged);
+            let holder = self.holder.get();
+            let number = numbers.sent;
+            let acknowledged = numbers.acknowledged;
             let fence: [(&(dyn tokio_postgres::types::ToSql + Sync), Type); 3] = [
                 (&holder, Type::TEXT),
                 (&number, Type::INT8),

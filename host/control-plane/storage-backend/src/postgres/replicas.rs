@@ -60,7 +60,8 @@ pub struct FolderReport {
 impl Database {
     /// Publishes the report of the replica at `address`. Returns whether the report is new.
     pub fn report_folder(&self, address: SocketAddr, report: &FolderReport) -> io::Result<bool> {
-        let (key, json) = (address.to_string(), serde_json::to_vec(report)?);
+        let key = address.to_string();
+        let json = serde_json::to_vec(report)?;
         let is_new = self.tables().get(FOLDERS, &key)?.as_ref() != Some(&json);
         if is_new {
             self.tables().commit(&[FOLDERS.put(key, json)])?;
@@ -70,7 +71,8 @@ impl Database {
 
     /// Deletes the reports of the replicas that have stopped.
     pub fn prune_folder_reports(&self) -> io::Result<()> {
-        let (mut rows, running) = (self.tables().scan(FOLDERS, "")?, self.replicas()?);
+        let mut rows = self.tables().scan(FOLDERS, "")?;
+        let running = self.replicas()?;
         rows.retain(|(address, _)| running.iter().all(|replica| replica.address != *address));
         let deletions = rows.into_iter().map(|(address, _)| FOLDERS.delete(address));
         self.tables().commit(&deletions.collect::<Vec<_>>())
@@ -82,9 +84,12 @@ pub(super) struct Heartbeat(JoinHandle<()>);
 
 impl Heartbeat {
     pub fn start(pool: &Arc<Pool>, address: SocketAddr, holder: &str) -> Self {
-        let (shared, address, holder) = (Arc::clone(pool), address.to_string(), holder.to_owned());
+        let shared = Arc::clone(pool);
+        let address = address.to_string();
+        let holder = holder.to_owned();
         Self(pool.handle.spawn(async move {
-            let (connection, version) = (Connection::default(), env!("CARGO_PKG_VERSION"));
+            let connection = Connection::default();
+            let version = env!("CARGO_PKG_VERSION");
             loop {
                 let sent = shared
                     .hosts

@@ -48,8 +48,10 @@ impl RowStore {
             .iter()
             .map(|it| ((it.table.0, it.key.as_str()), &it.value))
             .collect();
-        let (mut kinds, mut prefixes, mut keys, mut values) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut kinds = Vec::new();
+        let mut prefixes = Vec::new();
+        let mut keys = Vec::new();
+        let mut values = Vec::new();
         for ((kind, key), value) in last {
             kinds.push(kind);
             prefixes.push(indexed(key));
@@ -90,10 +92,8 @@ impl Tables for RowStore {
     fn rows_after(&self, table: Table, after: Option<&str>, count: usize) -> io::Result<Rows> {
         let sql = "select key, value from kgents_rows where kind = $1 and \
                    digest > coalesce(sha256($2), ''::bytea) order by digest limit $3";
-        let (after, count) = (
-            after.map(str::as_bytes),
-            i64::try_from(count).unwrap_or(i64::MAX),
-        );
+        let after = after.map(str::as_bytes);
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
         let rows = self.0.read(
             sql,
             &[

@@ -101,7 +101,8 @@ impl Servers {
                 "`host`, `hostaddr` and `port` list different numbers of values",
             ));
         }
-        let (mut list, mut places) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut places = Vec::new();
         for index in 0..count {
             let [host, address, port] = lists
                 .each_ref()
@@ -109,7 +110,8 @@ impl Servers {
             let host = host
                 .or(address)
                 .ok_or_else(|| invalid("it has no host; for a Unix socket, add `?host=FOLDER`"))?;
-            let (address, number) = (address.map(str::parse), port.map_or(Ok(5432), str::parse));
+            let address = address.map(str::parse);
+            let number = port.map_or(Ok(5432), str::parse);
             let mut server = Server {
                 host: host.to_owned(),
                 address: address

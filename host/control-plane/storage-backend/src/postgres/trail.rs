@@ -236,8 +236,8 @@ impl File {
         )?;
         let mut extent = Extent::default();
         for (index, row) in rows.iter().enumerate() {
-            let (start, bytes): (u64, &[u8]) =
-                (column::<i64>(row, 0)?.cast_unsigned(), column(row, 1)?);
+            let start: u64 = column::<i64>(row, 0)?.cast_unsigned();
+            let bytes: &[u8] = column(row, 1)?;
             if index == 0 {
                 extent.start = start.min(offset);
             }

@@ -196,7 +196,8 @@ impl ServerCertVerifier for Verifier {
                 && (!self.checks_name || verify_server_name(&leaf, name).is_ok())
         });
         if !is_standard || !self.crls.is_empty() {
-            let (leaf, host) = (parse(leaf)?, name.to_str());
+            let leaf = parse(leaf)?;
+            let host = name.to_str();
             let now = ASN1Time::from_timestamp(now.as_secs().cast_signed());
             self.check_chain(&leaf, sent, now.map_err(|_| Error::FailedToGetCurrentTime)?)?;
             let why = format!(

@@ -66,14 +66,16 @@ fn simulate(seed: u64, has_faults: bool) -> u64 {
     };
     let mut sidecars: Vec<_> = (0..SIDECARS).map(|_| started(&mut random)).collect();
     let mut grants = vec![(Grant::default(), 0); SIDECARS];
-    let (mut spent, mut is_down) = (0, false);
+    let mut spent = 0;
+    let mut is_down = false;
     for now_ms in (0..40_000).map(|step| step * STEP_MS) {
         if now_ms % 1000 == 0 {
             is_down = has_faults && random.u8(..5) == 0;
         }
         // A few sidecars make most calls.
         let index = random.usize(..SIDECARS).min(random.usize(..SIDECARS));
-        let (sidecar, (grant, seen_ms)) = (&mut sidecars[index], &mut grants[index]);
+        let sidecar = &mut sidecars[index];
+        let (grant, seen_ms) = &mut grants[index];
         if has_faults && random.u32(..2000) == 0 {
             // Calls in flight may use all that they reserved.
             spent += sidecar.calls.iter().sum::<u64>();
@@ -177,7 +179,9 @@ fn without_faults_nearly_all_of_the_budget_can_be_spent() {
 
 #[test]
 fn a_cut_budget_recalls_the_lease() {
-    let (mut ledger, mut grant, mut wallet) = (ledger(TOKENS), Grant::default(), Wallet::new(1));
+    let mut ledger = ledger(TOKENS);
+    let mut grant = Grant::default();
+    let mut wallet = Wallet::new(1);
     let mut renew = |ledger: &mut Ledger, wallet: &mut Wallet| {
         let report = wallet.report(0);
         let (answer, _) = grant.renew(ledger, &agent(), report, limits(1), 0);
@@ -206,7 +210,8 @@ fn a_cut_budget_recalls_the_lease() {
 
 #[test]
 fn a_report_is_charged_no_more_than_its_calls_may_claim() {
-    let (mut ledger, mut grant) = (ledger(25_000), Grant::default());
+    let mut ledger = ledger(25_000);
+    let mut grant = Grant::default();
     for (used, calls, spent, claimed) in [
         (30_000, 3, 30_000, None),
         (30_000, 3, 30_000, None),

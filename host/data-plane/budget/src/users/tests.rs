@@ -57,7 +57,8 @@ fn free(ledger: &Ledger, user: &str, now_ms: u64) -> (u64, Option<u64>) {
 fn each_user_has_the_default_within_the_limit_of_the_mesh() {
     let mut ledger = ledger(&[mesh(Some(600))]);
     spend(&mut ledger, "ada", 550);
-    let (account, micros) = ("users/ada".into(), 20);
+    let account = "users/ada".into();
+    let micros = 20;
     ledger.apply(Entry::Spend { account, micros }, 0).unwrap();
     assert_eq!(free(&ledger, "ada", 0), (50, Some(30)));
     assert_eq!(free(&ledger, "bob", 0), (450, Some(50)));
@@ -72,7 +73,8 @@ fn each_user_has_the_default_within_the_limit_of_the_mesh() {
 
 #[test]
 fn only_users_without_an_account_of_their_own_get_the_default() {
-    let (mut named, mut tenants) = (Terms::default(), Terms::default());
+    let mut named = Terms::default();
+    let mut tenants = Terms::default();
     (named.user, tenants.owner) = (Some("kim_40example.com".into()), Some("doe".into()));
     let ledger = ledger(&[
         mesh(Some(100)),
@@ -178,7 +180,8 @@ fn users_beyond_the_bound_are_refused_until_the_next_window() {
 
 #[test]
 fn nothing_can_be_allocated_to_a_default_account() {
-    let (account, tokens) = ("users/ada".into(), 1);
+    let account = "users/ada".into();
+    let tokens = 1;
     let refused = ledger(&[mesh(Some(100))]).apply(Entry::Allocate { account, tokens }, 0);
     assert_eq!(refused.unwrap_err().code(), "no-account");
 }

@@ -39,11 +39,10 @@ impl Exchange {
         call: &Call,
         base_url: &Address,
     ) -> Performed {
-        let (deadline, idle) = (self.deadline(interaction), self.idle_timeout(interaction));
-        let (activity, reauthorization) = (
-            interaction.context.activity.clone(),
-            interaction.reauthorization.clone(),
-        );
+        let deadline = self.deadline(interaction);
+        let idle = self.idle_timeout(interaction);
+        let activity = interaction.context.activity.clone();
+        let reauthorization = interaction.reauthorization.clone();
         let agent_timeout = Arc::clone(&interaction.context.agent_timeout);
         // Boxed, since each wrapper below would hold and copy several kilobytes.
         let dispatching = pin_in_place(|| self.dispatch_by_operation(interaction, call, base_url));
@@ -52,7 +51,8 @@ impl Exchange {
             performing.await
         } else {
             let timed = async {
-                let (activity, mut performing) = (activity.as_ref(), pin!(performing));
+                let activity = activity.as_ref();
+                let mut performing = pin!(performing);
                 // Needs no waker: only `performing` sets the timeout, and that is polled first.
                 let replaced = poll_fn(|_| agent_timeout.get().map_or(Poll::Pending, Poll::Ready));
                 let &(deadline, timeout) = tokio::select! {

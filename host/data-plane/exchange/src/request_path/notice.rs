@@ -30,7 +30,8 @@ pub struct Notice<'a> {
 impl Exchange {
     /// Builds the event for a notice at the current time, without recording it.
     pub fn event(&self, notice: Notice<'_>) -> AgentAuditEvent {
-        let (mut trace_random, mut name_random) = ([0; 24], [0; 5]);
+        let mut trace_random = [0; 24];
+        let mut name_random = [0; 5];
         self.random.fill(&mut trace_random);
         self.random.fill(&mut name_random);
         let TraceContext {

@@ -42,7 +42,8 @@ struct Schema<'a> {
 
 impl<'a> Schema<'a> {
     fn new(root: &'a Value, mut pending: Vec<&'a Value>) -> Self {
-        let (mut parts, mut leaves) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut leaves = Vec::new();
         while let Some(part) = pending.pop().filter(|_| parts.len() < PARTS_MAX) {
             let before = pending.len();
             let target = part

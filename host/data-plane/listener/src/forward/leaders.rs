@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn only_a_leader_that_was_last_in_doubt_has_failed() {
-        let (first, second) = (address(1), address(2));
+        let first = address(1);
+        let second = address(2);
         for (between, has_failed) in [
             (vec![], false),
             (vec![Nobody], false),
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_leader_that_cannot_hand_over_gets_only_what_its_calls_wait_for() {
-        let (mut leaders, now) = (Leaders::default(), Instant::now());
+        let mut leaders = Leaders::default();
+        let now = Instant::now();
         leaders.set(Draining(address(1)), now);
         assert_eq!(leaders.address_for(Work::New), None);
         assert_eq!(leaders.address_for(Work::Continued), Some(address(1)));

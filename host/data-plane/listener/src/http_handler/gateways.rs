@@ -110,7 +110,8 @@ fn admit<B>(
     let principal = handler.exchange.identity.identify(token.as_deref(), now)?;
     if principal.kind() == PrincipalKind::Gateway {
         if let Some(ip) = request.extensions().get().copied() {
-            let (name, digest) = (principal.name().to_owned(), digest(request.headers()));
+            let name = principal.name().to_owned();
+            let digest = digest(request.headers());
             handler.gateways.note(SeenGateway { name, ip, digest }, now);
         }
         return Ok(());

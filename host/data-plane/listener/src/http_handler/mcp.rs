@@ -139,10 +139,8 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
     };
     caller.session_prefix = session(&principal, "");
     caller.principal = Some(principal.clone());
-    let (context, mesh) = (
-        Arc::clone(&caller.context),
-        (&handler.mcp, &handler.exchange),
-    );
+    let context = Arc::clone(&caller.context);
+    let mesh = (&handler.mcp, &handler.exchange);
     respond(
         match serving(handler, &parts.uri, principal.svid(), caller) {
             Ok(to) => context.answer(mesh, (head, &body), &principal, to).await,
@@ -298,7 +296,8 @@ impl Ranker for Caller {
 
 impl kgents_mcp::mesh::Exchange for Caller {
     fn run(&self, mut call: Call) -> BoxFuture<'static, CallResponse> {
-        let (exchange, context) = (self.exchange.clone(), Arc::clone(&self.context));
+        let exchange = self.exchange.clone();
+        let context = Arc::clone(&self.context);
         call.headers.clone_from(&self.headers);
         let inbound = InboundCall {
             call: Ok(call),
@@ -359,7 +358,8 @@ impl kgents_mcp::mesh::Exchange for Caller {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        let (peer, token) = (self.peer.as_ref(), self.token.as_deref());
+        let peer = self.peer.as_ref();
+        let token = self.token.as_deref();
         if self.exchange.identify(peer, token).is_err() {
             return;
         }

@@ -84,7 +84,8 @@ fn to_prometheus(page: &str) -> String {
 
 /// Truncates a sample line at the first `#` outside a label value.
 fn without_exemplar(sample: &str) -> &str {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let mut parts = sample.split(|character| {
         is_quoted ^= character == '"' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;

@@ -349,7 +349,8 @@ fn respond(reply: Reply, shape: ReplyShape) -> Response<Body> {
             }
         },
         ReplyBody::Events(events) => {
-            let (heartbeat, activity) = (shape.heartbeat(), events.activity());
+            let heartbeat = shape.heartbeat();
+            let activity = events.activity();
             let chunks = with_keep_alives(framed(events, shape), heartbeat.clone(), activity);
             let chunks = with_heartbeats(chunks, heartbeat, ingress::HEARTBEAT_AFTER);
             streamed(&head, EVENT_STREAM, chunks)

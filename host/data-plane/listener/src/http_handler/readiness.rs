@@ -14,7 +14,8 @@ pub struct ReflexStatus {
 
 /// The mesh is not ready if broken policies left none loaded, or a guard is not in force.
 pub(super) fn of(policies: &PolicyStatus, reflexes: &ReflexStatus) -> (StatusCode, String) {
-    let (ready, unready) = (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE);
+    let ready = StatusCode::OK;
+    let unready = StatusCode::SERVICE_UNAVAILABLE;
     let (status, summary, lines) = if !policies.problems.is_empty() && policies.in_force == 0 {
         let summary = "no policy is loaded, so all requests are denied:";
         (unready, summary, &policies.problems)

@@ -18,7 +18,8 @@ impl World {
     }
 
     fn prover(&self, id: &str) -> Prover {
-        let (key, ttl) = (KeyRequest::generate().unwrap(), Duration::from_secs(3600));
+        let key = KeyRequest::generate().unwrap();
+        let ttl = Duration::from_secs(3600);
         let subject = Subject {
             id,
             hosts: &[],
@@ -119,7 +120,8 @@ fn a_chain_cannot_be_shortened_borrowed_or_sent_elsewhere() {
 
 #[test]
 fn a_changed_statement_or_another_ca_is_not_believed() {
-    let (world, other) = (World::new(), World::new());
+    let world = World::new();
+    let other = World::new();
     let mut changed = world.at_a();
     let text = String::from_utf8_lossy(changed.proof[0].as_bytes()).replace("finance", "admins");
     changed.proof[0] = Payload::trusted(text.into());
@@ -132,7 +134,8 @@ fn a_changed_statement_or_another_ca_is_not_believed() {
 #[test]
 fn a_revocation_also_voids_a_statement_that_is_cached() {
     let world = World::new();
-    let (sent, prover) = (world.send(&world.at_b(), B, C), world.prover(C));
+    let sent = world.send(&world.at_b(), B, C);
+    let prover = world.prover(C);
     let verify = |revoked: Revocations| prover.verify(sent.clone(), B, &revoked, NOW_MS);
     assert!(verify(Revocations::default()).is_ok());
     assert!(verify([(A.to_owned(), NOW_MS + 1)].into_iter().collect()).is_err());

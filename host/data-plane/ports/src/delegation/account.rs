@@ -247,7 +247,8 @@ fn check(wanted: Amount, free: Amount) -> Result<(), Failure> {
     let (part, what) = if wanted.calls > free.calls {
         ("calls", "no calls left".to_owned())
     } else if wanted.tokens > free.tokens {
-        let (free, wanted) = (free.tokens, wanted.tokens);
+        let free = free.tokens;
+        let wanted = wanted.tokens;
         let what = format!("{free} tokens left, and this call reserves {wanted}");
         ("tokens", what)
     } else if wanted.cost_micros > free.cost_micros {
@@ -334,11 +335,10 @@ mod tests {
     #[test]
     fn an_agent_can_lower_the_cap_but_not_raise_it() {
         let request = account("calls=2", None);
-        let (lower, higher) = ("calls=1", "calls=9");
-        let (lower, higher) = (
-            account(lower, Some(&request)),
-            account(higher, Some(&request)),
-        );
+        let lower = "calls=1";
+        let higher = "calls=9";
+        let lower = account(lower, Some(&request));
+        let higher = account(higher, Some(&request));
         let results = [&lower, &lower, &higher, &higher].map(|one| one.reserve(call(0)).is_ok());
         assert_eq!(results, [true, false, true, false]);
     }
@@ -382,7 +382,8 @@ mod tests {
         fn calls_within_their_reservations_never_exceed_the_cap(
             steps in prop::collection::vec((0_u64..60, 0_u64..=100, any::<bool>()), 0..60),
         ) {
-            let (account, mut open) = (account("tokens=300", None), Vec::new());
+            let account = account("tokens=300", None);
+            let mut open = Vec::new();
             for (tokens, percent, ends_one) in steps {
                 open.extend(account.reserve(call(tokens)));
                 if ends_one && let Some(reserved) = open.pop() {

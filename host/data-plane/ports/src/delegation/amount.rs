@@ -45,7 +45,8 @@ impl Amount {
 
     fn parse_part(part: &str) -> Option<Self> {
         let (name, value) = part.split_once('=')?;
-        let (mut cap, value) = (Self::UNLIMITED, value.trim());
+        let mut cap = Self::UNLIMITED;
+        let value = value.trim();
         match name.trim() {
             "calls" => cap.calls = value.parse().ok()?,
             "tokens" => cap.tokens = value.parse().ok()?,

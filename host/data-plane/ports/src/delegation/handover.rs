@@ -172,7 +172,8 @@ mod tests {
         };
         let _call = former.open(former.issue(Flags::default()), Arc::new(hop), callee, 0);
         let reserved = account.reserve(tokens(60)).unwrap();
-        let (mut reported, outdated) = (ReportedCaps::default(), account.records());
+        let mut reported = ReportedCaps::default();
+        let outdated = account.records();
         let stored = reported
             .hand_over(&former, &InheritedCaps::default())
             .remove(0);
@@ -213,7 +214,8 @@ mod tests {
         };
         let account = Account::new(tokens(100), None);
         account.reserve(tokens(60)).unwrap().settle(tokens(60));
-        let (second, inherited) = (OpenCalls::new().unwrap(), restore(vec![account.records()]));
+        let second = OpenCalls::new().unwrap();
+        let inherited = restore(vec![account.records()]);
         for is_complete in [false, true] {
             second.set_complete(is_complete);
             let mut third = restore(ReportedCaps::default().hand_over(&second, &inherited));

@@ -167,7 +167,8 @@ impl OpenCalls {
             table.remove_task(self.task_key(&call.callee.name, &task), token);
         }
         drop(table);
-        let (hop, flags) = (call.current_hop(), token.flags());
+        let hop = call.current_hop();
+        let flags = token.flags();
         let end = self.end_of(&hop).unwrap_or(end);
         if hop.depth > 0 || end != End::Finished || flags.is_strict || hop.is_restricted() {
             self.ended.insert(token, Ended::of(&hop, end));
@@ -176,7 +177,8 @@ impl OpenCalls {
 
     /// Changes the restrictions of a call, and has it stored again.
     pub(super) fn set_hop(&self, call: &OpenCall, hop: Hop) {
-        let (is_capped, mut table) = (hop.account.is_some(), self.table.lock());
+        let is_capped = hop.account.is_some();
+        let mut table = self.table.lock();
         call.set_hop(hop);
         if call.task().is_some() && table.calls.contains_key(&call.token) {
             table.changed.insert(call.token);
@@ -185,7 +187,8 @@ impl OpenCalls {
     }
 
     pub(super) fn set_task(&self, call: &OpenCall, task: Option<String>) {
-        let (agent, mut table) = (&call.callee.name, self.table.lock());
+        let agent = &call.callee.name;
+        let mut table = self.table.lock();
         let earlier = call.replace_task(task.clone());
         if earlier == task || !table.calls.contains_key(&call.token) {
             return;
@@ -203,7 +206,8 @@ impl OpenCalls {
 
     /// The calls that this task keeps open.
     pub fn all_of_task(&self, agent: &str, task: &str) -> Vec<Arc<OpenCall>> {
-        let (key, table) = (self.task_key(agent, task), self.table.lock());
+        let key = self.task_key(agent, task);
+        let table = self.table.lock();
         let tokens = table.tasks.get(&key).into_iter().flatten();
         tokens
             .filter_map(|it| table.calls.get(it))
@@ -400,7 +404,8 @@ mod tests {
 
     #[test]
     fn only_its_own_unfinished_task_keeps_a_call_open() {
-        let (working, done) = (TaskState::Working, TaskState::Completed);
+        let working = TaskState::Working;
+        let done = TaskState::Completed;
         assert!(!outlives(&[]));
         assert!(outlives(&[state("a", working)]));
         assert!(outlives(&[state("a", working), state("b", done)]));

@@ -221,7 +221,8 @@ mod tests {
 
     #[test]
     fn cancellations_replace_only_those_of_their_own_namespace() {
-        let (calls, first) = (OpenCalls::new().unwrap(), ["first".to_owned()]);
+        let calls = OpenCalls::new().unwrap();
+        let first = ["first".to_owned()];
         let pod = Some("spiffe://home/agents/a.team");
         calls.cancel_below("a", &first, Some("spiffe://home/users/ada"), 0);
         calls.cancel_below("a", &first, pod, 1);

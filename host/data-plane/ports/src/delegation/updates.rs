@@ -65,7 +65,8 @@ impl OpenCalls {
 impl Hop {
     /// This hop with the classes, the subject and the cap of a later message; `None` if it has them.
     fn restricted_by(&self, later: &Self) -> Option<Self> {
-        let (mut all, added) = (self.declarations(), later.declarations());
+        let mut all = self.declarations();
+        let added = later.declarations();
         let lacks_class = added
             .data_classes
             .iter()

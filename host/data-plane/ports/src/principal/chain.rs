@@ -239,7 +239,8 @@ mod tests {
 
     #[test]
     fn cached_decisions_differ_by_every_caller_and_its_groups() {
-        let (user, agent) = (principal("home/users/ada"), principal("home/agents/a"));
+        let user = principal("home/users/ada");
+        let agent = principal("home/agents/a");
         let admin = user.clone().in_groups(vec!["admins".to_owned()]);
         let chains = [
             vec![],

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn three_consecutive_failures_open_the_breaker() {
-        let (mut breaker, start) = (CircuitBreaker::new(FAILURES, COOLDOWN), Instant::now());
+        let mut breaker = CircuitBreaker::new(FAILURES, COOLDOWN);
+        let start = Instant::now();
         for _ in 0..2 {
             breaker.failed(start);
             breaker.failed(start);
@@ -83,7 +84,8 @@ mod tests {
 
     #[test]
     fn one_trial_call_is_admitted_after_the_cooldown() {
-        let (mut breaker, start) = (CircuitBreaker::new(FAILURES, COOLDOWN), Instant::now());
+        let mut breaker = CircuitBreaker::new(FAILURES, COOLDOWN);
+        let start = Instant::now();
         (0..FAILURES).for_each(|_| {
             breaker.failed(start);
         });
@@ -99,7 +101,8 @@ mod tests {
 
     #[test]
     fn an_outage_and_the_recovery_are_each_reported_once() {
-        let (mut breaker, start) = (CircuitBreaker::new(1, COOLDOWN), Instant::now());
+        let mut breaker = CircuitBreaker::new(1, COOLDOWN);
+        let start = Instant::now();
         assert!(breaker.is_closed(start) && !breaker.succeeded());
         assert!(breaker.failed(start) && !breaker.failed(start));
         assert!(!breaker.is_closed(start + COOLDOWN / 2));

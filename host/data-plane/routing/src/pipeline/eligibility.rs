@@ -33,7 +33,8 @@ impl RoutingState {
     /// It stays a candidate. Otherwise the other agents would score too high, and end the
     /// conversation of a caller who gave no such feedback.
     pub(super) fn holder_excluded_by_others(&self) -> Option<&str> {
-        let (words, principal) = (&self.input.normalised, self.input.principal.svid());
+        let words = &self.input.normalised;
+        let principal = self.input.principal.svid();
         let holder = &*self.evidence.conversation.as_ref()?.as_ref()?.agent;
         let own = self.overrides.own(words, principal);
         let is_own_feedback = own.is_some_and(|own| own.instead_of.as_deref() == Some(holder));

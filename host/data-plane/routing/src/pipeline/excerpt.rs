@@ -41,7 +41,8 @@ impl Routing {
         if state.is_request_found || is_name || state.input.text.len() <= SHORT_BYTES {
             return Ok(GatherResult::Done);
         }
-        let (router, text) = (&self.parts.router, &state.input.text);
+        let router = &self.parts.router;
+        let text = &state.input.text;
         let excerpts = router.excerpts(text).map_err(router_failed)?;
         if excerpts.is_empty() {
             state.is_request_found = true;

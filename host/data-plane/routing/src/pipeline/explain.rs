@@ -274,7 +274,8 @@ impl Routing {
         state: &RoutingState,
         first: &Decision,
     ) -> Result<f32, Failure> {
-        let (mut question, mut confidence) = (question.clone(), first.confidence);
+        let mut question = question.clone();
+        let mut confidence = first.confidence;
         for _ in STAGES {
             question.accept = confidence.next_up();
             let (next, _) = self.responder(

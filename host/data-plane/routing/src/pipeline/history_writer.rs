@@ -125,7 +125,8 @@ impl Routing {
         if decision.agent != led.agent {
             return Ok(None);
         }
-        let (evidence, context) = (state.evidence.clone(), state.context.clone());
+        let evidence = state.evidence.clone();
+        let context = state.context.clone();
         let left_out = self.left_out(state)?;
         let without = match chosen {
             Some(agent) => Some(self.without(state, agent)?),

@@ -101,7 +101,8 @@ impl Routing {
             // At zero, a remote candidate is the twin of a failed agent, and must win.
             penalty: self.locality.penalty.max(f32::EPSILON),
         };
-        let (question, parts) = (self.question(state), &self.parts);
+        let question = self.question(state);
+        let parts = &self.parts;
         let located = parts
             .router
             .localize(&question, decision, &parts.cluster, locality);

@@ -64,7 +64,8 @@ impl Routing {
         let alternatives = decision.alternatives.iter();
         let alternatives = alternatives.map(|other| (&other.agent, other.confidence));
         let searched = hits.iter().take(HITS_MAX).map(|hit| (&hit.agent, 0.0));
-        let (mut scored, mut seen) = (Vec::new(), HashSet::new());
+        let mut scored = Vec::new();
+        let mut seen = HashSet::new();
         for (name, routed) in chosen.chain(alternatives).chain(searched) {
             let Some(agent) = directory.agent(name) else {
                 continue;

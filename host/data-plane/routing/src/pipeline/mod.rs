@@ -371,7 +371,8 @@ impl Routing {
                 // A stage may have narrowed the text to the request.
                 question.text.clone_from(&state.input.text);
             }
-            let (router, turn) = (&self.parts.router, state.turn.as_ref());
+            let router = &self.parts.router;
+            let turn = state.turn.as_ref();
             let outcome = router.decide_turn(&question, &state.evidence, &state.context, turn);
             let outcome = outcome.map_err(router_failed)?;
             state.ambiguous = outcome.ambiguous;
@@ -410,7 +411,8 @@ impl Routing {
         question: &Question,
         state: &RoutingState,
     ) -> Result<Step, Failure> {
-        let (router, turn) = (&self.parts.router, state.turn.as_ref());
+        let router = &self.parts.router;
+        let turn = state.turn.as_ref();
         let outcome = router.decide_turn(question, &state.evidence, &state.context, turn);
         Ok(outcome.map_err(router_failed)?.step)
     }

@@ -32,7 +32,8 @@ pub(super) fn overlaps(directory: &Directory, found: &[(&Arc<Agent>, Hit)]) -> V
         for (other, other_vector) in skills.iter().skip(at + 1) {
             let cosine = vector.cosine(other_vector);
             if cosine >= COSINE_MIN {
-                let (agent, other) = ((*agent).clone(), (*other).clone());
+                let agent = (*agent).clone();
+                let other = (*other).clone();
                 overlaps.push(Overlap {
                     agent,
                     other,

@@ -37,7 +37,8 @@ impl Routing {
         request: &RouteRequest<'_>,
     ) -> Result<Routed, Failure> {
         if self.parts.model.is_deferred() {
-            let (model, began) = (Arc::clone(&self.parts.model), Instant::now());
+            let model = Arc::clone(&self.parts.model);
+            let began = Instant::now();
             let wait = move || {
                 while model.is_deferred() && began.elapsed() < TRAINING_WAIT_MAX {
                     std::thread::sleep(Duration::from_millis(10));

@@ -163,7 +163,8 @@ impl Routing {
             let why = match self.usable_successor(input, chosen)? {
                 Some(replacement) => {
                     agent = replacement;
-                    let (old, new) = (&chosen.name, &replacement.name);
+                    let old = &chosen.name;
+                    let new = &replacement.name;
                     format!("`{old}` is deprecated, and `{new}` takes over")
                 }
                 None => self.no_successor_reason(input, chosen)?,
@@ -338,7 +339,8 @@ impl Routed {
             cluster: &other.cluster,
             confidence: rounded(other.confidence),
         };
-        let (decision, judgement) = (&self.decision, &self.judgement);
+        let decision = &self.decision;
+        let judgement = &self.judgement;
         ShownDecision {
             id,
             agent: decision.agent.as_deref(),

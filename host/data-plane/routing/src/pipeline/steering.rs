@@ -81,7 +81,8 @@ impl Routing {
         chosen: &Arc<Agent>,
         standing: &Standing,
     ) -> Result<Vec<Scored<'a>>, Failure> {
-        let (input, decision) = (&state.input, &routed.decision);
+        let input = &state.input;
+        let decision = &routed.decision;
         // Other clusters refuse anonymous callers. With a penalty of zero, they only stand in.
         let may_be_remote = input.principal.is_identified()
             && (self.locality.penalty > 0.0 || standing.is_ejected || chosen.is_remote());
@@ -89,7 +90,8 @@ impl Routing {
             .alternatives
             .iter()
             .map(|one| (&one.agent, one.confidence));
-        let (mut all, mut seen) = (Vec::new(), HashSet::from([chosen.name.as_str()]));
+        let mut all = Vec::new();
+        let mut seen = HashSet::from([chosen.name.as_str()]);
         for (name, confidence) in std::iter::once((&chosen.name, decision.confidence)).chain(scored)
         {
             let agent = input.directory.agent(name);

@@ -262,7 +262,8 @@ impl Size {
 /// Returns the agents that differ, sorted by name. An unchanged agent is the same `Arc` in both
 /// directories, so it costs a nanosecond or two.
 fn pairs(from: &Directory, to: &Directory) -> Vec<Pair> {
-    let (mut old, mut new) = (from.agents().peekable(), to.agents().peekable());
+    let mut old = from.agents().peekable();
+    let mut new = to.agents().peekable();
     let mut pairs = Vec::new();
     loop {
         let order = match (old.peek(), new.peek()) {
@@ -362,7 +363,8 @@ mod tests {
             (SignatureStatus::Own, true),
             (SignatureStatus::Unsigned, false),
         ] {
-            let (old, new) = (agent(SignatureStatus::Own), agent(now));
+            let old = agent(SignatureStatus::Own);
+            let new = agent(now);
             assert_eq!(digest(&old) == digest(&new), is_same);
             assert_eq!(is_relevant(&(Some(old), Some(new))), !is_same);
         }

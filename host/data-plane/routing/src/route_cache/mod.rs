@@ -300,7 +300,8 @@ impl RouteCache {
     }
 
     fn shared_decision(&self, flight: &Flight<'_>) -> Option<Decided> {
-        let (shared, fleet) = (self.shared.as_ref()?, flight.fleet()?);
+        let shared = self.shared.as_ref()?;
+        let fleet = flight.fleet()?;
         let bytes = shared.get(&shared::name(flight.key()))?;
         shared::read(&bytes, fleet).unwrap_or_else(|foreign| {
             if !self.has_logged_invalid.swap(true, Ordering::Relaxed) {

@@ -67,7 +67,8 @@ mod tests {
             a in prop::collection::vec(-1.0_f32..1.0, DIMENSIONS),
             b in prop::collection::vec(-1.0_f32..1.0, DIMENSIONS),
         ) {
-            let (x, y) = (QuantizedVector::of(&a).unwrap(), QuantizedVector::of(&b).unwrap());
+            let x = QuantizedVector::of(&a).unwrap();
+            let y = QuantizedVector::of(&b).unwrap();
             prop_assert!((x.cosine(&y) - cosine(&a, &b)).abs() < 0.01);
             prop_assert!((x.cosine(&x) - 1.0).abs() < 1e-5);
         }

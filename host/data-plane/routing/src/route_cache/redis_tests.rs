@@ -95,7 +95,8 @@ fn clearing_removes_every_decision_and_no_other_key_or_fails() {
     let Some(server) = Process::start(free_port()) else {
         return;
     };
-    let (world, redis) = (World::with(&FLEET), client(&server.url()));
+    let world = World::with(&FLEET);
+    let redis = client(&server.url());
     let mut connection = Client::open(server.url().secret())
         .unwrap()
         .get_connection()

@@ -135,7 +135,8 @@ mod tests {
         for (row, steps) in known.iter().enumerate() {
             rows.set(row, steps);
         }
-        let (mut near, mut found) = (0, 0);
+        let mut near = 0;
+        let mut found = 0;
         for one in queries {
             let (row, cosine) = rows.nearest(one).unwrap();
             assert_eq!(rows.scan(one), Some((row, known[row].cosine(one))));

@@ -219,7 +219,8 @@ mod tests {
     #[test]
     fn a_full_index_evicts_the_oldest_texts_and_drops_empty_scopes() {
         let similar = Similar::default();
-        let (first, shared) = (scope("first"), entry(scope("x"), "t"));
+        let first = scope("first");
+        let shared = entry(scope("x"), "t");
         similar.insert(first, &direction(0), Arc::clone(&shared));
         let scopes = ALL_MAX / SCOPE_MAX;
         for number in 0..ALL_MAX {
@@ -256,7 +257,8 @@ mod tests {
     #[test]
     fn scopes_do_not_see_each_other() {
         let similar = Similar::default();
-        let (ada, bob) = (scope("ada"), scope("bob"));
+        let ada = scope("ada");
+        let bob = scope("bob");
         similar.insert(ada, &direction(1), entry(ada, "hers"));
         assert_eq!(found(&similar, &bob, 1), None);
         assert_eq!(found(&similar, &ada, 1).as_deref(), Some("hers"));

@@ -443,7 +443,8 @@ fn successor_chains_are_followed_unless_they_are_cyclic() {
 fn a_stampede_is_one_computation() {
     let world = World::with(&FLEET);
     let cache = world.cache();
-    let (computed, barrier) = (Mutex::new(0), Barrier::new(8));
+    let computed = Mutex::new(0);
+    let barrier = Barrier::new(8);
     std::thread::scope(|threads| {
         for _ in 0..8 {
             threads.spawn(|| {
@@ -468,7 +469,8 @@ fn a_stampede_is_one_computation() {
 fn a_dropped_flight_passes_to_a_waiter() {
     let world = World::with(&FLEET);
     let cache = world.cache();
-    let (leads, barrier) = (Mutex::new(0), Barrier::new(4));
+    let leads = Mutex::new(0);
+    let barrier = Barrier::new(4);
     std::thread::scope(|threads| {
         for _ in 0..4 {
             threads.spawn(|| {
@@ -600,7 +602,8 @@ fn from_shared(cache: &RouteCache, world: &World) -> Option<String> {
 
 #[test]
 fn a_shared_entry_needs_the_same_registry() {
-    let (shared, world) = (Arc::new(Fake::default()), World::with(&FLEET));
+    let shared = Arc::new(Fake::default());
+    let world = World::with(&FLEET);
     let cache = sharing(&world, &shared);
     keep(&cache, &world, QUESTION, decided("translator", &["music"]));
     // The same agents, registered in another order and by other steps.
@@ -625,7 +628,8 @@ fn a_shared_entry_needs_the_same_registry() {
 
 #[test]
 fn without_a_timeout_the_shared_store_is_not_read() {
-    let (shared, world) = (Arc::new(Fake::default()), World::with(&FLEET));
+    let shared = Arc::new(Fake::default());
+    let world = World::with(&FLEET);
     let first = sharing(&world, &shared);
     keep(&first, &world, QUESTION, decided("translator", &[]));
     let second = sharing(&world, &shared);
@@ -635,7 +639,8 @@ fn without_a_timeout_the_shared_store_is_not_read() {
 
 #[test]
 fn a_corrupt_shared_value_is_a_miss() {
-    let (shared, world) = (Arc::new(Fake::default()), World::with(&FLEET));
+    let shared = Arc::new(Fake::default());
+    let world = World::with(&FLEET);
     let first = sharing(&world, &shared);
     keep(&first, &world, QUESTION, decided("translator", &[]));
     let names: HashSet<String> = shared.0.lock().keys().cloned().collect();

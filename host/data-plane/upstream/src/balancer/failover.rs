@@ -23,7 +23,8 @@ impl Failover {
     /// After its pause it gets one call at a time until it answers.
     pub fn begin(&self, upstreams: impl Iterator<Item = ReplicaId>) -> Option<(usize, InFlight)> {
         let list: Vec<_> = upstreams.map(|id| Replica { id, is_ready: true }).collect();
-        let (mut group, now) = (self.0.lock(), Instant::now());
+        let mut group = self.0.lock();
+        let now = Instant::now();
         let due = group.start_probes(&list, now);
         for upstream in due.into_iter().filter_map(|index| list.get(index)) {
             group.probed(upstream.id, true, now);

@@ -409,7 +409,8 @@ mod tests {
 
     #[test]
     fn keys_are_spread_evenly_and_alike_in_every_process() {
-        let (mut one, mut other) = (Bench::new(3), Bench::new(3));
+        let mut one = Bench::new(3);
+        let mut other = Bench::new(3);
         other.group = Group::new(2);
         other.shares(2, |_| None);
         let mut shares = [0; 3];

@@ -131,7 +131,8 @@ impl Balancer {
     ) -> Result<(T, InFlight), Failure> {
         let group = self.group(replicas.name);
         probe_ejected(&group, &replicas);
-        let (mut tried, mut failures) = (Vec::new(), Failures::default());
+        let mut tried = Vec::new();
+        let mut failures = Failures::default();
         loop {
             let next = group
                 .lock()
@@ -151,7 +152,8 @@ impl Balancer {
                 Err(failure) => failure,
             };
             if in_flight.judge(retry::verdict(&failure)) {
-                let (agent, code) = (replicas.name, failure.kind.code());
+                let agent = replicas.name;
+                let code = failure.kind.code();
                 tracing::warn!(
                     agent,
                     replica = attempt.replica.0,
@@ -168,7 +170,8 @@ impl Balancer {
     }
 
     fn group(&self, name: &str) -> Arc<Mutex<Group>> {
-        let (mut groups, now) = (self.0.lock(), Instant::now());
+        let mut groups = self.0.lock();
+        let now = Instant::now();
         if let Some(Entry { group, used }) = groups.get_mut(name) {
             *used = now;
             return Arc::clone(group);
@@ -211,7 +214,8 @@ fn probe_ejected(group: &Arc<Mutex<Group>>, replicas: &Replicas<'_>) {
         let Some(&Replica { id, .. }) = replicas.list.get(index) else {
             continue;
         };
-        let (group, probing) = (Arc::clone(group), (replicas.probe)(index));
+        let group = Arc::clone(group);
+        let probing = (replicas.probe)(index);
         tokio::spawn(async move {
             let has_passed = match probing {
                 Some(probing) => probing.await,

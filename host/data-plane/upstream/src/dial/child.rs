@@ -91,7 +91,8 @@ impl Running {
     fn end(&mut self) -> BoxFuture<'static, ()> {
         self.pending.close();
         self.input.abort();
-        let (process, streams) = (self.process.take(), std::mem::take(&mut self.streams));
+        let process = self.process.take();
+        let streams = std::mem::take(&mut self.streams);
         Box::pin(async move {
             // Keep reading its output: a closed pipe could make it fail while it exits.
             let _streams = streams;
@@ -277,8 +278,10 @@ impl Supervisor {
             let program = command.as_std().get_program().display();
             failed(what, format!("cannot start `{program}`: {error}"))
         })?;
-        let ((stderr_open, stderr_end), exit) = (oneshot::channel(), process.exit());
-        let (name, last) = (self.name.clone(), Arc::clone(&self.output));
+        let (stderr_open, stderr_end) = oneshot::channel();
+        let exit = process.exit();
+        let name = self.name.clone();
+        let last = Arc::clone(&self.output);
         let report = exit_report::of_process(name.clone(), exit, stderr_end, Arc::clone(&last));
         let child = process.first();
         let (Some(input), Some(output), Some(errors)) =
@@ -294,10 +297,8 @@ impl Supervisor {
         let pending = Arc::<PendingRequests>::default();
         let mut streams = JoinSet::new();
         let input = streams.spawn(write(input, to_write));
-        let (reading, logged) = (
-            read(name.clone(), output, Arc::clone(&pending), lines.clone()),
-            report.clone(),
-        );
+        let reading = read(name.clone(), output, Arc::clone(&pending), lines.clone());
+        let logged = report.clone();
         streams.spawn(async move {
             if reading.await {
                 // Detached, since the next request drops these tasks.
@@ -499,8 +500,8 @@ mod tests {
             (large.as_slice(), true),
             (b"listening".as_slice(), false),
         ] {
-            let (pending, (lines, _written)) =
-                (Arc::<PendingRequests>::default(), mpsc::channel(1));
+            let pending = Arc::<PendingRequests>::default();
+            let (lines, _written) = mpsc::channel(1);
             let (to, mut from) = mpsc::channel(QUEUE_CAPACITY);
             let id = Id::number(1).unwrap();
             let body = message::request(Some(&id), "tools/list", &Object::default());

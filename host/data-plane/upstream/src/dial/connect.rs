@@ -210,7 +210,8 @@ impl Connector {
         pod: Option<SocketAddr>,
         timeout: Duration,
     ) -> Result<TokioIo<TcpStream>, Error> {
-        let (mut tcp, mut target) = (self.tcp.clone(), uri.clone());
+        let mut tcp = self.tcp.clone();
+        let mut target = uri.clone();
         if let Some(pod) = pod {
             if !self.allow.permits(pod.ip()) {
                 return Err(EgressError::Address(pod.ip()).into());

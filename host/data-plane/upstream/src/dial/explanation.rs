@@ -28,7 +28,8 @@ impl UpstreamClient {
         result: Result<Answer, Failure>,
     ) -> Result<Answer, Failure> {
         let explain = || {
-            let (explainer, last) = (Explainer::new(agent, url), Arc::clone(&self.last_failures));
+            let explainer = Explainer::new(agent, url);
+            let last = Arc::clone(&self.last_failures);
             move |failure| last.record(&explainer, Source::Call, failure)
         };
         match result {
@@ -160,7 +161,8 @@ impl LastFailures {
 
     /// Completes a failure, and keeps and logs it if the agent caused it.
     pub fn record(&self, agent: &Explainer, source: Source, failure: Failure) -> Failure {
-        let (failure, key) = (agent.explain(failure), (agent.number, source));
+        let failure = agent.explain(failure);
+        let key = (agent.number, source);
         if failure.agent_fault().is_none() && failure.cause().is_none() {
             return failure;
         }

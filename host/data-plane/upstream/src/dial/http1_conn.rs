@@ -57,7 +57,9 @@ impl Http1Connection {
         request: FullRequest,
     ) -> Result<Response<Incoming>, SendError> {
         let mut response = pin!(self.sender.try_send_request(request));
-        let (connection, relay, waker) = (&mut self.connection, &self.relay, &self.waker);
+        let connection = &mut self.connection;
+        let relay = &self.relay;
+        let waker = &self.waker;
         poll_fn(|cx| relay.step(waker, cx, connection, |cx| response.as_mut().poll(cx)))
             .await
             .map_err(|mut error| SendError {
@@ -71,7 +73,9 @@ impl Http1Connection {
         &mut self,
         body: &mut Incoming,
     ) -> Option<Result<Frame<Bytes>, hyper::Error>> {
-        let (connection, relay, waker) = (&mut self.connection, &self.relay, &self.waker);
+        let connection = &mut self.connection;
+        let relay = &self.relay;
+        let waker = &self.waker;
         poll_fn(|cx| {
             relay.step(waker, cx, connection, |cx| {
                 Pin::new(&mut *body).poll_frame(cx)
@@ -213,7 +217,8 @@ mod tests {
     fn relay() -> (Arc<WakerRelay>, Waker, Arc<Task>, Waker) {
         let relay = Arc::new(WakerRelay::default());
         let task = Arc::new(Task::default());
-        let (inner, outer) = (Arc::clone(&relay).into(), Arc::clone(&task).into());
+        let inner = Arc::clone(&relay).into();
+        let outer = Arc::clone(&task).into();
         (relay, inner, task, outer)
     }
 

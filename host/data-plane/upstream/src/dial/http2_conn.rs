@@ -277,7 +277,8 @@ mod tests {
             }
         });
         let allow = Arc::new(Allow::new(vec![Rule::Loopback]));
-        let (timeout, version) = (Duration::from_secs(30), connect::HttpVersion::Http2);
+        let timeout = Duration::from_secs(30);
+        let version = connect::HttpVersion::Http2;
         let connector = connect::connector(Arc::clone(&allow), timeout, version).unwrap();
         let pool = Http2Pool::new(connector, allow);
         let call = |()| pool.post(&url, (None, None), "/a", HeaderMap::new(), Bytes::new());

@@ -194,7 +194,8 @@ fn post_error(error: Error) -> PostError {
         Error::Broken(_) => PostError::Broken,
         error if is_forbidden(&error) => PostError::Forbidden(source_chain(&error)),
         error => {
-            let (why, sources) = (error.diagnosis().why, source_chain(&error));
+            let why = error.diagnosis().why;
+            let sources = source_chain(&error);
             PostError::Unreachable(format!("{why} ({sources})"))
         }
     }

@@ -120,7 +120,8 @@ impl UpstreamClient {
             let content_type = content_type.as_ref().and_then(|kind| kind.to_str().ok());
             let status = reply.status;
             if streaming && status.is_success() && content_type.is_some_and(is_stream) {
-                let (agent, reader) = (agent.name.clone(), Events::new(expect));
+                let agent = agent.name.clone();
+                let reader = Events::new(expect);
                 let activity = call_context.activity.cloned().unwrap_or_default();
                 return Ok(Answer::Events(events(agent, reply, reader, activity)));
             }
@@ -168,7 +169,8 @@ impl UpstreamClient {
                 ca_file: agent.card.call_settings.ca_file.clone(),
             })
         };
-        let (callee, outgoing) = (Callee::agent(agent, call_context), build().await?);
+        let callee = Callee::agent(agent, call_context);
+        let outgoing = build().await?;
         let reply = if callee.uses_oauth() {
             let now_ms = self.clock.now_ms();
             // Boxed, so that it does not enlarge every call's future.

@@ -157,7 +157,8 @@ impl ServerClient {
             let seconds = retry_after_seconds(reply.status, &reply.headers);
             return Err(Fault::rate_limited(seconds));
         }
-        let (status, headers) = (reply.status, reply.headers.clone());
+        let status = reply.status;
+        let headers = reply.headers.clone();
         let broken = |error: hyper::Error| {
             let failure = Diagnosis::of(&error).failure("the server");
             Fault::unreachable(failure.with_detail(&source_chain(&error)))

@@ -136,13 +136,12 @@ impl UpstreamClient {
     ) -> std::io::Result<Self> {
         let allow = Arc::new(allow);
         let connector = |version| connect::connector(Arc::clone(&allow), timeouts.connect, version);
-        let (http1, http2) = (
-            connector(HttpVersion::Http1)?.through_proxies(),
-            connector(HttpVersion::Http2)?.through_proxies(),
-        );
+        let http1 = connector(HttpVersion::Http1)?.through_proxies();
+        let http2 = connector(HttpVersion::Http2)?.through_proxies();
         let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), PoolLimits::default()));
         let credentials = Arc::new(CredentialProvider::new(authority, Arc::clone(&pool)));
-        let (server_pool, secrets) = (Arc::clone(&pool), Arc::clone(&credentials));
+        let server_pool = Arc::clone(&pool);
+        let secrets = Arc::clone(&credentials);
         Ok(Self {
             servers: Servers::new(server_pool, secrets, Arc::clone(&clock)),
             pool,

@@ -345,7 +345,8 @@ mod tests {
 
     #[tokio::test]
     async fn progress_reaches_its_caller_with_the_original_token() {
-        let (pending, (lines, _written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
+        let pending = Arc::<PendingRequests>::default();
+        let (lines, _written) = mpsc::channel(1);
         let mut callers = Vec::new();
         for number in [1, 2] {
             let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
@@ -374,7 +375,8 @@ mod tests {
 
     #[tokio::test]
     async fn closing_ends_pending_requests() {
-        let (pending, (lines, _written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
+        let pending = Arc::<PendingRequests>::default();
+        let (lines, _written) = mpsc::channel(1);
         let wait = |number| {
             let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
             let id = Id::number(number)?;
@@ -394,12 +396,12 @@ mod tests {
     async fn an_ambiguous_elicitation_is_refused() {
         // Ada's call is answered or abandoned. If abandoned, it may still cause elicitations.
         for is_answered in [true, false] {
-            let (pending, (lines, mut written)) =
-                (Arc::<PendingRequests>::default(), mpsc::channel(4));
+            let pending = Arc::<PendingRequests>::default();
+            let (lines, mut written) = mpsc::channel(4);
             let [(adas, mut ada), (_eves, mut eve)] =
                 [(1, "ada"), (2, "eve")].map(|(id, caller)| {
-                    let ((sender, receiver), id) =
-                        (mpsc::channel(QUEUE_CAPACITY), Id::number(id).unwrap());
+                    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+                    let id = Id::number(id).unwrap();
                     let body = message::request(Some(&id), "tools/call", &Object::default());
                     let waiting =
                         pending.wait(id, Some(caller.to_owned()), body, sender, lines.clone());
@@ -422,7 +424,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_roots_request_is_refused() {
-        let (pending, (lines, mut written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
+        let pending = Arc::<PendingRequests>::default();
+        let (lines, mut written) = mpsc::channel(1);
         let request = r#"{"jsonrpc":"2.0","id":"q","method":"roots/list"}"#;
         pending.take(Message::read(request.as_bytes()).unwrap(), &lines);
         let response = Message::read(&written.recv().await.unwrap()).unwrap();

@@ -269,7 +269,8 @@ impl Origin {
     /// Returns `None` if `url` lacks a scheme or host.
     fn of(url: &str, pod: Option<SocketAddr>, mut limits: PoolLimits) -> Option<Self> {
         let parsed = url.parse::<Uri>().ok()?;
-        let (scheme, authority) = (parsed.scheme()?, parsed.authority()?);
+        let scheme = parsed.scheme()?;
+        let authority = parsed.authority()?;
         // The `Host` header omits a default port, as in other clients.
         let is_default_port = matches!(
             (scheme.as_str(), authority.port_u16()),
@@ -486,7 +487,8 @@ mod tests {
             loop {
                 let (mut socket, _) = listener.accept().await.unwrap();
                 opened.fetch_add(1, Ordering::SeqCst);
-                let (requests, closed) = (Arc::clone(&requests), Arc::clone(&closed));
+                let requests = Arc::clone(&requests);
+                let closed = Arc::clone(&closed);
                 let hang_up_signal = Arc::clone(&hang_up_signal);
                 tokio::spawn(async move {
                     let mut request = Vec::new();

@@ -39,7 +39,8 @@ impl Probe for UpstreamClient {
                         .stop_if_secrets_changed(self.timeout_of(agent))
                         .await;
                 }
-                let (timeout, started) = (self.timeouts.probe, Instant::now());
+                let timeout = self.timeouts.probe;
+                let started = Instant::now();
                 let ping = self.is_responsive(agent, *backend);
                 return match tokio::time::timeout(timeout, ping).await {
                     Err(_) => Outcome::TimedOut(millis(timeout)),
@@ -57,7 +58,8 @@ impl Probe for UpstreamClient {
                 async move { (probing.await, &backend.interface.url) }
             });
             let mut probes: FuturesUnordered<_> = probes.collect();
-            let (mut outcome, mut failure) = (Outcome::Unreachable, None);
+            let mut outcome = Outcome::Unreachable;
+            let mut failure = None;
             while !matches!(outcome, Outcome::Answered(_))
                 && let Some((next, url)) = probes.next().await
             {
@@ -142,7 +144,8 @@ impl UpstreamClient {
         (pod, ca_file): (Option<SocketAddr>, Option<Arc<str>>),
         binding: Binding,
     ) -> Probing {
-        let (pool, http2_pool) = (Arc::clone(&self.pool), Arc::clone(&self.http2_pool));
+        let pool = Arc::clone(&self.pool);
+        let http2_pool = Arc::clone(&self.http2_pool);
         let timeout = self.timeouts.probe;
         let request = async move {
             if binding == Binding::Grpc {

@@ -137,7 +137,9 @@ impl Servers {
         if server.target != target {
             *server = new();
         }
-        let (url, pod, used) = (&backend.interface.url, backend.pod, Instant::now());
+        let url = &backend.interface.url;
+        let pod = backend.pod;
+        let used = Instant::now();
         let target = ServerTarget {
             url: url.clone(),
             ..target
@@ -160,7 +162,8 @@ impl Servers {
             .replicas
             .retain(|replica| replica.used.elapsed() < CLIENT_UNUSED);
         server.program = target.program.clone().map(|program| {
-            let (started, output) = (server.started.clone(), Arc::clone(&server.output));
+            let started = server.started.clone();
+            let output = Arc::clone(&server.output);
             StdioTransport::new(target.name.clone(), program, started, output)
         });
         let mut replica = ReplicaClient {

@@ -69,7 +69,8 @@ impl AgentService {
         self.upstream.stop_program(&agent).await;
         self.health.forget_calls(&agent);
         self.upstream.read_offer(&agent).await?;
-        let (name, paused) = (agent.name.clone(), agent.is_paused());
+        let name = agent.name.clone();
+        let paused = agent.is_paused();
         Ok(AgentState { name, paused })
     }
 

@@ -165,12 +165,10 @@ impl ApprovalService {
                     .intend(interaction.context().intent(), None)?,
             )
             .await?;
-        let (store, id, by, now_ms) = (
-            Arc::clone(&self.store),
-            call.id.clone(),
-            caller(principal),
-            self.context.now_ms(),
-        );
+        let store = Arc::clone(&self.store);
+        let id = call.id.clone();
+        let by = caller(principal);
+        let now_ms = self.context.now_ms();
         let has_changed =
             blocking(move || store.decide(&id, status, Some(&by), comment, now_ms)).await?;
         let current = self.find(interaction, principal, &call.id)?;
@@ -189,7 +187,8 @@ impl ApprovalService {
     pub async fn sweep(&self) {
         loop {
             self.context.clock().sleep(SWEEP_INTERVAL).await;
-            let (store, now_ms) = (Arc::clone(&self.store), self.context.now_ms());
+            let store = Arc::clone(&self.store);
+            let now_ms = self.context.now_ms();
             // The store and the journal log their failures.
             for approval in blocking(move || store.sweep(now_ms))
                 .await

@@ -75,13 +75,12 @@ impl ConnectionService {
         let exchange = &self.context.exchange;
         interaction.set_target(clip(name, 64));
         exchange.intend(interaction).await?;
-        let (server, identity) = (
-            self.context.login_server(name),
-            Arc::clone(&exchange.identity),
-        );
+        let server = self.context.login_server(name);
+        let identity = Arc::clone(&exchange.identity);
         let completing = Arc::clone(&self.store).complete(server, user.clone(), redirect, identity);
         let connection = decided(interaction, completing.await)?;
-        let (directory, upstream) = (exchange.catalog.directory(), &exchange.upstream);
+        let directory = exchange.catalog.directory();
+        let upstream = &exchange.upstream;
         if let Some(agent) = directory
             .agent(name)
             .filter(|agent| upstream.offer(agent).is_none())

@@ -29,7 +29,8 @@ struct Membership {
 impl Membership {
     fn describe(&self) -> String {
         let names = self.groups.get(..NAMED_MAX).unwrap_or(&self.groups);
-        let (names, source) = (names.join(", "), &self.source);
+        let names = names.join(", ");
+        let source = &self.source;
         match self.groups.len() {
             0 => format!("{source} has no groups"),
             1..=NAMED_MAX => format!("{source} has the groups {names}"),
@@ -45,7 +46,8 @@ impl Governance {
         viewer: &Principal,
         mut question: Question,
     ) -> Result<Explanation, Failure> {
-        let (mut notes, mut own) = (Vec::new(), Vec::new());
+        let mut notes = Vec::new();
+        let mut own = Vec::new();
         if question.groups.is_empty() {
             own = (self.memberships(viewer, &question.principal, &mut notes)).await?;
         }
@@ -86,21 +88,21 @@ impl Governance {
         notes: &mut Vec<String>,
     ) -> Result<Vec<Membership>, Failure> {
         let caller = self.review.policy_context().principal(name)?;
-        let (name, audit) = (
-            caller.name(),
-            PolicyRequest::new(Action::Audit, Resource::Mesh),
-        );
+        let name = caller.name();
+        let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
         let mut found = Vec::<Membership>::new();
         if !caller.is_identified() {
             return Ok(found);
         } else if caller.svid() == viewer.svid() {
-            let (groups, source) = (viewer.groups().to_vec(), "your own login".to_owned());
+            let groups = viewer.groups().to_vec();
+            let source = "your own login".to_owned();
             found.push(Membership { groups, source });
         } else if self.context.administrator_decision(viewer)?.allowed {
             for key in self.keys.keys.list(self.context.now_ms()) {
                 let is_usable = key.status == Status::Active && key.subject == caller.svid();
                 if is_usable && found.iter().all(|it| it.groups != key.groups) {
-                    let (groups, source) = (key.groups, format!("{name}'s API key {}", key.id));
+                    let groups = key.groups;
+                    let source = format!("{name}'s API key {}", key.id);
                     found.push(Membership { groups, source });
                 }
             }
@@ -128,7 +130,8 @@ impl Governance {
         let since = time(self.context.now_ms().saturating_sub(HISTORY_MS));
         let name = caller.name();
         for limit in [1, EVENTS_MAX] {
-            let (filter, owner) = (Filter::of(Period::from_day_of(since)), caller.svid());
+            let filter = Filter::of(Period::from_day_of(since));
+            let owner = caller.svid();
             let found = (self
                 .monitor
                 .find_events(viewer, filter, Some(owner.to_owned()), limit))

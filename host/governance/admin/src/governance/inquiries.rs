@@ -73,13 +73,15 @@ impl Governance {
         };
         interaction.set_operation("audit".to_owned());
         let owner = self.events_owner(principal)?;
-        let (is_task, is_auditor) = (filter.task.is_some(), owner.is_none());
+        let is_task = filter.task.is_some();
+        let is_auditor = owner.is_none();
         let mut found = self
             .monitor
             .find_events(principal, filter, owner, EVENTS_MAX)
             .await?;
         let is_all = found.complete && found.events.len() < EVENTS_MAX;
-        let (mut calls, mut counts) = (Calls::default(), BTreeMap::<String, u64>::new());
+        let mut calls = Calls::default();
+        let mut counts = BTreeMap::<String, u64>::new();
         found
             .events
             .retain(|event| calls.pair(event) == Pairing::First);
@@ -162,7 +164,8 @@ fn entry(event: &AgentAuditEvent) -> Entry {
             .0
             .to_owned()
     };
-    let (action, decision) = (&event.spec.action, &event.spec.decision);
+    let action = &event.spec.action;
+    let decision = &event.spec.decision;
     let details = action
         .details()
         .map(|(name, value)| (name.to_owned(), field(value)));

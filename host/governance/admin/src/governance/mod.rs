@@ -241,8 +241,12 @@ impl Governance {
         call: &AdminCall,
         includes_peers: bool,
     ) -> Result<Payload, Failure> {
-        let (monitor, retention, review) = (&self.monitor, &self.retention, &self.review);
-        let (approvals, keys, id) = (&self.approvals, &self.keys, call.id.as_str());
+        let monitor = &self.monitor;
+        let retention = &self.retention;
+        let review = &self.review;
+        let approvals = &self.approvals;
+        let keys = &self.keys;
+        let id = call.id.as_str();
         handlers! { call;
             GetStatus => monitor.status(interaction, principal, includes_peers).await,
             ListBudgets => monitor.list_budgets(interaction, principal),
@@ -256,14 +260,16 @@ impl Governance {
             SearchEvents(query) => monitor.search_events(principal, query).await,
             GetRequestTree => monitor.request_tree(interaction, principal, id).await,
             ExplainRequest(query) => {
-                let (id, decider) = (query.id.as_deref(), &self.agents_decider);
+                let id = query.id.as_deref();
+                let decider = &self.agents_decider;
                 monitor.explain_request(interaction, principal, id, decider).await
             },
             ListCallRecords(query) => monitor.list_call_records(principal, &query.events).await,
             StopRequest => monitor.stop_request(interaction, principal, id).await,
             ListTrailFiles => monitor.list_trail_files(),
             ReadTrailFile(query) => {
-                let (monitor, name) = (Arc::clone(monitor), id.to_owned());
+                let monitor = Arc::clone(monitor);
+                let name = id.to_owned();
                 blocking(move || monitor.read_trail_file(&name, query.offset.unwrap_or(0))).await
             },
             GetReport(query) => self.scan(principal, monitor, query, Monitor::report).await,
@@ -316,10 +322,8 @@ impl Governance {
     ) -> Result<Response, Failure> {
         // First, so that one caller cannot fill the lock's queue.
         let turn = self.searches.enter(asker).await?;
-        let (guard, part) = (
-            Arc::clone(&self.scan_lock).lock_owned().await,
-            Arc::clone(part),
-        );
+        let guard = Arc::clone(&self.scan_lock).lock_owned().await;
+        let part = Arc::clone(part);
         blocking(move || {
             let _guards = (turn, guard);
             work(&part, request)

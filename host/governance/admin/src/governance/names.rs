@@ -78,7 +78,8 @@ impl NameService {
         name: &str,
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
-        let (context, registry) = (&self.handles.context, Arc::clone(&self.handles.registry));
+        let context = &self.handles.context;
+        let registry = Arc::clone(&self.handles.registry);
         let decision = context.administrator_decision(principal)?;
         let is_administrator = decision.allowed;
         interaction.set_decision(decision);
@@ -121,10 +122,8 @@ impl NameService {
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
         let reservation = self.handles.registry.reservation(name);
-        let (previous, next) = (
-            reservation.and_then(|it| it.namespace),
-            request.to_namespace.clone(),
-        );
+        let previous = reservation.and_then(|it| it.namespace);
+        let next = request.to_namespace.clone();
         let revoked = self.release(name, Some(principal.svid()), request).await?;
         if !self.is_administrator(principal) {
             return Ok(EndedAccess::default());
@@ -169,7 +168,8 @@ impl NameService {
             let ended = self.end_access(name, actor, &mut revoked).await;
             ended.map_err(|cause| still_reserved(name, &request, &cause))?;
         }
-        let (handles, name) = (Arc::clone(&self.handles), name.to_owned());
+        let handles = Arc::clone(&self.handles);
+        let name = name.to_owned();
         blocking(move || {
             handles.registry.release_name(&name, request.to_namespace)?;
             handles.folder.iter().for_each(|it| it.reload_cards());
@@ -187,7 +187,8 @@ impl NameService {
         let now_ms = self.handles.context.now_ms();
         self.revoke_credentials(name, actor, now_ms, revoked)
             .await?;
-        let (handles, approvals) = (Arc::clone(&self.handles), Arc::clone(&self.approvals));
+        let handles = Arc::clone(&self.handles);
+        let approvals = Arc::clone(&self.approvals);
         let agent = name.to_owned();
         blocking(move || {
             cancel_approvals(&approvals, &agent, now_ms)?;
@@ -211,15 +212,18 @@ impl NameService {
         now_ms: u64,
         revoked: &mut Vec<String>,
     ) -> Result<(), Failure> {
-        let (context, keys) = (&self.handles.context, &self.handles.api_keys);
+        let context = &self.handles.context;
+        let keys = &self.handles.api_keys;
         let subject = format!("spiffe://{}/agents/{name}", context.trust_domain());
         let mut active = keys.list(now_ms);
         let is_live = |status| matches!(status, KeyStatus::Active | KeyStatus::Suspended);
         active.retain(|key| key.subject == subject && is_live(key.status));
-        let (store, lifetime_ms) = (Arc::clone(keys), TTL_MAX.as_secs() * 1000);
+        let store = Arc::clone(keys);
+        let lifetime_ms = TTL_MAX.as_secs() * 1000;
         blocking(move || (store.removed_users).revoke_agent(&subject, now_ms, lifetime_ms)).await?;
         for key in active {
-            let (store, id) = (Arc::clone(keys), key.id.clone());
+            let store = Arc::clone(keys);
+            let id = key.id.clone();
             blocking(move || store.revoke(&id, now_ms)).await?;
             let event = AdminEvent {
                 method: "AgentRemoval",

@@ -70,7 +70,8 @@ impl UserService {
             return Ok(found);
         }
         self.record_intent(interaction).await?;
-        let (keys, svids) = (Arc::clone(&self.keys), user.svids.clone());
+        let keys = Arc::clone(&self.keys);
+        let svids = user.svids.clone();
         let now_ms = self.context.now_ms();
         blocking(move || keys.removed_users.remove(&svids, now_ms)).await?;
         // Again, since she could add to it until she was locked out.
@@ -107,7 +108,8 @@ impl UserService {
         // A token has its time in whole seconds, so one from the removal's second is refused.
         let wait_ms = (removed_ms / 1000 * 1000 + 1000).saturating_sub(self.context.now_ms());
         tokio::time::sleep(Duration::from_millis(wait_ms.min(1000))).await;
-        let (keys, svids) = (Arc::clone(&self.keys), user.svids.clone());
+        let keys = Arc::clone(&self.keys);
+        let svids = user.svids.clone();
         let now_ms = self.context.now_ms();
         blocking(move || keys.removed_users.readmit(&svids, now_ms)).await?;
         let policies = user.grant_ids().into_iter().chain(user.others);
@@ -145,12 +147,14 @@ impl UserService {
 
     /// Whether a caller in the form `user/NAME` is one of these users.
     fn is_her_caller(&self, svids: &[String], caller: &str) -> bool {
-        let (domain, name) = (self.context.trust_domain(), caller.strip_prefix("user/"));
+        let domain = self.context.trust_domain();
+        let name = caller.strip_prefix("user/");
         name.is_some_and(|name| is_hers(svids, &format!("spiffe://{domain}/users/{name}")))
     }
 
     fn inventory(&self, user: &UserPolicies) -> RemovedUser {
-        let (svids, now_ms) = (&user.svids, self.context.now_ms());
+        let svids = &user.svids;
+        let now_ms = self.context.now_ms();
         let mut keys = self.keys.list(now_ms);
         keys.retain(|key| !matches!(key.status, KeyStatus::Revoked | KeyStatus::Expired));
         let (keys, of_others): (Vec<_>, Vec<_>) =
@@ -162,7 +166,8 @@ impl UserService {
                 && self.is_her_caller(svids, origin)
         });
         let open_calls = &self.context.exchange.delegation.calls;
-        let (mut calls, stopped) = (open_calls.all(), open_calls.stopped());
+        let mut calls = open_calls.all();
+        let stopped = open_calls.stopped();
         calls.retain(|call| (call.hop.origin()).is_some_and(|it| is_hers(svids, it.svid())));
         let requests = calls.iter().map(|call| call.hop.request.to_string());
         let requests: BTreeSet<_> = requests.filter(|it| !stopped.contains_key(it)).collect();
@@ -173,7 +178,8 @@ impl UserService {
             .iter()
             .filter(|key| is_hers(svids, &key.created_by));
         let created = created.map(|key| {
-            let (id, subject) = (&key.id, &key.subject);
+            let id = &key.id;
+            let subject = &key.subject;
             format!("she created `{id}` for `{subject}`, and may know it; to end it, run `kgents keys revoke {id}`")
         });
         let others = user.others.iter().map(|name| {
@@ -199,7 +205,9 @@ impl UserService {
         found: &RemovedUser,
         by: String,
     ) -> Result<Vec<String>, Failure> {
-        let (this, found, svids) = (self.clone(), found.clone(), user.svids.clone());
+        let this = self.clone();
+        let found = found.clone();
+        let svids = user.svids.clone();
         let mut failures = blocking(move || Ok(this.revoke_stored(&svids, &found, &by))).await?;
         let connections = self.connections.of_users(|svid| is_hers(&user.svids, svid));
         for svid in BTreeSet::from_iter(connections.into_iter().map(|(svid, _)| svid)) {
@@ -218,7 +226,8 @@ impl UserService {
         found: &RemovedUser,
         by: &str,
     ) -> Vec<(String, Failure)> {
-        let (now_ms, mut failures) = (self.context.now_ms(), Vec::new());
+        let now_ms = self.context.now_ms();
+        let mut failures = Vec::new();
         let mut note = |item: &str, failure: Option<Failure>| {
             failures.extend(failure.map(|failure| (item.to_owned(), failure)));
         };
@@ -226,7 +235,8 @@ impl UserService {
             note(id, self.keys.revoke(id, now_ms).err());
         }
         for id in &found.approvals {
-            let (status, comment) = (Status::Cancelled, "the user was removed".to_owned());
+            let status = Status::Cancelled;
+            let comment = "the user was removed".to_owned();
             let cancelled = (self.approvals).decide(id, status, Some(by), Some(comment), now_ms);
             note(id, cancelled.err());
         }

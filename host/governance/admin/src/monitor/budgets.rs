@@ -157,7 +157,8 @@ impl Budgets {
         let each = roots.map(|(name, account)| {
             let consumers = account.consumers_today();
             let used = (consumers.values()).fold(0, |sum: u64, it| sum.saturating_add(*it));
-            let (is_daily, burn) = (account.window == Window::Day, self.burn.lock());
+            let is_daily = account.window == Window::Day;
+            let burn = self.burn.lock();
             let left_ms = Window::Day.remaining_ms(account.terms.time_zone.as_deref(), now_ms);
             let burn_per_minute = burn.per_minute(&name);
             Tokens {
@@ -178,10 +179,8 @@ impl Budgets {
 
     fn view(&self, name: String, account: Account, now_ms: u64) -> BudgetView {
         let is_default = user_of(&name).is_some();
-        let (burn_per_minute, resets_in_ms) = (
-            self.burn.lock().per_minute(&name).filter(|_| !is_default),
-            account.remaining_ms(now_ms),
-        );
+        let burn_per_minute = self.burn.lock().per_minute(&name).filter(|_| !is_default);
+        let resets_in_ms = account.remaining_ms(now_ms);
         let left_ms = Window::Day
             .remaining_ms(account.terms.time_zone.as_deref(), now_ms)
             .into_iter()

@@ -120,21 +120,22 @@ pub(crate) async fn find(
     limit: usize,
 ) -> Result<Found, Failure> {
     let turn = handles.searches.enter(asker).await?;
-    let (handles, follower) = (Arc::clone(handles), Arc::clone(follower));
+    let handles = Arc::clone(handles);
+    let follower = Arc::clone(follower);
     blocking(move || {
-        let (_turn, log, began) = (turn, &handles.log, Instant::now());
+        let _turn = turn;
+        let log = &handles.log;
+        let began = Instant::now();
         let after = after.max(log.segments().first().map_or(0, |segment| segment.first));
         let is_match = |event: &AgentAuditEvent| {
             is_wanted(event) && row(event).is_some_and(|row| filter.matches(&row))
         };
-        let (mut found, mut end) = (
-            Found {
-                next: log.records(),
-                complete: true,
-                events: Vec::new(),
-            },
-            log.records(),
-        );
+        let mut found = Found {
+            next: log.records(),
+            complete: true,
+            events: Vec::new(),
+        };
+        let mut end = log.records();
         if !follower.read_batch().unwrap_or(true) {
             let state = follower.state.lock();
             let recent = state
@@ -160,15 +161,14 @@ pub(crate) async fn find(
             .rev()
             .filter(|segment| segment.first < end)
         {
-            let (first, last) = (
-                segment.first.max(after),
-                segment.end.unwrap_or(end).min(end),
-            );
+            let first = segment.first.max(after);
+            let last = segment.end.unwrap_or(end).min(end);
             found.complete = began.elapsed() < SEARCH_TIME;
             if found.events.len() >= limit || first >= last || !found.complete {
                 break;
             }
-            let (mut latest, mut is_before) = (VecDeque::new(), None);
+            let mut latest = VecDeque::new();
+            let mut is_before = None;
             for item in log
                 .replay(Position::at(first))
                 .take((last - first) as usize)

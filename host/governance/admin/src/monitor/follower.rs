@@ -101,7 +101,8 @@ impl Follower {
             join_refused_ms: None,
         };
         handles.log.keep_recent(UNREAD_BYTES_MAX);
-        let (context, log) = (&handles.context, handles.log.clone());
+        let context = &handles.context;
+        let log = handles.log.clone();
         let documents = context.state.documents().folder("stats");
         Self {
             stats: kgents_stats::Counter::new(log, context.cluster(), documents).into(),
@@ -137,7 +138,8 @@ impl Follower {
 
     /// Reads one batch, and returns whether more records remain. Blocks.
     pub fn read_batch(&self) -> Result<bool, kgents_audit::Error> {
-        let (handles, now_ms) = (&self.handles, self.handles.context.now_ms());
+        let handles = &self.handles;
+        let now_ms = self.handles.context.now_ms();
         let mut bookmark = self.bookmark.lock();
         let next = self.state.lock().next;
         let is_old = next < self.old_records;
@@ -146,7 +148,8 @@ impl Follower {
         } else {
             handles.log.records()
         };
-        let (mut changes, directory) = (Vec::new(), handles.registry.directory());
+        let mut changes = Vec::new();
+        let directory = handles.registry.directory();
         let mut records = handles.log.follow(next..end, *bookmark);
         for _ in 0..BATCH {
             let Some(item) = records.next() else {

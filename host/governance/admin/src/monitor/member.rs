@@ -112,7 +112,8 @@ impl Monitor {
     }
 
     fn spending(&self, principal: &Principal) -> Result<Option<MemberSpending>, Failure> {
-        let (context, caller) = (&self.handles.context, principal.entity());
+        let context = &self.handles.context;
+        let caller = principal.entity();
         let found = self.handles.journal.ledger(|ledger| {
             let name = ledger.payer(principal);
             Some((ledger.account(&name, context.now_ms())?, name))

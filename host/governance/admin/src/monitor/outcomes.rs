@@ -73,7 +73,8 @@ impl Outcomes {
         directory: &Directory,
         now_ms: u64,
     ) {
-        let (spec, agent) = (&event.spec, &event.spec.action.target);
+        let spec = &event.spec;
+        let agent = &event.spec.action.target;
         // Read from the trail, so that a restart of the mesh does not bring the faults back.
         if is_reset(event) {
             self.batch.calls.retain(|call| call.agent != *agent);
@@ -114,7 +115,8 @@ impl Outcomes {
         // The pause after a trial call that hangs must not begin only with its timeout.
         let failed_ms = began_ms.clamp(at_ms.saturating_sub(BACKDATE_MS_MAX), at_ms);
         let at_ms = fault.map_or(at_ms, |_| failed_ms);
-        let (agent, call) = (agent.clone(), Call { at_ms, fault });
+        let agent = agent.clone();
+        let call = Call { at_ms, fault };
         self.batch.calls.push(CallOutcome {
             agent,
             caller,
@@ -175,7 +177,9 @@ impl Batch {
 /// are left out, since they succeed at most broken agents. So is the event of a callee's sidecar: the
 /// caller's has the same call, and also those that never arrived.
 fn is_outcome(event: &AgentAuditEvent) -> bool {
-    let (metadata, spec, action) = (&event.metadata, &event.spec, &event.spec.action);
+    let metadata = &event.metadata;
+    let spec = &event.spec;
+    let action = &event.spec.action;
     let is_work = matches!(
         action.method.as_str(),
         "SendMessage" | "SendStreamingMessage"

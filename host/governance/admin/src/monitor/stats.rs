@@ -43,7 +43,8 @@ impl Monitor {
             currency: self.handles.currency.clone(),
         };
         let turn = self.handles.searches.enter(principal).await?;
-        let (counter, now_ms) = (Arc::clone(&self.follower.stats), context.now_ms());
+        let counter = Arc::clone(&self.follower.stats);
+        let now_ms = context.now_ms();
         blocking(move || {
             let _turn = turn;
             let answer = || answer(&counter, &query, &viewer, now_ms);
@@ -68,7 +69,8 @@ impl Monitor {
     pub(super) async fn update_stats(&self) {
         let context = &self.handles.context;
         loop {
-            let (counter, now_ms) = (Arc::clone(&self.follower.stats), context.now_ms());
+            let counter = Arc::clone(&self.follower.stats);
+            let now_ms = context.now_ms();
             match tokio::task::spawn_blocking(move || counter.update(now_ms)).await {
                 Ok(Ok(true)) => {}
                 Ok(Err(error)) => {

@@ -46,7 +46,8 @@ pub(crate) struct Statuses {
 impl Statuses {
     /// Returns this cluster's unfiltered status.
     pub fn local(&self) -> Status {
-        let (now_ms, mut latest) = (self.handles.context.now_ms(), self.latest.lock());
+        let now_ms = self.handles.context.now_ms();
+        let mut latest = self.latest.lock();
         latest.take_if(|status| now_ms.abs_diff(status.at_ms) >= FRESH_MS);
         latest.get_or_insert_with(|| self.compute(now_ms)).clone()
     }
@@ -57,7 +58,8 @@ impl Statuses {
         principal: &Principal,
         include_peers: bool,
     ) -> Result<Status, Failure> {
-        let (handles, mut status) = (&self.handles, self.local());
+        let handles = &self.handles;
+        let mut status = self.local();
         // Not the cached list: the gateway of this very request may be new.
         status.components = (handles.components)();
         let directory = handles.registry.directory();
@@ -144,7 +146,8 @@ impl Statuses {
     }
 
     fn compute(&self, now_ms: u64) -> Status {
-        let (handles, budgets) = (&self.handles, self.budgets.views());
+        let handles = &self.handles;
+        let budgets = self.budgets.views();
 
         let agents = agents::of_cluster(
             handles,

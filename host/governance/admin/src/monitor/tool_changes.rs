@@ -6,7 +6,8 @@ use kgents_types::json::escape_invisible;
 
 /// Returns the anomaly if the event is the nucleus's record of a changed tool.
 pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
-    let (spec, action) = (&event.spec, &event.spec.action);
+    let spec = &event.spec;
+    let action = &event.spec.action;
     if action.kind != "TOOL_CHANGE" || event.metadata.recorded_by.is_some() {
         return None;
     }

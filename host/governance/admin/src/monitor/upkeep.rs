@@ -67,7 +67,8 @@ pub struct Warning {
 
 /// Returns the present warnings. Blocks.
 pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
-    let (state, now_ms) = (&handles.context.state, handles.context.now_ms());
+    let state = &handles.context.state;
+    let now_ms = handles.context.now_ms();
     let space = Space::of(state.data_dir()).ok();
     let disk = space.and_then(|space| of_disk(state.data_dir(), space));
     let keys = handles.api_keys.list(now_ms);
@@ -116,7 +117,8 @@ fn low_bytes(space: Space) -> u64 {
 
 /// The unused part of `audit.capacity`, if that is set and the trail can be measured. Blocks.
 fn capacity_space(handles: &Handles) -> Option<Space> {
-    let (total_bytes, mut sealed) = (handles.capacity_bytes?, handles.sealed_bytes.lock());
+    let total_bytes = handles.capacity_bytes?;
+    let mut sealed = handles.sealed_bytes.lock();
     let mut free_bytes = total_bytes;
     for segment in handles.log.segments() {
         let measure = || {
@@ -245,7 +247,8 @@ pub(crate) async fn sample(handles: &Arc<Handles>, latest: &Mutex<Vec<Warning>>)
 /// The alerts about these warnings: their names, whether they fire, and their messages.
 pub(crate) fn alerts(warnings: &[Warning]) -> [(&'static str, bool, String); 2] {
     let count = |cause| warnings.iter().filter(|one| one.cause == cause).count();
-    let (keys, certificates) = (count(Cause::Key), count(Cause::Certificate));
+    let keys = count(Cause::Key);
+    let certificates = count(Cause::Certificate);
     [
         (
             "CredentialsExpiring",

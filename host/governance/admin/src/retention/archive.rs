@@ -60,20 +60,24 @@ impl Archive {
 
     /// Uploads the sealed segments that are missing. Returns the index after the last archived record.
     pub async fn catch_up(&self) -> Result<u64, Failure> {
-        let (state, log) = (&self.handles.context.state, &self.handles.log);
-        let (trail, documents) = (Trail::from(state.trail()), state.documents());
+        let state = &self.handles.context.state;
+        let log = &self.handles.log;
+        let trail = Trail::from(state.trail());
+        let documents = state.documents();
         let stored = blocking(move || documents.read(PROGRESS).map_err(unavailable)).await?;
         let stored: Option<u64> = stored
             .and_then(|bytes| String::from_utf8(bytes).ok())
             .and_then(|text| text.strip_prefix(&format!("{}\n", self.url))?.parse().ok());
         let mut archived = stored.filter(|index| *index <= log.records()).unwrap_or(0);
-        let (mut trails, mut earlier) = (None, 0);
+        let mut trails = None;
+        let mut earlier = 0;
         for segment in log.segments() {
             let from = std::mem::replace(&mut earlier, segment.first);
             let Some(end) = segment.end.filter(|end| *end > archived) else {
                 continue;
             };
-            let (known, source) = (trails.take(), trail.clone());
+            let known = trails.take();
+            let source = trail.clone();
             let (verified, parquet) = blocking(move || {
                 let trails = known
                     .map_or_else(|| Trails::open(&[source], None), Ok)
@@ -93,13 +97,15 @@ impl Archive {
                 .chain(["vkey".to_owned()])
                 .chain((1..=rotations).map(|number| format!("{ROTATION_PREFIX}{number}")))
             {
-                let (source, key) = (trail.clone(), format!("audit/{name}"));
+                let source = trail.clone();
+                let key = format!("audit/{name}");
                 let read = move || source.read_file(&name, 0..u64::MAX).map_err(unavailable);
                 self.put(&key, blocking(read).await?).await?;
             }
             self.put(&format!("events/{:020}.parquet", segment.number), parquet)
                 .await?;
-            let (documents, progress) = (state.documents(), format!("{}\n{end}", self.url));
+            let documents = state.documents();
+            let progress = format!("{}\n{end}", self.url);
             let data_dir = state.data_dir().to_owned();
             blocking(move || {
                 let _loan = Loan::for_retention(&data_dir);

@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn a_forward_step_expires_records_only_after_it_has_lasted_a_day() {
-        let (mut clock, start) = (ExpiryClock::default(), Instant::now());
+        let mut clock = ExpiryClock::default();
+        let start = Instant::now();
         let hour_ms = 3_600_000;
         for (wall_hours, hours, expected_hours) in [
             (100, 0, 100),

@@ -142,8 +142,10 @@ impl Retention {
     /// Seals, archives and expires segments periodically. Returns at once if neither retention nor
     /// an archive is configured.
     pub async fn run(&self) {
-        let (audit, mut logged) = (&self.handles.audit, None::<Instant>);
-        let (clock, mut expiry) = (self.handles.context.clock(), ExpiryClock::default());
+        let audit = &self.handles.audit;
+        let mut logged = None::<Instant>;
+        let clock = self.handles.context.clock();
+        let mut expiry = ExpiryClock::default();
         while audit.retention.is_some() || self.archive.is_some() {
             let now_ms = expiry.now_ms(clock.now_ms(), clock.instant());
             let mut result = self.round(now_ms).await;
@@ -169,7 +171,8 @@ impl Retention {
     }
 
     async fn round(&self, now_ms: u64) -> Result<Round, Failure> {
-        let (log, audit) = (self.handles.log.clone(), &self.handles.audit);
+        let log = self.handles.log.clone();
+        let audit = &self.handles.audit;
         let first_call = blocking(move || first_call_ms(&log)).await?;
         // Sealing fails on a full disk, which only expiry can end.
         let sealed = match first_call {

@@ -90,7 +90,8 @@ impl Cluster {
         to: Option<&str>,
         dry_run: bool,
     ) -> Result<Option<DynamicObject>, String> {
-        let ((api, resource), what) = (self.api(target)?, format!("change {target}"));
+        let (api, resource) = self.api(target)?;
+        let what = format!("change {target}");
         let parameters = PostParams {
             dry_run,
             field_manager: Some("kgents-proposals".to_owned()),
@@ -150,7 +151,8 @@ impl Cluster {
     }
 
     pub async fn review(&self, proposal: &Proposal) -> Result<Review, String> {
-        let (target, content) = (&proposal.target, proposal.content.as_deref());
+        let target = &proposal.target;
+        let content = proposal.content.as_deref();
         if proposal.tests.is_some() {
             return Err("policies in Kubernetes have no tests".to_owned());
         }
@@ -174,7 +176,8 @@ impl Cluster {
                 .map_err(String::clone),
         ));
         if target.kind == Kind::Policy {
-            let (handles, changed) = (Arc::clone(&self.handles), self.policy_set(target, content));
+            let handles = Arc::clone(&self.handles);
+            let changed = self.policy_set(target, content);
             let checking = tokio::task::spawn_blocking(move || {
                 match crate::review::replay::candidate(&handles, changed) {
                     Ok(policies) => checks::replay(&handles, &policies),

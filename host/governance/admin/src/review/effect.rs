@@ -98,7 +98,8 @@ fn examples(
     if handles.reflexes.routing().iter().any(may_route) {
         return Err("an example takes precedence over the reflexes that route".to_owned());
     }
-    let (directory, trainer) = (handles.registry.directory(), &handles.trainer);
+    let directory = handles.registry.directory();
+    let trainer = &handles.trainer;
     let topics = Topics::of(
         agent,
         &directory,

@@ -96,7 +96,8 @@ fn put(dir: &Path, target: &Target, text: Option<&str>) -> Result<(), String> {
 }
 
 pub(crate) fn review(handles: &Handles, proposal: &Proposal) -> Result<Review, String> {
-    let (folder, target) = (folder(handles)?, &proposal.target);
+    let folder = folder(handles)?;
+    let target = &proposal.target;
     if (proposal.tests.is_some() && target.kind != Kind::Policy)
         || proposal
             .content
@@ -126,7 +127,8 @@ pub(crate) fn review(handles: &Handles, proposal: &Proposal) -> Result<Review, S
 
 /// Applies the change to a copy of its subfolder, and runs the tests there.
 fn try_out(handles: &Handles, target: &Target, review: &mut Review) -> Result<(), String> {
-    let (folder, checks): (_, &mut Vec<Check>) = (folder(handles)?, &mut review.checks);
+    let folder = folder(handles)?;
+    let checks: &mut Vec<Check> = &mut review.checks;
     let [old, old_tests] = split(target.kind, review.before.as_deref());
     let [new, new_tests] = split(target.kind, review.after.as_deref());
     let trial = tempfile::tempdir().map_err(|error| error.to_string())?;
@@ -164,7 +166,8 @@ fn try_out(handles: &Handles, target: &Target, review: &mut Review) -> Result<()
 fn copy_subfolder(from: &Path, to: &Path, target: &Target) -> std::io::Result<()> {
     let (own, _) = paths(target).map_err(std::io::Error::other)?;
     let subfolder = own.parent().unwrap_or(&own);
-    let (from, to) = (from.join(subfolder), to.join(subfolder));
+    let from = from.join(subfolder);
+    let to = to.join(subfolder);
     let found = if from.exists() {
         kgents_config::walk::files_below(&from, |_| true).map_err(|(_, error)| error)?
     } else {
@@ -232,13 +235,12 @@ pub(crate) fn write(
     to: Option<&str>,
 ) -> Result<(), WriteError> {
     let folder = folder(handles).map_err(WriteError::Failed)?;
-    let (dir, file) = (folder.dir(), paths(target).map_err(WriteError::Failed)?.0);
+    let dir = folder.dir();
+    let file = paths(target).map_err(WriteError::Failed)?.0;
     folder.refresh(&file).map_err(WriteError::Failed)?;
-    let (now, from_parts, to_parts) = (
-        read(dir, target).map_err(WriteError::Failed)?,
-        split(target.kind, from),
-        split(target.kind, to),
-    );
+    let now = read(dir, target).map_err(WriteError::Failed)?;
+    let from_parts = split(target.kind, from);
+    let to_parts = split(target.kind, to);
     // Compare each file separately, since a crash can occur between the two writes.
     if now
         .iter()

@@ -316,7 +316,8 @@ fn request<'a>(
     agent: &'a Agent,
 ) -> Result<PolicyRequest<'a>, Failure> {
     use Action as A;
-    let (name, amount) = (question.resource.as_str(), question.amount.unwrap_or(1));
+    let name = question.resource.as_str();
+    let amount = question.amount.unwrap_or(1);
     Ok(match action {
         A::Ask
         | A::Teach

@@ -82,7 +82,8 @@ impl World for Reviewer {
         lines: u32,
         others_ms: Vec<u64>,
     ) -> Result<Risk, String> {
-        let (kind, is_deleted) = (proposal.target.kind, proposal.after.is_none());
+        let kind = proposal.target.kind;
+        let is_deleted = proposal.after.is_none();
         let card = proposal
             .content
             .as_deref()
@@ -154,11 +155,9 @@ impl World for Reviewer {
             if let Some(cluster) = &self.cluster {
                 return cluster.write(target, from, to).await;
             }
-            let (target, from, to) = (
-                target.clone(),
-                from.map(str::to_owned),
-                to.map(str::to_owned),
-            );
+            let target = target.clone();
+            let from = from.map(str::to_owned);
+            let to = to.map(str::to_owned);
             self.blocking(move |handles| {
                 folder::write(handles, &target, from.as_deref(), to.as_deref())
             })

@@ -95,7 +95,8 @@ impl ReviewService {
         principal: &Principal,
         request: warnings::PolicyCheck,
     ) -> Result<warnings::PolicyWarnings, Failure> {
-        let (handles, target) = (Arc::clone(&self.handles), sources::ANY_POLICY);
+        let handles = Arc::clone(&self.handles);
+        let target = sources::ANY_POLICY;
         if request.sources.is_empty() {
             let reading = PolicyRequest::for_target(Action::Approve, target);
             (handles.context.exchange).authorize(interaction, principal, reading, target)?;
@@ -176,13 +177,12 @@ impl ReviewService {
         interaction: &mut Interaction,
         principal: &Principal,
     ) -> Result<ProposalList, Failure> {
-        let (sees_all, mut listed) = (
-            self.handles
-                .context
-                .authorize(interaction, principal, Action::Observe)
-                .is_ok(),
-            Vec::new(),
-        );
+        let sees_all = self
+            .handles
+            .context
+            .authorize(interaction, principal, Action::Observe)
+            .is_ok();
+        let mut listed = Vec::new();
         for proposal in self.proposals.list() {
             if sees_all || self.may_see(interaction, principal, &proposal)? {
                 listed.push(self.redacted(principal, &proposal)?.into());

@@ -71,7 +71,8 @@ pub fn find(
             sources,
         }];
     }
-    let (directory, (models, groups)) = (exchange.catalog.directory(), names.unzip());
+    let directory = exchange.catalog.directory();
+    let (models, groups) = names.unzip();
     let mut warnings = Vec::new();
     for PolicySources { namespace, sources } in sets {
         let agents = directory.agents().filter(|agent| match &namespace {

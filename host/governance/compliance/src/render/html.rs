@@ -67,16 +67,15 @@ fn section(section: &Section, chart: &str) -> String {
 /// Draws a bar chart of interactions per day, from the first day with any to the last.
 fn chart(report: &Report) -> Option<String> {
     let by_day: &BTreeMap<String, u64> = &report.interactions.as_ref()?.by_day;
-    let (first, last): (Date, Date) = (
-        by_day.keys().next()?.parse().ok()?,
-        by_day.keys().next_back()?.parse().ok()?,
-    );
+    let first: Date = by_day.keys().next()?.parse().ok()?;
+    let last: Date = by_day.keys().next_back()?.parse().ok()?;
     let days: Vec<String> = first
         .series(1.day())
         .take_while(|day| *day <= last)
         .map(|day| day.to_string())
         .collect();
-    let (most, step) = (*by_day.values().max()?, WIDTH / days.len() as f64);
+    let most = *by_day.values().max()?;
+    let step = WIDTH / days.len() as f64;
     let bar = |(index, day): (usize, &String)| {
         let count = *by_day.get(day)?;
         let height = (HEIGHT * count as f64 / most as f64).max(1.0);
@@ -90,7 +89,9 @@ fn chart(report: &Report) -> Option<String> {
         } else {
             "usual"
         };
-        let (x, y, width) = (step * (index as f64 + 0.1), HEIGHT - height, step * 0.8);
+        let x = step * (index as f64 + 0.1);
+        let y = HEIGHT - height;
+        let width = step * 0.8;
         Some(format!(
             "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.2}\" height=\"{height:.1}\"><title>{day}: {}</title></rect>",
             number(count)

@@ -109,11 +109,9 @@ fn standard_sections(report: &Report) -> [Section; 5] {
         figures,
         items,
     };
-    let (calls, audit, residency) = (
-        report.interactions.as_ref(),
-        report.audit.as_ref(),
-        report.residency.as_ref(),
-    );
+    let calls = report.interactions.as_ref();
+    let audit = report.audit.as_ref();
+    let residency = report.residency.as_ref();
     let area = report.settings.residency.to_uppercase();
     let violations = residency.iter().flat_map(|residency| &residency.violations);
     let anomalies = report.anomalies.iter().flatten();

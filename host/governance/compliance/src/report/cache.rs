@@ -42,7 +42,8 @@ impl Cache<'_> {
     /// # Errors
     /// As [`Trails::open`] and [`Report::compute`].
     pub fn report(&self, sources: &[Trail], settings: &Settings) -> Result<Report, Error> {
-        let (folder, period) = (Documents::from(self.data_dir), settings.period()?);
+        let folder = Documents::from(self.data_dir);
+        let period = settings.period()?;
         if self.verifies_all {
             // If this report finds damage, no later one may rely on the cache.
             let _ = folder.remove(FILE);
@@ -84,10 +85,8 @@ fn resume(
     let Checkpoint { expired, size, .. } = trail.1;
     let known = serde_json::from_slice::<Progress>(earlier).ok();
     let known = known.filter(|it| it.expired == expired && it.tally.settings == *settings);
-    let (start, end) = (
-        known.as_ref().map_or(0, |_| newly_sealed.start),
-        newly_sealed.end,
-    );
+    let start = known.as_ref().map_or(0, |_| newly_sealed.start);
+    let end = newly_sealed.end;
     let mut progress = known.unwrap_or_else(|| Progress {
         expired,
         scanner: Scanner::default(),

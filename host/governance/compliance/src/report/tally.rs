@@ -47,7 +47,8 @@ impl Tally {
 
     /// Adds the next event, of any day.
     pub fn add(&mut self, row: &Row<'_>, period: &Period) {
-        let (day, version) = (period.day_of(row.time), self.counts.version);
+        let day = period.day_of(row.time);
+        let version = self.counts.version;
         // A sidecar timestamps its own events.
         if version < 3 || row.event.metadata.recorded_by.is_none() {
             self.first_day = self.first_day.min(day);

@@ -54,7 +54,8 @@ impl Scanner {
         let first = records.start.max(checkpoint.expired);
         let count = checkpoint.size.min(records.end).saturating_sub(first);
         let has_trail = |name: &str| trails.0.iter().any(|(_, other)| other.cluster() == name);
-        let (cluster, replay) = (checkpoint.cluster(), source.replay(Position::at(first))?);
+        let cluster = checkpoint.cluster();
+        let replay = source.replay(Position::at(first))?;
         replay.visit_in_parallel(count, |position, record| {
             let event = match record {
                 Record::Intent(intent) => {

@@ -42,9 +42,8 @@ pub struct Facts {
 
 impl Facts {
     pub(super) fn of(event: &AgentAuditEvent, cluster: &str) -> Self {
-        let (spec, cut) = (&event.spec, |text: &Option<String>| {
-            text.as_deref().map(short)
-        });
+        let spec = &event.spec;
+        let cut = |text: &Option<String>| text.as_deref().map(short);
         let cause = spec.decision.cause.as_deref().map(|cause| Cause {
             code: cut(&cause.code),
             account: cut(&cause.account),
@@ -81,7 +80,8 @@ impl Facts {
 
 /// The groups of the caller that the policies denied, unless its event has only their digest.
 fn denied_groups(event: &AgentAuditEvent) -> Option<Vec<String>> {
-    let (metadata, cause) = (&event.metadata, event.spec.decision.cause.as_ref()?);
+    let metadata = &event.metadata;
+    let cause = event.spec.decision.cause.as_ref()?;
     let count = cause.action.as_ref().and(metadata.group_count)?;
     let (groups, is_whole) = match metadata.chain.as_ref().filter(|_| cause.denies_origin) {
         Some(chain) => (&chain.origin_groups, chain.origin_groups_digest.is_none()),

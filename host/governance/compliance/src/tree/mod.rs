@@ -122,7 +122,8 @@ impl Tree {
         for (&(name, _), parts) in &calls {
             aliases.extend(parts.iter().map(|part| (part.event.as_str(), name)));
         }
-        let (mut children, mut cost_micros) = (Children::new(), 0_u64);
+        let mut children = Children::new();
+        let mut cost_micros = 0_u64;
         for ((name, _), parts) in &calls {
             let Some(node) = merge(name, parts, cluster) else {
                 continue;
@@ -166,7 +167,8 @@ fn group(parts: &[Part]) -> BTreeMap<(&str, &str), Vec<&Part>> {
     }
     let mut calls = BTreeMap::<_, Vec<&Part>>::new();
     for part in parts {
-        let (event, svid) = (part.event.as_str(), part.svid.as_str());
+        let event = part.event.as_str();
+        let svid = part.svid.as_str();
         let names = successors(Some(event), |name| senders.get(&(*name, svid)).copied());
         let first = names.take(PROCESSES_MAX).last().unwrap_or(event);
         calls.entry((first, svid)).or_default().push(part);

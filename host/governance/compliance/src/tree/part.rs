@@ -121,8 +121,10 @@ impl Part {
 
     /// Like [`Self::of_event`], also for an operation that belongs to no request.
     pub fn of_any_event(event: &AgentAuditEvent, cluster: &str) -> Self {
-        let (metadata, spec) = (&event.metadata, &event.spec);
-        let (action, processing) = (&spec.action, &spec.processing);
+        let metadata = &event.metadata;
+        let spec = &event.spec;
+        let action = &spec.action;
+        let processing = &spec.processing;
         let chain = metadata.chain.as_deref();
         let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
         let mut items = [&action.tool, &action.prompt, &action.resource].into_iter();

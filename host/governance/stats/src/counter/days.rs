@@ -103,7 +103,8 @@ impl Days {
     /// records have all expired. Only the last two days stay in memory.
     pub fn save(&mut self, counted: u64, first_kept: u64, today: u64) -> Result<(), Error> {
         let mut days = self.list();
-        let (yesterday, count) = (today.saturating_sub(1), days.len());
+        let yesterday = today.saturating_sub(1);
+        let count = days.len();
         days.retain(|_, (end, _)| *end > first_kept);
         let ends: BTreeMap<_, _> = days.into_iter().map(|(it, (end, _))| (it, end)).collect();
         for &number in ends.keys() {

@@ -118,7 +118,8 @@ impl Counter {
 
     /// Counts the records that are durable now, within a time limit, and returns the days.
     pub(crate) fn snapshot(&self, now_ms: u64) -> Result<Snapshot<'_>, Error> {
-        let (began, end) = (Instant::now(), self.log.records());
+        let began = Instant::now();
+        let end = self.log.records();
         loop {
             let snapshot = self.with_reader(|reader, _| {
                 let has_more = self.read_batch(reader, end, now_ms)?;

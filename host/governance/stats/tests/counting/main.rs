@@ -46,7 +46,8 @@ fn stats(world: &World, pairs: &[(&str, &str)], own: Option<&str>) -> Result<Sta
 
 /// The events of all pages.
 fn listed(world: &World, pairs: &[(&str, &str)], own: Option<&str>) -> Vec<String> {
-    let (mut query, mut events) = (CallQuery::parse(&parameters(pairs)).unwrap(), Vec::new());
+    let mut query = CallQuery::parse(&parameters(pairs)).unwrap();
+    let mut events = Vec::new();
     loop {
         let page = world
             .counter
@@ -99,10 +100,9 @@ fn check_a_random_question(world: &mut World) {
     let rng = &mut world.rng;
     let [since_ms, until_ms] = [(); 2].map(|()| rng.u64(START_MS - MINUTE_MS..world.now_ms));
     let (since_ms, until_ms) = (since_ms.min(until_ms), since_ms.max(until_ms) + 1);
-    let (by, (since, until)) = (
-        rng.choice(DIMENSIONS).unwrap(),
-        (timestamp(since_ms), timestamp(until_ms)),
-    );
+    let by = rng.choice(DIMENSIONS).unwrap();
+    let since = timestamp(since_ms);
+    let until = timestamp(until_ms);
     let filters = [
         ("user", svid("users", rng.choice(USERS).unwrap())),
         ("agent", rng.choice(AGENTS).unwrap().to_owned()),
@@ -222,8 +222,8 @@ fn check_against_the_report(world: &mut World) {
     for row in found.rows {
         let is_same =
             |it: &&serde_json::Value| it["caller"].as_str() == row.labels.user_id.as_deref();
-        let (line, [calls, _, denials, rest @ ..]) =
-            (reported.iter().find(is_same).unwrap(), sums(&row.figures));
+        let line = reported.iter().find(is_same).unwrap();
+        let [calls, _, denials, rest @ ..] = sums(&row.figures);
         assert_eq!(line["calls"], calls - denials);
         assert_eq!(
             ["agent_tokens", "model_tokens", "cost_micros"].map(|it| line[it].as_u64().unwrap()),
@@ -238,7 +238,8 @@ fn totals_equal_a_count_of_the_trail_and_the_report_for_any_traffic_range_and_re
         println!("seed {seed}");
         let mut world = World::new(seed);
         for _ in 0..40 {
-            let (count, is_followed) = (world.rng.usize(1..40), world.rng.bool());
+            let count = world.rng.usize(1..40);
+            let is_followed = world.rng.bool();
             world.traffic(count, is_followed);
             match world.rng.u8(..10) {
                 0 => world.restart(),
@@ -331,7 +332,8 @@ fn a_user_is_found_by_her_email_address_and_a_relayed_call_is_listed_once() {
 #[test]
 fn stored_days_hold_no_data_subject_and_are_counted_again_if_damaged_or_of_another_trail() {
     let mut world = saved_world(3);
-    let (documents, all) = (world.documents(), count(&world.calls));
+    let documents = world.documents();
+    let all = count(&world.calls);
     let stored = documents.read_all().unwrap();
     assert_eq!(stored.len(), 5);
     for (name, bytes) in &stored {

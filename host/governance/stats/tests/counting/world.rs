@@ -96,7 +96,8 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64) -> Self {
-        let (folder, store) = (tempfile::tempdir().unwrap(), Arc::new(Store::default()));
+        let folder = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::default());
         store.writes_left.store(i64::MAX, Relaxed);
         let mut config = Config::new("eu", Arc::new(|| START_MS));
         config.segment_bytes = 128 << 10;
@@ -169,7 +170,8 @@ impl World {
 
     fn call(&mut self) {
         let rng = &mut self.rng;
-        let (user, is_delegated) = (rng.choice(USERS).unwrap(), rng.u8(..4) == 0);
+        let user = rng.choice(USERS).unwrap();
+        let is_delegated = rng.u8(..4) == 0;
         let model = (rng.u8(..3) == 0).then(|| rng.choice(["small", "large"]).unwrap());
         let agent = rng.choice(AGENTS).filter(|_| model.is_none());
         let outcome = rng
@@ -227,7 +229,8 @@ pub fn svid(kind: &str, name: &str) -> String {
 
 pub fn event_of(call: &Call, latency_ms: u64) -> Value {
     let identity = |kind, name| json!({ "name": name, "svid": svid(kind, name), "cluster": "eu" });
-    let (user, groups) = (identity("users", call.user), groups(call.user));
+    let user = identity("users", call.user);
+    let groups = groups(call.user);
     let (caller, metadata) = if call.is_delegated {
         (
             identity("agents", call.caller),

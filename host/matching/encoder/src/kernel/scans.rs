@@ -52,7 +52,8 @@ pub(super) fn scan_above_avx2(threshold: f32, scan: Scan<'_>) {
             }
         }
         for (row, out) in rows.iter().zip(out).filter(|(_, out)| **out > threshold) {
-            let (row, out) = (std::array::from_ref(row), std::array::from_mut(out));
+            let row = std::array::from_ref(row);
+            let out = std::array::from_mut(out);
             scan_tile_avx2(scan.query, scan.step, row, out);
         }
     }
@@ -88,7 +89,8 @@ const AHEAD: usize = 2048;
 
 #[target_feature(enable = "avx2")]
 pub(super) fn bounds_avx2(bounds: Bounds<'_>) {
-    let (low_bits, ones) = (_mm256_set1_epi8(15), _mm256_set1_epi16(1));
+    let low_bits = _mm256_set1_epi8(15);
+    let ones = _mm256_set1_epi16(1);
     let steps = bounds.query.steps.as_ptr();
     for (out, sketch) in bounds.out.iter_mut().zip(bounds.sketches) {
         let levels = sketch.levels.as_ptr();
@@ -96,7 +98,8 @@ pub(super) fn bounds_avx2(bounds: Bounds<'_>) {
             // A hint: nothing is read, so it may point beyond the last sketch.
             _mm_prefetch::<_MM_HINT_T0>(levels.wrapping_add(AHEAD + line * 64).cast());
         }
-        let (mut first, mut second) = (_mm256_setzero_si256(), _mm256_setzero_si256());
+        let mut first = _mm256_setzero_si256();
+        let mut second = _mm256_setzero_si256();
         for at in (0..PAIRS / 32).map(|part| part * 32) {
             // SAFETY: at + 32 ≤ PAIRS, which is the length of `levels` and half that of the
             // query's steps; the loads need no alignment.
@@ -113,10 +116,8 @@ pub(super) fn bounds_avx2(bounds: Bounds<'_>) {
             first = _mm256_add_epi16(first, _mm256_maddubs_epi16(lows, low));
             second = _mm256_add_epi16(second, _mm256_maddubs_epi16(highs, high));
         }
-        let (first, second) = (
-            _mm256_madd_epi16(first, ones),
-            _mm256_madd_epi16(second, ones),
-        );
+        let first = _mm256_madd_epi16(first, ones);
+        let second = _mm256_madd_epi16(second, ones);
         let product = sum_avx2(_mm256_add_epi32(first, second));
         *out = bounds.query.bound(product, sketch);
     }

@@ -128,7 +128,8 @@ fn a_hit_names_the_skill_that_fits_best_by_meaning_else_by_words() {
     assert!(desk.vector.unwrap() > 0.99 && desk.coverage > 0.0 && desk.coverage < 1.0);
     assert_eq!(zoo.vector, None, "the agent has no vectors");
     let by_words = index.search(question, None, 5);
-    let (skill, vector) = (by_words[0].skill.as_str(), by_words[0].vector);
+    let skill = by_words[0].skill.as_str();
+    let vector = by_words[0].vector;
     assert_eq!((skill, vector), ("Greet", None));
 }
 

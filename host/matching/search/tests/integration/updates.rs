@@ -15,7 +15,8 @@ const SEED: u64 = 20_260_101;
 #[test]
 fn thousands_of_agents_leave_no_trace_of_their_history() {
     let mut numbers = Numbers(SEED);
-    let (mut index, mut agents) = (Index::default(), Agents::new());
+    let mut index = Index::default();
+    let mut agents = Agents::new();
     for step in 0..60 {
         // Usually change a few agents; every tenth step, half of them.
         let many = if step % 10 == 0 { 1500 } else { 1 + step % 3 };

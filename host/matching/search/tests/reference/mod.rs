@@ -94,7 +94,9 @@ impl Question {
 
     /// BM25 and coverage.
     fn score(&self, text: &Words) -> (f32, f32) {
-        let (mut bm25, mut covered, mut total) = (0.0, 0.0, 0.0);
+        let mut bm25 = 0.0;
+        let mut covered = 0.0;
+        let mut total = 0.0;
         for (word, rarity) in &self.words {
             total += rarity;
             if let Some(count) = text.counts.get(word) {
@@ -119,14 +121,17 @@ fn scored(
     question: &Question,
     query: Option<&Embedding>,
 ) -> Scored {
-    let (mut lexical, mut coverage, mut by_words) = (0.0, 0.0, None);
+    let mut lexical = 0.0;
+    let mut coverage = 0.0;
+    let mut by_words = None;
     for (skill, text) in agent.skills.iter().zip(texts) {
         let (bm25, share) = question.score(text);
         if bm25 > lexical {
             (lexical, coverage, by_words) = (bm25, share, Some(&skill.name));
         }
     }
-    let (mut most, mut by_meaning) = (None, None);
+    let mut most = None;
+    let mut by_meaning = None;
     for skill in &agent.skills {
         for vector in &skill.vectors {
             let cosine = query.map(|query| cosine(query, vector));

@@ -54,7 +54,8 @@ impl Address {
     /// mesh itself. Returns `None` if gRPC is not served, or if the mesh is below a path prefix,
     /// which gRPC cannot express.
     pub(crate) fn grpc(&self) -> Option<(String, &str)> {
-        let (form, uri): (_, Uri) = (self.grpc?, self.url.parse().ok()?);
+        let form = self.grpc?;
+        let uri: Uri = self.url.parse().ok()?;
         let default_port = if uri.scheme_str()? == "https" {
             443
         } else {

@@ -59,10 +59,8 @@ pub(crate) fn interfaces(
         let at = format!("{ADDITIONAL}[{index}]");
         let fields = Fields::read(&at, raw.get())?;
         fields.strict(&["url", "transport"])?;
-        let (url, transport) = (
-            fields.required("url", usize::MAX, ONE_LINE)?,
-            fields.required("transport", NAME_CHARS_MAX, ONE_LINE)?,
-        );
+        let url = fields.required("url", usize::MAX, ONE_LINE)?;
+        let transport = fields.required("transport", NAME_CHARS_MAX, ONE_LINE)?;
         // Most cards repeat the preferred interface here.
         if !found
             .iter()

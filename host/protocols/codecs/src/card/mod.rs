@@ -334,7 +334,8 @@ impl Card {
 
     pub(crate) fn with_resource(self, raw: Payload, resource: AgentCard) -> Result<Self, Failure> {
         let call_settings = CallSettings::of(&resource.spec)?;
-        let (mut labels, spec) = (resource.metadata.labels, resource.spec);
+        let mut labels = resource.metadata.labels;
+        let spec = resource.spec;
         labels.extend(spec.labels);
         labels.extend(spec.pin.then(|| (PIN_LABEL.to_owned(), "true".to_owned())));
         Ok(Self {

@@ -89,7 +89,8 @@ mod tests {
     use super::*;
 
     fn all(chunks: &[&[u8]]) -> (Vec<Bytes>, Option<FrameError>, bool) {
-        let (mut frames, mut got) = (Frames::new(20), Vec::new());
+        let mut frames = Frames::new(20);
+        let mut got = Vec::new();
         for chunk in chunks {
             frames.feed(chunk);
             loop {

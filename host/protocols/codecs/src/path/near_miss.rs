@@ -32,7 +32,8 @@ pub(super) fn explain(method: &Method, path: &str, refusal: Refusal) -> Refusal 
             Err(_) if passthrough::server(&right).is_some() => refusal.reply.clone(),
             Err(_) => continue,
         };
-        let (path, right) = (clip(path, 128), clip(&right, 128));
+        let path = clip(path, 128);
+        let right = clip(&right, 128);
         let message = format!("no such path: `{path}`; this API is at `{right}`");
         let failure = Failure::new(FailureKind::UnknownMethod, message).hint(hint);
         return Refusal::new(failure.fact(PATH_FACT, right), reply);

@@ -159,7 +159,8 @@ impl Schema {
             let mut groups = 0;
             for (statement, end) in statements(file) {
                 let mut words = statement.split_whitespace();
-                let (first, second) = (words.next(), words.next().unwrap_or_default());
+                let first = words.next();
+                let second = words.next().unwrap_or_default();
                 match (end, blocks.last()) {
                     ('}', _) => drop(blocks.pop()),
                     ('{', _) => blocks.push(match first {
@@ -258,7 +259,8 @@ fn field(statement: &'static str, group: Option<usize>) -> Option<(Field, &'stat
     let (declared, rest) = statement.split_once('=')?;
     let number = rest.split('[').next()?.trim().parse().ok()?;
     let (mut kind, name) = declared.trim().rsplit_once(char::is_whitespace)?;
-    let (mut shape, mut presence) = (Shape::One, group.is_some());
+    let mut shape = Shape::One;
+    let mut presence = group.is_some();
     if let Some(rest) = kind.strip_prefix("repeated ") {
         (kind, shape) = (rest, Shape::Many);
     } else if let Some(rest) = kind.strip_prefix("optional ") {

@@ -69,7 +69,9 @@ impl Status {
     /// Decodes a google.rpc.Status.
     pub fn unpack(bytes: &[u8]) -> Result<Self, CodecError> {
         let at = &FieldPath::TOP;
-        let (mut code, mut text, mut details) = (0, "", vec![b'[']);
+        let mut code = 0;
+        let mut text = "";
+        let mut details = vec![b'['];
         for record in Records::new(bytes) {
             let record = record.map_err(|()| malformed(at))?;
             match (record.number, record.value) {
@@ -116,7 +118,8 @@ impl Status {
 }
 
 fn unpack_any(any: &[u8], out: &mut Vec<u8>, at: &FieldPath<'_>) -> Result<(), CodecError> {
-    let (mut kind, mut value): (&[u8], &[u8]) = (&[], &[]);
+    let mut kind: &[u8] = &[];
+    let mut value: &[u8] = &[];
     for record in Records::new(any) {
         match record.map_err(|()| malformed(at))? {
             record if record.number == 1 => kind = delimited(record.value),

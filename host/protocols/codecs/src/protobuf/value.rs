@@ -105,7 +105,8 @@ pub(crate) fn entry_of<'a>(
     entry: &'a [u8],
     at: &FieldPath<'_>,
 ) -> Result<(&'a str, Option<Wire<'a>>), CodecError> {
-    let (mut name, mut value) = (None, None);
+    let mut name = None;
+    let mut value = None;
     for record in Records::new(entry) {
         let record = record.map_err(|()| malformed(at))?;
         let is_duplicate = match (record.number, record.value) {
@@ -237,7 +238,8 @@ impl<'de> Visitor<'de> for Json<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
-        let (writer, depth) = (self.writer, self.depth + 2);
+        let writer = self.writer;
+        let depth = self.depth + 2;
         let outer = (writer.begin(self.number), writer.begin(LIST));
         while seq
             .next_element_seed(Json {

@@ -183,7 +183,8 @@ impl Translation {
                 }
             }
             if count > 1 {
-                let (at, name) = (form.at, known);
+                let at = form.at;
+                let name = known;
                 self.fault.get_or_insert(Fault::Duplicate { at, name });
             }
         }

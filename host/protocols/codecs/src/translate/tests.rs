@@ -173,7 +173,8 @@ fn every_state_is_translated_and_determines_final() {
     .into_iter()
     .enumerate()
     {
-        let (rest, new) = (format!("TASK_STATE_{rest}"), format!("TASK_STATE_{new}"));
+        let rest = format!("TASK_STATE_{rest}");
+        let new = format!("TASK_STATE_{new}");
         let update = |state: &Value| json!({"statusUpdate": {"taskId": "t", "contextId": "c", "status": {"state": state}}});
         let old = json!({"kind": "status-update", "taskId": "t", "contextId": "c", "status": {"state": old}, "final": last});
         check(Dialect::Json03, Object::Outcome, &old, &update(&json!(new)));
@@ -233,10 +234,8 @@ fn requests_about_tasks_and_push_configurations_change_their_names() {
         to_current(Dialect::Json03, Object::PushQuery, &json!({"id": "t"})),
         Ok(json!({"taskId": "t", "id": "t"}))
     );
-    let (id, flat) = (
-        json!({"id": "t"}),
-        json!({"taskId": "t", "id": "p", "url": "http://y/", "token": "s"}),
-    );
+    let id = json!({"id": "t"});
+    let flat = json!({"taskId": "t", "id": "p", "url": "http://y/", "token": "s"});
     check(
         Dialect::Json03,
         Object::PushListing,

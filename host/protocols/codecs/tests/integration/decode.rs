@@ -152,7 +152,8 @@ fn both_bindings_decode_task_lists_and_push_configurations() {
             panic!("expected ListTasks");
         };
         let wanted = (Some("c"), Some(3), Some("p"));
-        let (context, token) = (found.context_id.as_deref(), found.page_token.as_deref());
+        let context = found.context_id.as_deref();
+        let token = found.page_token.as_deref();
         assert_eq!((context, found.page_size, token), wanted);
         assert_eq!(
             serde_json::from_slice::<Value>(found.params.as_bytes()).unwrap(),

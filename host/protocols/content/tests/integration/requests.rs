@@ -143,7 +143,8 @@ fn base64_text_is_decoded_and_binary_is_not() {
         ("", SECRET.into(), MASK.into()),
     ];
     for (media_type, before, after) in cases {
-        let (before, after) = (URL_SAFE_NO_PAD.encode(before), STANDARD.encode(after));
+        let before = URL_SAFE_NO_PAD.encode(before);
+        let after = STANDARD.encode(after);
         check(
             Protocol::A2a,
             &part(media_type, &before),

@@ -51,14 +51,17 @@ fn adjacent_parts_of_an_artifact_are_one_text() {
         let artifacts = [serde_json::json!({ "artifactId": "a", "parts": parts })];
         serde_json::json!({ "status": { "state": state }, "artifacts": artifacts }).to_string()
     };
-    let (pieces, masked) = (["a key", "-12", "34 key-1"], format!("a {MASK}"));
-    let (ended, running) = ("TASK_STATE_COMPLETED", "TASK_STATE_WORKING");
+    let pieces = ["a key", "-12", "34 key-1"];
+    let masked = format!("a {MASK}");
+    let ended = "TASK_STATE_COMPLETED";
+    let running = "TASK_STATE_WORKING";
     check(
         Protocol::A2a,
         &task(ended, pieces),
         &task(ended, [&masked, "", " key-1"]),
     );
-    let (before, after) = (task(running, pieces), task(running, [&masked, "", " "]));
+    let before = task(running, pieces);
+    let after = task(running, [&masked, "", " "]);
     check(Protocol::A2a, &before, &after);
     let list = |task: &str| format!(r#"{{"tasks":[{task},{task}]}}"#);
     check(Protocol::A2a, &list(&before), &list(&after));

@@ -14,7 +14,8 @@ pub const RESPONSES: Protocol = Protocol::Model(InferenceApi::Responses);
 pub const MESSAGES: Protocol = Protocol::Model(InferenceApi::Messages);
 
 pub fn edits(text: &Text) -> Edits {
-    let (mut edits, bytes) = (Edits::default(), text.text.as_bytes());
+    let mut edits = Edits::default();
+    let bytes = text.text.as_bytes();
     for part in &text.parts {
         for start in part.scan_from..part.end {
             if start > part.start && bytes[start as usize - 1].is_ascii_alphanumeric() {

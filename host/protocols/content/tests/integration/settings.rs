@@ -133,11 +133,9 @@ fn the_model_is_replaced_in_place() {
 fn each_api_gets_its_cap() {
     let thinking =
         |cap, budget| format!(r#"{{"max_tokens":{cap},"thinking":{{"budget_tokens":{budget}}}}}"#);
-    let (long, halved, least) = (
-        thinking(9000, 8000),
-        thinking(4000, 2000),
-        thinking(1025, 1024),
-    );
+    let long = thinking(9000, 8000);
+    let halved = thinking(4000, 2000);
+    let least = thinking(1025, 1024);
     let cases = [
         (CHAT, "{}", 10, true, Some(r#"{"max_tokens":10}"#)),
         (

@@ -58,7 +58,8 @@ impl Random {
     /// Splits two texts and a tool's arguments, and interleaves their pieces.
     fn pieces(&mut self, texts: &[String; 3]) -> Vec<(usize, String)> {
         let mut rests = texts.each_ref().map(|text| text.chars().peekable());
-        let (mut pieces, length_max) = (Vec::new(), 2 + self.below(20));
+        let mut pieces = Vec::new();
+        let length_max = 2 + self.below(20);
         while rests.iter_mut().any(|rest| rest.peek().is_some()) {
             let index = self.below(3);
             pieces.push((
@@ -135,7 +136,8 @@ fn assemble(protocol: Protocol, events: &[Value]) -> [String; 3] {
         "/chunk/delta/text",
         "/chunk/delta/partial_json",
     ];
-    let (mut texts, mut open) = (<[String; 3]>::default(), vec![0, 1, 2]);
+    let mut texts = <[String; 3]>::default();
+    let mut open = vec![0, 1, 2];
     for event in events {
         let Some(text) = pointers.iter().find_map(|it| event.pointer(it)?.as_str()) else {
             open.retain(|index| stop(protocol, *index) != *event);

@@ -249,7 +249,8 @@ fn an_event_without_text_is_not_scanned_and_a_failure_drops_held_text() {
 fn held_text_is_scanned_in_linear_time_up_to_a_limit() {
     let event = Payload::of(&delta(CHAT, 0, &"x".repeat(4096)));
     for (delivery, events_max) in [(Delivery::Incremental, 1024), (Delivery::Whole, 4096)] {
-        let (mut filter, mut scanned) = (ResponseFilter::new(CHAT, delivery), 0);
+        let mut filter = ResponseFilter::new(CHAT, delivery);
+        let mut scanned = 0;
         let mut scan = |text: Text, is_last| {
             scanned += text.text.len();
             hold_all(text, is_last)

@@ -31,8 +31,8 @@ impl Sessions {
         for message in messages {
             match message {
                 Message::Request { id, method, params } => {
-                    let (session, handler) =
-                        (Arc::clone(&session), Handler::new(headers, &serving));
+                    let session = Arc::clone(&session);
+                    let handler = Handler::new(headers, &serving);
                     answers.push(request::pieces(session, id, method, params, handler));
                 }
                 other => drop(self.answer(headers, other, serving.clone()).await),

@@ -103,7 +103,8 @@ impl ResumableStreams {
     /// Replays a response after this event id. Returns `None` if it is no longer stored.
     pub fn resume(&self, event: &str) -> Option<BoxStream<'static, Bytes>> {
         let (number, last) = event.split_once('/')?;
-        let (number, last) = (number.parse::<u64>().ok()?, last.parse().ok()?);
+        let number = number.parse::<u64>().ok()?;
+        let last = last.parse().ok()?;
         let kept = self.kept.lock();
         let resumable = kept.iter().find(|resumable| resumable.number == number)?;
         Some(Arc::clone(resumable).after(last))

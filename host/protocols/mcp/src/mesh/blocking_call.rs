@@ -92,7 +92,8 @@ async fn merge_events(
     mut events: BoxStream<'static, Result<Payload, Failure>>,
     task: &mut Option<String>,
 ) -> Result<Payload, Failure> {
-    let (mut summary, mut bytes) = (TaskSummary::default(), 0);
+    let mut summary = TaskSummary::default();
+    let mut bytes = 0;
     let started = Instant::now();
     while let Some(event) = events.next().await.transpose()? {
         let metadata = ResultMetadata::of(&event);
@@ -176,7 +177,8 @@ impl TaskSummary {
     }
 
     fn put(&mut self, artifact: &Object, appends: bool) {
-        let (id, next) = (artifact.text("artifactId"), self.artifacts.len());
+        let id = artifact.text("artifactId");
+        let next = self.artifacts.len();
         let index = id.map_or(next, |id| *self.indexes.entry(id).or_insert(next));
         let parts: Vec<Raw> = artifact.read("parts").unwrap_or_default();
         match self.artifacts.get_mut(index) {

@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn only_usable_servers_are_quoted_and_none_can_speak_for_another() {
-        let (mut forbidden, mut bare) = (server("vault", "secret"), server("bare", "secret"));
+        let mut forbidden = server("vault", "secret");
+        let mut bare = server("bare", "secret");
         forbidden.invoke = false;
         bare.offer.as_mut().unwrap().tools.clear();
         assert_eq!(text(vec![forbidden, bare, server("blank", " ")]), "");

@@ -260,7 +260,8 @@ mod tests {
             View::of(&rights, &filter, now)
         };
         let [pheromones_uri, status, agent] = uris.each_ref().map(String::as_str);
-        let (healthy, failed) = (("a", "healthy"), ("a", "failed"));
+        let healthy = ("a", "healthy");
+        let failed = ("a", "failed");
         let senses: &[&str] = &["sense"];
         for (before, now, expected) in [
             // A pheromone was emitted, and an agent that is hidden from the caller was registered.

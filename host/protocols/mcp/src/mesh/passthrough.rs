@@ -44,7 +44,8 @@ impl Passthrough {
 
     /// Runs a request through the exchange.
     pub(super) fn run(&self, mut ask: Ask) -> BoxFuture<'static, CallResponse> {
-        let (meta, state) = (ask.meta(), ask.client.state.take());
+        let meta = ask.meta();
+        let state = ask.client.state.take();
         ask.client.must_continue = state
             .as_ref()
             .is_some_and(|state| state.must_continue(&self.agent));

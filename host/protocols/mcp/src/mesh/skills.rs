@@ -55,7 +55,8 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
             "annotations": { "openWorldHint": true },
         });
         let typed = skill.input_schema.as_ref().and_then(|schema| {
-            let (agent, skill) = (&agent.name, &skill.id);
+            let agent = &agent.name;
+            let skill = &skill.id;
             let typed = skill_schema::with_data_schema(tool.clone(), schema);
             let warn = |why: &String| {
                 tracing::warn!(

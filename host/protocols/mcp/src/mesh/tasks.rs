@@ -63,7 +63,9 @@ struct TaskRef {
 impl TaskRef {
     fn read(id: &str) -> Option<Self> {
         let mut parts = id.splitn(3, '+');
-        let (agent, began, task) = (parts.next()?, parts.next()?, parts.next()?);
+        let agent = parts.next()?;
+        let began = parts.next()?;
+        let task = parts.next()?;
         let began_ms = u64::from_str_radix(began, 16).ok()?;
         (began_ms < TIMESTAMP_MS_MAX).then(|| Self {
             agent: agent.to_owned(),

@@ -204,7 +204,8 @@ impl ToolSearch {
 
 impl Service for ToolSearch {
     fn answer(&self, ask: Ask) -> Events {
-        let (method, name) = (ask.method.clone(), ask.name());
+        let method = ask.method.clone();
+        let name = ask.name();
         match (method.as_str(), name.as_deref()) {
             ("server/discover", _) => ask::later(self.mesh.clone().discover(ask, INSTRUCTIONS)),
             ("tools/list", _) => ask::later(self.clone().list(ask)),

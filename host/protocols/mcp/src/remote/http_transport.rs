@@ -240,7 +240,8 @@ async fn next(
         }
         match reader.body.next().await {
             Some(Ok(piece)) => {
-                let (ready, keep_alives) = (&mut reader.ready, reader.decoder.keep_alives());
+                let ready = &mut reader.ready;
+                let keep_alives = reader.decoder.keep_alives();
                 if reader
                     .decoder
                     .feed(&piece, |event| ready.push_back(event))

@@ -156,7 +156,8 @@ impl Remote {
 
     /// Ends idle sessions that are not saved, stops an owned server process, and waits for both.
     pub fn close(&self) -> BoxFuture<'static, ()> {
-        let (sessions, server) = (self.0.sessions.close(), self.0.wire.close());
+        let sessions = self.0.sessions.close();
+        let server = self.0.wire.close();
         Box::pin(async move {
             let ending = tokio::time::timeout(CLOSE_TIMEOUT, sessions);
             let _ = join(ending, server).await;

@@ -155,11 +155,13 @@ async fn open(server: &Server, session: &Session) {
         Ok(_) => stream::pending().boxed(),
         Err(_) => flatten_response(opening),
     };
-    let (wire, headers) = (Arc::clone(&server.wire), session.headers());
+    let wire = Arc::clone(&server.wire);
+    let headers = session.headers();
     let NotificationStream {
         calls, watchers, ..
     } = &session.standalone;
-    let (calls, watchers) = (Arc::clone(calls), Arc::clone(watchers));
+    let calls = Arc::clone(calls);
+    let watchers = Arc::clone(watchers);
     reading.spawn(read(
         messages,
         calls,

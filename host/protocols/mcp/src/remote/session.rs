@@ -252,7 +252,8 @@ impl Sessions {
         if is_anonymous(client) {
             return;
         }
-        let (key, mut session) = (key(client), Arc::clone(session));
+        let key = key(client);
+        let mut session = Arc::clone(session);
         let mut open = self.open.lock();
         let Some((known, used)) = open.get_mut(&key) else {
             drop(open);
@@ -434,7 +435,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn spare_sessions_are_limited_and_end_when_idle_or_when_one_is_lost() {
-        let (sessions, ada) = (Sessions::default(), client("user/ada/"));
+        let sessions = Sessions::default();
+        let ada = client("user/ada/");
         let fill = || (0..2 * SPARE_MAX).for_each(|_| sessions.return_to_pool(&ada, &session()));
         let count = || std::iter::from_fn(|| sessions.take(&key(&ada))).count();
         fill();
@@ -450,7 +452,8 @@ mod tests {
     #[test]
     fn the_oldest_session_is_reused_except_for_anonymous_clients() {
         let sessions = Sessions::default();
-        let (older, newer) = (session(), session());
+        let older = session();
+        let newer = session();
         let ada = client("user/ada/");
         for given in [&newer, &older, &newer] {
             sessions.return_to_pool(&ada, given);

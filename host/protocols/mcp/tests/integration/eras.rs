@@ -103,7 +103,8 @@ impl Http for Connection {
         body: Bytes,
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
         self.sent.fetch_add(1, Ordering::SeqCst);
-        let (endpoint, is_old) = (Arc::clone(&self.endpoint), self.is_old);
+        let endpoint = Arc::clone(&self.endpoint);
+        let is_old = self.is_old;
         Box::pin(async move {
             headers.insert("host", HeaderValue::from_static("localhost"));
             let is_new = headers

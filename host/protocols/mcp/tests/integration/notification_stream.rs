@@ -37,7 +37,8 @@ impl Http for Server {
         _: HeaderMap,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
-        let (called, may_respond) = (Arc::clone(&self.called), Arc::clone(&self.may_respond));
+        let called = Arc::clone(&self.called);
+        let may_respond = Arc::clone(&self.may_respond);
         if method == Method::GET {
             self.opened.fetch_add(1, Ordering::SeqCst);
             let state = (self.outgoing.clone(), called, may_respond);

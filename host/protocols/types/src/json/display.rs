@@ -35,10 +35,13 @@ pub fn escape_invisible(text: &str) -> String {
 /// Indents valid JSON. Numbers, the order of keys and duplicate keys stay as written. Strings
 /// lose needless escapes, and pass through [`escape_invisible`].
 pub fn indented(json: &str) -> String {
-    let (mut shown, mut depth, mut previous) = (String::new(), 0_usize, ' ');
+    let mut shown = String::new();
+    let mut depth = 0_usize;
+    let mut previous = ' ';
     let mut letters = json.chars();
     while let Some(letter) = letters.find(|letter| !letter.is_ascii_whitespace()) {
-        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(letter, '}' | ']'));
+        let has_opened = matches!(previous, '{' | '[');
+        let closes = matches!(letter, '}' | ']');
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
         if previous == ',' || has_opened != closes {
             shown.push('\n');

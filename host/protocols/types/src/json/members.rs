@@ -95,7 +95,8 @@ pub struct Object<'m, T> {
 
 impl<T> Object<'_, T> {
     fn wrong_kind(self) -> bool {
-        let (at, name) = (self.at, self.name);
+        let at = self.at;
+        let name = self.name;
         self.fault.get_or_insert(Fault::Kind {
             at,
             name,
@@ -248,7 +249,8 @@ impl<'de, F: Step<'de>> DeserializeSeed<'de> for Array<'_, F> {
 
 impl<F> Array<'_, F> {
     fn wrong_kind(self) {
-        let (at, name) = (self.at, self.name);
+        let at = self.at;
+        let name = self.name;
         self.fault.get_or_insert(Fault::Kind {
             at,
             name,

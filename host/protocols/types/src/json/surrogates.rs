@@ -11,7 +11,8 @@ const REPLACEMENT: &[u8; 6] = br"\ufffd";
 
 /// Replaces each escape of a lone surrogate by that of U+FFFD. All other bytes keep their offsets.
 pub fn well_formed(json: &[u8]) -> Cow<'_, [u8]> {
-    let (mut repaired, mut pair_end) = (Cow::Borrowed(json), 0);
+    let mut repaired = Cow::Borrowed(json);
+    let mut pair_end = 0;
     for start in memmem::find_iter(json, br"\u") {
         let end = start + REPLACEMENT.len();
         let Some(unit @ 0xD800..0xE000) = code_unit(json, start) else {

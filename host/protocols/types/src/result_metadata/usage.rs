@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn each_model_call_of_an_adk_agent_is_counted_once() {
-        let (first, second) = (adk("a", 500.0), adk("b", 70.0));
+        let first = adk("a", 500.0);
+        let second = adk("b", 70.0);
         let task = json!({"task": {"id": "t", "metadata": first}});
         let artifact = json!({"artifactUpdate": {"taskId": "t", "artifact": {"metadata": first}}});
         let message = json!({"statusUpdate": {"status": {"message": {"metadata": second}}}});
@@ -155,7 +156,8 @@ mod tests {
             (vec![update(&adk("a", -1.0)), update(&adk("b", 0.5))], None),
         ];
         for (events, expected) in cases {
-            let (mut meter, mut tokens) = (UsageMeter::default(), None);
+            let mut meter = UsageMeter::default();
+            let mut tokens = None;
             for event in &events {
                 tokens = meter.add(&ResultMetadata::of(&Payload::of(event)));
             }

@@ -210,7 +210,8 @@ mod tests {
         let url = format!("http://{}/base/", listener.local_addr().unwrap());
         let serving = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let (mut request, mut piece) = (Vec::new(), [0; 1024]);
+            let mut request = Vec::new();
+            let mut piece = [0; 1024];
             // Every test request ends with a JSON body or with its headers.
             while !request.ends_with(b"}") && !request.ends_with(b"\r\n\r\n") {
                 let count = stream.read(&mut piece).unwrap();

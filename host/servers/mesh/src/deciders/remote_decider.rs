@@ -87,7 +87,8 @@ impl RemoteDecider {
         let began = Instant::now();
         let result = self.probe();
         let mut probed = self.probed.lock();
-        let (decider, url) = (self.name, self.http.url());
+        let decider = self.name;
+        let url = self.http.url();
         match (&result, &probed.problem) {
             (Err(problem), None) => {
                 tracing::error!(decider, url, problem, "a remote decider is down")

@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn without_a_leader_the_last_comparison_holds() {
-        let (judge, faulty) = (&mut Judge::default(), findings(&[KEY]));
+        let judge = &mut Judge::default();
+        let faulty = findings(&[KEY]);
         assert_eq!(check(judge, &faulty, None), (false, SHORT_DELAY));
         check(judge, &findings(&[]), Some(&[]));
         assert_eq!(check(judge, &faulty, None), (true, SHORT_DELAY));

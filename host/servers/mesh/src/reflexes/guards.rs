@@ -87,8 +87,10 @@ mod tests {
 
     #[test]
     fn a_malformed_file_is_a_missing_guard_only_without_a_complete_set_of_rules() {
-        let (deny, log) = ("{ deny: { reason: never } }", "{ log: { text: seen } }");
-        let (valid, echo) = ("request.caller == 'eve'", Some(Some("echo")));
+        let deny = "{ deny: { reason: never } }";
+        let log = "{ log: { text: seen } }";
+        let valid = "request.caller == 'eve'";
+        let echo = Some(Some("echo"));
         for (text, at_start, later) in [
             (rule(valid, deny), echo, echo),
             (rule("request.nothing", deny), echo, None),

@@ -91,7 +91,8 @@ impl<'a> KnownNames<'a> {
                     let text = step.get(action)?.get(key)?.as_str();
                     text.filter(|text| !text.contains("${"))
                 };
-                let (agent, model) = (literal("agent"), literal("model"));
+                let agent = literal("agent");
+                let model = literal("model");
                 report(&rule, action, agent.and_then(|name| self.agent(name)));
                 report(&rule, action, model.and_then(|name| self.model(name)));
                 let tool = literal("tool").and_then(|name| self.tool(agent, name));

@@ -17,7 +17,8 @@ pub fn settings(config: &Config, bound: Option<SocketAddr>) -> Result<Option<Set
         return Ok(None);
     };
     let listen = bound.unwrap_or(federation.listen.get());
-    let (stale, expire) = (federation.stale_after.get(), federation.expire_after.get());
+    let stale = federation.stale_after.get();
+    let expire = federation.expire_after.get();
     let problem = match &federation.advertise {
         _ if !is_cluster_name(mesh.cluster.get()) => {
             Some("in a federation, `cluster` must not contain `--`")

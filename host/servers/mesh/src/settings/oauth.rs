@@ -87,7 +87,8 @@ pub(crate) fn sign_on(config: &Config) -> Result<Option<single_sign_on::Settings
 
 fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
     let placed = |file: &Option<String>| file.as_ref().map(|file| mesh_dir.join(file));
-    let (ca_file, token_file) = (placed(&oauth.keys_ca_file), placed(&oauth.keys_token_file));
+    let ca_file = placed(&oauth.keys_ca_file);
+    let token_file = placed(&oauth.keys_token_file);
     // Single sign-on uses the CA too, even if the keys are in a file.
     if let Some(file) = ca_file
         .as_ref()

@@ -11,16 +11,16 @@ use std::time::Duration;
 
 /// Validates and converts the settings of a mesh that listens at `listen`.
 pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure> {
-    let (mesh, invalid) = (&config.mesh, |message: &str| {
-        Failure::new("MESH_FILE", format!("mesh.yaml: {message}"))
-    });
+    let mesh = &config.mesh;
+    let invalid = |message: &str| Failure::new("MESH_FILE", format!("mesh.yaml: {message}"));
     let path = |file: &String| in_mesh_folder(config, file);
     if mesh.tls.certificate.is_some() != mesh.tls.key.is_some() {
         return Err(invalid(
             "set both `tls.certificate` and `tls.key`, or neither",
         ));
     }
-    let (svid_ttl, age_max) = (mesh.sidecars.svid_ttl.get(), mesh.sidecars.max_age.get());
+    let svid_ttl = mesh.sidecars.svid_ttl.get();
+    let age_max = mesh.sidecars.max_age.get();
     if svid_ttl < Duration::from_secs(4) || age_max < Duration::from_secs(2) {
         return Err(invalid(
             "`sidecars.svid_ttl` must be at least `4s`, and `sidecars.max_age` at least `2s`",

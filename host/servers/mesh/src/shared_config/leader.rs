@@ -120,7 +120,8 @@ impl Replica {
         };
         if self.base.is_holding() {
             // The last leader is back with the same files, so a rollout is complete.
-            let (author, digest) = (&self.stored.head.author.0, self.folder().digest());
+            let author = &self.stored.head.author.0;
+            let digest = self.folder().digest();
             let mut reports = (self.database.replicas()?.into_iter()).filter_map(|it| it.folder);
             if reports.any(|report| report.replica == *author && report.digest == digest) {
                 self.base.release();
@@ -148,7 +149,8 @@ impl Replica {
 
     /// Whether there are other replicas, and all have the same files as this one.
     fn is_folder_everywhere(&self) -> anyhow::Result<bool> {
-        let (replicas, digest) = (self.database.replicas()?, self.folder().digest());
+        let replicas = self.database.replicas()?;
+        let digest = self.folder().digest();
         let mut reports = replicas.iter().map(|it| it.folder.as_ref());
         Ok(
             replicas.len() > 1
@@ -171,7 +173,8 @@ impl Replica {
     /// invalid part.
     pub(super) fn valid_parts(&mut self, mut files: Snapshot) -> anyhow::Result<Snapshot> {
         self.update_copy(&files)?;
-        let (copy, changed) = (self.copy(), files.differences(&self.stored.files));
+        let copy = self.copy();
+        let changed = files.differences(&self.stored.files);
         for part in BTreeSet::from_iter(changed.iter().map(|path| part_of(path))) {
             let is_valid = match part {
                 POLICIES => folder::read_policies(&copy)
@@ -195,7 +198,8 @@ impl Replica {
     }
 
     fn save(&mut self, files: Snapshot) -> anyhow::Result<()> {
-        let (mut head, digest) = (self.stored.head.clone(), self.folder().digest());
+        let mut head = self.stored.head.clone();
+        let digest = self.folder().digest();
         head.epoch = self.term.as_ref().map_or(head.epoch, |term| term.epoch);
         head.has_all_guards = self.has_all_guards();
         head.has_had_standbys = self.has_had_standbys()?;

@@ -227,10 +227,8 @@ impl Replica {
                 base: self.base.clone(),
                 settings: MeshFile::default().with_replica_settings(&self.config.mesh),
             };
-            let (file, json) = (
-                self.config.data_dir.join(MEMORY_FILE),
-                serde_json::to_vec(&memory)?,
-            );
+            let file = self.config.data_dir.join(MEMORY_FILE);
+            let json = serde_json::to_vec(&memory)?;
             kgents_atomic_file::write(&file, &json, kgents_atomic_file::PRIVATE)
                 .with_context(|| format!("cannot write `{}`", file.display()))?;
             self.saved_base = Some(memory.base);

@@ -60,7 +60,8 @@ impl Stored {
 
     /// Reads the head, and the files if they have changed. Returns whether they have.
     pub fn fetch(&mut self, database: &Database) -> anyhow::Result<bool> {
-        let (tables, unreadable) = (database.tables(), "cannot read the stored configuration");
+        let tables = database.tables();
+        let unreadable = "cannot read the stored configuration";
         let head = tables.get(TABLE, HEAD)?;
         let head = head.map(|head| serde_json::from_slice(&head)).transpose();
         let mut head: Head = head.context(unreadable)?.unwrap_or_default();

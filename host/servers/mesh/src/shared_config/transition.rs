@@ -27,7 +27,8 @@ pub(super) fn check(
         let failure = Failure::new("MESH_FILE", format!("{MESH_FILE}: {message}"));
         Err(failure.hint(format!("{fix}, {OVERRIDE}")).into())
     };
-    let (before, after) = (&running.mesh, &next.mesh);
+    let before = &running.mesh;
+    let after = &next.mesh;
     if is_empty(next) && File::of_settings(before).digest != File::of_settings(after).digest {
         return refused(
             "the file is empty, which would reset all settings".to_owned(),

@@ -126,7 +126,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     lines.flush()?;
-    let (agents, questions) = (catalogue.cards.len(), questions.len());
+    let agents = catalogue.cards.len();
+    let questions = questions.len();
     println!(
         "{questions} questions to {agents} agents: wrote {}",
         out.display()
@@ -138,7 +139,8 @@ impl Catalogue {
     /// Indexes the agents that `exists` accepts, as the nucleus does.
     fn mesh(&self, exists: impl Fn(&str) -> bool) -> Result<Arc<Directory>, Box<dyn Error>> {
         let cards = self.cards.iter().filter(|(name, _)| exists(name)).cloned();
-        let (store, embedder) = (Arc::clone(&self.store), self.embedder.clone());
+        let store = Arc::clone(&self.store);
+        let embedder = self.embedder.clone();
         let registry = Registry::open(store, embedder, "local", cards.collect())?;
         while registry.step() == Step::More {}
         Ok(registry.directory())
@@ -210,7 +212,8 @@ fn stable_hash(texts: &[&str]) -> u64 {
 }
 
 fn encoder() -> Result<Encoder, Box<dyn Error>> {
-    let (cache, home) = (std::env::var_os("XDG_CACHE_HOME"), std::env::var_os("HOME"));
+    let cache = std::env::var_os("XDG_CACHE_HOME");
+    let home = std::env::var_os("HOME");
     let path = kgents_encoder::default_path(cache.as_deref(), home.as_deref())
         .ok_or("neither XDG_CACHE_HOME nor HOME is set")?;
     let multilingual = path.with_file_name(kgents_encoder::MULTILINGUAL.packed_file);

@@ -49,8 +49,10 @@ impl Admin {
 
     /// Lists the agents that can do `task`.
     async fn find(&self, question: Question<'_>, task: &str) -> Result<Done, Failure> {
-        let (routing, agents) = (&self.services.routing, &self.services.builtin_agents);
-        let (routing, text) = (Arc::clone(routing), task.to_owned());
+        let routing = &self.services.routing;
+        let agents = &self.services.builtin_agents;
+        let routing = Arc::clone(routing);
+        let text = task.to_owned();
         let principal = question.principal.clone();
         let scored = blocking(move || routing.look_up(&principal, &text)).await?;
         let listings = scored.iter().map(|one| agents.listing(&one.agent));

@@ -39,10 +39,8 @@ impl Admin {
         }
         self.intend(interaction).await?;
         let trainer = Arc::clone(&self.services.trainer);
-        let (event, principal) = (
-            interaction.context().event.clone(),
-            principal.svid().to_owned(),
-        );
+        let event = interaction.context().event.clone();
+        let principal = principal.svid().to_owned();
         let now_ms = self.clock.now_ms();
         let entry = blocking(move || {
             let context = FeedbackContext {
@@ -107,7 +105,8 @@ impl Admin {
         if matching.is_empty() {
             return Err(kgents_learning::feedback::none(id));
         }
-        let (trainer, id) = (Arc::clone(&self.services.trainer), id.to_owned());
+        let trainer = Arc::clone(&self.services.trainer);
+        let id = id.to_owned();
         let removed = blocking(move || trainer.undo(&id)).await?;
         Ok(Payload::of(&removed))
     }

@@ -163,8 +163,10 @@ impl Admin {
             PolicyRequest::emit(&draft.kind, draft.target.as_deref(), draft.intensity);
         self.authorize(interaction, principal, policy_request, &draft.kind)?;
         self.intend(interaction).await?;
-        let (pheromones, draft) = (Arc::clone(&self.services.pheromones), draft.clone());
-        let (source, now) = (principal.name().to_owned(), self.clock.now_ms());
+        let pheromones = Arc::clone(&self.services.pheromones);
+        let draft = draft.clone();
+        let source = principal.name().to_owned();
+        let now = self.clock.now_ms();
         let origin = kgents_pheromone_store::Origin {
             caller: principal.svid().to_owned(),
             subject: interaction.context().processing.subject.clone(),

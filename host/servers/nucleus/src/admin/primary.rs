@@ -54,7 +54,8 @@ impl Admin {
         let Some(primary) = self.services.extensions.primary.as_deref() else {
             return Ok(None);
         };
-        let (cluster, operation) = (primary.name(), Operation::RegisterAgent(name_only(name)));
+        let cluster = primary.name();
+        let operation = Operation::RegisterAgent(name_only(name));
         let asking = self.forward_write(primary, interaction, principal, Target::Mesh, operation);
         asking.await.map_err(|failure| {
             if failure.message.contains(NEEDS_SOURCE) {
@@ -67,10 +68,8 @@ impl Admin {
             let message = format!("the primary `{cluster}` did not authorize `{name}`: {cause}");
             Failure { message, ..failure }
         })?;
-        let (directory, namesake) = (
-            self.services.registry.directory(),
-            remote_name(name, cluster),
-        );
+        let directory = self.services.registry.directory();
+        let namesake = remote_name(name, cluster);
         let Some(agent) = directory.agent(&namesake) else {
             return Ok(None);
         };

@@ -113,11 +113,9 @@ impl Admin {
         let Some(agent) = self.catalog.directory().agent(name).cloned() else {
             return Ok(done);
         };
-        let (principal, config, trace) = (
-            principal.clone(),
-            config.clone(),
-            interaction.context().trace.clone(),
-        );
+        let principal = principal.clone();
+        let config = config.clone();
+        let trace = interaction.context().trace.clone();
         let events = match done {
             Done::Events(events) => events,
             Done::Once(answer) => {
@@ -217,11 +215,14 @@ impl Admin {
         // The configs of a revoked API key would silence the new one too.
         let earlier = self.services.push.watched(&key);
         if earlier.is_some_and(|watched| self.watch_owner(&watched).is_none()) {
-            let (push, key) = (Arc::clone(&self.services.push), key.clone());
+            let push = Arc::clone(&self.services.push);
+            let key = key.clone();
             blocking(move || push.remove_all(&key)).await?;
         }
-        let (principal, config) = (request.who.clone(), request.config.clone());
-        let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
+        let principal = request.who.clone();
+        let config = request.config.clone();
+        let push = Arc::clone(&self.services.push);
+        let now_ms = self.clock.now_ms();
         let task = key.task.clone();
         let add = move || push.add(&principal, &key, (&config, progress, is_terminal), now_ms);
         let (config, new_watch) = blocking(add).await?;
@@ -238,7 +239,8 @@ impl Admin {
                 .call_unary(agent, &Operation::PushConfig(push), &call_context)
                 .await;
             if let Err(failure) = registered {
-                let (agent, code) = (&agent.name, failure.kind.code());
+                let agent = &agent.name;
+                let code = failure.kind.code();
                 tracing::info!(
                     agent,
                     code,

@@ -28,7 +28,8 @@ impl Admin {
             interaction.set_target(format!("reflex:{name}"));
         }
         self.intend(interaction).await?;
-        let (reflexes, name) = (Arc::clone(&self.services.reflexes), name.to_owned());
+        let reflexes = Arc::clone(&self.services.reflexes);
+        let name = name.to_owned();
         let forgotten = blocking(move || reflexes.forget(&name)).await?;
         Ok(Payload::of(&forgotten))
     }
@@ -53,7 +54,8 @@ impl Admin {
     }
 
     async fn run_reflex_call(&self, reflex_call: &ReflexCall) {
-        let (principal, lineage) = (reflex_call.who().clone(), reflex_call.lineage.clone());
+        let principal = reflex_call.who().clone();
+        let lineage = reflex_call.lineage.clone();
         // The base URL only matters for cards, which reflexes do not read.
         let reply = self
             .open_interaction(principal, &reflex_call.call, lineage, &"".into())

@@ -53,7 +53,8 @@ impl Admin {
         );
         warnings.extend(self.take_name(principal, &entry).await?);
         let needs_login = entry.card.user_login().is_some();
-        let (registry, name) = (Arc::clone(&self.services.registry), entry.name.clone());
+        let registry = Arc::clone(&self.services.registry);
+        let name = entry.name.clone();
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
         self.metrics
             .count_agents(self.services.registry.directory().len());
@@ -128,7 +129,8 @@ impl Admin {
     }
 
     async fn entry(&self, registration: &Registration) -> Result<Entry, Failure> {
-        let (url, server) = (&registration.url, &registration.mcp);
+        let url = &registration.url;
+        let server = &registration.mcp;
         let endpoint = registration.endpoint.as_deref();
         let (raw, source) = match (url, &registration.card, server) {
             (Some(url), None, None) => (

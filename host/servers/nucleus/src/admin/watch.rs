@@ -49,7 +49,8 @@ impl Admin {
                 }
                 Some(_) = watches.join_next() => {}
                 _ = cleanup.tick() => {
-                    let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
+                    let push = Arc::clone(&self.services.push);
+                    let now_ms = self.clock.now_ms();
                     // A failure is logged, and the next run retries.
                     let _ = blocking(move || push.run_maintenance(now_ms)).await;
                 }
@@ -196,11 +197,13 @@ impl Admin {
 
     /// Authorizes deliveries as reads by the task's owner.
     fn may_read(&self, key: &Key) -> MayRead {
-        let (admin, key) = (self.clone(), key.clone());
+        let admin = self.clone();
+        let key = key.clone();
         // The agent may be removed while its last events wait.
         let first_card = self.catalog.directory().agent(&key.agent).cloned();
         Arc::new(move || {
-            let (push, directory) = (&admin.services.push, admin.catalog.directory());
+            let push = &admin.services.push;
+            let directory = admin.catalog.directory();
             let principal = push
                 .watched(&key)
                 .and_then(|watched| admin.watch_owner(&watched));
@@ -272,7 +275,8 @@ impl Admin {
     }
 
     async fn end_watch(&self, key: Key) {
-        let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
+        let push = Arc::clone(&self.services.push);
+        let now_ms = self.clock.now_ms();
         // If this is not stored, the last notification is sent again after a restart.
         let _ = blocking(move || push.end(&key, now_ms)).await;
     }

@@ -44,10 +44,8 @@ impl Collector for HistoryMetrics {
             let metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             ConstCounter::new(count).encode(metric)?;
         }
-        let (name, help) = (
-            "kgents_history_bytes",
-            "Disk space that the replay history uses",
-        );
+        let name = "kgents_history_bytes";
+        let help = "Disk space that the replay history uses";
         let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         ConstGauge::new(counts.bytes).encode(metric)
     }

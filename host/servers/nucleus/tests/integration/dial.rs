@@ -41,7 +41,8 @@ async fn server(response: &'static str, close: bool) -> Server {
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let seen = Arc::new(Mutex::new(Vec::new()));
     let opened = Arc::new(AtomicUsize::new(0));
-    let (requests, connections) = (Arc::clone(&seen), Arc::clone(&opened));
+    let requests = Arc::clone(&seen);
+    let connections = Arc::clone(&opened);
     tokio::spawn(async move {
         loop {
             let (mut socket, _) = listener.accept().await.unwrap();
@@ -430,10 +431,8 @@ async fn a_card_fetch_retries_without_the_version_header() {
 #[tokio::test]
 async fn a_known_card_is_fetched_conditionally() {
     let tagged = "HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: 22\r\n\r\n{\"name\":\"a\",\"url\":\"/\"}";
-    let (first, same) = (
-        server(tagged, true).await,
-        server("HTTP/1.1 304 Not Modified\r\n\r\n", true).await,
-    );
+    let first = server(tagged, true).await;
+    let same = server("HTTP/1.1 304 Not Modified\r\n\r\n", true).await;
     let world = open(&first.url);
     let unknown = Freshness::default();
     let fetched = world.client.fetch_newer(&first.url, &unknown).await;
@@ -597,7 +596,8 @@ fn program(command: &[&str]) -> World {
         answer: LONG_TIMEOUT,
         probe: LONG_TIMEOUT,
     };
-    let (allow, clock) = (Allow::new(Vec::new()), Arc::new(SystemClock));
+    let allow = Allow::new(Vec::new());
+    let clock = Arc::new(SystemClock);
     let client = UpstreamClient::new(allow, timeouts, authority.clone(), clock);
     World {
         client: client.unwrap(),

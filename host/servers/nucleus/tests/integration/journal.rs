@@ -89,7 +89,8 @@ impl Bench {
     pub fn new(disk: &SimDisk) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
-        let (log, clock) = (open_log(disk), Arc::new(ManualClock::default()));
+        let log = open_log(disk);
+        let clock = Arc::new(ManualClock::default());
         let journal = open(log.clone(), Arc::clone(&store), Arc::clone(&clock), 1_000);
         Self {
             journal,
@@ -349,7 +350,8 @@ fn the_first_checkpoint_after_a_crash_follows_a_clock_that_was_set_back() {
             Allocate(1),
         ];
         run_steps(&bench, &steps).await;
-        let (log, store) = (log_of(&bench.records()).await, Bench::new(&SimDisk::new(6)));
+        let log = log_of(&bench.records()).await;
+        let store = Bench::new(&SimDisk::new(6));
         let replayed = open(
             log,
             Arc::clone(&store.store),
@@ -474,7 +476,8 @@ fn owners_reach_the_store_and_are_found_after_a_restart() {
         assert!(bench.store.owners("user/ada", "t1").unwrap().is_empty());
         // Replayed from the log, before the store has it.
         let tasks = Arc::new(Tasks::new(Arc::clone(&bench.store) as Arc<dyn TaskStore>));
-        let (log, store) = (bench.log.clone(), Arc::clone(&bench.store));
+        let log = bench.log.clone();
+        let store = Arc::clone(&bench.store);
         let clock = Arc::clone(&bench.clock);
         let journal = Journal::open(
             log,
@@ -513,7 +516,8 @@ fn a_new_audit_log_is_replayed_from_its_first_record() {
         assert_eq!(bench.journal.write_checkpoint().await.unwrap(), 3);
         // The previous log was moved away.
         let log = open_log(&SimDisk::new(6));
-        let (store, clock) = (Arc::clone(&bench.store), Arc::clone(&bench.clock));
+        let store = Arc::clone(&bench.store);
+        let clock = Arc::clone(&bench.clock);
         let journal = open(log.clone(), store, clock, 1_000);
         let changed = journal.change(charge(50), event("evt-4")).unwrap();
         journal.keep(changed).await.unwrap();

@@ -63,7 +63,8 @@ impl Fixture {
             encoder.is_stalled.store(true, Ordering::Relaxed);
         }
         let feedback = Feedback::open(store).unwrap();
-        let (router, documents) = (ROUTER.clone(), dir.path().into());
+        let router = ROUTER.clone();
+        let documents = dir.path().into();
         let trainer = Trainer::start(Arc::clone(&registry), feedback, router, &documents).unwrap();
         trainer.begin();
         Self { registry, trainer }
@@ -457,7 +458,8 @@ fn a_flood_of_false_feedback_does_not_reroute_other_queries() {
     fixture.settle();
     let after = fixture.trainer.trained_model().unwrap();
     for (agent, question) in QUERIES {
-        let (old, new) = (classify(&before, question), classify(&after, question));
+        let old = classify(&before, question);
+        let new = classify(&after, question);
         assert_eq!((&*old.0, &*new.0), (agent, agent), "{question}");
         assert!(new.1 > 0.75 * old.1, "{question}: {old:?} {new:?}");
     }

@@ -181,7 +181,8 @@ struct Run {
 
 impl Run {
     fn restart(&mut self) {
-        let (now_ms, bench) = (self.bench.clock.now_ms(), &mut self.bench);
+        let now_ms = self.bench.clock.now_ms();
+        let bench = &mut self.bench;
         let budgets: Vec<Budget> = self.model.budgets.values().cloned().collect();
         let shares = Shares {
             operator: "kgents".into(),
@@ -189,7 +190,9 @@ impl Run {
             by_namespace: BTreeMap::new(),
         };
         let tasks = Arc::new(Tasks::new(bench.store.clone()));
-        let (log, store, clock) = (bench.log.clone(), bench.store.clone(), bench.clock.clone());
+        let log = bench.log.clone();
+        let store = bench.store.clone();
+        let clock = bench.clock.clone();
         let journal = Journal::open(
             log,
             store,
@@ -212,7 +215,8 @@ impl Run {
         let principal = namespace
             .into_iter()
             .fold(principal, Principal::in_namespace);
-        let (journal, model) = (&self.bench.journal, &mut self.model);
+        let journal = &self.bench.journal;
+        let model = &mut self.model;
         let reservation = Reservation {
             tokens: self.random.u64(1..600),
             cost_micros: self.random.u64(1..900),
@@ -251,7 +255,8 @@ impl Run {
             used,
             ..Effects::default()
         };
-        let (journal, now_ms) = (&self.bench.journal, self.bench.clock.now_ms());
+        let journal = &self.bench.journal;
+        let now_ms = self.bench.clock.now_ms();
         let place = journal.conclude(event, effects).unwrap();
         journal.durable(place).await.unwrap();
         self.model
@@ -273,7 +278,8 @@ impl Run {
     }
 
     fn compare(&self, context: &str) {
-        let (model, now_ms) = (&self.model, self.bench.clock.now_ms());
+        let model = &self.model;
+        let now_ms = self.bench.clock.now_ms();
         let names = model.budgets.keys().chain(model.allocations.keys());
         for name in names
             .map(String::as_str)
@@ -300,7 +306,8 @@ impl Run {
 
 async fn simulate(seed: u64) -> usize {
     let mut random = fastrand::Rng::with_seed(seed);
-    let (model, bench) = (Model::random(&mut random), Bench::new(&SimDisk::new(seed)));
+    let model = Model::random(&mut random);
+    let bench = Bench::new(&SimDisk::new(seed));
     let mut run = Run {
         random,
         model,
@@ -308,7 +315,8 @@ async fn simulate(seed: u64) -> usize {
     };
     run.restart();
     for step in 0..STEPS {
-        let (name, context) = (format!("evt-{step}"), format!("SEED={seed}, step {step}"));
+        let name = format!("evt-{step}");
+        let context = format!("SEED={seed}, step {step}");
         match run.random.u8(..20) {
             0 => run.restart(),
             1 => drop(run.bench.journal.write_checkpoint().await.unwrap()),

@@ -26,12 +26,14 @@ async fn server(response: String, is_endless: bool) -> Server {
         seen: Arc::default(),
         connections: Arc::default(),
     };
-    let (seen, connections) = (server.seen.clone(), server.connections.clone());
+    let seen = server.seen.clone();
+    let connections = server.connections.clone();
     tokio::spawn(async move {
         loop {
             let (mut socket, _) = listener.accept().await.unwrap();
             connections.fetch_add(1, Ordering::SeqCst);
-            let (seen, response) = (seen.clone(), response.clone());
+            let seen = seen.clone();
+            let response = response.clone();
             tokio::spawn(async move {
                 let mut request = Vec::new();
                 while !request.ends_with(b"}") {

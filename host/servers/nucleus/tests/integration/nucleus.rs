@@ -261,7 +261,8 @@ async fn a_tenants_policy_reaches_only_the_accounts_that_it_owns() {
             .to_string()
     };
     let source = |text: &str| {
-        let (name, text) = ("test.cedar".into(), text.into());
+        let name = "test.cedar".into();
+        let text = text.into();
         [Source { name, text }]
     };
     let permit = |more: &str| {

@@ -113,7 +113,8 @@ fn world_of(
     let fallback = fallback.map(str::to_owned);
     let catalog = Arc::new(LocalCatalog::new(Arc::clone(&registry), tasks, fallback));
     let feedback = Feedback::open(store).unwrap();
-    let (router, documents) = (DECIDERS.router.clone(), dir.path().into());
+    let router = DECIDERS.router.clone();
+    let documents = dir.path().into();
     let trainer = Trainer::start(Arc::clone(&registry), feedback, router, &documents);
     let trainer = Arc::new(trainer.unwrap());
     trainer.begin();
@@ -460,7 +461,8 @@ fn feedback_ends_only_its_own_conversation_and_overrides_no_rule() {
     let world = world(None);
     let kites = entry("kites", "Fly silk kites", "Flies kites of silk");
     world.registry.put(vec![kites]).unwrap();
-    let (bob, kim) = (user("bob"), user("kim"));
+    let bob = user("bob");
+    let kim = user("kim");
     for principal in [&bob, &kim] {
         let caller = kgents_ports::ownership::caller(principal);
         hold(&world.catalog, &caller, "of-boats", "boats");
@@ -510,7 +512,8 @@ fn other_callers_feedback_is_only_weighed_in_a_conversation() {
     let world = world_with(Some(Arc::new(Counting::default())), None);
     let twin = entry("ships", "Fold paper boats", "Folds boats out of paper");
     world.registry.put(vec![twin]).unwrap();
-    let (bob, kim) = (user("bob"), user("kim"));
+    let bob = user("bob");
+    let kim = user("kim");
     for principal in [&bob, &kim] {
         let caller = kgents_ports::ownership::caller(principal);
         hold(&world.catalog, &caller, "of-boats", "boats");
@@ -951,10 +954,8 @@ fn an_out_of_scope_decision_names_its_encoder() {
 fn a_long_question_is_no_paraphrase_of_one_that_begins_the_same() {
     let world = world_of_cities(&serde_json::json!([]));
     for (times, expected) in [(2, "similar"), (6, "classifier")] {
-        let (principal, preamble) = (
-            format!("u{times}"),
-            "book a flight to Berlin, ".repeat(times),
-        );
+        let principal = format!("u{times}");
+        let preamble = "book a flight to Berlin, ".repeat(times);
         world.decide_as(&principal, &preamble);
         let routed = world.decide_as(&principal, &format!("{preamble}and to Rome"));
         assert_eq!(method_name(&routed.decision), expected, "{routed:?}");
@@ -1271,7 +1272,8 @@ fn concurrent_unmatched_queries_make_one_encoder_call() {
 
 #[test]
 fn training_batches_its_encoder_calls() {
-    let (timeout, batch) = (Duration::from_secs(60), 64);
+    let timeout = Duration::from_secs(60);
+    let batch = 64;
     let encoder = Arc::new(Counting(0.into(), Some(Remote { timeout, batch })));
     let world = world_with(Some(encoder.clone()), None);
     let entries = ["soup", "trains", "chess"].map(|name| {
@@ -1418,7 +1420,8 @@ fn an_anonymous_caller_gets_no_cached_policy_decision_of_others() {
 
 /// The recorded queries, the number of repeats, and the raw text of the history files.
 fn read_history(dir: &Path) -> (Vec<RouteRecord>, u64, String) {
-    let (mut questions, mut again) = (Vec::new(), 0);
+    let mut questions = Vec::new();
+    let mut again = 0;
     for item in kgents_history::read(dir).unwrap() {
         match item.unwrap() {
             HistoryLine::Record(entry) => {
@@ -1471,7 +1474,8 @@ fn history_records_the_evidence_once_and_no_query_text() {
             boats.left_out.get("secret"),
             Some(&IneligibleReason::Policy)
         );
-        let (search, without) = (boats.evidence.search.as_ref(), boats.without.as_ref());
+        let search = boats.evidence.search.as_ref();
+        let without = boats.without.as_ref();
         assert!(search.is_some_and(|found| !found.candidates.is_empty()));
         assert!(without.is_some_and(|without| without.agents().all(|name| name != "boats")));
         let chosen = (nobody.led.agent.as_deref(), &*nobody.event);

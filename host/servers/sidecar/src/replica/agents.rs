@@ -104,7 +104,8 @@ impl Agents {
 
     /// Maps a nucleus `revision` to the newest local revision that contains no newer card.
     pub(super) fn revision_known_at(&self, revision: u64) -> u64 {
-        let (directory, state) = (self.directory.load(), self.state.lock());
+        let directory = self.directory.load();
+        let state = self.state.lock();
         let is_newer = |agent: &&Arc<Agent>| {
             state
                 .revisions
@@ -182,7 +183,8 @@ impl Agents {
             by_text: HashMap::new(),
             whitening: state.whitening.clone(),
         };
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         let mut taught = before.taught().clone();
         for (name, value) in changes.below(items::AGENT) {
             let item: Option<AgentItem> = parse(value).context("cannot read an agent")?;
@@ -218,7 +220,8 @@ impl Agents {
 
     /// Returns the sidecar's agent with `--upstream` as the origin of its interfaces.
     fn with_local_urls(&self) -> Option<Agent> {
-        let (agent, upstream) = (self.own()?, self.upstream.as_ref()?);
+        let agent = self.own()?;
+        let upstream = self.upstream.as_ref()?;
         let item = self.endpoints.read().get(&agent.name).cloned()?;
         let origin = format!("{}://{}", upstream.scheme_str()?, upstream.authority()?);
         let mut card = agent.card.clone();

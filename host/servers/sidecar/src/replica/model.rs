@@ -39,10 +39,8 @@ impl Model {
     }
 
     pub(super) fn apply(&self, changes: &Changes<'_>, agents: &Agents) -> anyhow::Result<()> {
-        let (tables, embeddings) = (
-            changes.bytes(items::MODEL),
-            changes.bytes(items::MODEL_EMBEDDINGS),
-        );
+        let tables = changes.bytes(items::MODEL);
+        let embeddings = changes.bytes(items::MODEL_EMBEDDINGS);
         if tables.is_some() || embeddings.is_some() {
             let before = self.current.load_full();
             let version = Version {

@@ -37,8 +37,8 @@ impl Rules {
             let agents = Arc::clone(agents);
             let directory = Box::new(move || agents.directory.load_full());
             // No staleness check: a stale replica must refuse the call, not disable a rule.
-            let (policy, trust_domain) =
-                (Arc::clone(&policies.store), who.trust_domain().to_owned());
+            let policy = Arc::clone(&policies.store);
+            let trust_domain = who.trust_domain().to_owned();
             let reflexes = Arc::new(Reflexes::in_sidecar(
                 policy,
                 directory,
@@ -89,7 +89,8 @@ impl Rules {
                     .as_ref()
                     .is_none_or(|caller| caller == self.who.entity())
             });
-            let (limits, mut before) = (own.collect::<Vec<_>>(), self.limits.lock());
+            let limits = own.collect::<Vec<_>>();
+            let mut before = self.limits.lock();
             self.outbound.adopt_limits(&before, &limits);
             *before = limits;
         }

@@ -49,7 +49,8 @@ impl FormerLeader {
         sessions: Sessions,
         drain: Duration,
     ) -> io::Result<Self> {
-        let (sources, id) = (&leader.sources, hex::encode(crate::key::random::<8>()?));
+        let sources = &leader.sources;
+        let id = hex::encode(crate::key::random::<8>()?);
         let (queue, queued) = Queue::new();
         let outbox = Arc::new(Outbox::new(leader, Arc::clone(&link), queue));
         if let Err(error) = sources.journal.hand_over(&id, outbox.clone()).await {
@@ -68,7 +69,8 @@ impl FormerLeader {
         let revoked = Arc::clone(&rules.revoked);
         (sources.exchange).add_stream_check(move |principal, _| revoked.check(principal));
 
-        let (mut background, shared) = (JoinSet::new(), Arc::clone(&outbox));
+        let mut background = JoinSet::new();
+        let shared = Arc::clone(&outbox);
         background.spawn(poll(Arc::clone(&outbox), rules.clone(), sessions));
         let policies = Arc::clone(&sources.policies);
         background.spawn(async move {
@@ -95,7 +97,8 @@ impl FormerLeader {
 }
 
 fn hand_over_approvals(exchange: &Exchange, link: &Arc<Link>, drain: Duration) {
-    let (link, runtime) = (Arc::clone(link), tokio::runtime::Handle::current());
+    let link = Arc::clone(link);
+    let runtime = tokio::runtime::Handle::current();
     let stopped = futures_util::FutureExt::shared(exchange.stopped());
     let ask = move |request| {
         let request = Request::Handover(HandoverRequest::Approvals(request));
@@ -158,7 +161,8 @@ impl Revoked {
         if is_revoked(principal.svid()) && principal.kind() != PrincipalKind::User {
             return Err(kgents_peer::identity::revoked(principal.svid()));
         }
-        let (origin, user) = (principal.origin(), removal_id(principal.origin().svid()));
+        let origin = principal.origin();
+        let user = removal_id(principal.origin().svid());
         if origin.kind() == PrincipalKind::User && is_revoked(&user) {
             return Err(removed(&user));
         }

@@ -87,7 +87,8 @@ impl Outbox {
                 }
             }
         }
-        let (mut ended, mut open) = (Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut open = Vec::new();
         announcers.retain(|_, announcer| {
             let changes = announcer.take_changes();
             let all = if announcer.is_done() {

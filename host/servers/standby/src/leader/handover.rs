@@ -82,7 +82,8 @@ impl Leader {
     }
 
     async fn subscribe(&self, subscription: &Subscription) -> Result<(), Failure> {
-        let (exchange, name) = (&self.sources.exchange, &subscription.agent);
+        let exchange = &self.sources.exchange;
+        let name = &subscription.agent;
         let agent = exchange.catalog.directory().agent(name).map(Arc::clone);
         let request = PushRequest {
             who: &subscription.principal,

@@ -65,7 +65,8 @@ impl Leader {
         let calls = Arc::clone(&sources.exchange.delegation.calls);
         let chains = Chains::new(calls, sources.journal.busy_standbys());
         let chains = Arc::new(Mutex::new(chains));
-        let (mut background, checked) = (JoinSet::new(), Arc::clone(&chains));
+        let mut background = JoinSet::new();
+        let checked = Arc::clone(&chains);
         background.spawn(async move {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
@@ -117,7 +118,8 @@ impl Leader {
         handler: &HttpHandler,
         request: Request,
     ) -> Result<Vec<u8>, Failure> {
-        let (exchange, journal) = (&self.sources.exchange, &self.sources.journal);
+        let exchange = &self.sources.exchange;
+        let journal = &self.sources.journal;
         let now_ms = exchange.clock.now_ms();
         match request {
             Request::Sync { standby, cursor } => {
@@ -245,7 +247,8 @@ impl Leader {
     }
 
     fn apply(&self, origin: Origin, entry: Entry, oldest: Cursor) -> Applied {
-        let (journal, catalog) = (&self.sources.journal, &self.sources.exchange.catalog);
+        let journal = &self.sources.journal;
+        let catalog = &self.sources.exchange.catalog;
         let known = journal.known(&origin);
         // An earlier entry of this batch may have begun the call.
         let has_begun = |record: &Record| journal.is_open_at_standby(record.event());

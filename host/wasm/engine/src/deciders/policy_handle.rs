@@ -123,7 +123,8 @@ impl Policy {
         let factory = &self.factory;
         let (first, ids) = factory.first_instance(sources)?;
         let make = {
-            let (factory, sources) = (Arc::clone(factory), sources.to_vec());
+            let factory = Arc::clone(factory);
+            let sources = sources.to_vec();
             move || factory.next_instance(&sources)
         };
         let limits = factory.engine.config().policy;
@@ -210,7 +211,8 @@ impl Policy {
         call: impl FnOnce(InstancePre<StoreData>, &mut Store<StoreData>) -> Outcome<T>,
     ) -> Result<T, Error> {
         let factory = &self.factory;
-        let (limits, mut result) = (factory.limits(), None);
+        let limits = factory.limits();
+        let mut result = None;
         let loaded = PooledInstance::load(&factory.engine, &limits, |store| {
             result = Some(call(factory.world.instance_pre().clone(), store)?);
             Ok(())

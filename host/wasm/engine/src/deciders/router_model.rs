@@ -82,7 +82,8 @@ impl Factory {
     pub(super) fn model(self: &Arc<Self>, tables: &Tables) -> Result<RouterModel, LoadModelError> {
         let first = self.first_instance(tables)?;
         let make = {
-            let (factory, tables) = (Arc::clone(self), tables.clone());
+            let factory = Arc::clone(self);
+            let tables = tables.clone();
             move || factory.next_instance(&tables)
         };
         let config = self.engine.config();

@@ -144,7 +144,8 @@ impl Writer<'_> {
 
     fn entry(&mut self, at: usize, entry: &Entry) {
         self.text(at, &entry.name);
-        let (tag, at) = (at + 8, at + 16);
+        let tag = at + 8;
+        let at = at + 16;
         match &entry.value {
             Value::Truth(truth) => {
                 self.put(tag, [0]);
@@ -246,7 +247,8 @@ impl Reader<'_> {
     }
 
     fn text(&mut self, at: usize) -> Decoded<String> {
-        let (start, length) = (self.read_u32(at)? as usize, self.read_u32(at + 4)? as usize);
+        let start = self.read_u32(at)? as usize;
+        let length = self.read_u32(at + 4)? as usize;
         self.spend(length)?;
         let bytes = self.memory.get(start..start.saturating_add(length));
         let bytes = bytes.ok_or(DecodeError("string out of bounds"))?;
@@ -273,14 +275,16 @@ impl Reader<'_> {
         item_bytes: usize,
         read: impl Fn(&mut Self, usize) -> Decoded<T>,
     ) -> Decoded<Vec<T>> {
-        let (start, count) = (self.read_u32(at)? as usize, self.read_u32(at + 4)? as usize);
+        let start = self.read_u32(at)? as usize;
+        let count = self.read_u32(at + 4)? as usize;
         self.spend(count.saturating_mul(item_bytes))?;
         let addresses = (0..count).map(|index| start.saturating_add(index * item_bytes));
         addresses.map(|at| read(self, at)).collect()
     }
 
     fn action(&mut self, at: usize) -> Decoded<Action> {
-        let (tag, at) = (self.tag(at)?, at + 8);
+        let tag = self.tag(at)?;
+        let at = at + 8;
         Ok(match tag {
             0 => Action::Emit(Emission {
                 kind: self.text(at)?,
@@ -355,7 +359,8 @@ impl Reader<'_> {
 
     fn entry(&mut self, at: usize) -> Decoded<Entry> {
         let name = self.text(at)?;
-        let (tag, at) = (self.tag(at + 8)?, at + 16);
+        let tag = self.tag(at + 8)?;
+        let at = at + 16;
         let value = match tag {
             0 => Value::Truth(self.flag(at)?),
             1 => Value::Whole(self.read_i64(at)?),

@@ -228,7 +228,8 @@ impl Deployed {
     /// Compiles the reflex for an engine without a compiler. Takes about 15 ms. Fails if the file
     /// on disk is missing or modified.
     pub fn precompiled(&self) -> Result<Precompiled, Error> {
-        let (component, engine) = (self.shared.read(self.digest())?, &self.shared.engine);
+        let component = self.shared.read(self.digest())?;
+        let engine = &self.shared.engine;
         Ok(Precompiled {
             code: engine.precompile(&component)?,
             compatibility: engine.compatibility().to_owned(),

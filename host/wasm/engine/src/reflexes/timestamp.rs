@@ -40,7 +40,8 @@ fn read(text: &str) -> Option<Moment> {
         field(14, 16)?,
         field(17, 19)?,
     )?;
-    let (mut rest, mut nanoseconds) = (text.get(19..)?, 0);
+    let mut rest = text.get(19..)?;
+    let mut nanoseconds = 0;
     if let Some(fraction) = rest.strip_prefix('.') {
         let end = fraction.find(|c: char| !c.is_ascii_digit())?;
         rest = fraction.get(end..).filter(|_| (1..=9).contains(&end))?;

@@ -75,7 +75,8 @@ fn the_precompiled_policy_decider_evaluates() {
 
 #[test]
 fn a_decider_without_matching_code_is_an_error() {
-    let (router, health) = (files("router"), files("health"));
+    let router = files("router");
+    let health = files("health");
     let corrupt = Precompiled {
         cwasm: b"damaged",
         ..router.artifact().precompiled.unwrap()

@@ -216,7 +216,8 @@ impl Registry {
         if expected.contains(&status) {
             return Ok(response);
         }
-        let (registry, what) = (self.name.clone(), what.to_owned());
+        let registry = self.name.clone();
+        let what = what.to_owned();
         if status == StatusCode::NOT_FOUND {
             return Err(OciError::NotFound { registry, what });
         }

@@ -72,7 +72,8 @@ async fn pushed_artefacts_have_the_layout_of_spin() {
 #[tokio::test]
 async fn artefacts_round_trip_and_blobs_are_sent_once() {
     let registry = FakeRegistry::start().await;
-    let (packed, reference) = (shop(), registry.reference("acme/shop:1"));
+    let packed = shop();
+    let reference = registry.reference("acme/shop:1");
     let first = push(&packed, &reference, &Settings::default())
         .await
         .unwrap();

@@ -18,7 +18,8 @@ async fn an_application_round_trips_through_a_real_registry() {
     let Some(registry) = Registry::start(false) else {
         return;
     };
-    let (packed, reference) = (shop(), named(&registry, "acme/shop:1"));
+    let packed = shop();
+    let reference = named(&registry, "acme/shop:1");
     let pushed = push(&packed, &reference, &Settings::default())
         .await
         .unwrap();

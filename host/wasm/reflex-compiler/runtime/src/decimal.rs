@@ -111,7 +111,8 @@ pub fn shortest(number: f64) -> (Digits, i32) {
         length: 0,
     };
     let bits = number.to_bits();
-    let (field, fraction) = ((bits >> 52) as i32, bits & ((1 << 52) - 1));
+    let field = (bits >> 52) as i32;
+    let fraction = bits & ((1 << 52) - 1);
     if bits == 0 {
         digits.add(0);
         return (digits, 1);
@@ -128,8 +129,10 @@ pub fn shortest(number: f64) -> (Digits, i32) {
 
     // number = rest / unit. `above / unit` and `below / unit` are half the gaps to the neighbouring
     // doubles.
-    let (mut rest, mut unit) = (BigUint::new(mantissa), BigUint::new(1));
-    let (mut above, mut below) = (BigUint::new(1), BigUint::new(1));
+    let mut rest = BigUint::new(mantissa);
+    let mut unit = BigUint::new(1);
+    let mut above = BigUint::new(1);
+    let mut below = BigUint::new(1);
     let up = exponent.max(0) as u32;
     rest.multiply_pow2(up + 1 + u32::from(uneven));
     unit.multiply_pow2((-exponent).max(0) as u32 + 1 + u32::from(uneven));

@@ -189,7 +189,8 @@ impl Reader<'_> {
         const PATH: Class = Class::ALPHANUMERIC.and(b"_-./:+@~[]");
         let label = self.run(line, 8, SPACE);
         let class = if label > line { Class::DIGIT } else { PATH };
-        let (mut has_dot, mut colons) = (false, 0);
+        let mut has_dot = false;
+        let mut colons = 0;
         // The label ends at its first other byte, or at the second colon of `path:12:`.
         let bytes = (label..=label + label_bytes_max).map_while(move |at| {
             let byte = (colons < 2).then(|| self.byte(at))?;
@@ -316,7 +317,11 @@ impl Reader<'_> {
 /// Whether characters of Base64 are a path or a long name: they mix its two alphabets, or have
 /// several separators and one case. Zero bytes, which Base64 writes as `A`, have one case too.
 fn is_path(text: &[u8]) -> bool {
-    let (mut slashes, mut dashes, mut zeros, mut upper, mut lower) = (0, 0, 0, 0, 0);
+    let mut slashes = 0;
+    let mut dashes = 0;
+    let mut zeros = 0;
+    let mut upper = 0;
+    let mut lower = 0;
     for byte in text {
         match byte {
             b'+' | b'/' => slashes += 1,

@@ -51,7 +51,8 @@ const COUNTRIES: &[u8] = b"AD24AE23AL28AT20AZ28BA20BE16BG22BH22BI27BR29BY28CH21C
 /// bounds are ASCII. Tests eight bytes at a time.
 fn skip_to(bytes: &[u8], mut at: usize, [low, high]: [u8; 2]) -> usize {
     const ONES: u64 = u64::MAX / 255;
-    let (from_low, above_high) = (ONES * u64::from(128 - low), ONES * u64::from(127 - high));
+    let from_low = ONES * u64::from(128 - low);
+    let above_high = ONES * u64::from(127 - high);
     while let Some(word) = bytes.get(at..).and_then(<[u8]>::first_chunk) {
         let word = u64::from_le_bytes(*word);
         let ascii = word & (ONES * 127);
@@ -138,7 +139,9 @@ pub(crate) fn card(text: &Reader, start: usize) -> Option<Range> {
 
 /// Whether the digits in a range have an issuer's prefix and length, and pass the Luhn check.
 fn is_card(text: &Reader, (start, end): Range) -> bool {
-    let (mut length, mut sum, mut prefix) = (0, 0, 0);
+    let mut length = 0;
+    let mut sum = 0;
+    let mut prefix = 0;
     for at in (start..end).rev() {
         let digit @ 0..=9 = u16::from(text.byte(at).wrapping_sub(b'0')) else {
             continue;
@@ -208,7 +211,8 @@ pub(crate) fn email(text: &Reader, start: usize) -> Option<Range> {
         return None;
     }
     text.resume.set(domain);
-    let (mut label, mut end) = (domain, None);
+    let mut label = domain;
+    let mut end = None;
     while label - domain < 254 {
         let letters = text.run(label, 63, Class::LETTER);
         let is_file = || text.any_literal(label, FILES) == Some(letters);

@@ -46,7 +46,8 @@ fn international(text: &Reader, start: usize) -> Option<usize> {
             || text.any_literal(start, &["214", "42949"]).is_some()
     };
     let is_whole = (8..=15).contains(&digits) && (digits > 10 || !is_integer());
-    let (mut longest, mut groups) = ((is_whole && ends_phone(text, end)).then_some(end), 1);
+    let mut longest = (is_whole && ends_phone(text, end)).then_some(end);
+    let mut groups = 1;
     if digits > 7 {
         return longest;
     }
@@ -118,7 +119,9 @@ fn with_trunk_prefix(text: &Reader, start: usize) -> Option<usize> {
         return None;
     }
     // The lengths of the groups, as decimal digits.
-    let (mut digits, mut shape, mut has_dots) = (end - area, end - area, false);
+    let mut digits = end - area;
+    let mut shape = end - area;
+    let mut has_dots = false;
     let first_gap = text.byte(end);
     loop {
         let group = gap_end(text, end);

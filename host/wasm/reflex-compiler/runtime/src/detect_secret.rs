@@ -29,7 +29,9 @@ struct Index {
 
 #[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
 static INDEX: Index = {
-    let (mut hashes, mut first, mut next) = ([0; 4096], [0; 256], [0; PREFIXES.len()]);
+    let mut hashes = [0; 4096];
+    let mut first = [0; 256];
+    let mut next = [0; PREFIXES.len()];
     let mut leads = [0; 256];
     assert!(PREFIXES.len() < 256);
     let mut entry = 0;
@@ -211,7 +213,8 @@ fn private_key(text: &Reader, label: usize) -> Option<usize> {
     let label_end = text.run(label, 40, LABEL);
     (label..label_end).find_map(|at| text.literal(at, "PRIVATE KEY"))?;
     let mut end = text.literal(label_end, "-----")?;
-    let (mut at, mut is_after_line) = (end, false);
+    let mut at = end;
+    let mut is_after_line = false;
     let headers = ["Proc-Type:", "DEK-Info:", "Version:", "Comment:"];
     let is_content = |at| {
         let word = text.run(at, MARGIN_BYTES_MAX, BASE64);

@@ -67,7 +67,8 @@ fn trim_name(text: &[u8]) -> &[u8] {
 
 /// Returns the secret after the `=`, `:` or `>` at `at`.
 pub(crate) fn assignment(text: &Reader, at: usize) -> Option<Range> {
-    let (behind, operator) = (text.behind(at), text.byte(at));
+    let behind = text.behind(at);
+    let operator = text.byte(at);
     let name = Some(trim_name(behind)).filter(|name| may_be_secret(name))?;
     if operator == b'>' && !trim_end(name, const { WORDS.and(b":") }).ends_with(b"<") {
         return None;
@@ -239,7 +240,8 @@ pub(crate) fn flag(text: &Reader, at: usize) -> Option<Range> {
             let start = next().or_else(|| text.literal(end, "="))?;
             let user = text.run(start, 2, const { QUOTE.and(b"\\") });
             let user_end = text.run(user, 64, const { Class::ALPHANUMERIC.and(b"_-.@+/${}") });
-            let (password, is_curl) = (text.literal(user_end, ":")?, is_after(&["curl"]));
+            let password = text.literal(user_end, ":")?;
+            let is_curl = is_after(&["curl"]);
             let kind = if is_curl { Kind::Password } else { Kind::Pass };
             let end = quote(text, start).map_or(End::Word(0), |(_, end)| end);
             return judge(text, password, kind, end.literal(is_curl));
@@ -255,7 +257,8 @@ pub(crate) fn flag(text: &Reader, at: usize) -> Option<Range> {
 
 /// Returns the password after a keyword at `at..start`: in `.netrc`, SQL or a Dockerfile.
 pub(crate) fn after_keyword(text: &Reader, (at, start): Range) -> Option<Range> {
-    let (behind, is_line) = (text.behind(at), text.starts_line((at, at)));
+    let behind = text.behind(at);
+    let is_line = text.starts_line((at, at));
     let line = behind.iter().rposition(|byte| is_line && *byte == b'\n');
     let before = line.and_then(|line| behind.get(..line));
     let before = before.unwrap_or(behind).trim_ascii_end();
@@ -327,7 +330,9 @@ fn judge(text: &Reader, start: usize, kind: Kind, syntax: Syntax) -> Option<Rang
 
 /// Returns the end of the value at `start`, or of the sample by which it is judged.
 fn value_end(text: &Reader, start: usize, end: End, is_sample: bool) -> usize {
-    let (mut at, mut depth, mut operators) = (start, 0, 0);
+    let mut at = start;
+    let mut depth = 0;
+    let mut operators = 0;
     while !is_sample || (at - start < SAMPLE_BYTES_MAX && operators < 3) {
         let byte = text.byte(at);
         // INVARIANT: each operator can anchor a decision, so a sample passes over few of them.

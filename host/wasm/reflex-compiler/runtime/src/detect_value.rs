@@ -62,14 +62,17 @@ fn has(value: &[u8], class: Class) -> bool {
 
 /// Whether `text` contains `part`.
 pub(crate) fn contains(text: &[u8], part: &str) -> bool {
-    let (first, part) = (part.bytes().next(), part.as_bytes());
+    let first = part.bytes().next();
+    let part = part.as_bytes();
     let mut windows = text.windows(part.len());
     windows.any(|window| window.first().copied() == first && window == part)
 }
 
 /// Whether a value changes between digits and letters, or between cases, more than words do.
 pub(crate) fn is_random(value: &[u8]) -> bool {
-    let (mut changes, mut digit_changes, mut digit_changes_max) = (0, 0, 0);
+    let mut changes = 0;
+    let mut digit_changes = 0;
+    let mut digit_changes_max = 0;
     for pair in value.windows(2) {
         match pair {
             [b'0'..=b'9', b'a'..=b'z' | b'A'..=b'Z'] | [b'a'..=b'z' | b'A'..=b'Z', b'0'..=b'9'] => {

@@ -148,7 +148,8 @@ impl Nfa {
 
     #[inline(always)]
     fn place(&self, text: &[u8], at: usize, is_open: bool) -> Place {
-        let (before, after) = (text.get(at.wrapping_sub(1)), text.get(at));
+        let before = text.get(at.wrapping_sub(1));
+        let after = text.get(at);
         let is_word = |byte: Option<&u8>| {
             matches!(byte, Some(b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'_'))
         };
@@ -185,7 +186,8 @@ impl Search<'_> {
         is_open: bool,
         (mut threads, mut next): (&'a mut [Thread], &'a mut [Thread]),
     ) -> Option<Option<Hit>> {
-        let (mut count, mut hit) = (0, None);
+        let mut count = 0;
+        let mut hit = None;
         while at <= text.len() {
             if hit.is_none() {
                 if count == 0 {
@@ -224,11 +226,14 @@ impl Search<'_> {
         next: &mut [Thread],
         place: &Place,
     ) -> Option<(usize, Option<usize>)> {
-        let (states, column) = (self.nfa.states, self.nfa.rows.get(place.class..)?);
+        let states = self.nfa.states;
+        let column = self.nfa.rows.get(place.class..)?;
         let visited = self.visited.get_mut(..states.len())?;
-        let (stamp, fails) = (place.stamp, !place.holds);
+        let stamp = place.stamp;
+        let fails = !place.holds;
         *visited.first_mut()? = stamp;
-        let (mut count, mut depth) = (0, 0);
+        let mut count = 0;
+        let mut depth = 0;
         let mut threads = threads.iter();
         let [mut id, mut start] = [0; 2];
         // One loop and not two, because each turn of a loop checks the run's time limit.

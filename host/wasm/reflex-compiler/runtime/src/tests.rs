@@ -253,7 +253,8 @@ fn integers_never_wrap() {
 
 #[test]
 fn a_deciding_operand_absorbs_a_fault() {
-    let (fault, full) = (Err(Fault::Zero), Err(Fault::Memory));
+    let fault = Err(Fault::Zero);
+    let full = Err(Fault::Memory);
     for (a, b, both, either) in [
         (fault, Ok(false), Ok(false), fault),
         (fault, Ok(true), fault, Ok(true)),
@@ -305,7 +306,8 @@ fn an_exhausted_arena_faults_and_keeps_its_contents() {
 #[test]
 fn two_texts_can_be_written_at_once() {
     let arena = arena(64);
-    let (mut a, mut b) = (arena.text(), arena.text());
+    let mut a = arena.text();
+    let mut b = arena.text();
     for word in ["one ", "two ", "three"] {
         a.add(word).unwrap();
         b.add(word).unwrap();

@@ -103,13 +103,12 @@ impl Minus for Timestamp {
     type Difference = Span;
     fn minus(self, other: Self) -> Option<Span> {
         // Neither overflows, since timestamps span only 10,000 years.
-        let (seconds, rest) = (
-            self.seconds - other.seconds,
-            i64::from(self.nanoseconds) - i64::from(other.nanoseconds),
-        );
+        let seconds = self.seconds - other.seconds;
+        let rest = i64::from(self.nanoseconds) - i64::from(other.nanoseconds);
         // Give the nanoseconds the sign of the seconds, so that the multiplication overflows only if
         // the result does.
-        let (seconds, rest) = (seconds + rest.div_euclid(SECOND), rest.rem_euclid(SECOND));
+        let seconds = seconds + rest.div_euclid(SECOND);
+        let rest = rest.rem_euclid(SECOND);
         let (seconds, rest) = if seconds < 0 && rest > 0 {
             (seconds + 1, rest - SECOND)
         } else {
@@ -162,7 +161,8 @@ pub struct Calendar {
 /// comes last.
 pub const fn calendar(timestamp: Timestamp, zone: i64) -> Calendar {
     let seconds = timestamp.seconds.saturating_add(zone);
-    let (days, time) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
+    let days = seconds.div_euclid(DAY);
+    let time = seconds.rem_euclid(DAY);
     // Days since 0000-03-01, in eras of 400 years.
     let (era, day) = {
         let days = days + 719_468;
@@ -211,7 +211,8 @@ const fn days_before(year: i64, month: i64, date: i64) -> i64 {
     } else {
         (year - 1, month + 9)
     };
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let year_of_era = year.rem_euclid(400);
     let day = (153 * month + 2) / 5 + date - 1;
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day - 719_468
 }

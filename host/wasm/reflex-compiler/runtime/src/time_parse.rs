@@ -122,7 +122,8 @@ impl Reader<'_> {
 
     /// Reads a decimal fraction as nanoseconds, ignoring further digits.
     fn fraction(&mut self) -> Option<i64> {
-        let (mut number, mut scale) = (0, SECOND / 10);
+        let mut number = 0;
+        let mut scale = SECOND / 10;
         number += self.digit()? * scale;
         while let Some(digit) = self.digit() {
             scale /= 10;
@@ -150,7 +151,8 @@ impl Reader<'_> {
 
     /// Reads one number with its unit, as nanoseconds.
     fn part(&mut self) -> Outcome<i64> {
-        let (mut whole, mut digits) = (0_i64, 0);
+        let mut whole = 0_i64;
+        let mut digits = 0;
         while let Some(digit) = self.digit() {
             digits += 1;
             whole = whole
@@ -158,7 +160,8 @@ impl Reader<'_> {
                 .and_then(|whole| whole.checked_add(digit))
                 .ok_or(Fault::Range)?;
         }
-        let (mut numerator, mut denominator) = (0.0, 1.0);
+        let mut numerator = 0.0;
+        let mut denominator = 1.0;
         if self.skip(b".").is_some() {
             while let Some(digit) = self.digit() {
                 digits += 1;

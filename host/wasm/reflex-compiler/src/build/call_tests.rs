@@ -172,10 +172,8 @@ fn many_actions_and_long_lists_fit_on_the_stack() {
 
 #[test]
 fn everyday_patterns_compile_and_match() {
-    let (key, other_key) = (
-        format!("sk-{}", "a".repeat(20)),
-        format!("AIza{}", "b".repeat(35)),
-    );
+    let key = format!("sk-{}", "a".repeat(20));
+    let other_key = format!("AIza{}", "b".repeat(35));
     for (pattern, found) in [
         ("sk-[A-Za-z0-9_-]{20,}", &*key),
         ("AIza[0-9A-Za-z_-]{35}", &other_key),

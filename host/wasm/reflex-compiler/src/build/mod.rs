@@ -161,7 +161,8 @@ impl Builder {
     /// # Errors
     /// If the toolchain is missing or fails, or the rule is [too large](Error::is_of_rule).
     pub fn build(&self, program: &Program, manifest: &Manifest) -> Result<Built, Error> {
-        let (root, rust) = (emit::root(program), emit::module(program));
+        let root = emit::root(program);
+        let rust = emit::module(program);
         let (mut component, from_cache) = self.component(program, &root, &rust)?;
         manifest.add(&mut component);
         Ok(Built {

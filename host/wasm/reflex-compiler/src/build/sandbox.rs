@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn a_sandboxed_process_writes_only_in_its_folder() {
-        let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let own = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let exit = shell("echo inside > here", own.path());
         assert!(exit.status.success(), "{}", exit.stderr);
         let outside = other.path().join("there");

@@ -273,10 +273,8 @@ fn check_shell(package: &str, function: &str, around: fn(&[u8]) -> Vec<u8>, file
     let mut encoder = wit_component::ComponentEncoder::default();
     let encoder = encoder.validate(true).module(&module).unwrap();
     let derived = encoder.encode().unwrap();
-    let (stored, derived) = (
-        sections_after_module(&stored),
-        sections_after_module(&derived),
-    );
+    let stored = sections_after_module(&stored);
+    let derived = sections_after_module(&derived);
     if stored != derived {
         let right = folder().join(file);
         fs::write(&right, derived).unwrap();
@@ -289,7 +287,8 @@ fn check_shell(package: &str, function: &str, around: fn(&[u8]) -> Vec<u8>, file
 
 /// Returns the sections after the core module, without custom sections.
 fn sections_after_module(component: &[u8]) -> Vec<u8> {
-    let (mut kept, mut rest) = (Vec::new(), &component[8..]);
+    let mut kept = Vec::new();
+    let mut rest = &component[8..];
     while let [id, after @ ..] = rest {
         let digits = after.iter().position(|byte| *byte < 0x80).unwrap() + 1;
         let length = after[..digits]

@@ -287,7 +287,8 @@ impl<'a> Checker<'a> {
             return Some((exprs, of));
         }
         let mismatch = exprs.iter().position(|expr| !fits(expr, &first))?;
-        let (expr, tree) = (exprs.get(mismatch)?, trees.get(mismatch)?.as_ref());
+        let expr = exprs.get(mismatch)?;
+        let tree = trees.get(mismatch)?.as_ref();
         let message = format!(
             "{what} must have one type; found {} after {}",
             a(&expr.of),

@@ -63,7 +63,8 @@ pub fn roles(roles: &[Role], calls: &CallTrigger) -> Option<Doubt> {
         .collect();
     let usual: std::collections::BTreeSet<&str> = usual.copied().collect();
     names.iter().all(|name| !usual.contains(&**name)).then(|| {
-        let (names, usual) = (names.join("` or `"), Vec::from_iter(usual).join("` or `"));
+        let names = names.join("` or `");
+        let usual = Vec::from_iter(usual).join("` or `");
         let message = format!("with this trigger, text does not have the role `{names}`");
         (message, format!("use `{usual}`"))
     })
@@ -130,7 +131,8 @@ pub(super) fn pattern(text: &Expr, pattern: &str) -> Option<Doubt> {
 
 /// Checks `x == "a" && x == "b"`, and with `NotEqual` its negation `x != "a" || x != "b"`.
 pub(super) fn chain(all: &Expr, comparison: Function) -> Option<Doubt> {
-    let (mut pending, mut seen) = (vec![all], Vec::<(&Expr, &str)>::new());
+    let mut pending = vec![all];
+    let mut seen = Vec::<(&Expr, &str)>::new();
     while let Some(part) = pending.pop() {
         if std::mem::discriminant(&part.kind) == std::mem::discriminant(&all.kind) {
             pending.extend(part.parts());

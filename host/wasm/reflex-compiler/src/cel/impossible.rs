@@ -79,7 +79,8 @@ fn less(small: &Expr, large: &Expr, or_equal: bool) -> Option<String> {
 /// If the operands of `a && b && …` contradict each other, as in `hour >= 22 && hour < 6`, returns
 /// an explanation.
 pub(super) fn conjunction(all: &Expr) -> Option<String> {
-    let (mut pending, mut seen) = (vec![all], Vec::new());
+    let mut pending = vec![all];
+    let mut seen = Vec::new();
     while let Some(part) = pending.pop() {
         if let Kind::And(left, right) = &part.kind {
             pending.extend([&**left, &**right]);
@@ -238,7 +239,8 @@ fn out_of_range(
         }
         _ => return None,
     };
-    let (least, most) = (range.start(), range.end());
+    let least = range.start();
+    let most = range.end();
     (!can_hold(&range, number)).then(|| {
         format!(
             "`{name}` is between {least} and {most}, so this comparison with {number} always has \

@@ -6,7 +6,9 @@ use super::token::Kind;
 
 /// Lexes the literal that starts at byte `offset`, if any, and returns it with its end offset.
 pub fn read(text: &str, offset: usize) -> Option<Result<(Kind, usize), Problem>> {
-    let (mut bytes, mut raw, mut start) = (false, false, offset);
+    let mut bytes = false;
+    let mut raw = false;
+    let mut start = offset;
     let letter = |at: usize| text.as_bytes().get(at).copied();
     if matches!(letter(start), Some(b'b' | b'B')) {
         (bytes, start) = (true, start + 1);

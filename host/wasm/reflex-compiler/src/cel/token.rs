@@ -62,7 +62,8 @@ const CHARACTER_HINTS: [(char, &str); 9] = [
 /// Returns the tokens and that end offset, or the first lexical error.
 pub fn tokens(text: &str, from: usize, braced: bool) -> Result<(Vec<Token>, usize), Problem> {
     let mut found = Vec::new();
-    let (mut offset, mut open) = (from, 0_usize);
+    let mut offset = from;
+    let mut open = 0_usize;
     loop {
         offset = skip_space(text, offset)?;
         let Some(rest) = text.get(offset..).filter(|rest| !rest.is_empty()) else {

@@ -55,7 +55,9 @@ pub fn is_code(text: &str) -> bool {
 }
 
 fn pieces(text: &str) -> Result<Vec<Piece>, Problem> {
-    let (mut pieces, mut plain, mut offset) = (Vec::new(), String::new(), 0);
+    let mut pieces = Vec::new();
+    let mut plain = String::new();
+    let mut offset = 0;
     while let Some(found) = text.get(offset..).and_then(|rest| rest.find("${")) {
         let begin = offset + found;
         let before = text.get(offset..begin).unwrap_or_default();

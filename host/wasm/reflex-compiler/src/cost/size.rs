@@ -69,7 +69,8 @@ impl Costs<'_> {
                 Size::item(self.variables.get(number).map_or(0, |local| local.bytes))
             }
             Kind::If(_, yes, no) => {
-                let (yes, no) = (self.size(yes), self.size(no));
+                let yes = self.size(yes);
+                let no = self.size(no);
                 Size {
                     members: yes.members.max(no.members),
                     bytes: yes.bytes.max(no.bytes),
@@ -127,7 +128,8 @@ impl Costs<'_> {
                 }
             }
             (Function::Replace, [text, old, new]) => {
-                let (text, inserted_bytes) = (self.size(text), self.inserted_bytes(new));
+                let text = self.size(text);
+                let inserted_bytes = self.inserted_bytes(new);
                 // The string grows only if the replacement is longer than the pattern.
                 if inserted_bytes <= literal(old).unwrap_or(0) {
                     return text;

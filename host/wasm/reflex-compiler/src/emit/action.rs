@@ -304,7 +304,8 @@ impl StepWriter<'_, '_> {
             Constraint::HealthStatus => quote!(status),
         };
         let code = self.writer.part_code(&place, value);
-        let (as_outcome, plain) = (code.as_outcome(), code.value());
+        let as_outcome = code.as_outcome();
+        let plain = code.value();
         if code.can_fail() {
             quote!(#as_outcome.and_then(#check).at(#place)?)
         } else {

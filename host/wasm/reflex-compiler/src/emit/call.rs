@@ -94,7 +94,8 @@ impl Writer<'_> {
         let name = format_ident!("{name}");
         let receiver = self.code(receiver);
         let argument = argument.map(|argument| self.code(argument));
-        let (value, arguments) = (receiver.at(Level::Tight), argument.iter().map(Code::value));
+        let value = receiver.at(Level::Tight);
+        let arguments = argument.iter().map(Code::value);
         let call = Code::tight(quote!(#value.#name(#(#arguments),*))).of(&[&receiver]);
         match &argument {
             Some(argument) => call.of(&[argument]),
@@ -170,7 +171,8 @@ impl Writer<'_> {
         } else {
             Level::Unary
         };
-        let (first, second) = (a.at(level), b.at(tighter));
+        let first = a.at(level);
+        let second = b.at(tighter);
         Code::new(quote!(#first #operator #second), level).of(&[&a, &b])
     }
 
@@ -210,7 +212,8 @@ impl Writer<'_> {
             _ => quote!(get),
         };
         let [collection, position] = [collection, position].map(|part| self.code(part));
-        let (map, key) = (collection.at(Level::Tight), position.value());
+        let map = collection.at(Level::Tight);
+        let key = position.value();
         Code::outcome(quote!(#map.#get(#key))).of(&[&collection, &position])
     }
 

@@ -15,7 +15,8 @@ impl Writer<'_> {
         let test = over.test.as_ref().map(|test| self.code(test));
         let test = test.unwrap_or_else(|| Code::tight(quote!(true)));
         let each = over.each.as_ref().map(|each| self.code(each));
-        let (items, predicate) = (list.value(), test.as_outcome());
+        let items = list.value();
+        let predicate = test.as_outcome();
         let (infallible, fallible) = match over.of {
             Macro::All => (quote!(every), quote!(try_every)),
             Macro::Exists => (quote!(any), quote!(try_any)),
@@ -49,7 +50,8 @@ impl Writer<'_> {
         };
         self.locals.insert(over.local, over.name.clone());
         let item = self.local(over.local);
-        let (list, test) = (self.code(&over.over), self.code(test));
+        let list = self.code(&over.over);
+        let test = self.code(test);
         Some(test_each(
             &quote!(count),
             &quote!(try_count),

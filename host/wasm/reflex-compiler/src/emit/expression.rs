@@ -129,12 +129,14 @@ impl<'p> Writer<'p> {
             Kind::Call(function, operands) => self.call(*function, operands, &expr.of),
             Kind::Matches(text, automaton) => self.matches(text, automaton),
             Kind::MatchesNfa(text, nfa) => {
-                let (name, text) = (self.nfa(nfa), self.code(text));
+                let name = self.nfa(nfa);
+                let text = self.code(text);
                 let value = text.value();
                 Code::outcome(quote!(matches_nfa(ctx.arena, #value, &#name))).of(&[&text])
             }
             Kind::Detects(text, of) => {
-                let (of, text) = (detector(*of), self.code(text));
+                let of = detector(*of);
+                let text = self.code(text);
                 let value = text.value();
                 let context = self.program.calls.as_ref().map(|_| quote!(ctx.));
                 Code::tight(quote!(#context detects(#value, #of))).of(&[&text])

@@ -90,6 +90,7 @@ fn span(nanoseconds: i128) -> Code {
         all if all % 1_000_000 == 0 => ("milliseconds", all / 1_000_000),
         all => ("nanoseconds", all),
     };
-    let (unit, count) = (format_ident!("{unit}"), Token::i64_unsuffixed(count));
+    let unit = format_ident!("{unit}");
+    let count = Token::i64_unsuffixed(count);
     Code::tight(quote!(#unit(#count)))
 }

@@ -48,7 +48,8 @@ fn flatten<'e>(expr: &'e Expr, and: bool, into: &mut Vec<&'e Expr>) {
 /// Generates Rust's `a && b` or `a || b`. `a` must be infallible.
 fn native_operator(a: &Code, b: &Code, and: bool) -> Code {
     let level = if and { Level::And } else { Level::Or };
-    let (first, second) = (a.at(level), b.at(Level::Compare));
+    let first = a.at(level);
+    let second = b.at(Level::Compare);
     let tokens = if and {
         quote!(#first && #second)
     } else {
@@ -71,7 +72,8 @@ fn absorbing(operands: &[Code], and: bool) -> Code {
     if !first.can_fail() {
         return native_operator(&first, &second, and);
     }
-    let (a, b) = (first.as_outcome(), second.as_outcome());
+    let a = first.as_outcome();
+    let b = second.as_outcome();
     let name = if and { quote!(and) } else { quote!(or) };
     Code::outcome(quote!(#name(|| #a, || #b)))
 }

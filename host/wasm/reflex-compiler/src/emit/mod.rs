@@ -124,7 +124,9 @@ fn react(writer: &mut Writer<'_>) -> TokenStream {
         redacts,
     } = Actions::of(writer);
     let mut before = Vec::new();
-    let (mut kept, mut updated, mut changed) = (quote!(&[]), quote!(Maybe::None), quote!());
+    let mut kept = quote!(&[]);
+    let mut updated = quote!(Maybe::None);
+    let mut changed = quote!();
     if !actions.is_empty() {
         before.push(actions.bound_to(&quote!(actions)));
         kept = if actions.is_conditional() {

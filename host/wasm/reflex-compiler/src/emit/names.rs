@@ -46,7 +46,8 @@ pub(super) fn of(of: &Type) -> TokenStream {
             quote!(&'a [#item])
         }
         Type::Map(key, value) => {
-            let (key, value) = (self::of(key), self::of(value));
+            let key = self::of(key);
+            let value = self::of(value);
             quote!(Map<'a, #key, #value>)
         }
         Type::Record(Record::Pheromone) => quote!(Pheromone<'a>),

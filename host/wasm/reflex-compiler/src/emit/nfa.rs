@@ -11,7 +11,9 @@ pub fn tokens(nfa: &Nfa) -> TokenStream {
     let first_bytes = Token::byte_string(&nfa.first_bytes);
     let rows = nfa.rows.iter().copied().map(Token::u16_unsuffixed);
     let states = nfa.states.iter().map(|state| {
-        let (needs, first, rest) = (state.needs, state.first, state.rest);
+        let needs = state.needs;
+        let first = state.first;
+        let rest = state.rest;
         let fields = [needs, first, rest, state.row, state.base, state.last];
         let fields = fields.map(Token::u16_unsuffixed);
         quote!(runtime::NfaState::of([#(#fields),*]))

@@ -54,9 +54,11 @@ impl ActionView {
 /// Applies redactions as `wit/call-reflex` specifies; `None` if one does not fit the text.
 fn redacted(text: &str, mut redactions: Vec<&Redaction>) -> Option<String> {
     redactions.sort_by_key(|redaction| redaction.start);
-    let (mut result, mut done) = (String::new(), 0);
+    let mut result = String::new();
+    let mut done = 0;
     for redaction in redactions {
-        let (start, end) = (redaction.start as usize, redaction.end as usize);
+        let start = redaction.start as usize;
+        let end = redaction.end as usize;
         text.get(start..end)?;
         if start >= done {
             result.push_str(text.get(done..start)?);

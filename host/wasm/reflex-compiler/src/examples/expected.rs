@@ -53,7 +53,8 @@ impl Example {
     fn missing(&self, wanted: &ActionView, actual: &[ActionView]) -> String {
         let count =
             |all: &[ActionView]| all.iter().filter(|one| one.action == wanted.action).count();
-        let (expected, actual_count) = (count(&self.wanted), count(actual));
+        let expected = count(&self.wanted);
+        let actual_count = count(actual);
         let listed = listed(actual);
         if actual_count < expected && actual.iter().any(|actual| wanted.is(actual)) {
             let action = wanted.action;

@@ -99,7 +99,8 @@ fn parse(text: &str, scope: Scope<'_>) -> Result<Given, Vec<Mistake>> {
     let wrong = shape::check(&node, &schema_of::<spec::Given>(), formats::check);
     let mut reader = Reader::new(text, wrong.into_iter().map(Mistake::from).collect());
     let given: Option<spec::Given> = reader.typed(&Part::whole(&node));
-    let (line, column) = (node.line, node.column);
+    let line = node.line;
+    let column = node.column;
     let key = Key {
         name: "given".to_owned(),
         line,

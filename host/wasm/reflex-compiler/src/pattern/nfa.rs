@@ -93,7 +93,8 @@ impl Nfa {
     /// Returns the state that `byte` leads to from each of `from` that accepts it.
     fn targets(&self, from: &BTreeSet<u16>, byte: u8) -> Vec<u16> {
         let target = |id: &u16| {
-            let (state, class) = (self.state(*id)?, self.classes.get(usize::from(byte))?);
+            let state = self.state(*id)?;
+            let class = self.classes.get(usize::from(byte))?;
             let to = self
                 .rows
                 .get(usize::from(state.row) + usize::from(*class))?;

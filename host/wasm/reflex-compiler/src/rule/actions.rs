@@ -130,7 +130,8 @@ impl Values<'_, '_> {
                 }
             }
             "call" => {
-                let (agent, text) = (self.name("agent"), self.field("text", &ExpectedType::Text));
+                let agent = self.name("agent");
+                let text = self.field("text", &ExpectedType::Text);
                 Action::Call {
                     agent: agent?,
                     text: text?,
@@ -145,8 +146,10 @@ impl Values<'_, '_> {
                 reason: self.field("reason", &ExpectedType::Text)?,
             },
             "limit" => {
-                let (agent, caller) = (self.limit_target(), self.name("caller"));
-                let (allowance, lasts) = (self.allowance(), self.span("for", DURATION_HOURS_MAX));
+                let agent = self.limit_target();
+                let caller = self.name("caller");
+                let allowance = self.allowance();
+                let lasts = self.span("for", DURATION_HOURS_MAX);
                 Action::Limit {
                     agent,
                     caller,
@@ -155,11 +158,10 @@ impl Values<'_, '_> {
                 }
             }
             "mark" => {
-                let (agent, status) = (self.name("agent"), self.checked("status", status));
-                let (lasts, reason) = (
-                    self.span("for", DURATION_HOURS_MAX),
-                    self.field("reason", &ExpectedType::Text),
-                );
+                let agent = self.name("agent");
+                let status = self.checked("status", status);
+                let lasts = self.span("for", DURATION_HOURS_MAX);
+                let reason = self.field("reason", &ExpectedType::Text);
                 Action::Mark {
                     agent: agent?,
                     status: status?,
@@ -311,7 +313,8 @@ impl Values<'_, '_> {
     }
 
     fn allowance(&mut self) -> Option<Allowance> {
-        let (factor, rate) = (self.of.get("factor"), self.of.get("rate"));
+        let factor = self.of.get("factor");
+        let rate = self.of.get("rate");
         match (factor, rate) {
             (Some(factor), None) => {
                 let factor = self.value(&factor, &ExpectedType::Exactly(Type::Double))?;

@@ -65,7 +65,9 @@ impl Values<'_, '_> {
             );
         }
         let has = |name| self.of.get(name).is_some();
-        let (has_agent, has_model, has_share) = (has("agent"), has("model"), has("share"));
+        let has_agent = has("agent");
+        let has_model = has("model");
+        let has_share = has("share");
         if has_agent == has_model {
             return self.refuse("", "a route needs exactly one of `agent` and `model`");
         }

@@ -77,7 +77,8 @@ impl Reader<'_> {
 
     /// Warns of the trigger's keys, the memory cells and the actions that never apply.
     pub(crate) fn warn_of_dead_parts(&mut self, spec: &Part<'_>, program: &Program) {
-        let (calls, mut found) = (program.calls.as_ref(), Vec::new());
+        let calls = program.calls.as_ref();
+        let mut found = Vec::new();
         let section = |name| spec.get(name).unwrap_or_else(|| spec.clone());
         if let Trigger::Request { to, from } = &program.trigger {
             let doubts = from.as_deref().and_then(doubtful::caller).into_iter();

@@ -192,7 +192,8 @@ impl Reader<'_> {
 
     /// Reads the memory cells. Also returns the names of cells with an invalid type.
     pub fn memory(&mut self, spec: &Part<'_>) -> (Vec<Cell>, Vec<String>) {
-        let (mut cells, mut invalid_cells) = (Vec::new(), Vec::new());
+        let mut cells = Vec::new();
+        let mut invalid_cells = Vec::new();
         let Some(part) = spec.get("memory") else {
             return (cells, invalid_cells);
         };

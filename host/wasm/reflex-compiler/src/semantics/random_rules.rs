@@ -91,7 +91,8 @@ impl Generator {
             let when = self.pick(&["<when>", "true"]);
             let rest = format!("  mode: {mode}\n  io_pattern: {io}\n  memory: {MEMORY}\n");
             let rest = format!("{rest}  when: {}\n  then:\n", self.expand(when, DEPTH_MAX));
-            let (mut text, mut valid) = (document(trigger, &rest), None);
+            let mut text = document(trigger, &rest);
+            let mut valid = None;
             let mut wanted = 1 + self.below(ACTIONS_MAX);
             for _ in 0..4 * ACTIONS_MAX {
                 // Prefer the actions that few triggers can take, until a rule has them.
@@ -122,7 +123,8 @@ fn build(root: &str, rules: &[(String, Checked)]) -> Vec<u8> {
     let Checked {
         program, manifest, ..
     } = &rules[0].1;
-    let (mut source, mut arms) = (String::new(), String::new());
+    let mut source = String::new();
+    let mut arms = String::new();
     for (number, (_, rule)) in rules.iter().enumerate() {
         let module = emit::module(&rule.program);
         writeln!(source, "mod case_{number} {{\n{module}}}").unwrap();

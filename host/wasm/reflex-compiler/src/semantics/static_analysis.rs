@@ -148,7 +148,8 @@ fn a_condition_is_false_below_its_minimum_and_during_its_pause() {
         conditions.push((number, manifest(&text), text));
     }
     let compiled = batch.build();
-    let (mut skipped, mut paused) = (0, 0);
+    let mut skipped = 0;
+    let mut paused = 0;
     for _ in 0..STIMULI {
         let (sensed, remembered) = situation().new_tree(&mut runner).unwrap().current();
         for (number, manifest, text) in &conditions {

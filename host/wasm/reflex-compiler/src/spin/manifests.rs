@@ -29,7 +29,8 @@ version = "0.1.0"
 /// Writes a reflex's trigger and component. The component is named by `number`, because Spin refuses
 /// names such as `limit-10`.
 fn component(number: usize, reflex: &Manifest, list: Option<&[Manifest]>) -> String {
-    let (name, World { package, file }) = (&reflex.name, World::of(reflex));
+    let name = &reflex.name;
+    let World { package, file } = World::of(reflex);
     let path = component_file(name);
     let (route, list) = match list {
         None => (name.as_str(), String::new()),

@@ -257,7 +257,8 @@ impl LoadedComponent {
         let message = format!("a component failed {when}: {failure}");
         // Any client can trigger this, so it counts against the component's log budget.
         if logger.budget.take(message.len(), Instant::now()) == LogDecision::Write {
-            let (app, component) = (&*logger.app, &*logger.component);
+            let app = &*logger.app;
+            let component = &*logger.component;
             tracing::warn!(app, component, "{message}");
         }
     }
@@ -298,7 +299,8 @@ async fn run_request(
     head: oneshot::Sender<Head>,
 ) -> RunOutcome {
     // Held until the component has finished.
-    let (_running, _concurrency) = (call.running, call.concurrency);
+    let _running = call.running;
+    let _concurrency = call.concurrency;
     let mut instance = match loaded.instantiate(permit, outbound).await {
         Ok(instance) => instance,
         Err(error) => {

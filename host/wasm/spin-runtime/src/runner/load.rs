@@ -178,7 +178,8 @@ async fn compile_and_link(
     engine: &Engine,
     component: &Component,
 ) -> Result<ProxyPre<Guest>, RunError> {
-    let (id, wasm) = (component.id.clone(), component.wasm.clone());
+    let id = component.id.clone();
+    let wasm = component.wasm.clone();
     let engine = engine.clone();
     let compiling = tokio::task::spawn_blocking(move || {
         let wasm_error = |error: wasmtime::Error| RunError::Wasm {

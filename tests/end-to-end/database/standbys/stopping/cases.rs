@@ -92,7 +92,8 @@ fn calls_and_streams_are_recorded_and_charged_once(replicas: &Replicas) -> End {
 fn a_chain_keeps_its_caller_and_its_cap(replicas: &Replicas) -> End {
     const CLERK: &str = "/agents/clerk";
     let former = &replicas.leader;
-    let (manager, clerk) = (Relay::join(former, "manager"), add_agent(former, "clerk"));
+    let manager = Relay::join(former, "manager");
+    let clerk = add_agent(former, "clerk");
     let ada = replicas.ada(former).with("x-kgents-cap", "tokens=550");
     let outer = thread::spawn(move || ada.say("/agents/manager", "hold"));
     let client = manager.client(&manager.baggage(0));
@@ -122,10 +123,8 @@ fn a_chain_keeps_its_caller_and_its_cap(replicas: &Replicas) -> End {
 }
 
 fn held_calls_follow_the_new_leaders_decisions(replicas: &Replicas) -> End {
-    let (trainee, reviewer) = (
-        replicas.leader.client_of("trainee"),
-        replicas.leader.client(),
-    );
+    let trainee = replicas.leader.client_of("trainee");
+    let reviewer = replicas.leader.client();
     let cases = [
         ("approve", 1, "TASK_STATE_COMPLETED"),
         ("deny", 0, "TASK_STATE_REJECTED"),
@@ -170,7 +169,8 @@ fn held_calls_follow_the_new_leaders_decisions(replicas: &Replicas) -> End {
 fn a_running_approved_message_completes(replicas: &Replicas) -> End {
     const PAYER: &str = "/agents/payer";
     let former = &replicas.leader;
-    let (payer, trainee) = (add_agent(former, "payer"), former.client_of("trainee"));
+    let payer = add_agent(former, "payer");
+    let trainee = former.client_of("trainee");
     let task = outcome(&trainee.say(PAYER, "hold 7"));
     decide(&former.client(), &task, "approve");
     let read = move |client: &Client| client.rpc(PAYER, "GetTask", &json!({ "id": task })).text();
@@ -194,7 +194,8 @@ fn a_running_approved_message_completes(replicas: &Replicas) -> End {
 
 fn an_answer_reaches_the_call_that_asked(replicas: &Replicas) -> End {
     const CART: &str = "/mcp";
-    let (former, server) = (&replicas.leader, asking_server());
+    let former = &replicas.leader;
+    let server = asking_server();
     let url = format!("{}/mcp", server.url);
     former.json(&["agents", "add", "--mcp", &url, "--name", "cart"]);
     let client = replicas.ada(former);
@@ -231,7 +232,8 @@ fn an_answer_reaches_the_call_that_asked(replicas: &Replicas) -> End {
 /// The agent names its task only after the handover.
 fn a_message_gets_its_push_notification(replicas: &Replicas) -> End {
     let gate = Arc::new(OnceLock::<()>::new());
-    let (released, card) = (Arc::clone(&gate), replicas.agent.card());
+    let released = Arc::clone(&gate);
+    let card = replicas.agent.card();
     let task =
         |state: &str| json!({ "id": "late", "contextId": "of-late", "status": { "state": state } });
     let agent = Scripted::start(move |request, reply| {
@@ -242,7 +244,8 @@ fn a_message_gets_its_push_notification(replicas: &Replicas) -> End {
             }
             Some(_) => task("TASK_STATE_COMPLETED"),
             None => {
-                let (mut card, url) = (card.clone(), format!("http://{}/", request.header("host")));
+                let mut card = card.clone();
+                let url = format!("http://{}/", request.header("host"));
                 card["name"] = json!("courier");
                 card["supportedInterfaces"] =
                     json!([{ "url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }]);
@@ -252,7 +255,8 @@ fn a_message_gets_its_push_notification(replicas: &Replicas) -> End {
         reply.json(&request.result(&result));
     });
     replicas.leader.json(&["agents", "add", &agent.url]);
-    let (receiver, mut params) = (Agent::start(), message("deliver"));
+    let receiver = Agent::start();
+    let mut params = message("deliver");
     let url = format!("http://{}/hook", receiver.address());
     params["configuration"] = json!({ "taskPushNotificationConfig": { "url": url } });
     let client = replicas.ada(&replicas.leader);

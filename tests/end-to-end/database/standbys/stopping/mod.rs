@@ -81,7 +81,8 @@ fn calls_outlast_two_handovers_and_the_stop_of_all_replicas() {
     let planner = |replica: &Mesh| Client::new(replica.url(), Some(&token));
     let on_first = hold(&planner(&replicas.leader), &replicas.agent);
     hand_over(&mut replicas);
-    let (agent, first) = (&replicas.agent, &mut replicas.leader);
+    let agent = &replicas.agent;
+    let first = &mut replicas.leader;
     let [second, third] = &mut replicas.standbys;
     let calls = [on_first, hold(&planner(second), agent)];
     second.terminate();
@@ -168,8 +169,10 @@ fn sidecars_do_not_delay_a_stopping_standby_and_wait_through_an_election() {
     let Some(mut replicas) = Replicas::with(&yaml, "") else {
         return;
     };
-    let (leader, [standby, _]) = (&mut replicas.leader, &mut replicas.standbys);
-    let (helper, flags) = (Relay::start("helper"), [("--server", standby.url())]);
+    let leader = &mut replicas.leader;
+    let [standby, _] = &mut replicas.standbys;
+    let helper = Relay::start("helper");
+    let flags = [("--server", standby.url())];
     let _callee = Sidecar::join_with(leader, "helper", Some(helper.url()), &flags);
     let caller = Sidecar::join_with(leader, "planner", None, &flags);
     let client = caller.client();

@@ -200,7 +200,8 @@ fn from_file(
     credentials: &[Credentials],
     context: &Context,
 ) -> Result<Plan, Failure> {
-    let (dir, shown) = (&context.environment.current_dir, file.display());
+    let dir = &context.environment.current_dir;
+    let shown = file.display();
     let invalid = |message: String| Failure::new(Exit::Failed, "CARD", message);
     let text = read(dir, file).map_err(|why| {
         invalid(format!("`{shown}` {why}")).hint("pass an http:// or https:// URL, or a card file")

@@ -29,7 +29,8 @@ pub async fn trail(
     };
     let listing = context.mesh()?.call::<ListTrailFiles>("", &query).await?;
     std::fs::create_dir_all(to).map_err(failed)?;
-    let (partial, dir) = (tempfile::tempdir_in(to).map_err(failed)?, to.join("audit"));
+    let partial = tempfile::tempdir_in(to).map_err(failed)?;
+    let dir = to.join("audit");
     if dir.exists() {
         return Err(failed(format!("`{}` exists", dir.display())));
     }
@@ -42,10 +43,8 @@ pub async fn trail(
         {
             return Err(failed("the mesh listed an invalid file name"));
         }
-        let (mut file, mut offset) = (
-            std::fs::File::create_new(partial.path().join(&name)).map_err(failed)?,
-            0,
-        );
+        let mut file = std::fs::File::create_new(partial.path().join(&name)).map_err(failed)?;
+        let mut offset = 0;
         while offset < bytes {
             let query = TrailFileQuery {
                 cluster: query.cluster.clone(),
@@ -69,7 +68,8 @@ pub async fn trail(
 
 /// Copies the trails of all other clusters below `to`. Fails if one is missing.
 pub async fn other_clusters(to: &Path, context: &Context) -> Result<Vec<PathBuf>, Failure> {
-    let (query, mut dirs) = (ClusterQuery::default(), Vec::new());
+    let query = ClusterQuery::default();
+    let mut dirs = Vec::new();
     let status = context.mesh()?.call::<GetStatus>("", &query).await?;
     for (number, peer) in status.peers.iter().enumerate() {
         let copied = trail(Some(&peer.cluster), &to.join(number.to_string()), context).await;

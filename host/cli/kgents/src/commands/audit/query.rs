@@ -146,8 +146,9 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
 }
 
 pub(super) async fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failure> {
-    let (filter, mut latest, mut matches) =
-        (filter(&args.filter, context)?, BTreeMap::new(), 0_usize);
+    let filter = filter(&args.filter, context)?;
+    let mut latest = BTreeMap::new();
+    let mut matches = 0_usize;
     let (trails, _copies) = trails(&args.filter.trails, context).await?;
     let scanned = trails.scan(|row| {
         if filter.matches(row) {

@@ -17,10 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
     let state = kgents_cli_base::state::open(&context.data_dir)?;
     let current = || Keyring::read(&*state.trail()).map(|keys| keys.current);
-    let (old, dir) = (
-        current().map_err(failure)?,
-        state.documents().folder("identity"),
-    );
+    let old = current().map_err(failure)?;
+    let dir = state.documents().folder("identity");
     let key = Keys::request_rotation(&dir, old.name()).map_err(failure)?;
     let is_running = context.mesh().is_ok();
     let is_finished = || matches!(dir.read(NEXT_SIGNER_FILE), Ok(None));

@@ -40,8 +40,10 @@ pub fn left_out(contents: &Contents) -> String {
 
 /// Lists all effects of a restore.
 pub fn describe(plan: &Plan) -> String {
-    let (header, undone) = (&plan.backup.header, &plan.undone);
-    let (at, version) = (timestamp(header.created_ms), one_line(&header.version));
+    let header = &plan.backup.header;
+    let undone = &plan.undone;
+    let at = timestamp(header.created_ms);
+    let version = one_line(&header.version);
     let mut lines = vec![format!("The backup is from {at}, by kgents {version}.")];
     for (title, rows) in [
         ("Restoring it undoes:", undone_rows(undone)),

@@ -272,7 +272,8 @@ fn shown_text(shown: &Value, style: &Style) -> String {
         lines.push(format!("{}  {value}", style.dim(&format!("{name:<10}"))));
     };
     for interface in items(card.get("supportedInterfaces")) {
-        let (binding, url) = (text(&interface, "protocolBinding"), text(&interface, "url"));
+        let binding = text(&interface, "protocolBinding");
+        let url = text(&interface, "url");
         fact("interface", format!("{binding}  {url}"));
     }
     for skill in items(card.get("skills")) {
@@ -294,7 +295,8 @@ fn shown_text(shown: &Value, style: &Style) -> String {
                 } else {
                     format!(", published at {at}")
                 };
-                let (algorithm, key) = (text(&signature, "algorithm"), text(&signature, "key_id"));
+                let algorithm = text(&signature, "algorithm");
+                let key = text(&signature, "key_id");
                 format!("{algorithm}, key {key}{at}")
             }
         };

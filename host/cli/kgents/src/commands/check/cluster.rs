@@ -54,7 +54,8 @@ async fn installation(client: &Client, namespace: &str) -> Vec<Finding> {
             Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
             None => Api::all_with(client.clone(), &resource),
         };
-        let (what, selected) = (format!("list {}", resource.plural), ListParams::default());
+        let what = format!("list {}", resource.plural);
+        let selected = ListParams::default();
         Ok(request(&what, api.list(&selected.labels(labels)))
             .await?
             .items)
@@ -279,7 +280,8 @@ fn resources(resource: &ApiResource, all: &[DynamicObject]) -> Vec<Finding> {
             "True" => return None,
             _ => text(active, "/message"),
         };
-        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        let namespace = object.namespace().unwrap_or_default();
+        let name = object.name_any();
         let fix = format!(
             "kubectl -n {namespace} describe {}.{} {name}",
             resource.plural, resource.group

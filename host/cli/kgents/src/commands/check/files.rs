@@ -174,7 +174,8 @@ pub fn keys(data_dir: &Path) -> Vec<Finding> {
 
 /// Warns if all users can read the state key. A group may, as with a mounted Secret.
 pub fn exposed_state_key(path: &Path) -> Option<Finding> {
-    let (mode, shown) = (mode(&path.metadata().ok()?), path.display());
+    let mode = mode(&path.metadata().ok()?);
+    let shown = path.display();
     (mode & 0o007 != 0).then(|| {
         let message = format!("{shown} is accessible to other users (mode {mode:03o})");
         Finding::warn("keys", message, format!("chmod 600 {shown}"))

@@ -49,7 +49,9 @@ pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBu
     };
     files.retain(|file| !(is_running && file.is_component && file.read.is_ok()));
     let engine = Engine::new(|| ReflexEngine::new(ReflexConfig::default()));
-    let (mut found, mut invalid_files, mut named) = (Vec::new(), Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut invalid_files = Vec::new();
+    let mut named = Vec::new();
     for file in &files {
         match name(file, &engine) {
             Ok(name) => named.push((name, file.path.as_path())),

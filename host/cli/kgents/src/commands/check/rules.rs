@@ -23,7 +23,8 @@ pub fn warnings(mesh_dir: &Path) -> Vec<Finding> {
     let files = folder::read_rules(mesh_dir).unwrap_or_default();
     let mut found = Vec::new();
     for (file, rule) in valid_rules(&files) {
-        let (path, name) = (file.path.display(), &rule.manifest.name);
+        let path = file.path.display();
+        let name = &rule.manifest.name;
         found.extend(rule.warnings.iter().map(|warning| {
             let fix = "change the rule, unless this is intended";
             Finding::warn(SUBJECT, format!("`{name}` in {path}: {warning}"), fix)

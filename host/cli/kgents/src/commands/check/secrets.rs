@@ -25,7 +25,8 @@ fn check_file(path: &Path, file: &Path) -> Option<Finding> {
         Ok(secret) => flaw(secret.trim())?.to_owned(),
         Err(error) => format!("cannot be read: {error}"),
     };
-    let (path, file) = (path.display(), file.display());
+    let path = path.display();
+    let file = file.display();
     Some(Finding::fail(
         "secrets",
         format!("{path}: `{file}` {why}"),

@@ -7,7 +7,8 @@ use super::Finding;
 
 /// Verifies the audit trail.
 pub fn verify(state: &State) -> Finding {
-    let (dir, trail) = (audit::dir(state.data_dir()), state.trail());
+    let dir = audit::dir(state.data_dir());
+    let trail = state.trail();
     let is_absent = match state.database() {
         Some(_) => trail.list().is_ok_and(|names| names.is_empty()),
         None => !dir.exists(),

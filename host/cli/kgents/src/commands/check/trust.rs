@@ -60,7 +60,8 @@ fn public_issuer(oauth: &OAuth) -> Option<Finding> {
     let issuer = oauth.issuer.get();
     let lowercase = issuer.to_lowercase();
     let mut segments = lowercase.split('/').skip(2);
-    let (host, tenant) = (segments.next()?, segments.next().unwrap_or_default());
+    let host = segments.next()?;
+    let tenant = segments.next().unwrap_or_default();
     let is_entra = host.starts_with("login.microsoftonline.") || host == "sts.windows.net";
     let fix = if is_entra && SHARED_TENANTS.contains(&tenant) {
         format!("use your own tenant's issuer, https://{host}/TENANT_ID/v2.0")

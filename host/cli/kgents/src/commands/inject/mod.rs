@@ -94,7 +94,8 @@ impl Template {
                 .unwrap_or_default()
                 .to_owned()
         };
-        let (kind, name) = (text(manifest, "/kind"), text(manifest, "/metadata/name"));
+        let kind = text(manifest, "/kind");
+        let name = text(manifest, "/metadata/name");
         let pointer = match kind.as_str() {
             "List" => {
                 let mut items = manifest
@@ -139,7 +140,8 @@ impl Template {
                 .cloned()
                 .unwrap_or_default()
         };
-        let (mut containers, mut volumes) = (existing("initContainers"), existing("volumes"));
+        let mut containers = existing("initContainers");
+        let mut volumes = existing("volumes");
         containers.retain(|one| one.get("name") != self.container.get("name"));
         containers.insert(0, sidecar);
         // Keep a volume that the pod already defines, such as one that persists the sidecar's data.

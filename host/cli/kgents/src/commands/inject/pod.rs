@@ -61,7 +61,8 @@ fn forward_probes(pod: &mut Value) -> Vec<String> {
             .flatten()
         {
             let name = format!("{}-{kind}", text(container, "name"));
-            let (prefix, path) = (format!("--probe={name}="), format!("/probes/{name}"));
+            let prefix = format!("--probe={name}=");
+            let path = format!("/probes/{name}");
             // After an earlier injection, only the sidecar has the probe's original target.
             if container
                 .pointer(&format!("/{field}/httpGet/path"))

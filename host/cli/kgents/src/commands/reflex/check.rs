@@ -17,7 +17,8 @@ struct Diagnostics {
 }
 
 pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
-    let (mut reports, mut text) = (Vec::new(), String::new());
+    let mut reports = Vec::new();
+    let mut text = String::new();
     let style = context.output.style;
     for rule in read_reflexes(&args.files, context)? {
         let mut warnings = Vec::new();

@@ -173,7 +173,9 @@ fn live_text(live: &ReflexStatus, style: &Style) -> String {
     } else {
         style.red(&safe(&live.state))
     };
-    let (runs, fired, faults) = (live.runs, live.fired, live.faults);
+    let runs = live.runs;
+    let fired = live.fired;
+    let faults = live.faults;
     let mut lines = vec![
         text(&manifest, None, style),
         format!("\n{state}: {runs} runs, fired {fired} times, {faults} faults"),

@@ -116,7 +116,8 @@ impl ReflexFile {
 
     /// Validates the reflex, and prints its errors or warnings on stderr.
     fn check_and_report(&self, context: &Context) -> Result<Rule, Vec<Mistake>> {
-        let (checked, style) = (self.check(), &context.output.error_style);
+        let checked = self.check();
+        let style = &context.output.error_style;
         for warning in checked.iter().flat_map(|rule| &rule.warnings) {
             let warning = safe(&format!("{}: {warning}", self.shown));
             print_stderr(&format!("{}  {warning}", style.yellow("warning")));

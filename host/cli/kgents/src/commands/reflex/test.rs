@@ -79,7 +79,8 @@ fn run_examples(checked: &Rule, build_env: &BuildEnv) -> Result<TestResult, Fail
 fn text(reports: &[FileReport<TestResult>], style: &Style) -> String {
     let mut lines = Vec::new();
     for report in reports {
-        let (file, result) = (safe(&report.file), &report.details);
+        let file = safe(&report.file);
+        let result = &report.details;
         if report.ok {
             let examples = match result.examples {
                 0 => style.yellow("no examples"),

@@ -71,7 +71,8 @@ fn text(feedback: &Value, name: &str) -> String {
 /// Describes one piece of feedback as a sentence.
 fn sentence(feedback: &Value) -> String {
     let question = text(feedback, "text");
-    let (agent, should_be) = (text(feedback, "agent"), text(feedback, "shouldBe"));
+    let agent = text(feedback, "agent");
+    let should_be = text(feedback, "shouldBe");
     match (text(feedback, "verdict").as_str(), &*agent, &*should_be) {
         ("right", agent, _) => format!("\"{question}\" is for {agent}"),
         (_, "", should_be) => format!("\"{question}\" is for {should_be}"),

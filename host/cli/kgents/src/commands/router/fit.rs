@@ -16,7 +16,8 @@ pub async fn run(args: &FitArgs, context: &Context) -> Result<Exit, Failure> {
     if let Some(file) = args.questions() {
         check_single(file, &bench.data, "`router fit`").map_err(|error| failed(&error.into()))?;
     }
-    let (held_out, target) = (args.questions().is_none(), args.target_precision);
+    let held_out = args.questions().is_none();
+    let target = args.target_precision;
     let fitted = fit(&bench.trial, &bench.data, held_out, target, &progress);
     progress.finish();
     let fitted = fitted.map_err(|error| failed(&error))?;

@@ -97,7 +97,8 @@ fn write_tombstone(caller: &str, data_dir: &Path) -> Result<(), Failure> {
 
 /// Deletes the caller's feedback in the running mesh, and counts it.
 async fn undo_feedback(caller: &str, context: &Context) -> Result<usize, Failure> {
-    let (mesh, mut count) = (context.mesh()?, 0);
+    let mesh = context.mesh()?;
+    let mut count = 0;
     // Deleting an entry brings back the one that it superseded.
     loop {
         let listing: Value = mesh.call_route(ListFeedback.route(), "", &()).await?;
@@ -122,10 +123,8 @@ fn erase_stored_feedback(caller: &str, data_dir: &Path) -> Result<usize, Failure
         let message = format!("cannot delete the feedback of `{caller}`: {why}");
         Failure::new(Exit::Failed, "STATE", message).hint("run this where the mesh is running")
     };
-    let (state, path) = (
-        kgents_cli_base::state::open(data_dir)?,
-        data_dir.join(STATE_FILE),
-    );
+    let state = kgents_cli_base::state::open(data_dir)?;
+    let path = data_dir.join(STATE_FILE);
     let store = match state.tables() {
         Some(tables) => Store::in_database(tables, data_dir),
         None if path.is_file() => Store::open(&path).map_err(|error| failure(chain(&error)))?,

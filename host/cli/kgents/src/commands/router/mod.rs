@@ -306,7 +306,8 @@ fn endpoint(file: EncoderFile, dir: &Path) -> Result<Arc<dyn Encode>, Error> {
     let endpoint = endpoint.map_err(|failure| Error::Less(failure.message))?;
     let probe = endpoint.encode(&["which agent does this?"]);
     probe.map_err(|error| {
-        let (model, url) = (&file.model, &file.url);
+        let model = &file.model;
+        let url = &file.url;
         Error::Less(format!(
             "cannot get embeddings from `{model}` at {url}: {error}"
         ))

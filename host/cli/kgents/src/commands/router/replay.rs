@@ -204,7 +204,8 @@ fn tried(read: &Read, mesh: Option<&Mesh>) -> Result<ReplayOverrides, Failure> {
 fn policies(files: &[PolicyFile], config: &Config) -> Result<Arc<dyn Policy>, Failure> {
     let failure = |problems: String| Failure::new(Exit::Failed, "POLICIES", problems);
     let decider = up::policy().map_err(|error| failure(error.to_string()))?;
-    let (cluster, home) = (config.mesh.cluster.get(), config.mesh.trust_domain.get());
+    let cluster = config.mesh.cluster.get();
+    let home = config.mesh.trust_domain.get();
     let store = PolicyStore::open(decider, &up::sources(files), cluster, home);
     let store = store.map_err(|error| failure(error.to_string()))?;
     match store.status().problems.as_slice() {

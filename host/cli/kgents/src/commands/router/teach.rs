@@ -38,10 +38,8 @@ pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
         "examples": example_file.examples, "counterExamples": example_file.counter_examples,
     });
     context.output.show(&result, |style| {
-        let (examples, counter_examples) = (
-            example_file.examples.len(),
-            example_file.counter_examples.len(),
-        );
+        let examples = example_file.examples.len();
+        let counter_examples = example_file.counter_examples.len();
         format!(
             "{} {file} has {} examples and {} counter-examples for {agent}; the mesh will load \
              them shortly",

@@ -11,7 +11,8 @@ const FIGURES: &str =
 
 /// Renders a line for each row, or for each step of a row that has a series.
 pub fn render(view: &View<'_>) -> String {
-    let (stats, cell) = (view.stats, |text: &str| csv_cell(&one_line(text)));
+    let stats = view.stats;
+    let cell = |text: &str| csv_cell(&one_line(text));
     let names = Vec::from_iter(view.columns().map(|(name, _)| name));
     let mut csv = format!("{},{FIGURES}\r\n", names.join(","));
     for row in &stats.rows {

@@ -22,7 +22,8 @@ pub async fn run(args: StatsArgs, context: &Context) -> Result<Exit, Failure> {
         let message = format!("unknown time zone `{}`", args.tz);
         Failure::new(Exit::Usage, "USAGE", message).hint("use an IANA name, such as Europe/Berlin")
     })?;
-    let (output, client) = (context.output, context.mesh()?.with_long_timeout());
+    let output = context.output;
+    let client = context.mesh()?.with_long_timeout();
     if args.rebuild {
         let done = client.call::<RebuildStats>("", &Empty {}).await?;
         output.show(&done, |_| {
@@ -129,7 +130,8 @@ impl View<'_> {
     /// The caveats that apply to the figures.
     fn notes(&self) -> Vec<String> {
         let stats = self.stats;
-        let (generated, unlisted) = (stats.generated_calls, stats.unlisted_rows);
+        let generated = stats.generated_calls;
+        let unlisted = stats.unlisted_rows;
         let listed_calls: u64 = stats.rows.iter().map(|row| row.figures.calls).sum();
         let may_overlap = self.is_by("group") && (listed_calls > stats.total.calls || unlisted > 0);
         [

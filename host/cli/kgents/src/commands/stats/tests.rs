@@ -52,10 +52,8 @@ fn with_series(mut stats: Stats) -> Stats {
 
 /// Returns the text and the CSV.
 fn render(stats: &Stats, width: Option<usize>) -> (String, String) {
-    let (by, zone) = (
-        &["group".to_owned()],
-        TimeZone::get("Europe/Berlin").unwrap(),
-    );
+    let by = &["group".to_owned()];
+    let zone = TimeZone::get("Europe/Berlin").unwrap();
     let view = View { stats, by, zone };
     (
         text::render(&view, &Style::plain(), width),

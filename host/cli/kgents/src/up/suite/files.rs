@@ -36,10 +36,8 @@ pub fn write_suite(dir: &Path, force: bool) -> Result<Vec<String>, Failure> {
 
 /// Appends the lines of `wanted` that `file` lacks; `None` if it has them all.
 fn with_missing_lines(mut file: Vec<u8>, wanted: &[u8]) -> Option<Vec<u8>> {
-    let (text, wanted) = (
-        String::from_utf8_lossy(&file),
-        String::from_utf8_lossy(wanted),
-    );
+    let text = String::from_utf8_lossy(&file);
+    let wanted = String::from_utf8_lossy(wanted);
     let is_missing = |line: &&str| !text.lines().any(|present| present.trim() == *line);
     let missing: Vec<_> = wanted.lines().filter(is_missing).collect();
     if missing.is_empty() {

@@ -180,7 +180,8 @@ impl Suite {
 
 impl Part {
     async fn serve(&mut self, launcher: &Launcher, variables: &Variables) -> Result<(), Failure> {
-        let (component, address) = (self.component, self.reservation.address);
+        let component = self.component;
+        let address = self.reservation.address;
         let failed = |why: String| launcher.failure(component, &format!("did not start: {why}"));
         let process = match &mut self.process {
             Some(process) => process,

@@ -156,9 +156,11 @@ async fn serve(
     seen: Arc<Mutex<Vec<ReceivedRequest>>>,
 ) {
     while let Ok((socket, _)) = listener.accept().await {
-        let (answer, seen) = (Arc::clone(&answer), Arc::clone(&seen));
+        let answer = Arc::clone(&answer);
+        let seen = Arc::clone(&seen);
         let service = service_fn(move |request| {
-            let (answer, seen) = (Arc::clone(&answer), Arc::clone(&seen));
+            let answer = Arc::clone(&answer);
+            let seen = Arc::clone(&seen);
             async move { Ok::<_, Infallible>(reply(request, &*answer, &seen).await) }
         });
         tokio::spawn(async move {

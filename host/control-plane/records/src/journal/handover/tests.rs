@@ -34,7 +34,8 @@ impl Storage {
     }
 
     fn lead(&self) -> Arc<Journal> {
-        let (log, store) = (self.log.clone(), Arc::clone(&self.store));
+        let log = self.log.clone();
+        let store = Arc::clone(&self.store);
         let tasks = Arc::new(Tasks::new(store.clone()));
         let chains = Chains::new(store.clone(), Subjects::of(self.dir.path())).unwrap();
         let clock = Arc::new(SystemClock);
@@ -113,7 +114,8 @@ fn used(leader: &Journal, announced: &[AccountRecord]) -> Option<Amount> {
 
 #[tokio::test]
 async fn a_leader_passes_on_the_caps_of_calls_that_were_never_announced_to_it() {
-    let (storage, cap) = (Storage::new(), cap());
+    let storage = Storage::new();
+    let cap = cap();
     let first = storage.lead();
     let hop = Hop {
         account: Some(Arc::clone(&cap)),
@@ -136,7 +138,8 @@ async fn a_leader_passes_on_the_caps_of_calls_that_were_never_announced_to_it() 
 
 #[tokio::test]
 async fn a_leader_passes_on_a_cap_that_it_knows_only_from_an_intent() {
-    let (storage, cap) = (Storage::new(), cap());
+    let storage = Storage::new();
+    let cap = cap();
     let first = storage.lead();
     let outbox = hand_over(&first, "first", &cap).await;
     intend(&first, &cap);
@@ -157,7 +160,8 @@ async fn a_leader_passes_on_a_cap_that_it_knows_only_from_an_intent() {
 
 #[tokio::test]
 async fn the_next_leader_accepts_a_call_that_is_announced_just_before_its_intent() {
-    let (storage, cap) = (Storage::new(), cap());
+    let storage = Storage::new();
+    let cap = cap();
     let first = storage.lead();
     let outbox = hand_over(&first, "first", &cap).await;
     intend(&first, &cap);

@@ -170,7 +170,8 @@ impl Deployed {
             version: failed_version.clone(),
             reason: reason.clone(),
         };
-        let (rule, owner) = (Arc::clone(&previous.rule), previous.owner.clone());
+        let rule = Arc::clone(&previous.rule);
+        let owner = previous.owner.clone();
         let restored = Arc::new(Version::new(rule, owner, None, Some(refused)));
         let replaced = self
             .current

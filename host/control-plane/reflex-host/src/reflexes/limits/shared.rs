@@ -140,7 +140,8 @@ impl Limits {
 
     /// Takes permits for a sidecar. `None` if the limit has no fixed rate, or its reflex has too many limits.
     pub fn lend(&self, request: &PermitRequest, now: Duration) -> Option<PermitGrant> {
-        let (origin, allowance) = (request.limit.origin(), request.limit.allowance);
+        let origin = request.limit.origin();
+        let allowance = request.limit.allowance;
         if !matches!(allowance, Allowance::Rate { .. }) {
             return None;
         }
@@ -148,7 +149,9 @@ impl Limits {
         let limits = active.entry(request.limit.key()).or_default();
         if !limits.iter().any(|limit| limit.origin == origin) {
             self.count_one(&origin).ok()?;
-            let (until, lent_until, bucket) = (Duration::ZERO, now, bucket(allowance, 0.0));
+            let until = Duration::ZERO;
+            let lent_until = now;
+            let bucket = bucket(allowance, 0.0);
             limits.push(Limit {
                 origin: origin.clone(),
                 allowance,

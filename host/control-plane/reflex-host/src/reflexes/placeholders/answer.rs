@@ -52,7 +52,8 @@ impl AnswerStage {
         events: Vec<Payload>,
         has_last: bool,
     ) -> Result<Vec<Payload>, RuleDenial> {
-        let (mut passed, count) = (Vec::with_capacity(events.len()), events.len());
+        let mut passed = Vec::with_capacity(events.len());
+        let count = events.len();
         for (index, event) in (1..).zip(events) {
             let is_last = has_last && index == count;
             let unchanged = self.only_checks().then(|| vec![event.clone()]);

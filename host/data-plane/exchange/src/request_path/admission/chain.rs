@@ -43,11 +43,10 @@ impl Exchange {
         case: Case,
     ) -> Result<(), Refusal> {
         let context = &interaction.context;
-        let (hop, target) = (
-            context.trace.hop.as_deref().ok_or_else(|| bug())?,
-            &context.target,
-        );
-        let (settings, calls) = (&self.delegation.settings, &self.delegation.calls);
+        let hop = context.trace.hop.as_deref().ok_or_else(|| bug())?;
+        let target = &context.target;
+        let settings = &self.delegation.settings;
+        let calls = &self.delegation.calls;
         let is_enforced = settings.is_enforced
             || hop.is_enforced
             || agent.is_some_and(|agent| enforces_delegation(&agent.card.labels));

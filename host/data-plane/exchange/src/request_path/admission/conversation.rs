@@ -70,7 +70,8 @@ impl Exchange {
                 && records.all(|it| it.is_visible_to(principal, Some(agent)));
             owners.is_empty() || is_own
         };
-        let (own, origin) = (caller(principal), caller(principal.origin()));
+        let own = caller(principal);
+        let origin = caller(principal.origin());
         let is_origins = principal.chain().is_none() || shared_with(principal, context).is_some();
         if is_origins && is_open_to(&origin) {
             interaction.own_conversation_as(origin, context);

@@ -111,7 +111,8 @@ impl Exchange {
         }
         let mut target = callee.resolve(interaction, &verdict).await?;
         // INVARIANT: every step sees the call as the steps before it have changed it.
-        let (original, mut changed) = (call, verdict.changed);
+        let original = call;
+        let mut changed = verdict.changed;
         interaction.context.judgement = Some(callee.authorize(interaction, &mut target)?);
         let agent = C::agent(&target);
         case.kind = Kind::of(&call.operation, agent.map(Arc::as_ref));
@@ -136,7 +137,9 @@ impl Exchange {
             let connected = self.upstream.check_connection(server, &call.operation, &interaction.context.trace);
             connected.map_err(|failure| Refusal::by_rule("not-connected", failure))?;
         }
-        let (mut checked, mut rewritten, mut grant) = (Checked::default(), None, None);
+        let mut checked = Checked::default();
+        let mut rewritten = None;
+        let mut grant = None;
         if case.needs(Step::Items) {
             (checked, rewritten) = self.check_items(interaction, principal, the_agent()?, call).await?;
             interaction.context.items = std::mem::take(&mut checked.items);

@@ -73,7 +73,8 @@ impl Exchange {
         let ticket = approval_of_task(task)
             .and_then(|id| self.control.approvals()?.ticket(id, self.clock.now_ms()));
         ticket.is_some_and(|ticket| {
-            let (approval, origin) = (ticket.approval, caller(principal.origin()));
+            let approval = ticket.approval;
+            let origin = caller(principal.origin());
             approval.on_behalf_of().unwrap_or(&approval.caller) == origin
                 && (approval.caller == origin || approval.caller == caller(principal))
         })

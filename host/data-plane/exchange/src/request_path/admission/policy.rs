@@ -174,7 +174,8 @@ pub fn denied(
 
 /// Names the caller that a decision denies, as the subject of a sentence.
 pub(crate) fn denied_caller(principal: &Principal, decision: Option<&PolicyDecision>) -> String {
-    let (name, origin) = (principal.name(), principal.origin().name());
+    let name = principal.name();
+    let origin = principal.origin().name();
     if decision.is_some_and(|decision| decision.denies_origin) {
         format!("`{origin}`, on whose behalf `{name}` calls,")
     } else {

@@ -91,7 +91,8 @@ impl Exchange {
             Operation::Route(route) => route.text.clone(),
             _ => return Ok(None),
         };
-        let (catalog, agent) = (Arc::clone(&self.catalog), agent.to_owned());
+        let catalog = Arc::clone(&self.catalog);
+        let agent = agent.to_owned();
         blocking(move || {
             let directory = catalog.directory();
             Ok(directory

@@ -95,7 +95,8 @@ impl<H: Fn(&[u8]) -> String> Seal<H> {
             let replica = self
                 .replica
                 .map(|id| format!("{REPLICA_SEPARATOR}{}", id.0));
-            let (tag, replica) = (self.tag(&state), replica.unwrap_or_default());
+            let tag = self.tag(&state);
+            let replica = replica.unwrap_or_default();
             let sealed = Payload::of(&format!("{tag}{replica}{SEPARATOR}{state}"));
             let result = result.amended(&[(STATE, Some(sealed))]);
             Some(message.amended(&[("result", Some(result))]))

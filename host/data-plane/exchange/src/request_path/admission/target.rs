@@ -59,7 +59,8 @@ impl Callee for AgentCall<'_> {
         interaction: &mut Interaction,
         verdict: &Verdict,
     ) -> Result<Arc<Agent>, Refusal> {
-        let (exchange, principal) = (self.exchange, self.principal);
+        let exchange = self.exchange;
+        let principal = self.principal;
         let call = verdict.changed.as_deref().unwrap_or(self.call);
         let canary = exchange.canary(interaction, principal, call, verdict)?;
         if canary.is_some() {

@@ -76,7 +76,8 @@ impl Exchange {
         credential: &Credential,
         call: &Call,
     ) -> (Hop, Presented) {
-        let (mut presented, mut ended) = (Presented::default(), None);
+        let mut presented = Presented::default();
+        let mut ended = None;
         match Token::find(&call.propagated) {
             Ok(None) => {}
             Ok(Some(token)) => {

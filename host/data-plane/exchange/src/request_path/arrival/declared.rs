@@ -59,9 +59,8 @@ impl Exchange {
         principal: &Principal,
         agent: &Agent,
     ) {
-        let (home, label) = (principal.home_cluster(), |name| {
-            agent.card.labels.get(name).cloned()
-        });
+        let home = principal.home_cluster();
+        let label = |name| agent.card.labels.get(name).cloned();
         *processing = Processing {
             data_class: processing
                 .data_class

@@ -36,7 +36,8 @@ impl Exchange {
         let Ok(agent) = agent else {
             return;
         };
-        let (calls, inherited) = (&self.delegation.calls, &mut presented.inherited);
+        let calls = &self.delegation.calls;
+        let inherited = &mut presented.inherited;
         let earlier = calls.of_task(&agent.name, task);
         let earlier = earlier
             .filter(|it| it.hop.callers.last().map(Principal::svid) == Some(principal.svid()));

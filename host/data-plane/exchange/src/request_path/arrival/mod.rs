@@ -195,8 +195,10 @@ impl Exchange {
 
     fn begin(&self, principal: &Principal, call: &Call, hop: &Hop) -> Interaction {
         let input_hash = self.audit.input_hash(input(&call.operation));
-        let (who, now_ms) = (Some(principal.clone()), self.clock.now_ms());
-        let (parent, random) = (hop.traceparent.as_deref(), self.random.as_ref());
+        let who = Some(principal.clone());
+        let now_ms = self.clock.now_ms();
+        let parent = hop.traceparent.as_deref();
+        let random = self.random.as_ref();
         let context = AuditContext::open(call, parent, who, input_hash, now_ms, random);
         Interaction::begin(self, context)
     }

@@ -107,13 +107,15 @@ impl Exchange {
             is_stale: true,
             ..Credential::default()
         };
-        let (agent, lineage) = (session.agent.clone(), Lineage::default());
+        let agent = session.agent.clone();
+        let lineage = Lineage::default();
         // Boxed, so that it does not enlarge every call's future.
         Box::pin(self.open(agent, credential, call, lineage, &inbound.base_url)).await
     }
 
     async fn is_stale(&self, session: &AgentSession) -> bool {
-        let (patterns, opened) = (&self.0.session_patterns, session.state.opening());
+        let patterns = &self.0.session_patterns;
+        let opened = session.state.opening();
         let opened = session.token.zip(opened);
         let Some((token, opening)) = opened.filter(|(token, it)| token.text() == it.chain) else {
             return false;

@@ -105,7 +105,8 @@ struct OwnedMessage {
 }
 
 async fn send_owned_message(message: OwnedMessage) -> Result<Response, Failure> {
-    let (activated, served_by) = (OnceLock::new(), OnceLock::new());
+    let activated = OnceLock::new();
+    let served_by = OnceLock::new();
     let call_context = CallContext {
         trace: &message.trace,
         extensions: message.extensions.as_deref(),
@@ -172,7 +173,8 @@ impl Drop for SentMessage<'_> {
             .detached_calls
             .acquire(caller(self.principal), self.bytes)
         else {
-            let (caller, agent) = (self.principal.name(), &self.agent.name);
+            let caller = self.principal.name();
+            let agent = &self.agent.name;
             tracing::warn!(
                 caller,
                 agent,
@@ -215,7 +217,8 @@ impl DetachedCall {
         let response = tokio::select! {
             biased;
             () = self.exchange.stopped() => {
-                let (caller, agent) = (self.principal.name(), &self.agent.name);
+                let caller = self.principal.name();
+                let agent = &self.agent.name;
                 tracing::warn!(caller, agent, "shutting down before a late response arrived; any task the agent started \
                      is lost");
                 return;
@@ -251,7 +254,8 @@ impl DetachedCall {
             .notify(&self.exchange, request, &answer)
             .await
         {
-            let (agent, code) = (&self.agent.name, failure.kind.code());
+            let agent = &self.agent.name;
+            let code = failure.kind.code();
             tracing::warn!(
                 agent,
                 task,
@@ -283,7 +287,8 @@ impl DetachedCall {
             extensions: None,
             headers: Vec::new(),
         };
-        let (principal, now_ms) = (Some(self.principal.clone()), exchange.clock.now_ms());
+        let principal = Some(self.principal.clone());
+        let now_ms = exchange.clock.now_ms();
         let input_hash = exchange.audit.input_hash(answer.as_bytes());
         let audit_context = AuditContext::open(
             &call,

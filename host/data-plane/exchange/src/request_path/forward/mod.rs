@@ -49,13 +49,15 @@ impl Exchange {
         interaction: &mut Interaction,
         callee: &mut AgentCall<'_>,
     ) -> Result<Done, Failure> {
-        let (principal, call) = (callee.principal, callee.call);
+        let principal = callee.principal;
+        let call = callee.call;
         let admitted = match self.admit(interaction, principal, call, callee).await {
             Ok(Admission::Admitted(admitted)) => admitted,
             Ok(Admission::Answered(done)) => return Ok(done),
             Err(refusal) => return Err(interaction.refuse(refusal)),
         };
-        let (agent, grant) = (&admitted.target, admitted.grant.as_ref());
+        let agent = &admitted.target;
+        let grant = admitted.grant.as_ref();
         let call = admitted.changed.as_deref().unwrap_or(call);
         if callee.route.is_some() {
             callee.changed.clone_from(&admitted.changed);
@@ -176,7 +178,8 @@ impl Exchange {
             interaction.served_by(response.replica, conversation);
             return Ok(response.answer);
         }
-        let (activated, served_by) = (OnceLock::new(), OnceLock::new());
+        let activated = OnceLock::new();
+        let served_by = OnceLock::new();
         let call_context = CallContext {
             trace: &interaction.context.trace,
             extensions: call.extensions.as_deref(),

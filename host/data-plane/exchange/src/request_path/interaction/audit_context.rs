@@ -365,12 +365,10 @@ impl AuditContext {
     /// The span that adds the request's ids to log lines. It has a cost, so it is enabled only for
     /// traced requests and at the debug level.
     pub(crate) fn log_span(&self) -> tracing::Span {
-        let (event, method, trace_id, parent_id) = (
-            self.event.as_str(),
-            self.method,
-            self.trace.trace_id.as_str(),
-            self.trace.parent_id.as_deref(),
-        );
+        let event = self.event.as_str();
+        let method = self.method;
+        let trace_id = self.trace.trace_id.as_str();
+        let parent_id = self.trace.parent_id.as_deref();
         match self.timings {
             Some(_) => tracing::info_span!("exchange.run", event, method, trace_id, parent_id),
             None => tracing::debug_span!("exchange.run", event, method, trace_id, parent_id),

@@ -20,7 +20,8 @@ impl Interaction {
 
     /// Ends the chains of a task of `agent`, and all that the agent has begun for it.
     pub(crate) fn cancel_task(&mut self, agent: &str, task: &str) {
-        let (exchange, now_ms) = (&self.exchange, self.exchange.clock.now_ms());
+        let exchange = &self.exchange;
+        let now_ms = self.exchange.clock.now_ms();
         let cancelled = exchange.delegation.calls.cancel_task(agent, task, now_ms);
         if !cancelled.is_empty() {
             self.chain_effects.ended_task = Some((agent.to_owned(), task.to_owned()));
@@ -44,7 +45,8 @@ impl Interaction {
 
     /// Has a message's restrictions apply to the task that it continues, before the agent gets it.
     pub(crate) async fn restrict_task(&self, task: &str) -> Result<(), Failure> {
-        let (calls, open) = (&self.exchange.delegation.calls, self.open_call.as_ref());
+        let calls = &self.exchange.delegation.calls;
+        let open = self.open_call.as_ref();
         if open.is_some_and(|it| calls.restrict_task(&it.call.callee.name, task, &it.call.hop)) {
             (self.exchange.audit.chains_durable().await).map_err(Failure::undelivered)
         } else {

@@ -254,7 +254,8 @@ impl Interaction {
 
     /// Appends the intent with its reservation. Returns the log position to wait on for durability.
     pub fn reserve(&mut self, reservation: Reservation) -> Result<LogPosition, Failure> {
-        let (tokens, mut intent) = (reservation.tokens, self.context.intent());
+        let tokens = reservation.tokens;
+        let mut intent = self.context.intent();
         intent.carried = self.carried_spending();
         let position = self.exchange.audit.intend(intent, Some(reservation))?;
         self.context.reserved = Some(tokens);

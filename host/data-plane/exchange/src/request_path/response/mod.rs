@@ -131,13 +131,16 @@ impl Interaction {
                 done
             };
         };
-        let (exchange, replica) = (self.exchange.clone(), self.replica);
-        let (principal, server) = (principal.clone(), Arc::clone(server));
+        let exchange = self.exchange.clone();
+        let replica = self.replica;
+        let principal = principal.clone();
+        let server = Arc::clone(server);
         let settle = move |event: Result<Payload, Failure>| {
             // The approval is renewed for the state that the caller will send back.
             let seal = |event| exchange.seal_request_state(&principal, &server, replica, event);
-            let (sealed, exchange, grant) =
-                (event.clone().map(seal), exchange.clone(), grant.clone());
+            let sealed = event.clone().map(seal);
+            let exchange = exchange.clone();
+            let grant = grant.clone();
             async move {
                 grant.settle(&exchange, sealed.as_ref()).await;
                 event

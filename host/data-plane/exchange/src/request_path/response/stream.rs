@@ -229,7 +229,8 @@ impl Relay {
         idle: Duration,
     ) -> Result<Option<Result<Payload, Failure>>, Elapsed> {
         let interaction = &mut self.interaction;
-        let (activity, deadline) = (interaction.context.activity.as_ref(), Instant::now() + idle);
+        let activity = interaction.context.activity.as_ref();
+        let deadline = Instant::now() + idle;
         let received = match self.peeked.take() {
             Some(event) => Ok(Ok(Some(event))),
             None => tokio::select! {

@@ -48,7 +48,8 @@ impl Exchange {
         let verdict = self.run_pre_route_rules(interaction, principal, call)?;
         // Validates the paging parameters before any agent is called.
         page(Vec::new(), list)?;
-        let (catalog, caller) = (Arc::clone(&self.catalog), caller(principal));
+        let catalog = Arc::clone(&self.catalog);
+        let caller = caller(principal);
         let mut owned = blocking(move || catalog.owned(&caller)).await?;
         let mut fan_out_deadline = Instant::now() + FAN_OUT_TIMEOUT.min(self.limits.answer / 4);
         let agents = match &call.target {

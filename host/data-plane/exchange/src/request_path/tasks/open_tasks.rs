@@ -48,7 +48,8 @@ impl Exchange {
     /// Ends the tasks and approvals of stopped requests and below cancelled tasks, and removes old
     /// calls, until the future is dropped.
     pub async fn maintain_chains(&self) {
-        let (calls, mut cancelled) = (&self.delegation.calls, HashSet::new());
+        let calls = &self.delegation.calls;
+        let mut cancelled = HashSet::new();
         let mut known_stops = BTreeMap::new();
         for round in (0..EXPIRY_ROUNDS).cycle() {
             tokio::time::sleep(ROUND).await;
@@ -96,7 +97,8 @@ impl Exchange {
 
     /// Returns the call's token and its user's, once there is no point in trying again with these.
     async fn cancel(&self, call: Arc<OpenCall>) -> Option<(Token, Option<UserToken>)> {
-        let (task, user_token) = (call.task()?, call.user_token());
+        let task = call.task()?;
+        let user_token = call.user_token();
         match self
             .ask(&call, task, Operation::CancelTask, CANCEL_TIMEOUT)
             .await
@@ -113,7 +115,8 @@ impl Exchange {
                 return None;
             }
             Err(failure) if !is_gone(&failure) => {
-                let (agent, code) = (&call.callee.name, failure.codes().reason);
+                let agent = &call.callee.name;
+                let code = failure.codes().reason;
                 tracing::warn!(
                     agent,
                     code,

@@ -96,7 +96,8 @@ impl Servers {
             known.status.tools = Some(read.skills().len());
             known.status.left_out.clone_from(&read.left_out);
             if !read.left_out.is_empty() {
-                let (agent, left_out) = (&agent.name, read.left_out.join(", "));
+                let agent = &agent.name;
+                let left_out = read.left_out.join(", ");
                 tracing::warn!(
                     agent,
                     left_out,

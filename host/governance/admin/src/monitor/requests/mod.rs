@@ -81,14 +81,16 @@ pub(crate) async fn tree(
     event: &str,
     asks_peers: bool,
 ) -> Result<Tree, Failure> {
-    let (context, mut search) = (&handles.context, Search::default());
+    let context = &handles.context;
+    let mut search = Search::default();
     search.names.insert(checked(event)?);
     search
         .asked
         .entry(context.cluster().to_owned())
         .or_default();
     for _ in 0..ROUNDS_MAX {
-        let (pending, mut reading) = (search.pending(), Vec::new());
+        let pending = search.pending();
+        let mut reading = Vec::new();
         for (cluster, names) in &pending {
             search.asked.insert(cluster.clone(), search.names.clone());
             reading.push(read(handles, interaction, principal, cluster, names));

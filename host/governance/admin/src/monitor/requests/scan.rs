@@ -48,8 +48,10 @@ pub struct Found {
 /// The start of an event by its name, to the second; `None` if it is no event's name.
 pub(crate) fn start_ms(name: &str) -> Option<u64> {
     let rest = name.strip_prefix("evt-").filter(|_| is_segment(name))?;
-    let (date, hour) = (rest.get(..10)?, rest.get(11..13)?);
-    let (minute, second) = (rest.get(13..15)?, rest.get(15..17)?);
+    let date = rest.get(..10)?;
+    let hour = rest.get(11..13)?;
+    let minute = rest.get(13..15)?;
+    let second = rest.get(15..17)?;
     read_timestamp(&format!("{date}T{hour}:{minute}:{second}Z"))
 }
 
@@ -59,7 +61,8 @@ pub(super) async fn find(
     asker: &Principal,
     names: Names,
 ) -> Result<Found, Failure> {
-    let (turn, handles) = (handles.searches.enter(asker).await?, Arc::clone(handles));
+    let turn = handles.searches.enter(asker).await?;
+    let handles = Arc::clone(handles);
     blocking(move || {
         let _turn = turn;
         // Open calls come first, so that a call that ends meanwhile is not missed.
@@ -91,7 +94,8 @@ fn read_trail(
     names: &Names,
     found: &mut Found,
 ) -> Result<(), kgents_audit::Error> {
-    let (log, began) = (&handles.log, Instant::now());
+    let log = &handles.log;
+    let began = Instant::now();
     let Some(records) = records_of(log, names) else {
         return Ok(());
     };
@@ -157,7 +161,8 @@ fn records_of(log: &Log, names: &Names) -> Option<Range<u64>> {
 }
 
 fn running(handles: &Handles, call: &OpenCall) -> Option<Part> {
-    let (hop, directory) = (&call.hop, handles.registry.directory());
+    let hop = &call.hop;
+    let directory = handles.registry.directory();
     let (caller, earlier) = hop.callers.split_last()?;
     let agent = directory.agent(&call.callee.name);
     let homes = hop.callers.iter().filter_map(|one| one.home_cluster());

@@ -33,8 +33,10 @@ pub(crate) async fn stop(
     principal: &Principal,
     event: &str,
 ) -> Result<StoppedRequest, Failure> {
-    let (context, event) = (&handles.context, checked(event)?);
-    let (mut names, mut is_assumed) = (Vec::new(), false);
+    let context = &handles.context;
+    let event = checked(event)?;
+    let mut names = Vec::new();
+    let mut is_assumed = false;
     let authorized = context.authorize(interaction, principal, Action::StopRequest);
     let owner = authorized.is_err().then(|| principal.shared_svid());
     let own = match authorized {
@@ -88,10 +90,8 @@ pub(crate) async fn stop(
 
 /// Stops a request, durably. The stop counts against `owner`, unless a policy permits it. Blocks.
 fn apply(handles: &Handles, request: &str, owner: Option<&str>) -> Result<(), Failure> {
-    let (calls, now_ms) = (
-        &handles.context.exchange.delegation.calls,
-        handles.context.now_ms(),
-    );
+    let calls = &handles.context.exchange.delegation.calls;
+    let now_ms = handles.context.now_ms();
     if !calls.stop(request, owner, now_ms) {
         let message = "this caller or its namespace has too many stops in force";
         return Err(Failure::new(FailureKind::RateLimited, message).hint(
@@ -108,7 +108,8 @@ fn apply(handles: &Handles, request: &str, owner: Option<&str>) -> Result<(), Fa
 /// The request of `event`, if `principal` began it and its chains may still be open. Sidecars and
 /// other clusters name their own events, so only this nucleus's record of the first call counts.
 async fn own_request(handles: &Arc<Handles>, principal: &Principal, event: &str) -> Option<String> {
-    let (context, delegation) = (&handles.context, &handles.context.exchange.delegation);
+    let context = &handles.context;
+    let delegation = &handles.context.exchange.delegation;
     if !principal.is_identified() || principal.home_cluster().is_some() {
         return None;
     }

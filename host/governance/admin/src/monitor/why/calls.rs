@@ -43,7 +43,10 @@ impl Asker<'_> {
         tree: &Tree,
         event: &str,
     ) -> Result<(Request, Vec<f64>), Failure> {
-        let (mut calls, mut costs, mut focus, mut is_cut) = (Vec::new(), Vec::new(), 0, false);
+        let mut calls = Vec::new();
+        let mut costs = Vec::new();
+        let mut focus = 0;
+        let mut is_cut = false;
         // A depth is `None` until a call is visible.
         let top = self.is_operator.then_some(0);
         let mut pending: Vec<_> = tree.calls.iter().rev().map(|node| (node, top)).collect();
@@ -171,8 +174,10 @@ fn ends(node: &Node) -> Option<(&Part, &Part)> {
 
 fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call {
     let none = Facts::default();
-    let (first, facts) = (nearest.facts.as_deref(), deciding.facts.as_deref());
-    let (first, facts) = (first.unwrap_or(&none), facts.unwrap_or(&none));
+    let first = nearest.facts.as_deref();
+    let facts = deciding.facts.as_deref();
+    let first = first.unwrap_or(&none);
+    let facts = facts.unwrap_or(&none);
     let optional = |text: &Option<String>| name(text.as_deref().unwrap_or_default());
     let texts = facts.texts.as_ref().or(first.texts.as_ref());
     let (message, hint, detail) = texts.cloned().unwrap_or_default();

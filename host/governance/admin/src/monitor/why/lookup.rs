@@ -101,7 +101,8 @@ impl Asker<'_> {
         from_ms: u64,
         is_wanted: impl Fn(&AgentAuditEvent) -> bool + Send + 'static,
     ) -> Result<Option<AgentAuditEvent>, Failure> {
-        let (principal, is_operator) = (self.principal.clone(), self.is_operator);
+        let principal = self.principal.clone();
+        let is_operator = self.is_operator;
         let is_match = move |event: &AgentAuditEvent| {
             let chain = event.metadata.chain.as_ref();
             let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());

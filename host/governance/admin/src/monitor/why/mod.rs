@@ -77,7 +77,8 @@ impl<'a> Asker<'a> {
             ),
             // The call may still be running, have been cut off, or be in another cluster.
             (None, Some(id)) if requests::start_ms(id).is_some() => {
-                let (handles, asks_peers) = (self.handles, self.is_operator);
+                let handles = self.handles;
+                let asks_peers = self.is_operator;
                 let tree =
                     requests::tree(handles, interaction, self.principal, id, asks_peers).await;
                 // The error must not tell another caller's event from none.
@@ -118,10 +119,12 @@ impl<'a> Asker<'a> {
         interaction: &Interaction,
         event: &AgentAuditEvent,
     ) -> Result<Tree, Failure> {
-        let (handles, name) = (self.handles, event.metadata.name.as_str());
+        let handles = self.handles;
+        let name = event.metadata.name.as_str();
         let mut part = Part::of_any_event(event, handles.context.cluster());
         if part.kind.is_some() && requests::start_ms(name).is_some() {
-            let (principal, asks_peers) = (self.principal, self.is_operator);
+            let principal = self.principal;
+            let asks_peers = self.is_operator;
             return requests::tree(handles, interaction, principal, name, asks_peers).await;
         }
         requests::add_texts(handles, event, &mut part);

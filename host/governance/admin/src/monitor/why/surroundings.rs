@@ -28,7 +28,8 @@ fn start_ms(event: &AgentAuditEvent) -> u64 {
 
 /// Counts the failures in a row among the latest calls to the target.
 fn trend<'a>(call: &Call, events: impl Iterator<Item = &'a AgentAuditEvent>) -> Option<Trend> {
-    let (mut pairs, mut trend) = (Calls::default(), None);
+    let mut pairs = Calls::default();
+    let mut trend = None;
     for event in events {
         let spec = &event.spec;
         let is_same = spec.action.target == call.target

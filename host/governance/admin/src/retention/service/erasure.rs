@@ -132,13 +132,11 @@ pub(crate) async fn erase(
         }
     };
     let mut clusters = vec![erase_here(handles, principal, &subject, &request).await?];
-    let (peers, body) = (
-        handles.context.peer_names(),
-        Payload::of(&ErasureRequest {
-            subject,
-            request: Some(request.clone()),
-        }),
-    );
+    let peers = handles.context.peer_names();
+    let body = Payload::of(&ErasureRequest {
+        subject,
+        request: Some(request.clone()),
+    });
     let asking = peers.iter().map(|name| {
         handles.context.call_peer(
             interaction,
@@ -203,7 +201,8 @@ async fn erase_here(
         )
         .hint("repeat it after `kgents compliance hold NAME --release`"));
     }
-    let (shared, subject) = (Arc::clone(handles), subject.to_owned());
+    let shared = Arc::clone(handles);
+    let subject = subject.to_owned();
     let name = request.to_owned();
     let (tombstones, counts) = blocking(move || {
         let tombstones = write_tombstone(&shared, &subject, name)?;

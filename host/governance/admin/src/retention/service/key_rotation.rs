@@ -30,7 +30,8 @@ impl Retention {
 
     async fn rotate_key(&self) -> Result<(), Failure> {
         let dir = self.handles.context.state.documents().folder("identity");
-        let (handles, keys) = (Arc::clone(&self.handles), dir.clone());
+        let handles = Arc::clone(&self.handles);
+        let keys = dir.clone();
         let begin = move || handles.log.begin_rotation(&keys).map_err(unavailable);
         let Some(key) = blocking(begin).await? else {
             return Ok(());

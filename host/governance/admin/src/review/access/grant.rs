@@ -121,7 +121,8 @@ impl Grant {
     }
 
     fn policies(&self) -> String {
-        let (id, (kind, name)) = (&self.id, self.caller.entity());
+        let id = &self.id;
+        let (kind, name) = self.caller.entity();
         let operator = if kind == "Group" { "in" } else { "==" };
         let permit = |id: &str, annotation: &str, action: &str, resource: &str| {
             format!(
@@ -145,10 +146,8 @@ impl Grant {
             return policies.collect::<Vec<_>>().join("\n");
         }
         let Some(agent) = &self.agent else {
-            let (scope, models) = (
-                permit(id, "", "== Action::\"infer\"", ""),
-                set(&self.models),
-            );
+            let scope = permit(id, "", "== Action::\"infer\"", "");
+            let models = set(&self.models);
             return format!("{scope}\nwhen {{ {models}.contains(context.model) }};\n");
         };
         let approval = if self.approval {

@@ -70,7 +70,8 @@ impl Survey {
             Some(name) => vec![self.viewer.agent(name)?],
             None => self.viewer.agents()?,
         };
-        let (mut grants, mut named) = (Vec::new(), BTreeSet::new());
+        let mut grants = Vec::new();
+        let mut named = BTreeSet::new();
         for source in self.viewer.sources()? {
             match Grant::in_source(&source) {
                 Some(grant) if question.agent.is_some() && grant.agent != question.agent => {}
@@ -172,7 +173,8 @@ impl Survey {
         principal: &Principal,
         all: bool,
     ) -> Result<Vec<Entry>, Failure> {
-        let (handles, mut entries) = (&*self.viewer.handles, Vec::new());
+        let handles = &*self.viewer.handles;
+        let mut entries = Vec::new();
         let exchange = &handles.context.exchange;
         let mut add = |agent: Option<&Agent>, kind, name: &str, decision: &PolicyDecision, open| {
             if all || decision.allowed || decision.policy != PolicyDecision::none().policy {

@@ -77,7 +77,8 @@ impl NewGrant {
                 "a grant to a `reflex` has no other field than `dry_run`",
             ));
         }
-        let (handles, name) = (Arc::clone(&viewer.handles), name.to_owned());
+        let handles = Arc::clone(&viewer.handles);
+        let name = name.to_owned();
         blocking(move || reflex::grant(&handles, &name)).await
     }
 

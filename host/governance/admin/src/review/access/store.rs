@@ -41,7 +41,8 @@ impl ReviewService {
         to: Option<String>,
     ) -> Result<(), Failure> {
         let Some(cluster) = &self.cluster else {
-            let (handles, lock) = (Arc::clone(&self.handles), Arc::clone(&self.grant_lock));
+            let handles = Arc::clone(&self.handles);
+            let lock = Arc::clone(&self.grant_lock);
             return blocking(move || {
                 let _one_at_a_time = lock.lock();
                 in_folder(&handles, &target, from.as_deref(), to.as_deref())

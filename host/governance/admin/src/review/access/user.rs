@@ -84,7 +84,8 @@ impl ReviewService {
                 .any(|it| *it == removal_id(&viewer.user_id(name))),
             _ => false,
         };
-        let (mut grants, mut others) = (Vec::new(), Vec::new());
+        let mut grants = Vec::new();
+        let mut others = Vec::new();
         for source in viewer.sources()? {
             let grant = Grant::in_source(&source).filter(|grant| {
                 self.is_own_source(&source, &target(&grant.id, grant.namespace.clone()))
@@ -124,7 +125,8 @@ impl Viewer {
 
     /// The names of the removed users, if the viewer is an administrator.
     pub(super) fn removed_users(&self) -> impl Iterator<Item = String> {
-        let (removed, prefix) = (&self.handles.api_keys.removed_users, self.user_id(""));
+        let removed = &self.handles.api_keys.removed_users;
+        let prefix = self.user_id("");
         let users = removed.since(0).into_iter();
         let users = users.filter(|_| self.is_administrator);
         users.filter_map(move |(user, _)| Some(user.strip_prefix(&prefix)?.to_owned()))

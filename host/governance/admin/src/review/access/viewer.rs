@@ -159,7 +159,8 @@ impl Viewer {
             groups.push(group.clone());
             let cluster = group.strip_prefix("cluster.");
             if let Some(name) = cluster.or((group == "clusters").then_some(MEMBER)) {
-                let (name, region) = (name.to_owned(), None);
+                let name = name.to_owned();
+                let region = None;
                 let visitor = principal.in_groups(groups);
                 return Ok(visitor.with_home_cluster(HomeCluster { name, region }));
             }
@@ -194,7 +195,8 @@ impl Viewer {
 
     /// Says who would match a caller, unless the mesh knows that somebody does.
     pub fn doubt(&self, caller: &Caller) -> Option<String> {
-        let ((kind, name), kubernetes) = (caller.entity(), self.handles.kubernetes.is_some());
+        let (kind, name) = caller.entity();
+        let kubernetes = self.handles.kubernetes.is_some();
         if kind == "Reflex" || self.has_key(caller) || (kind == "Group" && name == EVERYONE) {
             return None;
         }

@@ -46,7 +46,8 @@ impl Cluster {
         let home = self.handles.context.trust_domain();
         let principal = Principal::parse(&format!("spiffe://{home}{path}"), home)
             .map_err(|error| error.to_string())?;
-        let (target, sets) = (target.to_string(), self.handles.policies.sources());
+        let target = target.to_string();
+        let sets = self.handles.policies.sources();
         // A tenant's policies do not apply to `propose`.
         let operators = sets
             .iter()

@@ -77,10 +77,8 @@ impl Cluster {
             };
             let status = status(&found, object.metadata.generation);
             if object.data.get("status") != Some(&status) {
-                let (name, patch) = (
-                    object.metadata.name.as_deref().unwrap_or_default(),
-                    Patch::Merge(json!({ "status": status })),
-                );
+                let name = object.metadata.name.as_deref().unwrap_or_default();
+                let patch = Patch::Merge(json!({ "status": status }));
                 request(
                     "write the status of a Proposal",
                     api.patch_status(name, &PatchParams::default(), &patch),

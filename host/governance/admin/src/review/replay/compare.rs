@@ -107,7 +107,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn find(&mut self, request: &Request) -> Option<Finding> {
-        let (lists, [own, of_origin]) = (self.lists, &request.groups);
+        let lists = self.lists;
+        let [own, of_origin] = &request.groups;
         let recorded = match own {
             Recorded::Unknown => None,
             _ => Some([lists.resolve(own)?, lists.resolve(of_origin)?]),
@@ -214,7 +215,8 @@ impl<'a> Comparison<'a> {
         principal: &Principal,
         tokens: u64,
     ) -> Option<Finding> {
-        let (directory, mut decided) = (Arc::clone(&self.directory), Vec::new());
+        let directory = Arc::clone(&self.directory);
+        let mut decided = Vec::new();
         let alone = self.acting_alone(request, principal);
         let required = request.needs.required.iter().map(|need| (need, principal));
         let further = alone.as_ref().map(|(need, agent)| (need, *agent));
@@ -230,7 +232,8 @@ impl<'a> Comparison<'a> {
                 }
                 _ => self.judge(principal, &asks)?,
             };
-            let (old, mut new) = (old.pop()?, new.pop()?);
+            let old = old.pop()?;
+            let mut new = new.pop()?;
             let agent = directory.agent(name);
             match agent.filter(|_| *action == A::Invoke && request.usage != Usage::Exempt) {
                 Some(agent) => {
@@ -305,7 +308,8 @@ impl<'a> Comparison<'a> {
         for &action in &request.needs.filters {
             let key = (principal.policy_key().to_owned(), action);
             if !self.filters.contains_key(&key) {
-                let (directory, accounts) = (Arc::clone(&self.directory), self.accounts.clone());
+                let directory = Arc::clone(&self.directory);
+                let accounts = self.accounts.clone();
                 let names: Vec<&str> = match action {
                     A::List | A::Route | A::Invoke | A::ReadTask => directory
                         .agents()

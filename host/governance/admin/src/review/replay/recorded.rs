@@ -82,7 +82,8 @@ pub(super) fn since(
     since_ms: u64,
     left_out: &mut u64,
 ) -> Result<(Vec<Counted>, LongLists), Failure> {
-    let (log, since) = (&handles.log, kgents_audit::timestamp(since_ms));
+    let log = &handles.log;
+    let since = kgents_audit::timestamp(since_ms);
     let is_over = |number| {
         log.signed_ms(number)
             .is_ok_and(|at| at.is_some_and(|at| at < since_ms.saturating_sub(REPEAT_MS)))
@@ -109,7 +110,8 @@ pub(super) fn since(
 
 impl Tally {
     fn add(&mut self, event: &AgentAuditEvent, cluster: &str) {
-        let (spec, metadata) = (&event.spec, &event.metadata);
+        let spec = &event.spec;
+        let metadata = &event.metadata;
         if NOTICES.contains(&spec.action.method.as_str()) {
             self.left_out += u64::from(spec.decision.outcome == DecisionOutcome::Denied);
             return;
@@ -157,7 +159,8 @@ impl Tally {
 }
 
 fn request(event: &AgentAuditEvent, cluster: &str, lists: &mut LongLists) -> Option<Request> {
-    let (spec, groups) = (&event.spec, lists.read(event));
+    let spec = &event.spec;
+    let groups = lists.read(event);
     let reason = spec.decision.reason.as_deref().unwrap_or_default();
     let home = (spec.agent.cluster != cluster).then(|| {
         (

@@ -37,7 +37,8 @@ impl Exchange for Servers {
                 Ok(Payload::of(&rights))
             }
         };
-        let (head, body) = (ReplyHead::default(), Answered::Once(answer));
+        let head = ReplyHead::default();
+        let body = Answered::Once(answer);
         Box::pin(async { CallResponse { head, body } })
     }
 

@@ -118,7 +118,8 @@ impl Admin {
             }
         };
         let is_detailed = agents.len() <= detailed_max as usize;
-        let (mut toolsets, mut by_agent) = (Vec::new(), BTreeMap::new());
+        let mut toolsets = Vec::new();
+        let mut by_agent = BTreeMap::new();
         for agent in &agents {
             let visible = self.visible_skills(principal, agent)?;
             let ids = agent.card.skills.iter().map(|skill| &skill.id);

@@ -71,7 +71,8 @@ fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
             .0
             .to_owned()
     };
-    let (action, decision) = (&event.spec.action, &event.spec.decision);
+    let action = &event.spec.action;
+    let decision = &event.spec.decision;
     let (caller, svid) = event.attributed_caller();
     let detail = action.tool.as_deref().or(action.operation.as_deref());
     let inference = event.spec.processing.inference.as_ref();

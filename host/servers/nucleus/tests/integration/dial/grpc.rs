@@ -66,9 +66,12 @@ async fn server(parts: Vec<Part>) -> Server {
         loop {
             let (socket, _) = listener.accept().await.unwrap();
             opened.fetch_add(1, Ordering::SeqCst);
-            let (seen, parts, dropped) = (Arc::clone(&seen), parts.clone(), Arc::clone(&dropped));
+            let seen = Arc::clone(&seen);
+            let parts = parts.clone();
+            let dropped = Arc::clone(&dropped);
             let service = service_fn(move |request: Request<Incoming>| {
-                let (seen, parts) = (Arc::clone(&seen), parts.clone());
+                let seen = Arc::clone(&seen);
+                let parts = parts.clone();
                 let drop_counter = DropCounter(Arc::clone(&dropped));
                 async move {
                     let (head, body) = request.into_parts();
@@ -268,7 +271,8 @@ async fn concurrent_calls_share_a_connection_that_is_reopened_after_it_closes() 
         Status("0"),
     ])
     .await;
-    let (world, operation) = (open(&server), send());
+    let world = open(&server);
+    let operation = send();
     world.dial(&operation, LONG_TIMEOUT).await.unwrap();
     let calls = (0..50).map(|_| world.dial(&operation, LONG_TIMEOUT));
     for answer in futures_util::future::join_all(calls).await {

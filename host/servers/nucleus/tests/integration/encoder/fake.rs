@@ -132,7 +132,8 @@ fn serve(stream: &TcpStream, shared: &Shared) {
 }
 
 fn request(reader: &mut BufReader<&TcpStream>) -> Option<(String, Value)> {
-    let (mut head, mut length) = (String::new(), 0);
+    let mut head = String::new();
+    let mut length = 0;
     loop {
         let mut line = String::new();
         if reader.read_line(&mut line).unwrap_or(0) == 0 {

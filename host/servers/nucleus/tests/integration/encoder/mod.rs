@@ -87,7 +87,8 @@ fn configured_dimensions_are_requested_and_enforced() {
     assert_eq!(fake.seen()[0].1["dimensions"], json!(384));
     fake.behavior(Behavior::Vectors(768));
     let error = endpoint.encode(&["a"]).unwrap_err();
-    let (expected, got) = (384, 768);
+    let expected = 384;
+    let got = 768;
     assert_eq!(error, EncodeError::Dimensions { expected, got });
 }
 
@@ -224,7 +225,8 @@ fn rejected_texts_do_not_open_the_circuit() {
 #[test]
 fn the_client_reconnects_after_the_endpoint_restarts() {
     let fake = Fake::start(Behavior::Vectors(4));
-    let (endpoint, address) = (endpoint(&fake), fake.address);
+    let endpoint = endpoint(&fake);
+    let address = fake.address;
     endpoint.encode(&["a"]).unwrap();
     drop(fake);
     let gone = endpoint.encode(&["a"]).unwrap_err();

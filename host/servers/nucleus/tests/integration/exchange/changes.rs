@@ -156,7 +156,8 @@ async fn a_failed_probe_refetches_the_card() {
         let probed = format!("{outcome:?}");
         world.agent.probed.lock().unwrap().push_back(outcome);
         world.services.health.round().await;
-        let (directory, now) = (world.registry.directory(), Instant::now());
+        let directory = world.registry.directory();
+        let now = Instant::now();
         let is_renewing = directory
             .agents()
             .any(|agent| agent.renewal.begin(now).is_some());

@@ -110,7 +110,8 @@ async fn pheromones_match_their_schemas() {
 #[tokio::test]
 async fn agents_match_their_schemas() {
     let world = World::new();
-    let (all, one) = ("/v1/agents", "/v1/agents/{name}");
+    let all = "/v1/agents";
+    let one = "/v1/agents/{name}";
     let registered = Operation::RegisterAgent(Registration {
         endpoint: None,
         probe: false,

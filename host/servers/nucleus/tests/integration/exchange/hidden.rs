@@ -31,7 +31,8 @@ async fn hidden_and_missing_agents_differ_only_in_the_audit_log() {
             ..head.clone()
         };
         assert_eq!(bare(&hidden.head), bare(&missing.head), "{operation:?}");
-        let (hidden, missing) = (failure(hidden), failure(missing));
+        let hidden = failure(hidden);
+        let missing = failure(missing);
         assert_eq!(hidden.kind, FailureKind::UnknownAgent);
         let renamed = hidden.message.replace("helper", "nobody");
         assert_eq!((renamed, hidden.hint), (missing.message, missing.hint));

@@ -367,7 +367,8 @@ async fn an_artifact_chunk_is_not_delivered_twice() {
     let (_, key) = world.push.webhook_owner(&secret.lock().unwrap()).unwrap();
     let update = json!({ "taskId": "t1", "append": true, "artifact": { "artifactId": "a" } });
     let chunk = super::world::json(json!({ "artifactUpdate": update }));
-    let (push, poll_count) = (world.push.clone(), AtomicUsize::new(0));
+    let push = world.push.clone();
+    let poll_count = AtomicUsize::new(0);
     world.agent.behave(move |_, operation| {
         let Operation::GetTask(get) = operation else {
             panic!("{operation:?}");

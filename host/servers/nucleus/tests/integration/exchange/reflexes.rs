@@ -263,7 +263,8 @@ async fn a_reaction_is_atomic_with_its_memory_update() {
     let remembers = |stimulus: &Stimulus, _: &[Entry]| {
         let mut answer = always(vec![count(), call("helper")])(stimulus, &[]);
         if let Ok(Ok(reaction)) = &mut answer {
-            let (name, value) = ("n".into(), Value::Whole(7));
+            let name = "n".into();
+            let value = Value::Whole(7);
             reaction.memory = Some(vec![Entry { name, value }]);
         }
         answer
@@ -327,7 +328,8 @@ async fn a_reaction_above_the_memory_limit_has_no_effect() {
     let oversized = |stimulus: &Stimulus, _: &[Entry]| {
         let mut answer = always(vec![count()])(stimulus, &[]);
         if let Ok(Ok(reaction)) = &mut answer {
-            let (name, value) = ("n".into(), Value::Text("x".repeat(17 * 1024)));
+            let name = "n".into();
+            let value = Value::Text("x".repeat(17 * 1024));
             reaction.memory = Some(vec![Entry { name, value }]);
         }
         answer
@@ -517,8 +519,8 @@ async fn a_remote_rule_does_not_lock_its_memory_while_it_runs() {
     let reflexes = Arc::clone(&world.reflexes);
     let reads_own_status = move |stimulus: &Stimulus, _: &[Entry]| {
         if stimulus.now.seconds > 0 {
-            let (reflexes, (sender, receiver)) =
-                (Arc::clone(&reflexes), std::sync::mpsc::channel());
+            let reflexes = Arc::clone(&reflexes);
+            let (sender, receiver) = std::sync::mpsc::channel();
             std::thread::spawn(move || sender.send(reflexes.describe("far").is_ok()));
             assert_eq!(receiver.recv_timeout(LONG_TIMEOUT), Ok(true));
         }
@@ -567,7 +569,8 @@ async fn a_reflex_that_pauses_is_not_run() {
     let acts = |stimulus: &Stimulus, _: &[Entry]| {
         let mut answer = always(vec![count()])(stimulus, &[]);
         if let Ok(Ok(reaction)) = &mut answer {
-            let (name, value) = ("last".into(), Value::Moment(stimulus.now));
+            let name = "last".into();
+            let value = Value::Moment(stimulus.now);
             reaction.memory = Some(vec![Entry { name, value }]);
         }
         answer

@@ -193,7 +193,8 @@ impl World {
             metrics: counted.clone(),
             history_config: None,
         }));
-        let (mailbox, pushed) = (Arc::new(Mailbox::default()), PushMetrics::default());
+        let mailbox = Arc::new(Mailbox::default());
+        let pushed = PushMetrics::default();
         let signer = kgents_push::Signer::open(dir.path(), "mesh.local", clock.clone()).unwrap();
         let push = push(&store, &mailbox, &pushed, setup.ask, signer);
         let services = Services {
@@ -408,7 +409,8 @@ fn cards(dir: &tempfile::TempDir, agent: &Arc<FakeAgent>) -> Arc<Cards> {
 }
 
 fn health(agent: &Arc<FakeAgent>, registry: &Arc<Registry>, clock: Arc<dyn Clock>) -> Arc<Health> {
-    let (decider, probe) = (DECIDERS.health.clone(), agent.clone());
+    let decider = DECIDERS.health.clone();
+    let probe = agent.clone();
     Arc::new(Health::new(
         decider,
         probe,

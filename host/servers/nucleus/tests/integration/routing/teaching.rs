@@ -18,7 +18,8 @@ fn file(agent: &str, examples: &[&str]) -> ExampleFile {
 /// Confirms that `text` is for `agent`, and returns the feedback's id.
 fn confirm(world: &World, caller: &str, agent: &str, text: &str) -> String {
     let now_ms = world.trainer.feedback().len() as u64;
-    let (id, who) = (format!("f{now_ms}"), user(caller));
+    let id = format!("f{now_ms}");
+    let who = user(caller);
     let context = FeedbackContext {
         id: &id,
         who: who.svid(),
@@ -90,7 +91,8 @@ fn a_withdrawn_example_leaves_the_search_the_cache_and_the_stored_vectors() {
         world.decide(SIMILAR);
         assert_eq!(method_name(&world.decide(SIMILAR).decision), "cache");
         assert!(is_stored(), "{way}");
-        let (kim, events) = (user("kim"), std::collections::HashSet::new());
+        let kim = user("kim");
+        let events = std::collections::HashSet::new();
         match way {
             "undo" => drop(world.trainer.undo(&id).unwrap()),
             "erase" => assert_eq!(world.trainer.erase(kim.svid(), &events).unwrap(), 1),

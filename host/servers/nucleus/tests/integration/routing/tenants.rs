@@ -79,11 +79,10 @@ fn allowed(operator: &str, tenant: &str) -> [Vec<&'static str>; 5] {
 
 #[test]
 fn a_tenants_policy_decides_only_the_use_of_its_agents_and_its_own_reflexes() {
-    let (permit, forbid) = (
-        "permit (principal, action, resource);",
-        "forbid (principal, action, resource);",
-    );
-    let (using, governing): (&[&str], &[&str]) = (&ON_AGENTS[..5], &ON_AGENTS[9..]);
+    let permit = "permit (principal, action, resource);";
+    let forbid = "forbid (principal, action, resource);";
+    let using: &[&str] = &ON_AGENTS[..5];
+    let governing: &[&str] = &ON_AGENTS[9..];
     assert_eq!(allowed("", permit), [using, &[], governing, &[], &[]]);
     assert_eq!(
         allowed(permit, forbid),

@@ -161,7 +161,8 @@ fn modified_or_mismatched_machine_code_is_not_run() {
 
 #[test]
 fn an_engine_without_a_compiler_runs_precompiled_code_only() {
-    let (compiler, component) = (engine(), built(TEXT));
+    let compiler = engine();
+    let component = built(TEXT);
     let code = compiler.precompile(&component).unwrap();
     let engine =
         ReflexEngine::without_compiler(*compiler.config(), compiler.compatibility()).unwrap();

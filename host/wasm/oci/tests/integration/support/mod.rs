@@ -143,12 +143,15 @@ impl FakeRegistry {
             host: listener.local_addr().unwrap().to_string(),
             state: Arc::default(),
         };
-        let (state, rule): (_, Arc<Rule>) = (Arc::clone(&fake.state), Arc::new(rule));
+        let state = Arc::clone(&fake.state);
+        let rule: Arc<Rule> = Arc::new(rule);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (state, rule) = (Arc::clone(&state), Arc::clone(&rule));
+                let state = Arc::clone(&state);
+                let rule = Arc::clone(&rule);
                 let service = service_fn(move |request| {
-                    let (state, rule) = (Arc::clone(&state), Arc::clone(&rule));
+                    let state = Arc::clone(&state);
+                    let rule = Arc::clone(&rule);
                     async move { Ok::<_, Infallible>(handle(&state, &*rule, request).await) }
                 });
                 let builder = auto::Builder::new(TokioExecutor::new());

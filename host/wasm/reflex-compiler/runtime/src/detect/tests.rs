@@ -9,7 +9,8 @@ use crate::{Arena, Finder, scan};
 /// Checks that `detector` finds exactly what `«` and `»` enclose.
 fn check(detector: Detector, marked: &str) {
     let text = marked.replace(['«', '»'], "");
-    let (mut found, mut from) = (String::new(), 0);
+    let mut found = String::new();
+    let mut from = 0;
     while let Some((start, end)) = detector.find(&text, from, false).and_then(|hit| hit.span) {
         found += &format!("{}«{}»", &text[from..start], &text[start..end]);
         from = end;
@@ -72,7 +73,8 @@ fn private_keys_are_found_whole_or_cut_off() {
 
 #[test]
 fn values_are_found_by_their_surroundings() {
-    let (random, plain) = ("a1b2".repeat(5), "a".repeat(40));
+    let random = "a1b2".repeat(5);
+    let plain = "a".repeat(40);
     for marked in [
         "postgres://sam:«p@ss»@db:5432/x".into(),
         "redis://:«hunter2»@db".into(),
@@ -500,7 +502,9 @@ fn repeated_near_matches_take_linear_time() {
 
 /// Returns the matches in a stream that is cut at `cuts`.
 fn streamed(finders: &[Finder], text: &str, cuts: &[usize]) -> Vec<(usize, usize)> {
-    let (arena, mut found, mut sent) = (Arena::new(&mut []), Vec::new(), 0_usize);
+    let arena = Arena::new(&mut []);
+    let mut found = Vec::new();
+    let mut sent = 0_usize;
     let cuts = cuts.iter().filter(|cut| text.is_char_boundary(**cut));
     for (end, is_open) in cuts.map(|cut| (*cut, true)).chain([(text.len(), false)]) {
         let base = text.ceil_char_boundary(sent.saturating_sub(64));

@@ -34,8 +34,10 @@ fn arena() -> &'static Arena {
 
 /// Scans a stream that is cut at `cuts`. Returns the matches, and what was held at the last cut.
 fn streamed<'a>(text: &'a str, cuts: &[usize], finders: &[Finder]) -> (Vec<Match>, &'a str) {
-    let (arena, mut found) = (arena(), Vec::new());
-    let (mut sent, mut held) = (0_usize, "");
+    let arena = arena();
+    let mut found = Vec::new();
+    let mut sent = 0_usize;
+    let mut held = "";
     let cuts = cuts.iter().filter(|cut| text.is_char_boundary(**cut));
     for (end, is_open) in cuts.map(|cut| (*cut, true)).chain([(text.len(), false)]) {
         let base = (sent.saturating_sub(64)..).find(|at| text.is_char_boundary(*at));
@@ -73,7 +75,8 @@ fn everyday_patterns_are_cheap_and_match() {
         assert!(is_too_large(&automaton(pattern).unwrap_err()), "{pattern}");
         let steps = compile(pattern).unwrap().steps_per_byte();
         assert!(steps <= 420, "{pattern}: {steps}");
-        let (arena, nfa) = (arena(), tables(pattern));
+        let arena = arena();
+        let nfa = tables(pattern);
         assert_eq!(matches_nfa(arena, &text, &nfa), Ok(true), "{pattern}");
         let cut = &text[..text.len() - 1];
         assert_eq!(matches_nfa(arena, cut, &nfa), Ok(false), "{pattern}");
@@ -119,14 +122,16 @@ fn a_stream_holds_back_only_what_could_still_match() {
 
 #[test]
 fn overlapping_matches_are_merged() {
-    let (left, right) = (tables("abc"), tables("cde|f"));
+    let left = tables("abc");
+    let right = tables("cde|f");
     let finders = [Finder::Pattern(&right), Finder::Pattern(&left)];
     assert_eq!(streamed("abcdef", &[], &finders).0, [(0, 5, 1), (5, 6, 0)]);
 }
 
 #[test]
 fn a_search_frees_its_memory() {
-    let (arena, nfa) = (arena(), tables("a{20}"));
+    let arena = arena();
+    let nfa = tables("a{20}");
     for _ in 0..1_000 {
         assert_eq!(matches_nfa(arena, "aaa", &nfa), Ok(false));
     }
@@ -169,7 +174,8 @@ proptest! {
     ) {
         prop_assume!(compile(&pattern).is_ok());
         let library = PikeVM::new(&as_rust(&pattern).unwrap()).unwrap();
-        let (arena, nfa) = (arena(), tables(&pattern));
+        let arena = arena();
+        let nfa = tables(&pattern);
         let finders = [Finder::Pattern(&nfa)];
         for text in &texts {
             let mut cache = library.create_cache();

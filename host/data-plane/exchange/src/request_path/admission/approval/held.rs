@@ -75,7 +75,8 @@ impl Held {
             ..
         } = self.clone();
         let (hop, caller) = hop.and_then(|hop| hop.again()).unzip();
-        let (hop, principal) = (hop.map(Arc::new), caller.unwrap_or(principal));
+        let hop = hop.map(Arc::new);
+        let principal = caller.unwrap_or(principal);
         Box::pin(async move {
             match with_data_class(principal, &call) {
                 Ok(principal) => {
@@ -91,7 +92,8 @@ impl Held {
     /// Waits for the decision, and then runs the call. Gives up before the client does: most do not
     /// extend their timeout for progress.
     async fn resume(self, call: Call, requests: u64) -> Events {
-        let (mut changes, started) = (self.approvals.changes(), Instant::now());
+        let mut changes = self.approvals.changes();
+        let started = Instant::now();
         let failure = loop {
             match self.ticket() {
                 Err(failure) => break failure,
@@ -134,7 +136,8 @@ impl Held {
             .flatten()
             .boxed();
         let next = move |(mut response, count): (Events, u32)| {
-            let (held, token) = (self.clone(), token.clone());
+            let held = self.clone();
+            let token = token.clone();
             async move {
                 let patience = if count == 0 {
                     Duration::ZERO

@@ -96,7 +96,8 @@ impl Exchange {
             )
         })?;
         let (new, digest, state) = describe(interaction, principal, agent, &call, tool)?;
-        let (store, now_ms) = (Arc::clone(&approvals), self.clock.now_ms());
+        let store = Arc::clone(&approvals);
+        let now_ms = self.clock.now_ms();
         let calls = Arc::clone(&self.delegation.calls);
         let ticket = blocking(move || {
             // The periodic withdrawal may not have run since the last stop or cancellation.
@@ -234,10 +235,8 @@ fn waiting(approval: &Approval) -> String {
 
 /// The failure of a call whose approval is neither pending nor approved.
 fn refusal(approval: &Approval) -> Failure {
-    let (id, by) = (
-        &approval.id,
-        approval.decided_by.as_deref().unwrap_or_default(),
-    );
+    let id = &approval.id;
+    let by = approval.decided_by.as_deref().unwrap_or_default();
     let message = match (approval.status, &approval.comment) {
         (Status::Denied, Some(comment)) => format!("`{by}` denied approval `{id}`: {comment}"),
         (Status::Denied, None) => format!("`{by}` denied approval `{id}`"),
@@ -274,7 +273,8 @@ fn asks_for_input(result: &Payload) -> bool {
 impl Grant {
     /// Uses the approval up, durably. It must directly precede forwarding.
     pub async fn consume(&self, exchange: &Exchange) -> Result<(), Failure> {
-        let (Self { approvals, id, .. }, now_ms) = (self.clone(), exchange.clock.now_ms());
+        let Self { approvals, id, .. } = self.clone();
+        let now_ms = exchange.clock.now_ms();
         blocking(move || {
             if approvals
                 .consume(&id, now_ms)
@@ -300,8 +300,10 @@ impl Grant {
             },
             Err(_) => return,
         };
-        let (approvals, id) = (Arc::clone(&self.approvals), self.id.clone());
-        let (key, now_ms) = (key(&self.digest, state.as_ref()), exchange.clock.now_ms());
+        let approvals = Arc::clone(&self.approvals);
+        let id = self.id.clone();
+        let key = key(&self.digest, state.as_ref());
+        let now_ms = exchange.clock.now_ms();
         // The store logs a failure, and the caller then needs a new approval.
         let _ = blocking(move || approvals.renew(&id, key, now_ms)).await;
     }

@@ -91,10 +91,8 @@ impl Held {
                 sent?;
             }
         }
-        let (message, approval) = (
-            self.approvals.message(&self.id).unwrap_or_default(),
-            self.ticket()?.approval,
-        );
+        let message = self.approvals.message(&self.id).unwrap_or_default();
+        let approval = self.ticket()?.approval;
         let is_running = message.is_running
             || message.runs_elsewhere_until_ms > Some(self.exchange.clock.now_ms());
         let context = message.context.unwrap_or_else(|| self.task_id());
@@ -125,7 +123,8 @@ impl Held {
     }
 
     async fn send(self) -> Result<(), Failure> {
-        let (held, now_ms) = (self.clone(), self.exchange.clock.now_ms());
+        let held = self.clone();
+        let now_ms = self.exchange.clock.now_ms();
         let Some(call) = blocking(move || held.approvals.take_message(&held.id, now_ms)).await?
         else {
             return Ok(());
@@ -179,7 +178,8 @@ impl Held {
                 .agents_task(&self.ticket()?.approval, started, Operation::CancelTask)
                 .await;
         }
-        let (held, now_ms) = (self.clone(), self.exchange.clock.now_ms());
+        let held = self.clone();
+        let now_ms = self.exchange.clock.now_ms();
         let by = caller(&self.principal);
         if !blocking(move || {
             held.approvals

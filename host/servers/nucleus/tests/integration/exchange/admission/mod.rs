@@ -171,7 +171,8 @@ async fn check(
 
 #[tokio::test]
 async fn each_admission_step_refuses_each_kind_of_call_in_each_deployment_unless_it_is_exempt() {
-    let (scene, mut faults) = (Scene::new().await, Vec::new());
+    let scene = Scene::new().await;
+    let mut faults = Vec::new();
     for deployment in DEPLOYMENTS {
         for kind in KINDS {
             for step in STEPS {
@@ -185,7 +186,8 @@ async fn each_admission_step_refuses_each_kind_of_call_in_each_deployment_unless
 
 #[tokio::test]
 async fn of_two_admission_steps_that_would_refuse_the_earlier_one_does() {
-    let (scene, mut faults) = (Scene::new().await, Vec::new());
+    let scene = Scene::new().await;
+    let mut faults = Vec::new();
     let deployment = Deployment::OneProcess;
     for kind in KINDS {
         let steps = STEPS.map(|step| (step.0, expected(step, kind, deployment)));

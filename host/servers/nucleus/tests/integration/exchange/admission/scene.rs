@@ -103,7 +103,8 @@ impl Scene {
         let exchange = self.exchange(&ports, steps, deployment);
         let (target, operation) = operation(steps, kind);
         let mut inbound = world::arrival("other", target, operation);
-        let (calls, hop) = (&exchange.delegation.calls, hop(steps));
+        let calls = &exchange.delegation.calls;
+        let hop = hop(steps);
         if steps.contains(&Step::StoppedRequest) {
             calls.change_stopped(|stopped| stopped.extend([("request".to_owned(), NOW_MS)]));
         }
@@ -274,10 +275,8 @@ async fn provider(calls: Arc<AtomicUsize>) -> Provider {
     };
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (stream, service) = (
-                hyper_util::rt::TokioIo::new(stream),
-                hyper::service::service_fn(answer.clone()),
-            );
+            let stream = hyper_util::rt::TokioIo::new(stream);
+            let service = hyper::service::service_fn(answer.clone());
             tokio::spawn(
                 hyper::server::conn::http1::Builder::new().serve_connection(stream, service),
             );

@@ -194,7 +194,8 @@ async fn a_deny_rule_without_a_policy_works_in_the_folder_and_is_inactive_elsewh
         Owner::MeshNamespace,
         acme(),
     ] {
-        let (world, is_folder) = (tenants(), owner == Owner::Folder);
+        let world = tenants();
+        let is_folder = owner == Owner::Folder;
         let mut guard = rule("guard", guarding("helper"), always(vec![deny()]));
         guard.manifest.may = vec![May::Deny];
         world.deploy_as(owner, guard);
