@@ -37,7 +37,7 @@ impl StepWriter<'_, '_> {
                 }
             }
             Change::CapOutput { tokens, is_default } => {
-                let field = if is_default {
+                let field = if *is_default {
                     "set.default_output_tokens"
                 } else {
                     "set.max_output_tokens"
