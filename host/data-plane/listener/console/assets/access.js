@@ -1,7 +1,7 @@
 // Shows who can use an agent, and grants or revokes each of its tools with a switch.
 import { html, useEffect, useState } from "./vendor/preact.js";
 import { call, messageOf, request, useAction, useApi } from "./api.js";
-import { escapeInvisible } from "./display.js";
+import { displayName, escapeInvisible } from "./display.js";
 import { badge, card, field, link, loaded, notice, submitted, table } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
@@ -9,7 +9,7 @@ import { badge, card, field, link, loaded, notice, submitted, table } from "./wi
 const KINDS = { group: "Group", user: "User", calling_agent: "Calling agent" };
 
 /** @param {Json} caller */
-const label = (caller) => escapeInvisible(Object.entries(caller).flat().join(" ").replace(/^calling_/, ""));
+const label = (caller) => (caller.user ? `user ${displayName(caller.user)}` : escapeInvisible(Object.entries(caller).flat().join(" ").replace(/^calling_/, "")));
 
 /** @param {Json} entry */
 const verdict = (entry) => html`${badge(entry.verdict === "approval" ? "needs approval" : entry.verdict)}${entry.depends_on_arguments && " depends on arguments"}`;

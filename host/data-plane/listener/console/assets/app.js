@@ -10,6 +10,7 @@ import { Budgets } from "./budgets.js";
 import { Call } from "./call.js";
 import { Compliance } from "./compliance.js";
 import { Connect, Connected } from "./connections.js";
+import { displayName, escapeInvisible } from "./display.js";
 import { Home } from "./home.js";
 import { Keys } from "./keys.js";
 import { Login, completeLogin, logOut } from "./login.js";
@@ -23,7 +24,6 @@ import { Request } from "./request.js";
 import { Requests } from "./requests.js";
 import { Signals } from "./signals.js";
 import { Spending } from "./spending.js";
-import { displayName } from "./widgets.js";
 
 /** @typedef {{path: string, title: string, Page: Function, needs?: string, hasRange?: boolean, isNamed?: boolean, under?: string}} Entry `under` is the menu entry that leads to it */
 
@@ -120,7 +120,7 @@ function Shell() {
   const isAllowed = (/** @type {Entry} */ { needs }) => !needs || !member || member.actions.includes(needs);
   const [path, server] = whole.split("/");
   const current = PAGES.find((page) => page.path === path && (path || isAllowed(page))) ?? MENU.Use[0];
-  const name = current.isNamed && query.name && displayName(query.name);
+  const name = current.isNamed && query.name && (["caller", "user"].includes(current.path) ? displayName : escapeInvisible)(query.name);
   document.title = `${name || current.title} · kgents`;
   return html`<div class="shell">
     <${Menu} current=${current} isAllowed=${isAllowed} name=${member?.name} />

@@ -1,7 +1,7 @@
 // Lists held calls and tool changes, and shows one for review.
 import { html } from "./vendor/preact.js";
 import { call, sourceOf, useAction, useApi } from "./api.js";
-import { escapeInvisible, indentedMember } from "./display.js";
+import { displayName, escapeInvisible, indentedMember } from "./display.js";
 import { badge, card, diffView, facts, link, loaded, notice, submitted, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
@@ -22,7 +22,7 @@ const subject = ({ agent, tool }) => escapeInvisible(tool ? `${agent}/${tool}` :
 function list(approvals, isAll) {
   const rows = approvals.map((one) => [
     html`<a href=${link("approvals", { id: one.id })}>${subject(one)}</a>`, one.kind, badge(one.status),
-    escapeInvisible(one.chain ? `${one.caller} for ${one.chain.onBehalfOf}` : one.caller), utc(one.createdMs), escapeInvisible(one.reason),
+    one.chain ? `${displayName(one.caller)} for ${displayName(one.chain.onBehalfOf)}` : displayName(one.caller ?? ""), utc(one.createdMs), escapeInvisible(one.reason),
   ]);
   return card(`${isAll ? "All" : "Pending"} approvals: ${rows.length}`,
     table(["Target", "Kind", "Status", "Caller", "UTC", "Reason"], rows, "None is visible to you."),
@@ -34,9 +34,10 @@ function Review({ approval, path, reload }) {
   const action = useAction();
   const decide = submitted(({ verb, comment }) => action.run(() => call(`${path}/${verb}`, { comment }).then(reload)));
   const fields = Object.entries({
-    ID: approval.id, Caller: approval.caller, "On behalf of": approval.chain?.onBehalfOf, Via: approval.chain?.via.join(", "), Request: approval.chain?.request,
+    ID: approval.id, Caller: approval.caller && displayName(approval.caller), "On behalf of": approval.chain && displayName(approval.chain.onBehalfOf),
+    Via: approval.chain?.via.map(displayName).join(", "), Request: approval.chain?.request,
     Policy: approval.policy, Reason: approval.reason, "Created (UTC)": utc(approval.createdMs),
-    "Expires (UTC)": approval.expiresMs && utc(approval.expiresMs), "Decided by": approval.decidedBy, Comment: approval.comment,
+    "Expires (UTC)": approval.expiresMs && utc(approval.expiresMs), "Decided by": approval.decidedBy && displayName(approval.decidedBy), Comment: approval.comment,
   }).filter(([, value]) => value);
   return card(subject(approval),
     html`<p>${badge(approval.status)}</p>`,

@@ -1,7 +1,7 @@
 // Searches the audit trail.
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
-import { escapeInvisible } from "./display.js";
+import { displayAccount, displayName, escapeInvisible } from "./display.js";
 import { rangeDays } from "./range.js";
 import { Request } from "./request.js";
 import { badge, card, diffView, link, loaded, notice, submitted, table, utc } from "./widgets.js";
@@ -42,7 +42,7 @@ const reflexMatch = ({ name, mode, actions = [], categories = [] }) => `${name}$
 /** @param {Json[]} events @param {boolean} withDetails */
 function list(events, withDetails) {
   const rows = [...events].reverse().map(({ spec, metadata }) => [
-    utc(spec.timestamp), spec.agent.name, spec.action.type, spec.action.target,
+    utc(spec.timestamp), displayName(spec.agent.name), spec.action.type, displayAccount(spec.action.target),
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
     html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
     spec.decision.policy,

@@ -1,8 +1,9 @@
 // The budgets that the viewer may read, the fullest first, each with its window and forecast, and their model calls.
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
+import { displayAccount, displayName, escapeInvisible } from "./display.js";
 import { linkHere, localTime, setFilter } from "./range.js";
-import { badge, bar, card, compact, displayName, link, loaded, money, number, table } from "./widgets.js";
+import { badge, bar, card, compact, link, loaded, money, number, table } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
@@ -28,7 +29,7 @@ function row(budget, currency) {
   ];
   const remarks = [budget.parent && `in ${budget.parent}`, budget.is_default && "default", budget.warn_only && "warns only"];
   return [
-    html`<a class="name" href=${link("budgets", { filter: account, account })}>${displayName(account)}</a> <span class="dim">${remarks.filter(Boolean).join(", ")}</span>`,
+    html`<a class="name" href=${link("budgets", { filter: account, account })}>${displayAccount(account)}</a> <span class="dim">${remarks.filter(Boolean).join(", ")}</span>`,
     badge(state),
     html`${amounts.filter(Boolean).join(" · ")}${bar([[used, used >= 1 ? "bad" : state === "active" ? "accent" : "warn"]])}`,
     start ? html`<span class="nowrap">${budget.window}</span><div class="dim nowrap">from ${localTime(start)}</div>` : "never resets",
@@ -54,7 +55,7 @@ function sums(rows, names, currency) {
   const sum = (/** @type {(row: Json) => number} */ of) => rows.reduce((total, one) => total + of(one), 0);
   const [cost, streams] = [sum((one) => one.cost), sum((one) => one.streams)];
   const cells = [
-    ...names.map((name) => displayName(rows[0][name])),
+    ...names.map((name) => (name === "caller" ? displayName : escapeInvisible)(rows[0][name])),
     ...Object.keys(COUNTS).map((name) => number(sum((one) => one[name]))),
     money(cost, currency),
     streams > 0 ? `${number(Math.round(sum((one) => one.mean_first_token_ms * one.streams) / streams))} ms` : "",
@@ -79,7 +80,7 @@ function Breakdown({ budgets, query, currency }) {
   return card("Model calls", html`
     <div class="row">
       <label>Account <select name="account" value=${shown.account} onChange=${changes}>
-        ${budgets.map((budget) => html`<option value=${budget.account}>${budget.account}</option>`)}
+        ${budgets.map((budget) => html`<option value=${budget.account}>${displayAccount(budget.account)}</option>`)}
       </select></label>
       <label>Group by <select name="by" value=${by} onChange=${changes}>
         <option value="">Caller, model and provider</option>
@@ -95,7 +96,7 @@ export function Budgets({ query }) {
   const filter = query.filter ?? "";
   return loaded(useApi("budgets", 15_000), ({ budgets, currency, unlisted_users: unlisted }) => {
     if (budgets.length === 0) return card("Budgets", html`<p class="dim">No budget is visible to you. Reading one needs the action <code>balance</code> on its account.</p>`);
-    const matching = fullestFirst(budgets).filter(({ account, parent }) => `${account} ${displayName(account)} ${parent ?? ""}`.toLowerCase().includes(filter.toLowerCase()));
+    const matching = fullestFirst(budgets).filter(({ account, parent }) => `${account} ${displayAccount(account)} ${parent ?? ""}`.toLowerCase().includes(filter.toLowerCase()));
     const pages = Math.ceil(matching.length / PAGE_ROWS);
     const page = Math.max(Math.min(Math.floor(Number(query.page)) || 1, pages), 1);
     const shown = matching.slice((page - 1) * PAGE_ROWS, page * PAGE_ROWS);
@@ -106,7 +107,7 @@ export function Budgets({ query }) {
         ${page > 1 && html`<a class="button" href=${linkHere({ page: page - 1 })}>Previous</a>`}<span class="dim">Page ${page} of ${pages}</span>
         ${page < pages && html`<a class="button" href=${linkHere({ page: page + 1 })}>Next</a>`}</p>`)}
       ${unlisted > 0 && html`<p class="dim">${number(unlisted)} more users have used less of their default budgets. <code>kgents budget show users/NAME</code> shows one.</p>`}
-      ${consumers.length > 0 && card(`Top consumers of ${displayName(query.account)}`,
+      ${consumers.length > 0 && card(`Top consumers of ${displayAccount(query.account)}`,
         table(["Caller", "Tokens"], consumers.map((/** @type {[string, number]} */ [name, tokens]) => [displayName(name), number(tokens)]), ""))}
       ${withModels.length > 0 && html`<${Breakdown} budgets=${withModels} query=${query} currency=${currency} />`}`;
   });

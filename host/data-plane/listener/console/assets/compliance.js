@@ -2,7 +2,7 @@
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
 import { COLORS, Chart } from "./chart.js";
-import { escapeInvisible } from "./display.js";
+import { displayName } from "./display.js";
 import { rangeDays } from "./range.js";
 import { NO_DATA, card, facts, headline, link, loaded, money, notice, number, submitted, table, utc } from "./widgets.js";
 
@@ -55,7 +55,7 @@ function sections(report, currency) {
       times=${days.map(([date]) => Date.parse(`${date}T00:00`))} series=${[{ label: "All calls", color: COLORS.teal, values: days.map(([, count]) => count) }]} />`)}
     ${spending && card("Spending by original caller", table(["Caller", "Requests", "Calls", "Agent tokens", "Model tokens", "Cost"],
       [...spending.by_original_caller, ...spending.unlisted ? [{ caller: "Other callers", ...spending.unlisted }] : []].map((one) => [
-        escapeInvisible(one.caller), ...[one.requests, one.calls, one.agent_tokens, one.model_tokens].map((count) => number(count)), money(one.cost_micros / 1e6, currency),
+        displayName(one.caller), ...[one.requests, one.calls, one.agent_tokens, one.model_tokens].map((count) => number(count)), money(one.cost_micros / 1e6, currency),
       ]), ""))}
     ${residency?.violations.length > 0 && card("Residency violations",
       table(["Event", "Data class", "Target", "Region"], residency.violations.map((/** @type {Json} */ one) => [one.event, one.data_class, one.target, one.region]), ""))}

@@ -3,7 +3,7 @@ import { html, useState } from "./vendor/preact.js";
 import { charts, useStats } from "./activity.js";
 import { useAction, useApi } from "./api.js";
 import { Connections } from "./connections.js";
-import { escapeInvisible } from "./display.js";
+import { displayAccount, displayName, escapeInvisible } from "./display.js";
 import { useLoginSettings } from "./login.js";
 import { card, dataNotices, facts, headline, link, loaded, money, notice, number, table, utc } from "./widgets.js";
 
@@ -14,7 +14,7 @@ const UNKNOWN_GROUPS = "Your token does not list your groups, so you are refused
 export function Home() {
   return loaded(useApi("me", 10_000), ({ name, groups, agents, spending, waiting, currency }) => html`
     <div class="grid two">
-      ${card("You", facts([["Name in policies", name], ["Groups", escapeInvisible(groups.join(", ")) || "none"]]),
+      ${card("You", facts([["Name", displayName(name)], ["Name in policies", name], ["Groups", escapeInvisible(groups.join(", ")) || "none"]]),
         notice(groups.some((/** @type {string} */ group) => group.endsWith("(unknown)")) && UNKNOWN_GROUPS, "warn"))}
       ${card("Your spending", spending ? spendingView(spending, currency) : html`<p class="dim">No budget counts your calls yet.</p>`)}
     </div>
@@ -33,7 +33,7 @@ const OwnCalls = ({ name }) => loaded(useStats({ user: name }), (stats) => [data
 function spendingView({ account, window, tokens, cost, limit, cost_limit }, currency) {
   const limits = [limit !== null && `${number(limit)} tokens`, cost_limit !== null && money(cost_limit, currency)].filter(Boolean).join(" and ");
   return html`${headline(number(tokens), window === "total" ? "tokens in all" : window === "day" ? "tokens today" : `tokens this ${window}`)}
-    ${facts([["Cost of model calls", money(cost, currency)], ["Paid by", limits ? `${account}, up to ${limits}` : account]])}`;
+    ${facts([["Cost of model calls", money(cost, currency)], ["Paid by", limits ? `${displayAccount(account)}, up to ${limits}` : displayAccount(account)]])}`;
 }
 
 /** @param {Json} approval */

@@ -1,6 +1,6 @@
 // Turns the rows of `/v1/stats` into a graph, and places it in layers with dagre.
 import { Graph, layout } from "./vendor/dagre.js";
-import { shortName } from "./widgets.js";
+import { idPath } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 /** @typedef {{calls: number, failures: number, denials: number}} Counts */
@@ -20,7 +20,7 @@ export function pathOf({ caller, caller_id: id, agent, tool, model }) {
   // Another cluster's caller has its SPIFFE ID as its name.
   const isLocal = id && id !== caller;
   return [
-    isLocal && id.includes("/agents/") ? named("agent", caller) : { key: `caller:${isLocal ? shortName(id) : caller}`, kind: "caller", name: caller, id, fold: "callers" },
+    isLocal && id.includes("/agents/") ? named("agent", caller) : { key: `caller:${isLocal ? idPath(id) : caller}`, kind: "caller", name: caller, id, fold: "callers" },
     model ? named("model", model) : named("agent", agent ?? "(none)"),
     ...(tool ? [{ key: `tool:${agent}/${tool}`, kind: "tool", name: tool, agent, fold: `tools:${agent}` }] : []),
   ];

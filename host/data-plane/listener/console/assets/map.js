@@ -1,10 +1,10 @@
 // Draws who calls what. A refresh changes the figures, but moves nothing.
 import { html, useEffect, useRef, useState } from "./vendor/preact.js";
 import { useApi } from "./api.js";
-import { escapeInvisible } from "./display.js";
+import { displayName, escapeInvisible } from "./display.js";
 import { chooseUnfolded, countsOf, pathOf, place, sumUp } from "./map-layout.js";
 import { linkHere, rangeQuery } from "./range.js";
-import { compact, dataNotices, displayName, link, loaded, nameLink, number, percent, table } from "./widgets.js";
+import { compact, dataNotices, link, loaded, nameLink, number, percent, table } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 /** @import { Counts, MapEdge, MapNode } from "./map-layout.js" */

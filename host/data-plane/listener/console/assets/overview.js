@@ -4,7 +4,8 @@ import { Ranking, charts, hasSpent, useStats } from "./activity.js";
 import { nextStep } from "./agents.js";
 import { alerts } from "./alerts.js";
 import { useApi } from "./api.js";
-import { NO_DATA, badge, bar, card, dataNotices, displayName, facts, headline, link, loaded, notice, number, percent } from "./widgets.js";
+import { displayAccount, displayName } from "./display.js";
+import { NO_DATA, badge, bar, card, dataNotices, facts, headline, link, loaded, notice, number, percent } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
@@ -103,7 +104,7 @@ function tokens(it, others, isHeadingOver) {
     headline(number(it?.used), "used today"),
     bar(it?.budget ? [[(it.used - elsewhere) / it.budget, isHeadingOver ? "warn" : "accent"]] : []),
     facts([["Daily budget", number(it?.budget)], ["Projected today", number(it?.projected)], ["Top consumer", top ? `${displayName(top[0])} (${percent(top[1] / Math.max(it?.used, 1))})` : NO_DATA]]),
-    ...others.slice(0, 3).map((one) => facts([[`${one.account} (${one.window})`, `${number(one.used)} of ${number(one.limit)}`]])),
+    ...others.slice(0, 3).map((one) => facts([[`${displayAccount(one.account)} (${one.window})`, `${number(one.used)} of ${number(one.limit)}`]])),
     others.length > 3 && html`<a href=${link("budgets")}>${others.length - 3} more budgets</a>`);
 }
 

@@ -1,10 +1,10 @@
 // Shows one request: the answer of `kgents why`, and a waterfall of its calls.
 import { html, useEffect, useState } from "./vendor/preact.js";
 import { call as post, useAction, useApi } from "./api.js";
-import { escapeInvisible, escapeLines } from "./display.js";
+import { displayName, escapeInvisible, escapeLines } from "./display.js";
 import { localTime } from "./range.js";
 import { amounts } from "./requests.js";
-import { Confirm, badge, card, displayName, duration, link, loaded, money, nameLink, notice, number, submitted, tone } from "./widgets.js";
+import { Confirm, badge, card, duration, link, loaded, money, nameLink, notice, number, submitted, tone } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 

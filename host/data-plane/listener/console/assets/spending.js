@@ -3,8 +3,9 @@ import { html } from "./vendor/preact.js";
 import { Ranking, hasSpent, perStep, tokensOf, useStats } from "./activity.js";
 import { FullestBudgets } from "./budgets.js";
 import { COLORS, Chart } from "./chart.js";
+import { displayName, escapeInvisible } from "./display.js";
 import { linkHere, setRange } from "./range.js";
-import { card, compact, dataNotices, displayName, headline, loaded, money } from "./widgets.js";
+import { card, compact, dataNotices, headline, loaded, money } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
 
@@ -39,7 +40,7 @@ function OverTime({ stats: { total, currency }, sort, by }) {
       <div class="segments" role="group" aria-label="Stack">${["user", "model"].map((name) => html`<a href=${linkHere({ by: name })} aria-current=${name === by}>By ${name}</a>`)}</div>
     </div>`, loaded(response, (stats) => {
     const rows = /** @type {Json[]} */ (stats.rows).filter(hasSpent);
-    const series = rows.map((row, at) => ({ label: displayName(row[by]), color: STACK_COLORS[at], values: amounts(row.series) }));
+    const series = rows.map((row, at) => ({ label: (by === "user" ? displayName : escapeInvisible)(row[by]), color: STACK_COLORS[at], values: amounts(row.series) }));
     const rest = amounts(stats.series).map((all, step) => Math.max(series.reduce((left, { values }) => left - values[step], all), 0));
     if (rest.some((amount) => amount > 1e-7)) series.push({ label: "Others", color: COLORS.grey, values: rest });
     return html`<div class="tall"><${Chart} label="${sort === "cost" ? "Cost" : "Tokens"} ${perStep(stats)}" kind="bars" times=${stats.steps_ms} series=${series}

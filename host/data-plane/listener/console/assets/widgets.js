@@ -1,6 +1,6 @@
 // Formatting and the small components that all pages share.
 import { html, useEffect, useRef } from "./vendor/preact.js";
-import { escapeInvisible, escapeLines } from "./display.js";
+import { displayName, escapeInvisible, escapeLines } from "./display.js";
 import { link } from "./range.js";
 
 /** @import { View } from "./vendor/preact.js" */
@@ -19,8 +19,11 @@ export const percent = (share) => (typeof share === "number" ? `${(share * 100).
 /** @param {string | number} time */
 export const utc = (time) => new Date(time).toISOString().slice(0, 19).replace("T", " ");
 
-/** The end of a SPIFFE ID, such as `users/ada`. @param {string} id */
-export const shortName = (id) => id.replace(/^spiffe:\/\/[^/]+\//, "");
+/** The path of a SPIFFE ID, such as `users/ada_40example.com`. @param {string} id */
+export const idPath = (id) => id.replace(/^spiffe:\/\/[^/]+\//, "");
+
+/** That path for people, such as `users/ada@example.com`. @param {string} id */
+export const shortName = (id) => displayName(idPath(id));
 
 /** A large number in short, such as `1.2M`. @param {number} value */
 export const compact = (value) => value.toLocaleString("en-US", { notation: "compact", maximumSignificantDigits: 3 });
@@ -39,10 +42,6 @@ export function duration(ms) {
   if (ms < 1000) return `${ms < 10 ? Number(ms.toFixed(2)) : Math.round(ms)}\u00a0ms`;
   return ms < 120_000 ? `${(ms / 1000).toFixed(1)}\u00a0s` : `${(ms / 60_000).toFixed(1)}\u00a0min`;
 }
-
-/** A name in policies, for people: `ada_40example.com` is `ada@example.com`. @param {string} name */
-export const displayName = (name) =>
-  escapeInvisible(/^[\w./-]+_40[\w.-]+$/.test(name) ? name.replace(/_(2[1-9a-f]|[3-6][0-9a-f]|7[0-9a-e])/g, (_, hex) => String.fromCharCode(parseInt(hex, 16))) : name);
 
 /**
  * A link to the page of a name. A name in parentheses stands for several, and has no page.
