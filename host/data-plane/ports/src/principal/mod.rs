@@ -4,41 +4,17 @@ mod chain;
 mod quota;
 
 pub use chain::{Chain, Declarations, OriginCheck};
-pub use quota::{namespace_of, quota_key};
+pub use kgents_types::caller::{
+    Error, PrincipalKind, escape_name, is_segment, local_user, removal_id,
+};
+pub use quota::{namespace_key, quota_key};
 
+use kgents_types::caller::{self, ANONYMOUS, CallerRef};
 use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 use std::borrow::Cow;
 use std::sync::Arc;
-
-/// What kind of thing a SPIFFE path names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum PrincipalKind {
-    /// `/users/<name>`: a person.
-    User,
-    /// `/agents/<name>`: an agent.
-    Agent,
-    /// `/gateways/<name>`: a gateway of this mesh.
-    Gateway,
-    /// `/reflexes/<name>`: a reflex that acts on its own.
-    Reflex,
-}
-
-impl PrincipalKind {
-    /// Its name in stored state.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::User => "user",
-            Self::Agent => "agent",
-            Self::Gateway => "gateway",
-            Self::Reflex => "reflex",
-        }
-    }
-}
-
-/// The user name of unauthenticated callers, if the mesh allows them.
-const ANONYMOUS: &str = "anonymous";
 
 /// The metadata key under which a failure names a revoked or expired API key.
 pub const API_KEY_FACT: &str = "apiKey";
@@ -105,77 +81,24 @@ pub struct HomeCluster {
     pub region: Option<String>,
 }
 
-/// A SPIFFE ID that the mesh cannot use. Source: SPIFFE-ID, section 2.
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub enum Error {
-    /// It does not start with `spiffe://`.
-    #[error("`{0}` is not a SPIFFE ID: it does not start with spiffe://")]
-    Scheme(String),
-    /// The path is not `/users|agents|gateways|reflexes/<name>`.
-    #[error(
-        "`{0}` is not a known kind of identity: the path must be /users/, /agents/, /gateways/ \
-         or /reflexes/ followed by a name"
-    )]
-    Path(String),
-    /// A name with characters outside `[a-zA-Z0-9._-]`, empty, or over 128.
-    #[error(
-        "`{0}` has an invalid name: it is empty, too long, or has characters other than \
-         letters, digits, `.`, `_` and `-`"
-    )]
-    Name(String),
-    /// The user `anonymous`, which is reserved for unauthenticated callers.
-    #[error("`{0}` is reserved: `anonymous` is the name of unauthenticated callers")]
-    Reserved(String),
-}
-
-impl Error {
-    /// Stable name of the failure.
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Scheme(_) => "spiffe-scheme",
-            Self::Path(_) => "spiffe-path",
-            Self::Name(_) => "spiffe-name",
-            Self::Reserved(_) => "spiffe-reserved",
-        }
-    }
-}
-
 impl Principal {
-    /// Parses a SPIFFE ID. `home` is the mesh's trust domain. Policies identify its principals by
-    /// name and all others by their full ID, so a foreign principal cannot impersonate a local one.
+    /// Parses a SPIFFE ID that was received as text; see [`Self::new`].
     ///
     /// # Errors
     /// When it is not an id of a user, agent, gateway or reflex.
     pub fn parse(svid: &str, home: &str) -> Result<Self, Error> {
-        let rest = svid
-            .strip_prefix("spiffe://")
-            .ok_or_else(|| Error::Scheme(svid.to_owned()))?;
-        let (trust_domain, path) = rest
-            .split_once('/')
-            .ok_or_else(|| Error::Path(svid.to_owned()))?;
-        let (collection, name) = path
-            .split_once('/')
-            .ok_or_else(|| Error::Path(svid.to_owned()))?;
-        let kind = match collection {
-            "users" => PrincipalKind::User,
-            "agents" => PrincipalKind::Agent,
-            "gateways" => PrincipalKind::Gateway,
-            "reflexes" => PrincipalKind::Reflex,
-            _ => return Err(Error::Path(svid.to_owned())),
-        };
-        if !is_segment(name) || !is_segment(trust_domain) {
-            return Err(Error::Name(svid.to_owned()));
-        }
-        if kind == PrincipalKind::User && name == ANONYMOUS {
-            return Err(Error::Reserved(svid.to_owned()));
-        }
-        let entity = if trust_domain == home { name } else { svid };
-        Ok(Self(Arc::new(Facts {
-            kind,
-            name: name.to_owned(),
-            svid: svid.into(),
-            entity: entity.to_owned(),
-            trust_domain: trust_domain.to_owned(),
+        CallerRef::parse(svid).map(|caller| Self::new(caller, home))
+    }
+
+    /// A caller without attributes. `home` is the mesh's trust domain. Policies identify its
+    /// principals by name and all others by their full ID.
+    pub fn new(caller: CallerRef<'_>, home: &str) -> Self {
+        Self(Arc::new(Facts {
+            kind: caller.kind(),
+            name: caller.name().to_owned(),
+            svid: caller.as_str().into(),
+            entity: caller.cedar_id(home).to_owned(),
+            trust_domain: caller.trust_domain().to_owned(),
             groups: Vec::new(),
             namespace: None,
             visiting: None,
@@ -187,7 +110,7 @@ impl Principal {
             has_oauth_token: false,
             policy_key: None,
             chain: None,
-        })))
+        }))
     }
 
     /// The unauthenticated caller, for audit events of refused calls and for `anonymous: allow`.
@@ -340,7 +263,20 @@ impl Principal {
         self.0.kind
     }
 
-    /// The last path segment.
+    /// Its ID; `None` for the anonymous caller.
+    pub fn id(&self) -> Option<CallerRef<'_>> {
+        CallerRef::of(&self.0.svid)
+    }
+
+    /// The name that people know, such as `ada@example.com`.
+    pub fn display_name(&self) -> Cow<'_, str> {
+        match self.id() {
+            Some(caller) => caller.display_name(),
+            None => ANONYMOUS.into(),
+        }
+    }
+
+    /// The last path segment, which is escaped. People get [`Self::display_name`].
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -371,59 +307,19 @@ impl Principal {
     }
 }
 
-/// Escapes a subject as a SPIFFE path segment. Every byte except letters, digits, `.` and `-`
-/// becomes `_` and two hexadecimal digits, so distinct subjects never collide.
-pub fn escape_name(subject: &str) -> String {
-    let written = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' => char::from(byte).to_string(),
-        _ => format!("_{byte:02x}"),
-    };
-    subject.bytes().map(written).collect()
-}
-
-/// The name in policies of a user with a key or token from the mesh. An email address is escaped.
-pub fn local_user(name: &str) -> String {
-    if name.contains('@') {
-        escape_name(name)
-    } else {
-        name.to_owned()
-    }
-}
-
-/// The form of a user's name or SPIFFE ID under which she is removed. People and issuers write an
-/// email address in any case, so an escaped one is compared in lower case.
-pub fn removal_id(name: &str) -> Cow<'_, str> {
-    if name.bytes().any(|byte| byte.is_ascii_uppercase()) && name.contains("_40") {
-        name.to_ascii_lowercase().into()
-    } else {
-        name.into()
-    }
-}
-
 /// The failure for every credential of a user whom an administrator has removed.
 pub fn removed(user: &str) -> Failure {
-    let name = user.rsplit('/').next().unwrap_or(user);
+    let name = caller::display(user);
     let message = format!("the user `{name}` was removed from this mesh");
     Failure::new(FailureKind::Unauthenticated, message).hint(format!(
-        "an administrator can undo that with `kgents access readmit-user {name}`"
+        "an administrator can undo that with `kgents access readmit-user {}`",
+        caller::shell_word(&name)
     ))
-}
-
-/// Whether `name` may stand as one segment of a SPIFFE path: 1 to 128 of
-/// `[a-zA-Z0-9._-]`, not `.` or `..`. Source: SPIFFE-ID, section 2.2.
-pub fn is_segment(name: &str) -> bool {
-    (1..=128).contains(&name.len())
-        && name
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
-        && name != "."
-        && name != ".."
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn a_foreign_principal_never_passes_for_a_local_one() {
@@ -431,32 +327,5 @@ mod tests {
         let foreign = Principal::parse("spiffe://evil.example/users/ada", "mesh.local").unwrap();
         assert_eq!(home.entity(), "ada");
         assert_eq!(foreign.entity(), "spiffe://evil.example/users/ada");
-    }
-
-    #[test]
-    fn invalid_ids_are_refused_with_their_reason() {
-        for (svid, code) in [
-            ("https://mesh.local/users/ada", "spiffe-scheme"),
-            ("spiffe://mesh.local", "spiffe-path"),
-            ("spiffe://mesh.local/roots/ada", "spiffe-path"),
-            ("spiffe://mesh.local/users/", "spiffe-name"),
-            ("spiffe://mesh.local/users/a/b", "spiffe-name"),
-            ("spiffe://mesh.local/users/..", "spiffe-name"),
-            ("spiffe:///users/ada", "spiffe-name"),
-            ("spiffe://mesh.local/users/anonymous", "spiffe-reserved"),
-        ] {
-            assert_eq!(
-                Principal::parse(svid, "mesh.local").unwrap_err().code(),
-                code,
-                "{svid}"
-            );
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn no_text_panics_the_parser(text in ".*") {
-            let _ = Principal::parse(&text, "mesh.local");
-        }
     }
 }
