@@ -33,6 +33,14 @@ pub struct Tombstone {
     pub is_questions_only: bool,
 }
 
+/// A tombstone that is not valid JSON, or whose content does not match its name.
+#[derive(Debug, thiserror::Error)]
+#[error("the tombstone `{name}` is damaged")]
+pub struct DamagedTombstone {
+    /// The document's name in [`FOLDER`].
+    pub name: String,
+}
+
 impl Tombstone {
     /// Adds it to a mesh's documents, durably.
     ///
@@ -43,15 +51,17 @@ impl Tombstone {
         root.folder(FOLDER).write(&name_of(&json), &json)
     }
 
-    /// Reads a mesh's tombstones. Each damaged one is an error with its name.
+    /// Reads a mesh's tombstones. Each damaged one is an error.
     ///
     /// # Errors
     /// If the documents cannot be read.
-    pub fn read_all(root: &Documents) -> io::Result<Vec<Result<Self, String>>> {
+    pub fn read_all(root: &Documents) -> io::Result<Vec<Result<Self, DamagedTombstone>>> {
         let parse = |(name, json): (String, Vec<u8>)| {
             let tombstone = serde_json::from_slice(&json).ok();
             let is_intact = name == name_of(&json);
-            tombstone.filter(|_| is_intact).ok_or(name)
+            tombstone
+                .filter(|_| is_intact)
+                .ok_or(DamagedTombstone { name })
         };
         let documents = root.folder(FOLDER).read_all()?;
         Ok(documents.into_iter().map(parse).collect())

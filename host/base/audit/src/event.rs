@@ -8,9 +8,12 @@
 mod decision;
 mod time;
 
+use kgents_types::audit::{ActionType, Method, RoutingMethod};
+use kgents_types::caller::{self, CallerRef};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
+use std::borrow::Cow;
 
 pub use decision::{Cause, Decision, DecisionOutcome, Shadow};
 pub use time::{event_name, parse_timestamp, read_timestamp, timestamp};
@@ -302,21 +305,37 @@ pub struct Agent {
     pub cluster: SmolStr,
 }
 
+impl Agent {
+    /// The caller's ID; `None` for the nucleus and for an unauthenticated caller.
+    #[must_use]
+    pub fn id(&self) -> Option<CallerRef<'_>> {
+        CallerRef::of(&self.svid)
+    }
+
+    /// The name that people know, such as `ada@example.com`.
+    #[must_use]
+    pub fn display_name(&self) -> Cow<'_, str> {
+        match self.id() {
+            Some(id) if id.name() == self.name => id.display_name(),
+            _ => caller::display_name(&self.name),
+        }
+    }
+}
+
 /// An operation and its target.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AuditAction")]
 pub struct Action {
-    /// The operation, in capitals: `INVOKE`, `ROUTE`, `LIST`… Producers use a closed enum. It is
-    /// a string here so that old logs stay readable.
+    /// The operation, in capitals: `INVOKE`, `ROUTE`, `LIST`… A later release can add values.
     #[serde(rename = "type")]
     #[schemars(with = "String")]
-    pub kind: SmolStr,
+    pub kind: ActionType,
     /// The agent or thing acted upon.
     #[schemars(with = "String")]
     pub target: SmolStr,
     /// The protocol's method, such as `SendMessage`.
     #[schemars(with = "String")]
-    pub method: SmolStr,
+    pub method: Method,
     /// The operation and object that a message requested of a built-in agent, such as
     /// `allocate translation`. Policies were evaluated for it as well as for the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -345,6 +364,25 @@ pub struct Action {
     pub input_hash: SmolStr,
 }
 
+/// An action with an empty type and method, and no details.
+impl Default for Action {
+    fn default() -> Self {
+        Self {
+            kind: ActionType::Other(SmolStr::default()),
+            target: SmolStr::default(),
+            method: Method::Other(SmolStr::default()),
+            operation: None,
+            tool: None,
+            prompt: None,
+            resource: None,
+            skill: None,
+            approval: None,
+            diff: None,
+            input_hash: SmolStr::default(),
+        }
+    }
+}
+
 impl Action {
     /// The tool, prompt, resource, skill and approval that are present, each with its field name.
     pub fn details(&self) -> impl Iterator<Item = (&'static str, &str)> {
@@ -366,7 +404,7 @@ impl Action {
 pub struct Routing {
     /// The routing stage that decided, such as `exact` or `search`.
     #[schemars(with = "String")]
-    pub method: SmolStr,
+    pub method: RoutingMethod,
     /// Calibrated probability that the target is right: 0.0 to 1.0.
     pub confidence: f64,
     /// Whether no agent matched, so that the fallback agent was used.

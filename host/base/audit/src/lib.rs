@@ -99,6 +99,7 @@ pub use following::Following;
 pub use heads::{last_head, note_at};
 pub use keyring::Keyring;
 pub use keys::Keys;
+pub use kgents_types::audit::{ActionType, Method, Reason, RoutingMethod};
 pub use log::Log;
 pub use merkle::to_hex;
 pub use note::{Head, VerifierKey};

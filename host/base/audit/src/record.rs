@@ -4,6 +4,7 @@
 mod encode;
 
 pub use encode::needs_escaping;
+use kgents_types::audit::ActionType;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
@@ -34,7 +35,7 @@ pub struct Intent {
     /// The caller's SPIFFE id.
     pub svid: SmolStr,
     /// The operation, as in `spec.action.type`.
-    pub action: SmolStr,
+    pub action: ActionType,
     /// The agent or thing acted upon.
     pub target: SmolStr,
     /// Opaque state that must survive a crash from here on, such as the reserved budget.
@@ -95,8 +96,8 @@ impl Record {
     }
 
     /// Parses a record's JSON.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|error| error.to_string())
+    pub fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(bytes)
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -135,7 +136,7 @@ impl RecordSummary {
     }
 
     /// Reads just the event's name, skipping the rest.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "snake_case")]
         enum Shape {
@@ -150,7 +151,7 @@ impl RecordSummary {
         struct Name {
             name: SmolStr,
         }
-        match serde_json::from_slice(bytes).map_err(|error| error.to_string())? {
+        match serde_json::from_slice(bytes)? {
             Shape::Intent { event } => Ok(Self::Intent(event)),
             Shape::Outcome { event } => Ok(Self::Outcome(event.metadata.name)),
         }
@@ -230,7 +231,7 @@ mod tests {
                 event: event.into(),
                 timestamp_ms: 0,
                 svid: Default::default(),
-                action: Default::default(),
+                action: ActionType::Invoke,
                 target: target.into(),
                 carried: None,
             })

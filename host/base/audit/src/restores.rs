@@ -1,13 +1,12 @@
 //! Recognizes the event that a restored mesh records at its first start.
 
+use kgents_types::audit::{ActionType, Reason};
 use serde::Serialize;
 
 use crate::event::AgentAuditEvent;
 use crate::record::Record;
 
-/// Its `decision.reason`. The gaps that sidecars then find have it too, with another target.
-pub const REASON: &str = "NUCLEUS_RESTORED";
-/// Its `action.target`.
+/// Its `action.target`. The gaps that sidecars then find have the same reason, and another target.
 pub const TARGET: &str = "audit:log";
 
 /// A restore, as the log records it.
@@ -22,7 +21,10 @@ pub struct Restore {
 impl Restore {
     /// Decodes a record only if it may be such an event, since verification reads every record.
     pub(crate) fn in_record(payload: &[u8]) -> Option<Self> {
-        if !str::from_utf8(payload).ok()?.contains(REASON) {
+        if !str::from_utf8(payload)
+            .ok()?
+            .contains(Reason::NucleusRestored.as_str())
+        {
             return None;
         }
         let Record::Outcome(outcome) = Record::decode(payload).ok()? else {
@@ -39,8 +41,8 @@ impl Restore {
 #[must_use]
 pub fn is_restore(event: &AgentAuditEvent) -> bool {
     let action = &event.spec.action;
-    action.kind == "GAP"
+    action.kind == ActionType::Gap
         && action.target == TARGET
-        && event.spec.decision.reason.as_deref() == Some(REASON)
+        && event.spec.decision.reason == Some(Reason::NucleusRestored)
         && event.metadata.recorded_by.is_none()
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::admin::{AdminCall, AdminRoute, NucleusOperation};
+use crate::audit::Method;
 use crate::feedback::FeedbackDraft;
 use crate::inference::InferenceCall;
 use crate::mcp::McpCall;
@@ -286,7 +287,14 @@ pub struct ReplyHead {
 impl Operation {
     /// Returns the operation's row in the table of admin operations, if it has one.
     #[must_use]
-    pub const fn route(&self) -> Option<AdminRoute> {
+    pub fn route(&self) -> Option<AdminRoute> {
+        match self {
+            Self::Admin(call) => Some(call.operation.route()),
+            _ => self.nucleus_operation().map(NucleusOperation::route),
+        }
+    }
+
+    const fn nucleus_operation(&self) -> Option<NucleusOperation> {
         let operation = match self {
             Self::Route(_) => NucleusOperation::Route,
             Self::ListAgents => NucleusOperation::ListAgents,
@@ -302,36 +310,43 @@ impl Operation {
             Self::ListReflexes => NucleusOperation::ListReflexes,
             Self::DescribeReflex { .. } => NucleusOperation::DescribeReflex,
             Self::ForgetReflex { .. } => NucleusOperation::ForgetReflex,
-            Self::Admin(call) => return Some(call.operation.route()),
             _ => return None,
         };
-        Some(operation.route())
+        Some(operation)
     }
 
-    /// Returns the name for spans, metrics and audit events: the A2A method, or a name in the same
-    /// style. The set of names is fixed.
+    /// Returns the A2A method, or a method in the same style, for audit events.
+    #[must_use]
+    pub fn method(&self) -> Method {
+        match self {
+            Self::SendMessage(_) => Method::SendMessage,
+            Self::StreamMessage(_) => Method::SendStreamingMessage,
+            Self::GetTask(_) => Method::GetTask,
+            Self::CancelTask(_) => Method::CancelTask,
+            Self::SubscribeToTask(_) => Method::SubscribeToTask,
+            Self::ListTasks(_) => Method::ListTasks,
+            Self::PushConfig(push) => push.verb.method().into(),
+            Self::Notify(_) => Method::Notify,
+            Self::ExtendedCard => Method::GetExtendedAgentCard,
+            Self::Card => Method::GetAgentCard,
+            Self::CardKeys => Method::GetCardKeys,
+            Self::NotificationKeys => Method::GetNotificationKeys,
+            Self::SvidKeys => Method::GetSvidKeys,
+            Self::OpenApi => Method::GetOpenApi,
+            Self::Mcp(call) => call.name().into(),
+            Self::Rights => Method::ListRights,
+            Self::Infer(call) => Method::Inference(call.api),
+            Self::Admin(call) => Method::Admin(call.operation),
+            _ => self
+                .nucleus_operation()
+                .map_or(Method::Unknown, Method::Nucleus),
+        }
+    }
+
+    /// Returns the name of [`Self::method`], for spans and metrics. The set of names is fixed.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::SendMessage(_) => "SendMessage",
-            Self::StreamMessage(_) => "SendStreamingMessage",
-            Self::GetTask(_) => "GetTask",
-            Self::CancelTask(_) => "CancelTask",
-            Self::SubscribeToTask(_) => "SubscribeToTask",
-            Self::ListTasks(_) => "ListTasks",
-            Self::PushConfig(push) => push.verb.method(),
-            Self::Notify(_) => "Notify",
-            Self::ExtendedCard => "GetExtendedAgentCard",
-            Self::Card => "GetAgentCard",
-            Self::CardKeys => "GetCardKeys",
-            Self::NotificationKeys => "GetNotificationKeys",
-            Self::SvidKeys => "GetSvidKeys",
-            Self::OpenApi => "GetOpenApi",
-            Self::Mcp(call) => call.name(),
-            Self::Rights => "ListRights",
-            Self::Infer(call) => call.api.name(),
-            _ => self.route().map_or("Unknown", |route| route.name),
-        }
+        self.method().label()
     }
 
     /// Marks the operation as received in A2A 0.3. `original` replaces the request object, and

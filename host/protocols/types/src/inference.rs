@@ -8,7 +8,7 @@ use crate::payload::Payload;
 const END: &[u8] = br#"{"end":true}"#;
 
 /// An endpoint of the API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum InferenceApi {
     /// `POST /v1/chat/completions`.
     Chat,
@@ -37,6 +37,9 @@ pub enum InferenceApi {
 }
 
 impl InferenceApi {
+    /// Every endpoint.
+    pub const ALL: [Self; 4] = [Self::Chat, Self::Responses, Self::Embeddings, Self::Models];
+
     /// The endpoints whose path has no parameter.
     pub const FIXED: [Self; 8] = [
         Self::Chat,

@@ -5,9 +5,12 @@
 //! Invariants: a [`Payload`] is valid JSON, and keeps the bytes it was received as. The serialised
 //! form of a [`Call`] is the wire format between a gateway and its nucleus. No input causes a panic.
 
+mod action_type;
 pub mod admin;
+pub mod audit;
 mod call;
 pub mod cause;
+mod error_chain;
 pub mod error_codes;
 mod failure;
 pub mod fault;
@@ -18,6 +21,8 @@ pub mod json;
 pub mod login;
 mod mask;
 mod mcp;
+#[doc(hidden)]
+pub mod open_enum;
 pub mod origin;
 mod payload;
 mod protocol;
@@ -29,12 +34,15 @@ pub mod spelling;
 mod task;
 pub mod validate;
 
+pub use kgents_caller as caller;
+
 pub use admin::{AdminCall, AdminOperation, AdminRoute, NucleusOperation, TypedOperation};
 pub use call::{
     Call, DATA_CLASS_HEADER, Message, Operation, PheromoneDraft, Registration, ReplyHead,
     RouteCall, SUBJECT_HEADER, SenseFilter, Target,
 };
 pub use cause::Cause;
+pub use error_chain::error_chain;
 pub use failure::{AgentError, Failure, FailureKind, ProviderError};
 pub use feedback::{FeedbackDraft, Verdict};
 pub use inference::{InferenceApi, InferenceCall};

@@ -1,5 +1,6 @@
 //! The outcome of an interaction, and what lies behind it.
 
+use kgents_types::audit::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -32,7 +33,8 @@ pub struct Decision {
     pub latency_ms: u64,
     /// The stable code of a denial or failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
+    #[schemars(with = "Option<String>")]
+    pub reason: Option<Reason>,
     /// The decision if the `@shadow` policies were enforced. Present only if it differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shadow: Option<Shadow>,

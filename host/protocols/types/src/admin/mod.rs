@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::action_type::ActionType;
 use crate::payload::Payload;
 use crate::{Failure, FailureKind};
 
@@ -49,7 +50,7 @@ pub struct AdminRoute {
     /// The meaning of the path's parameter; empty if there is none.
     pub parameter: &'static str,
     /// The action type in audit events.
-    pub kind: &'static str,
+    pub kind: &'static ActionType,
     /// The Cedar action on the mesh that the caller needs; `None` if the handler authorizes.
     pub action: Option<&'static str>,
     /// Its query parameters.
@@ -94,10 +95,10 @@ macro_rules! routes {
         #[doc = $summary:literal]
         $name:ident: $method:literal $path:literal $(($parameter:literal))?
         $(query $query:ident)? $(body $body:ident)? -> $response:ty,
-        $kind:literal $(needs $action:literal)? $(fails [$($failure:ident),*])?;
+        $kind:ident $(needs $action:literal)? $(fails [$($failure:ident),*])?;
     )*) => {
         /// An operation of the table.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub enum $enum {
             $(#[doc = $summary] $name,)*
         }
@@ -115,7 +116,7 @@ macro_rules! routes {
                         method: $method,
                         path: $path,
                         parameter: concat!($($parameter)?),
-                        kind: $kind,
+                        kind: &ActionType::$kind,
                         action: given!($(Some($action),)? None),
                         query: given!($(queries::$query::PARAMETERS,)? &[]),
                         failures: &[$($(FailureKind::$failure),*)?],

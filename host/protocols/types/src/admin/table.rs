@@ -6,7 +6,7 @@
 //! | `Name: "GET" "/path" ("…")` | the `operationId`, the route, and the meaning of its parameter |
 //! | `query Type` or `body Type` | the request; query types are in [`super::queries`] |
 //! | `-> Type` | the response |
-//! | `"KIND"` | the action type in audit events |
+//! | `Kind` | the [`ActionType`](crate::audit::ActionType) in audit events |
 //! | `needs "action"` | the Cedar action on the mesh; without it, the handler authorizes |
 //! | `fails [Kind]` | failures that OpenAPI lists besides the usual ones |
 //!
@@ -18,127 +18,131 @@
 macro_rules! admin_operations {
     ($derive:ident) => { $derive! { AdminOperation;
         /// Get the status of this cluster, of another, or of `all`
-        GetStatus: "GET" "/v1/status" query ClusterQuery -> MeshStatus, "OBSERVE" needs "observe";
+        GetStatus: "GET" "/v1/status" query ClusterQuery -> MeshStatus, Observe needs "observe";
+        /// Get the log level
+        GetLogLevel: "GET" "/v1/log-level" -> LogSettings, Observe needs "observe";
+        /// Set the log level of the nucleus, its standbys and its sidecars; for administrators
+        SetLogLevel: "POST" "/v1/log-level" body LogSettings -> LogSettings, SetLogLevel;
         /// List the budgets whose balance the caller may read
-        ListBudgets: "GET" "/v1/budgets" -> BudgetList, "OBSERVE";
+        ListBudgets: "GET" "/v1/budgets" -> BudgetList, Observe;
         /// Sum up calls, tokens and cost over time; only your own without the `audit` permission
-        GetStats: "GET" "/v1/stats" query StatsQuery -> Stats, "OBSERVE";
+        GetStats: "GET" "/v1/stats" query StatsQuery -> Stats, Observe;
         /// Discard the stored statistics, and count the audit trail again
-        RebuildStats: "POST" "/v1/stats/rebuild" body Empty -> Empty, "AUDIT" needs "audit";
+        RebuildStats: "POST" "/v1/stats/rebuild" body Empty -> Empty, Audit needs "audit";
         /// List calls, newest first; only your own without the `audit` permission
-        ListCalls: "GET" "/v1/calls" query CallQuery -> CallList, "OBSERVE";
+        ListCalls: "GET" "/v1/calls" query CallQuery -> CallList, Observe;
         /// Pause an agent: refuse new calls to it, and route questions elsewhere
         PauseAgent: "POST" "/v1/agents/{id}/pause" ("The agent's name in this mesh")
-            body Empty -> AgentState, "PAUSE_AGENT" fails [UnknownAgent, Refused];
+            body Empty -> AgentState, PauseAgent fails [UnknownAgent, Refused];
         /// End an agent's pause, and forget its failed calls
         ResumeAgent: "POST" "/v1/agents/{id}/resume" ("The agent's name in this mesh")
-            body Empty -> AgentState, "RESUME_AGENT" fails [UnknownAgent, Refused];
+            body Empty -> AgentState, ResumeAgent fails [UnknownAgent, Refused];
         /// Restart an MCP server that the mesh runs as a program
         RestartAgent: "POST" "/v1/agents/{id}/restart" ("The agent's name in this mesh")
-            body Empty -> AgentState, "RESTART_AGENT" fails [UnknownAgent, Refused, Unreachable];
+            body Empty -> AgentState, RestartAgent fails [UnknownAgent, Refused, Unreachable];
         /// Remove an agent or release its reserved name, and choose what happens to its access
         RetireAgent: "POST" "/v1/agents/{id}/retire" ("The agent's name in this mesh")
-            body Retirement -> EndedAccess, "REMOVE" fails [UnknownAgent, Refused];
+            body Retirement -> EndedAccess, Remove fails [UnknownAgent, Refused];
         /// Find the latest audit events
-        SearchEvents: "GET" "/v1/audit/events" query EventQuery -> EventList, "AUDIT" needs "audit";
+        SearchEvents: "GET" "/v1/audit/events" query EventQuery -> EventList, Audit needs "audit";
         /// Get the calls of the request that an event is part of, as a tree
         GetRequestTree: "GET" "/v1/audit/events/{id}/tree" ("The event's name")
-            -> RequestTree, "AUDIT" needs "audit";
+            -> RequestTree, Audit needs "audit";
         /// Explain how a request ended and why; only your own without the `audit` permission
-        ExplainRequest: "GET" "/v1/why" query WhyQuery -> Why, "OBSERVE" fails [Refused];
+        ExplainRequest: "GET" "/v1/why" query WhyQuery -> Why, Observe fails [Refused];
         /// For other clusters: list the records of some calls, and of the calls that they caused
         ListCallRecords: "GET" "/v1/audit/calls"
-            query CallRecordQuery -> CallRecords, "AUDIT" needs "audit";
+            query CallRecordQuery -> CallRecords, Audit needs "audit";
         /// Refuse all further calls of the request that an event is part of, and cancel its tasks
         StopRequest: "POST" "/v1/requests/{id}/stop" ("The event's name")
-            body Empty -> StoppedRequest, "STOP_REQUEST";
+            body Empty -> StoppedRequest, StopRequest;
         /// List the files of the audit trail
         ListTrailFiles: "GET" "/v1/audit/files"
-            query ClusterQuery -> TrailFileList, "AUDIT" needs "audit";
+            query ClusterQuery -> TrailFileList, Audit needs "audit";
         /// Read a part of a file of the audit trail
         ReadTrailFile: "GET" "/v1/audit/files/{id}" ("The file's name")
-            query TrailFileQuery -> TrailChunk, "AUDIT" needs "audit";
+            query TrailFileQuery -> TrailChunk, Audit needs "audit";
         /// Compute a signed compliance report
-        GetReport: "GET" "/v1/compliance/report" query ReportQuery -> Report, "AUDIT" needs "audit";
+        GetReport: "GET" "/v1/compliance/report" query ReportQuery -> Report, Audit needs "audit";
         /// Erase a data subject on all clusters
         EraseSubject: "POST" "/v1/compliance/erasures"
-            body ErasureRequest -> ErasureResponse, "ERASE" needs "erase";
+            body ErasureRequest -> ErasureResponse, Erase needs "erase";
         /// List the legal holds
-        ListHolds: "GET" "/v1/compliance/holds" -> HoldList, "AUDIT" needs "audit";
+        ListHolds: "GET" "/v1/compliance/holds" -> HoldList, Audit needs "audit";
         /// Place a legal hold, which suspends retention
-        PlaceHold: "POST" "/v1/compliance/holds" body NewHold -> HoldList, "HOLD" needs "hold";
+        PlaceHold: "POST" "/v1/compliance/holds" body NewHold -> HoldList, Hold needs "hold";
         /// Release a legal hold
         ReleaseHold: "DELETE" "/v1/compliance/holds/{id}" ("The hold's name")
-            -> HoldList, "HOLD" needs "hold";
+            -> HoldList, Hold needs "hold";
         /// List the active policies, and any errors in loading them
-        ListPolicies: "GET" "/v1/policies" -> PolicyList, "EXPLAIN" needs "explain";
+        ListPolicies: "GET" "/v1/policies" -> PolicyList, Explain needs "explain";
         /// Evaluate the policies for a request, without making it
         ExplainPolicy: "POST" "/v1/policies/explain"
-            body PolicyQuestion -> PolicyExplanation, "EXPLAIN" needs "explain";
+            body PolicyQuestion -> PolicyExplanation, Explain needs "explain";
         /// Check policies for common mistakes, and suggest corrections
         CheckPolicies: "POST" "/v1/policies/check"
-            body PolicyCheck -> PolicyWarnings, "EXPLAIN" needs "explain";
+            body PolicyCheck -> PolicyWarnings, Explain needs "explain";
         /// List the recorded decisions that other policies would change
         ReplayPolicies: "POST" "/v1/policies/replay"
-            body ReplayRequest -> Replayed, "AUDIT" needs "audit";
+            body ReplayRequest -> Replayed, Audit needs "audit";
         /// List who can use which agents, tools and models, and by which policy
         ExplainAccess: "POST" "/v1/access/explain"
-            body AccessQuestion -> AccessReport, "EXPLAIN" needs "explain";
+            body AccessQuestion -> AccessReport, Explain needs "explain";
         /// Grant access to an agent, to some of its tools or to models
-        CreateGrant: "POST" "/v1/access/grants" body NewGrant -> GrantChange, "GRANT";
+        CreateGrant: "POST" "/v1/access/grants" body NewGrant -> GrantChange, Grant;
         /// Revoke a grant
         RevokeGrant: "DELETE" "/v1/access/grants/{id}" ("The grant's id")
-            -> GrantChange, "REVOKE_GRANT";
+            -> GrantChange, RevokeGrant;
         /// Resume API keys and grants that a restore suspended
         ResumeAccess: "POST" "/v1/access/resume"
-            body ResumeRequest -> ResumedAccess, "RESUME_ACCESS" fails [Refused];
+            body ResumeRequest -> ResumedAccess, ResumeAccess fails [Refused];
         /// Remove a user: refuse their logins, and revoke their keys, tokens and grants
-        RemoveUser: "POST" "/v1/access/remove-user" body UserToRemove -> RemovedUser, "REMOVE_USER";
+        RemoveUser: "POST" "/v1/access/remove-user" body UserToRemove -> RemovedUser, RemoveUser;
         /// Let a removed user log in again
         ReadmitUser: "POST" "/v1/access/readmit-user" body UserToReadmit
-            -> ReadmittedUser, "READMIT_USER";
+            -> ReadmittedUser, ReadmitUser;
         /// List proposals, newest first
-        ListProposals: "GET" "/v1/proposals" -> ProposalList, "OBSERVE";
+        ListProposals: "GET" "/v1/proposals" -> ProposalList, Observe;
         /// Propose a change
-        CreateProposal: "POST" "/v1/proposals" body ProposalDraft -> Proposal, "PROPOSE";
+        CreateProposal: "POST" "/v1/proposals" body ProposalDraft -> Proposal, Propose;
         /// Get a proposal, with its diff, checks and risk
-        GetProposal: "GET" "/v1/proposals/{id}" ("The proposal's id") -> Proposal, "OBSERVE";
+        GetProposal: "GET" "/v1/proposals/{id}" ("The proposal's id") -> Proposal, Observe;
         /// Approve a proposal
         ApproveProposal: "POST" "/v1/proposals/{id}/approve" ("The proposal's id")
-            body ProposalComment -> Proposal, "APPROVE";
+            body ProposalComment -> Proposal, Approve;
         /// Reject a proposal, or withdraw your own
         RejectProposal: "POST" "/v1/proposals/{id}/reject" ("The proposal's id")
-            body ProposalComment -> Proposal, "APPROVE";
+            body ProposalComment -> Proposal, Approve;
         /// List the calls and tool changes that need or needed approval, newest first
-        ListApprovals: "GET" "/v1/approvals" query ApprovalQuery -> ApprovalList, "OBSERVE";
+        ListApprovals: "GET" "/v1/approvals" query ApprovalQuery -> ApprovalList, Observe;
         /// Get an approval, with its arguments or diff
-        GetApproval: "GET" "/v1/approvals/{id}" ("The approval's id") -> Approval, "OBSERVE";
+        GetApproval: "GET" "/v1/approvals/{id}" ("The approval's id") -> Approval, Observe;
         /// Approve a call or a tool change
         GrantApproval: "POST" "/v1/approvals/{id}/approve" ("The approval's id")
-            body ApprovalDecision -> Approval, "APPROVE";
+            body ApprovalDecision -> Approval, Approve;
         /// Deny a call or a tool change, or withdraw your own call
         DenyApproval: "POST" "/v1/approvals/{id}/deny" ("The approval's id")
-            body ApprovalDecision -> Approval, "APPROVE";
+            body ApprovalDecision -> Approval, Approve;
         /// List API keys, newest first: all for an administrator, otherwise your own
-        ListKeys: "GET" "/v1/keys" -> KeyList, "OBSERVE";
+        ListKeys: "GET" "/v1/keys" -> KeyList, Observe;
         /// Create an API key
-        CreateKey: "POST" "/v1/keys" body NewKey -> CreatedKey, "CREATE_KEY";
+        CreateKey: "POST" "/v1/keys" body NewKey -> CreatedKey, CreateKey;
         /// Revoke an API key
-        RevokeKey: "DELETE" "/v1/keys/{id}" ("The key's id") -> ApiKey, "REVOKE_KEY";
+        RevokeKey: "DELETE" "/v1/keys/{id}" ("The key's id") -> ApiKey, RevokeKey;
         /// Get the caller's name, agents, tools, spending and waiting calls
-        GetMember: "GET" "/v1/me" -> Member, "OBSERVE";
+        GetMember: "GET" "/v1/me" -> Member, Observe;
         /// List the MCP servers that need the caller's own login, with the state of each login
-        ListConnections: "GET" "/v1/connections" -> ConnectionList, "OBSERVE";
+        ListConnections: "GET" "/v1/connections" -> ConnectionList, Observe;
         /// Begin the caller's login at an MCP server, and get the URL to open in a browser
         BeginConnection: "POST" "/v1/connections/{id}/begin" ("The server's name")
-            body ConnectionRequest -> LoginPage, "CONNECT_ACCOUNT"
+            body ConnectionRequest -> LoginPage, ConnectAccount
             fails [UnknownAgent, Refused, Unreachable];
         /// Complete the caller's login at an MCP server, with the parameters of the OAuth redirect
         CompleteConnection: "POST" "/v1/connections/{id}/complete" ("The server's name")
-            body LoginRedirect -> Connection, "CONNECT_ACCOUNT" fails [Refused, Unreachable];
+            body LoginRedirect -> Connection, ConnectAccount fails [Refused, Unreachable];
         /// Delete the caller's tokens for an MCP server, and have them revoked
         DeleteConnection: "DELETE" "/v1/connections/{id}" ("The server's name")
-            -> Disconnected, "DISCONNECT_ACCOUNT" fails [Refused];
+            -> Disconnected, DisconnectAccount fails [Refused];
     } };
 }
 
@@ -148,44 +152,44 @@ macro_rules! admin_operations {
 macro_rules! nucleus_operations {
     ($derive:ident) => { $derive! { NucleusOperation;
         /// Route a question without calling the agent
-        Route: "POST" "/v1/route" body Question -> ShownDecision<'static>, "ROUTE" fails [Denied];
+        Route: "POST" "/v1/route" body Question -> ShownDecision<'static>, Route fails [Denied];
         /// List the agents visible to the caller
-        ListAgents: "GET" "/v1/agents" -> AgentList<'static>, "LIST";
+        ListAgents: "GET" "/v1/agents" -> AgentList<'static>, List;
         /// Register an agent, or replace its card
         RegisterAgent: "POST" "/v1/agents" body Registration -> RegisteredAgent<'static>,
-            "REGISTER" fails [Denied, Refused, Unreachable];
+            Register fails [Denied, Refused, Unreachable];
         /// Get an agent
         DescribeAgent: "GET" "/v1/agents/{name}" ("The agent's name in this mesh")
-            -> ShownAgent<'static>, "DESCRIBE" fails [UnknownAgent];
+            -> ShownAgent<'static>, Describe fails [UnknownAgent];
         /// Remove an agent
         RemoveAgent: "DELETE" "/v1/agents/{name}" ("The agent's name in this mesh")
-            -> RemovedAgent<'static>, "REMOVE" fails [UnknownAgent, Denied, Refused];
+            -> RemovedAgent<'static>, Remove fails [UnknownAgent, Denied, Refused];
         /// Get an agent's original card, with its signatures
         GetOriginalCard: "GET" "/v1/agents/{name}/card" ("The agent's name in this mesh")
-            -> AgentCard, "CARD" fails [UnknownAgent, UnknownMethod];
+            -> AgentCard, Card fails [UnknownAgent, UnknownMethod];
         /// List the active pheromones visible to the caller
         SensePheromones: "GET" "/v1/pheromones"
-            -> PheromoneList<'static>, "SENSE" fails [InvalidParams, Denied];
+            -> PheromoneList<'static>, Sense fails [InvalidParams, Denied];
         /// Emit a pheromone: a decaying signal to other agents
         EmitPheromone: "POST" "/v1/pheromones"
-            body PheromoneDraft -> ShownPheromone<'static>, "EMIT" fails [Denied];
+            body PheromoneDraft -> ShownPheromone<'static>, Emit fails [Denied];
         /// List routing feedback about agents visible to the caller
         ListFeedback: "GET" "/v1/router/feedback"
-            -> FeedbackList, "TEACH" needs "teach" fails [Denied];
+            -> FeedbackList, Teach needs "teach" fails [Denied];
         /// Mark a routing decision as right or wrong, and name the correct agent
         GiveFeedback: "POST" "/v1/router/feedback"
-            body FeedbackDraft -> FeedbackEntry, "TEACH" needs "teach" fails [Denied, UnknownAgent, Refused];
+            body FeedbackDraft -> FeedbackEntry, Teach needs "teach" fails [Denied, UnknownAgent, Refused];
         /// Delete routing feedback
         UndoFeedback: "DELETE" "/v1/router/feedback/{id}" ("The `id` of the feedback")
-            -> FeedbackEntry, "TEACH" needs "teach" fails [InvalidParams, Denied];
+            -> FeedbackEntry, Teach needs "teach" fails [InvalidParams, Denied];
         /// List reflexes and their status
-        ListReflexes: "GET" "/v1/reflexes" -> ReflexList, "OBSERVE" needs "observe" fails [Denied];
+        ListReflexes: "GET" "/v1/reflexes" -> ReflexList, Observe needs "observe" fails [Denied];
         /// Get a reflex, with its recent runs and why it is idle
         DescribeReflex: "GET" "/v1/reflexes/{name}" ("The reflex's name")
-            -> ReflexDetail, "OBSERVE" needs "observe" fails [InvalidParams, Denied];
+            -> ReflexDetail, Observe needs "observe" fails [InvalidParams, Denied];
         /// Clear a reflex's stored state
         ForgetReflex: "DELETE" "/v1/reflexes/{name}/memory"
             ("The reflex's name; the reflex may already have been removed")
-            -> ForgottenReflex, "REMOVE" fails [InvalidParams, Denied];
+            -> ForgottenReflex, Remove fails [InvalidParams, Denied];
     } };
 }

@@ -30,11 +30,13 @@ use crate::json::members::{Fault, Members, Object};
 pub const DEPTH_MAX: usize = 128;
 
 /// Why a document could not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// Not JSON, or too deep.
+    #[error("{0}")]
     Syntax(String),
     /// Valid JSON that is ambiguous or has the wrong shape.
+    #[error("{}", .0.sentence())]
     Fault(Fault),
 }
 
@@ -54,7 +56,7 @@ pub fn read<'de, T: Members<'de>>(text: &'de str, members: &mut T) -> Result<(),
     fault.map_or(Ok(()), |fault| Err(ReadError::Fault(fault)))
 }
 
-/// Checks that bytes are UTF-8 and nested no deeper than [`DEPTH_MAX`].
+/// Checks that bytes are UTF-8 and nested no deeper than [`DEPTH_MAX`]. Does not check the JSON syntax.
 pub fn text(body: &[u8]) -> Result<&str, ReadError> {
     let text = std::str::from_utf8(body).map_err(|error| {
         ReadError::Syntax(format!("invalid UTF-8 after byte {}", error.valid_up_to()))
@@ -64,14 +66,6 @@ pub fn text(body: &[u8]) -> Result<&str, ReadError> {
     } else {
         Err(ReadError::Syntax(format!("nested deeper than {DEPTH_MAX}")))
     }
-}
-
-/// Like [`text`], with the error as a message fragment. Does not check the JSON syntax.
-pub fn json_text(body: &[u8]) -> Result<&str, String> {
-    text(body).map_err(|error| match error {
-        ReadError::Syntax(detail) => detail,
-        ReadError::Fault(fault) => fault.sentence(),
-    })
 }
 
 /// Checks the depth by counting brackets outside strings. Exact for every valid document.

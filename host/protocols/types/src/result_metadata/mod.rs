@@ -10,6 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
+use crate::failure::Failure;
+use crate::json::members::Fault;
 use crate::json::{self, ReadError};
 use crate::payload::Payload;
 use crate::task::TaskState;
@@ -76,8 +78,28 @@ pub enum Shape {
     Any,
 }
 
-/// Checks that a response has the expected shape. The error is a message for the caller.
-pub fn check(text: &str, shape: Shape) -> Result<(), String> {
+/// Why an agent's response does not have the expected shape. The message is for the caller.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidResponse {
+    /// The response is not JSON.
+    #[error("the response is not valid JSON: {0}")]
+    Syntax(String),
+    /// A field that the mesh reads is repeated, misspelt or of the wrong type.
+    #[error("in the response, {}", .0.sentence())]
+    Field(Fault),
+    /// The response has other members than its method returns.
+    #[error("the response must {0}")]
+    Shape(&'static str),
+    /// The named field lacks the task's id.
+    #[error("the response must identify its task in `{0}`")]
+    NoTaskId(&'static str),
+    /// The task's id is not valid.
+    #[error(transparent)]
+    TaskId(Failure),
+}
+
+/// Checks that a response has the expected shape.
+pub fn check(text: &str, shape: Shape) -> Result<(), InvalidResponse> {
     match shape {
         Shape::Any => Ok(()),
         _ => read_checked(text, shape).map(drop),
@@ -85,7 +107,7 @@ pub fn check(text: &str, shape: Shape) -> Result<(), String> {
 }
 
 /// Like [`check`], and returns the response with its metadata. `text` must borrow from `body`.
-pub fn checked(body: &Bytes, text: &str, shape: Shape) -> Result<Payload, String> {
+pub fn checked(body: &Bytes, text: &str, shape: Shape) -> Result<Payload, InvalidResponse> {
     let mut payload = Payload::trusted(body.slice_ref(text.as_bytes()));
     if shape != Shape::Any {
         let metadata = read_checked(text, shape)?.summary(usage::adk_model_call(text));
@@ -94,12 +116,12 @@ pub fn checked(body: &Bytes, text: &str, shape: Shape) -> Result<Payload, String
     Ok(payload)
 }
 
-fn read_checked(text: &str, shape: Shape) -> Result<Response<'_>, String> {
+fn read_checked(text: &str, shape: Shape) -> Result<Response<'_>, InvalidResponse> {
     let response = read(text).map_err(|error| match error {
-        ReadError::Syntax(detail) => format!("the response is not valid JSON: {detail}"),
-        ReadError::Fault(fault) => format!("in the response, {}", fault.sentence()),
+        ReadError::Syntax(detail) => InvalidResponse::Syntax(detail),
+        ReadError::Fault(fault) => InvalidResponse::Field(fault),
     })?;
-    let wrong = |what: &str| Err(format!("the response must {what}"));
+    let wrong = |expected| Err(InvalidResponse::Shape(expected));
     let updates = usize::from(response.has_status) + usize::from(response.has_artifact);
     let results = usize::from(response.has_task) + usize::from(response.has_message);
     match shape {
@@ -128,9 +150,9 @@ fn read_checked(text: &str, shape: Shape) -> Result<Response<'_>, String> {
     };
     let id = raw.and_then(json::string).unwrap_or_default();
     if id.is_empty() {
-        return wrong(&format!("identify its task in `{field}`"));
+        return Err(InvalidResponse::NoTaskId(field));
     }
-    check_id(field, &id).map_err(|failure| failure.message)?;
+    check_id(field, &id).map_err(InvalidResponse::TaskId)?;
     Ok(response)
 }
 
@@ -271,10 +293,10 @@ mod tests {
     fn a_response_of_the_wrong_shape_is_refused_with_the_reason() {
         let task = r#"{"task":{"id":"t","status":{}}}"#;
         let update = r#"{"statusUpdate":{"taskId":"t","status":{}}}"#;
-        assert_eq!(check(task, Shape::Message), Ok(()));
-        assert_eq!(check(task, Shape::Stream), Ok(()));
-        assert_eq!(check(update, Shape::Stream), Ok(()));
-        assert_eq!(check(r#"{"id":"t","status":{}}"#, Shape::Task), Ok(()));
+        check(task, Shape::Message).unwrap();
+        check(task, Shape::Stream).unwrap();
+        check(update, Shape::Stream).unwrap();
+        check(r#"{"id":"t","status":{}}"#, Shape::Task).unwrap();
         for (text, shape, word) in [
             (update, Shape::Message, "exactly one"),
             ("{}", Shape::Message, "exactly one"),
@@ -322,7 +344,7 @@ mod tests {
             ("null", Shape::Task, "must be an object"),
         ] {
             let error = check(text, shape).unwrap_err();
-            assert!(error.contains(word), "{text}: {error}");
+            assert!(error.to_string().contains(word), "{text}: {error}");
         }
     }
 }
