@@ -5,7 +5,6 @@ use clap::Parser;
 use kgents_engine::ArtifactFiles;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
-use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -47,16 +46,14 @@ fn main() -> anyhow::Result<()> {
         args.upstream
             .get_or_insert(url.context("invalid KGENTS_UPSTREAM")?);
     }
-    let filter = EnvFilter::try_from_env("KGENTS_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let output = tracing_subscriber::fmt::layer()
         // Reporting a failed write would panic, since stderr is what failed: a closed terminal or a full disk.
         .log_internal_errors(false)
         .with_writer(std::io::stderr);
     if std::io::stderr().is_terminal() {
-        logs.init();
+        kgents_logging::start("info", output);
     } else {
-        logs.json().init();
+        kgents_logging::start("info", output.json());
     }
     let deciders = {
         let read = |name| {

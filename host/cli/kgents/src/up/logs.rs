@@ -2,7 +2,7 @@
 
 use crate::cli::LogFormat;
 use std::io::IsTerminal as _;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::Layer as _;
 use tracing_subscriber::fmt::format::FmtSpan;
 
 /// The filter without `-v`.
@@ -19,7 +19,6 @@ pub fn start(format: LogFormat, verbosity: u8, coloured: bool) {
         1 => VERBOSE,
         _ => ALL,
     };
-    let filter = EnvFilter::try_from_env("KGENTS_LOG").unwrap_or_else(|_| EnvFilter::new(default));
     let text = match format {
         LogFormat::Text => true,
         LogFormat::Json => false,
@@ -31,16 +30,15 @@ pub fn start(format: LogFormat, verbosity: u8, coloured: bool) {
     } else {
         FmtSpan::NONE
     };
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let layer = tracing_subscriber::fmt::layer()
         .with_span_events(spans)
         // Reporting a failed write would panic, since stderr is what failed: a closed terminal or a full disk.
         .log_internal_errors(false)
         .with_writer(std::io::stderr);
-    // Fails only when logging was started before, which does no harm.
-    let _ = if text {
-        builder.with_target(false).with_ansi(coloured).try_init()
+    let output = if text {
+        layer.with_target(false).with_ansi(coloured).boxed()
     } else {
-        builder.json().flatten_event(true).try_init()
+        layer.json().flatten_event(true).boxed()
     };
+    kgents_logging::start(default, output);
 }
