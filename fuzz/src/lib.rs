@@ -5,6 +5,7 @@
 //! `seeds/`, which has valid inputs, invalid ones and regressions.
 
 mod arguments;
+mod caller;
 mod clusters;
 mod content;
 mod delegation;
@@ -46,7 +47,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 27] = [
+pub const TARGETS: [Target; 28] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -74,6 +75,7 @@ pub const TARGETS: [Target; 27] = [
     ("content", content::events),
     ("argument", arguments::text),
     ("conninfo", conninfo),
+    ("caller", caller::name),
 ];
 
 /// A database URL, or a password file.
