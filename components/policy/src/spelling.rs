@@ -9,12 +9,7 @@ use unicode_normalization::UnicodeNormalization as _;
 
 /// Cedar's `like`. A pattern is its literal parts, with a wildcard between each two.
 pub(crate) fn is_like(text: &str, parts: &[String]) -> bool {
-    let [first, middle @ .., last] = parts else {
-        return parts.first().is_some_and(|only| only == text);
-    };
-    let after = |rest: Option<_>, part: &String| Some(str::split_once(rest?, part.as_str())?.1);
-    let rest = middle.iter().fold(text.strip_prefix(first.as_str()), after);
-    rest.is_some_and(|rest| rest.ends_with(last.as_str()))
+    kgents_wildcard::matches_literals(parts.iter().map(String::as_str), text)
 }
 
 /// Like [`is_like`], and a pattern such as `/data/*` also matches its folder.

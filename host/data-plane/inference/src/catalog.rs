@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::provider::{Provider, matches};
+use crate::error::CatalogError;
+use crate::provider::Provider;
 use crate::request::Mode;
 
 /// Gemini accepts a model's name with and without this prefix, and lists it with the prefix.
@@ -50,16 +51,16 @@ impl Catalog {
     pub fn new(
         providers: Vec<Provider>,
         aliases: BTreeMap<String, Vec<String>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, CatalogError> {
         providers.iter().try_for_each(crate::headers::check)?;
         for (alias, models) in &aliases {
             let is_unknown =
                 |model: &&String| !providers.iter().any(|provider| provider.serves(model));
             if let Some(model) = models.iter().find(is_unknown) {
-                return Err(format!(
-                    "no provider serves `{model}`, a model of the alias `{alias}`; add it to a \
-                     provider's `models` in mesh.yaml, or remove it from `aliases`"
-                ));
+                return Err(CatalogError::UnservedModel {
+                    alias: alias.clone(),
+                    model: model.clone(),
+                });
             }
         }
         let providers = providers.into_iter().map(Arc::new).collect();
@@ -81,7 +82,9 @@ impl Catalog {
     pub(crate) fn canonical<'a>(&self, name: &'a str) -> &'a str {
         let is_configured = || {
             let mut patterns = self.providers.iter().flat_map(|provider| &provider.models);
-            patterns.any(|pattern| pattern.starts_with(GEMINI_PREFIX) && matches(pattern, name))
+            patterns.any(|pattern| {
+                pattern.starts_with(GEMINI_PREFIX) && kgents_wildcard::matches(pattern, name)
+            })
         };
         name.strip_prefix(GEMINI_PREFIX)
             .filter(|_| !is_configured())
@@ -119,7 +122,7 @@ impl Catalog {
 mod tests {
     use super::*;
 
-    fn catalog(alias: &[&str]) -> Result<Catalog, String> {
+    fn catalog(alias: &[&str]) -> Result<Catalog, CatalogError> {
         let serving = |name, models: &[&str]| Provider {
             models: models.iter().map(|model| (*model).to_owned()).collect(),
             ..crate::provider::tests::provider(name)
@@ -139,7 +142,7 @@ mod tests {
             .iter()
             .map(|it| format!("{}@{}", it.model, it.provider.name));
         assert_eq!(named.collect::<Vec<_>>(), ["y@b", "x@a", "x@b"]);
-        assert!(catalog(&["z"]).err().unwrap().contains("`z`"));
+        assert!(catalog(&["z"]).err().unwrap().to_string().contains("`z`"));
     }
 
     #[test]

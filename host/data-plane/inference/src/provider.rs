@@ -122,7 +122,9 @@ impl Provider {
     }
 
     pub(crate) fn serves(&self, model: &str) -> bool {
-        self.models.iter().any(|pattern| matches(pattern, model))
+        self.models
+            .iter()
+            .any(|pattern| kgents_wildcard::matches(pattern, model))
     }
 
     pub(crate) fn price(&self, model: &str) -> Option<Price> {
@@ -139,28 +141,18 @@ impl Provider {
     }
 
     pub(crate) fn shares(&self, id: &str) -> bool {
-        self.shared_ids.iter().any(|pattern| matches(pattern, id))
+        self.shared_ids
+            .iter()
+            .any(|pattern| kgents_wildcard::matches(pattern, id))
     }
 }
 
 fn longest_match<T: Clone>(by_pattern: &[(String, T)], text: &str) -> Option<T> {
     by_pattern
         .iter()
-        .filter(|(pattern, _)| matches(pattern, text))
+        .filter(|(pattern, _)| kgents_wildcard::matches(pattern, text))
         .max_by_key(|(pattern, _)| pattern.len())
         .map(|(_, value)| value.clone())
-}
-
-/// Whether `text` fits a pattern in which `*` stands for any text.
-pub(crate) fn matches(pattern: &str, text: &str) -> bool {
-    let Some((head, last)) = pattern.rsplit_once('*') else {
-        return pattern == text;
-    };
-    let mut parts = head.split('*');
-    let rest = parts.next().and_then(|first| text.strip_prefix(first));
-    parts
-        .fold(rest, |rest, part| Some(rest?.split_once(part)?.1))
-        .is_some_and(|rest| rest.ends_with(last))
 }
 
 #[cfg(test)]
@@ -218,20 +210,6 @@ pub(crate) mod tests {
             };
             let url = provider.endpoint(api, "a/..?").unwrap();
             assert_eq!(url.as_str(), format!("http://h{expected}"));
-        }
-    }
-
-    #[test]
-    fn a_star_matches_any_text() {
-        for (pattern, text, expected) in [
-            ("gpt-*", "gpt-4o", true),
-            ("gpt-*", "x-gpt-4", false),
-            ("*", "", true),
-            ("a*a", "a", false),
-            ("a*b*c", "acbc", true),
-            ("a", "ab", false),
-        ] {
-            assert_eq!(super::matches(pattern, text), expected, "{pattern} {text}");
         }
     }
 }

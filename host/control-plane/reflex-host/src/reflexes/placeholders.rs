@@ -46,16 +46,9 @@ pub(super) fn declared(manifest: &Manifest) -> Vec<Placeholder> {
 
 /// Whether one of `patterns` names the tool. `*` matches any text.
 fn names(patterns: &[String], tool: &str) -> bool {
-    patterns.iter().any(|pattern| {
-        let mut pieces = pattern.split('*');
-        let rest = pieces.next().and_then(|first| tool.strip_prefix(first));
-        let Some(last) = pieces.next_back() else {
-            return rest == Some("");
-        };
-        let rest = rest.and_then(|rest| rest.strip_suffix(last));
-        let after = |rest, piece| Some(str::split_once(rest, piece)?.1);
-        rest.and_then(|rest| pieces.try_fold(rest, after)).is_some()
-    })
+    patterns
+        .iter()
+        .any(|pattern| kgents_wildcard::matches(pattern, tool))
 }
 
 /// Returns the denial of a call of `tool` with this text, if the text has a placeholder. A rule that
