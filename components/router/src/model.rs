@@ -120,12 +120,66 @@ pub struct Model {
     pub(crate) centroids: Centroids,
 }
 
+/// A WIT field of the tables has the wrong size, or a number out of range.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{field}` {fault}")]
+pub struct TableError {
+    /// The field's path, such as `words.weights[3]`.
+    pub field: String,
+    /// What is wrong with it.
+    pub fault: TableFault,
+}
+
+/// What is wrong with a field of the tables.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TableFault {
+    /// A name is empty.
+    #[error("is empty")]
+    Empty,
+    /// A count overflows.
+    #[error("is too large")]
+    TooLarge,
+    /// A head has this many dimensions.
+    #[error("is {0}, and must be from 1 to {DIMENSIONS_MAX}")]
+    Dimensions(u32),
+    /// A scale is zero or negative.
+    #[error("must be greater than 0")]
+    NotPositive,
+    /// A quantized step has no opposite.
+    #[error("is -128, and must be from -{BYTE_MAX} to {BYTE_MAX}")]
+    Step,
+    /// A list has the wrong length.
+    #[error("has {actual} numbers, and must have {per_item} for each of {count} {item}s")]
+    Size {
+        /// Its length.
+        actual: usize,
+        /// The numbers that each item needs.
+        per_item: usize,
+        /// The number of items.
+        count: usize,
+        /// The kind of item, such as `route`.
+        item: &'static str,
+    },
+    /// A number is infinite or NaN.
+    #[error("is not a finite number")]
+    NotFinite,
+}
+
+impl TableFault {
+    fn at(self, field: impl Into<String>) -> TableError {
+        TableError {
+            field: field.into(),
+            fault: self,
+        }
+    }
+}
+
 impl Model {
     /// Validates the tables and quantizes the heads.
     ///
     /// # Errors
-    /// Names the WIT field that has the wrong size or a number out of range.
-    pub fn load(mut tables: Tables) -> Result<Self, String> {
+    /// When a WIT field has the wrong size or a number out of range.
+    pub fn load(mut tables: Tables) -> Result<Self, TableError> {
         let example_offsets = example_offsets(&tables.routes)?;
         let examples = example_offsets.last().copied().unwrap_or(0);
         let routes = tables.routes.len();
@@ -189,18 +243,18 @@ fn rows(head: &mut Head) -> Rows {
     Rows::of(&std::mem::take(&mut head.weights), head.dimensions as usize)
 }
 
-fn example_offsets(routes: &[Route]) -> Result<Vec<usize>, String> {
+fn example_offsets(routes: &[Route]) -> Result<Vec<usize>, TableError> {
     let mut example_offsets = Vec::with_capacity(routes.len() + 1);
     let mut total = 0_usize;
     example_offsets.push(total);
     for (index, route) in routes.iter().enumerate() {
         if route.agent.is_empty() {
-            return Err(format!("`routes[{index}].agent` is empty"));
+            return Err(TableFault::Empty.at(format!("routes[{index}].agent")));
         }
         total = usize::try_from(route.examples)
             .ok()
             .and_then(|count| total.checked_add(count))
-            .ok_or_else(|| format!("`routes[{index}].examples` is too large"))?;
+            .ok_or_else(|| TableFault::TooLarge.at(format!("routes[{index}].examples")))?;
         example_offsets.push(total);
     }
     Ok(example_offsets)
@@ -218,12 +272,10 @@ fn index_agents(routes: &[Route]) -> (Vec<usize>, usize) {
 }
 
 /// Validates a head and returns its dimensions.
-fn head(field: &str, head: &Head, routes: usize) -> Result<usize, String> {
+fn head(field: &str, head: &Head, routes: usize) -> Result<usize, TableError> {
     let dimensions = head.dimensions;
     if !(1..=DIMENSIONS_MAX).contains(&dimensions) {
-        return Err(format!(
-            "`{field}.dimensions` is {dimensions}, and must be from 1 to {DIMENSIONS_MAX}"
-        ));
+        return Err(TableFault::Dimensions(dimensions).at(format!("{field}.dimensions")));
     }
     let dimensions = dimensions as usize;
     let weights = format!("{field}.weights");
@@ -235,25 +287,28 @@ fn head(field: &str, head: &Head, routes: usize) -> Result<usize, String> {
     Ok(dimensions)
 }
 
-fn vectors(field: &str, table: &Examples, count: usize, dimensions: usize) -> Result<(), String> {
+fn vectors(
+    field: &str,
+    table: &Examples,
+    count: usize,
+    dimensions: usize,
+) -> Result<(), TableError> {
     let steps = format!("{field}.steps");
     let scales = format!("{field}.scales");
     size(&steps, table.steps.len(), count, dimensions, "example")?;
     size(&scales, table.scales.len(), count, 1, "example")?;
     finite(&scales, &table.scales)?;
     if let Some(index) = table.scales.iter().position(|scale| *scale <= 0.0) {
-        return Err(format!("`{scales}[{index}]` must be greater than 0"));
+        return Err(TableFault::NotPositive.at(format!("{scales}[{index}]")));
     }
     let is_outside = |step: &i8| i16::from(*step).abs() > BYTE_MAX;
     match table.steps.iter().position(is_outside) {
-        Some(index) => Err(format!(
-            "`{steps}[{index}]` is -128, and must be from -{BYTE_MAX} to {BYTE_MAX}"
-        )),
+        Some(index) => Err(TableFault::Step.at(format!("{steps}[{index}]"))),
         None => Ok(()),
     }
 }
 
-fn calibration(field: &str, table: &Calibration, features: usize) -> Result<(), String> {
+fn calibration(field: &str, table: &Calibration, features: usize) -> Result<(), TableError> {
     for (name, logistic, count) in [
         ("in-scope", &table.in_scope, features),
         ("right", &table.right, RIGHT_FEATURES),
@@ -267,19 +322,29 @@ fn calibration(field: &str, table: &Calibration, features: usize) -> Result<(), 
     Ok(())
 }
 
-fn size(field: &str, actual: usize, count: usize, per_item: usize, of: &str) -> Result<(), String> {
+fn size(
+    field: &str,
+    actual: usize,
+    count: usize,
+    per_item: usize,
+    item: &'static str,
+) -> Result<(), TableError> {
     if count.checked_mul(per_item) == Some(actual) {
         return Ok(());
     }
-    Err(format!(
-        "`{field}` has {actual} numbers, and must have {per_item} for each of {count} {of}s"
-    ))
+    let fault = TableFault::Size {
+        actual,
+        per_item,
+        count,
+        item,
+    };
+    Err(fault.at(field))
 }
 
-fn finite(field: &str, numbers: &[f32]) -> Result<(), String> {
+fn finite(field: &str, numbers: &[f32]) -> Result<(), TableError> {
     match numbers.iter().position(|number| !number.is_finite()) {
-        Some(_) if numbers.len() == 1 => Err(format!("`{field}` is not a finite number")),
-        Some(index) => Err(format!("`{field}[{index}]` is not a finite number")),
+        Some(_) if numbers.len() == 1 => Err(TableFault::NotFinite.at(field)),
+        Some(index) => Err(TableFault::NotFinite.at(format!("{field}[{index}]"))),
         None => Ok(()),
     }
 }

@@ -6,7 +6,9 @@ use crate::{classify, fast_path, model, rank};
 
 impl wit::GuestModel for model::Model {
     fn load(tables: wit::Tables) -> Result<wit::Model, String> {
-        Self::load(tables.into()).map(wit::Model::new)
+        Self::load(tables.into())
+            .map(wit::Model::new)
+            .map_err(|error| error.to_string())
     }
 
     fn rank(&self, vectors: wit::Vectors, limit: u32) -> Vec<wit::Ranked> {

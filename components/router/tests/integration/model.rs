@@ -195,7 +195,7 @@ fn an_error_for_invalid_tables_names_the_field() {
         let mut tables = with_sentences(tables(&[("books", 2), ("music", 2)]));
         assert!(Model::load(tables.clone()).is_ok());
         spoil(&mut tables);
-        assert_eq!(Model::load(tables).unwrap_err(), expected);
+        assert_eq!(Model::load(tables).unwrap_err().to_string(), expected);
     }
 }
 
@@ -205,7 +205,7 @@ fn an_overflowing_example_count_is_refused() {
     for route in &mut tables.routes {
         route.examples = u32::MAX;
     }
-    let problem = Model::load(tables).unwrap_err();
+    let problem = Model::load(tables).unwrap_err().to_string();
     assert!(problem.starts_with("`words-examples."), "{problem}");
 }
 
