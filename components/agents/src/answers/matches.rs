@@ -19,9 +19,6 @@ const SHARE_OF_BEST_MIN: f32 = 0.7;
 const SIMILARITY_MIN: f32 = 0.4;
 const SIMILARITY_UNROUTED_MIN: f32 = 0.55;
 
-/// Weight of the coverage beside the cosine, as in the router's ranking.
-const COVERAGE_WEIGHT: f32 = 0.35;
-
 /// The words that can stand between the subject of a lookup and its task.
 const LINKS: &str = "can could handles handle covers that for of with about after to";
 
@@ -86,9 +83,11 @@ pub fn list_matches(candidates: Vec<Candidate>) -> Reply {
 }
 
 /// How alike the task and the agent's best skill are, 0.0 to 1.0.
-fn similarity(one: &Candidate) -> f32 {
-    let fused = |cosine: f32| (cosine + COVERAGE_WEIGHT * one.coverage) / (1.0 + COVERAGE_WEIGHT);
-    one.cosine.map_or(one.coverage, fused)
+fn similarity(candidate: &Candidate) -> f32 {
+    match candidate.cosine {
+        Some(cosine) => kgents_fusion::normalized_score(cosine, candidate.coverage),
+        None => candidate.coverage,
+    }
 }
 
 #[cfg(test)]

@@ -13,9 +13,6 @@ const REMEMBERED_MAX: usize = 16;
 const ASSUMED_SCORE: f32 = 0.25;
 const ASSUMED_COVERAGE: f32 = 0.15;
 
-/// Weight of the coverage in a score that has a cosine, as in the search's ranking.
-const COVERAGE_BESIDE_COSINE: f32 = 0.35;
-
 /// How well an agent has matched the conversation's current subject.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Affinity {
@@ -110,7 +107,7 @@ pub(super) fn score(candidate: &Candidate, has_cosines: bool) -> f32 {
     let cosine = candidate.vector.unwrap_or(0.0);
     let coverage = candidate.coverage;
     if has_cosines {
-        probability(cosine) + COVERAGE_BESIDE_COSINE * probability(coverage)
+        kgents_fusion::score(probability(cosine), probability(coverage))
     } else {
         probability(coverage)
     }

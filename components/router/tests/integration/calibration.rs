@@ -239,3 +239,12 @@ fn every_mark_names_a_query_and_agrees_with_its_route() {
         "why does nobody do {out_of_scope:?}"
     );
 }
+
+#[test]
+fn the_shared_coverage_weight_is_the_fitted_one() {
+    let calibration: serde_json::Value = serde_json::from_str(CALIBRATION).unwrap();
+    let ranking = &calibration["encoder"]["ranking"];
+    let weight = |name: &str| ranking[name].as_f64().unwrap() as f32;
+    assert_eq!(weight("cosine"), 1.0);
+    assert_eq!(weight("coverage"), kgents_fusion::COVERAGE_WEIGHT);
+}

@@ -29,8 +29,6 @@ const OF_SKILL_MAX: usize = 64;
 const INDEXED_BYTES_MAX: usize = 200;
 /// A caller's shorter example, such as "yes please", could be a follow-up in any conversation.
 const WORDS_MIN: usize = 3;
-/// The weight of word coverage beside the cosine, as in the router's ranking.
-const COVERAGE_WEIGHT: f32 = 0.35;
 /// An agent with a lower score has no claim to a request.
 const CLAIM_MIN: f32 = 0.25;
 /// The lead from which a request clearly belongs to another agent. With it, that agent scores 0.4,
@@ -221,7 +219,7 @@ fn place<'a>(given: &'a Given<'a>, known: &Directory, embedder: &Embedder) -> Op
     let (own, others): (Vec<_>, Vec<_>) =
         hits.partition(|(found, _)| found.content() == agent.content());
     let score = |hit: &Hit| match hit.vector {
-        Some(cosine) => cosine + COVERAGE_WEIGHT * hit.coverage,
+        Some(cosine) => kgents_fusion::score(cosine, hit.coverage),
         None => hit.coverage,
     };
     let fit = own.iter().map(|(_, hit)| score(hit));

@@ -15,8 +15,6 @@ use crate::words::words;
 use kgents_encoder::{Embedding, Quantized, Query};
 use std::sync::Arc;
 
-/// The weight of the words beside the cosine, as in the router's ranking.
-const WORDS_WEIGHT: f32 = 0.35;
 /// About the cosine of unrelated texts. The estimate for a tool without a vector starts here.
 const COSINE_UNRELATED: f32 = 0.1;
 /// A longer word also counts by its first letters, so that "translating" finds "translation".
@@ -51,7 +49,7 @@ impl Index {
                 None if words > 0.0 => COSINE_UNRELATED + (1.0 - COSINE_UNRELATED) * words,
                 None => 0.0,
             };
-            (cosine + WORDS_WEIGHT * words) / (1.0 + WORDS_WEIGHT)
+            kgents_fusion::normalized_score(cosine, words)
         };
         let mut scores = if cosines.iter().all(Option::is_none) {
             by_words
