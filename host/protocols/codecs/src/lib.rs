@@ -58,7 +58,6 @@ mod response;
 pub mod rest;
 pub mod sse;
 mod task;
-pub mod timestamp;
 pub mod translate;
 pub mod upstream;
 
@@ -71,6 +70,6 @@ pub use card::{Card, Skill};
 pub use decode::{Decoded, decode};
 pub use error_body::ErrorBody;
 pub use head::{RequestHead, Version};
+pub use kgents_timestamp::Timestamp;
 pub use path::{Refusal, accepts, needs_body};
 pub use reply::{Encoded, ReplyBinding, ReplyShape};
-pub use timestamp::Timestamp;

@@ -3,7 +3,7 @@
 
 use kgents_types::Payload;
 
-use crate::timestamp::Timestamp;
+use crate::Timestamp;
 
 const NAME: &str = "\"timestamp\"";
 

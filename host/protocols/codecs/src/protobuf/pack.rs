@@ -10,7 +10,7 @@ use super::schema::{Field, Kind, Message, Shape, nested, number_of};
 use super::value::{pack_struct, pack_value};
 use super::wire::{Records, Writer};
 use super::{CodecError, FIELDS_MEMBER, FieldPath, MEMBERS_FIELD};
-use crate::timestamp::Timestamp;
+use crate::Timestamp;
 
 /// ProtoJSON accepts base64 with or without padding.
 const LENIENT: GeneralPurposeConfig =

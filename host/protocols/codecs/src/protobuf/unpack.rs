@@ -12,7 +12,7 @@ use super::schema::{Field, Kind, Message, Shape, name_of, nested};
 use super::value::{entry_of, unpack_struct, unpack_value};
 use super::wire::{Record, Records, Wire, malformed};
 use super::{CodecError, FIELDS_MEMBER, FieldPath, MEMBERS_FIELD};
-use crate::timestamp::Timestamp;
+use crate::Timestamp;
 
 /// Decodes a protobuf message to ProtoJSON. Required fields are written even if empty, as A2A
 /// demands. An error names the invalid field.

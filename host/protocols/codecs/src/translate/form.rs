@@ -10,7 +10,7 @@ use kgents_types::json::members::Fault;
 use kgents_types::json::{self, clip};
 use serde_json::value::RawValue;
 
-use crate::timestamp::Timestamp;
+use crate::Timestamp;
 
 /// The maximum number of fields listed in [`Translation::lost`].
 const LOST_MAX: usize = 16;

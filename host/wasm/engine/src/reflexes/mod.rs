@@ -38,7 +38,7 @@ pub use call_trigger::{
 };
 pub use component_cache::{ComponentCache, Deployed};
 pub use config::{ComponentCacheConfig, ReflexConfig};
-pub use cron::Cron;
+pub use cron::{Cron, ParseCronError};
 pub use engine::{Precompiled, ReflexEngine};
 pub use error::Error;
 pub use manifest::{
@@ -47,5 +47,5 @@ pub use manifest::{
 };
 pub use reflex::Reflex;
 pub use remote::{Ask, AskAboutCall, RemoteReflex, to_wire_json};
-pub use timestamp::offset;
+pub use timestamp::InvalidMoment;
 pub use usage::{CacheUsage, ExhaustedResource, open_maps};

@@ -1,96 +1,48 @@
-//! Parses and formats RFC 3339 timestamps.
+//! Converts a [`Moment`] from and to RFC 3339.
 
 use std::fmt;
 use std::str::FromStr;
 
-use croner::{CivilDateTime, CronDateTime as _, Resolution};
+use kgents_timestamp::Timestamp;
 
 use super::Moment;
-use super::cron::Utc;
 
-/// 0001-01-01T00:00:00Z and 9999-12-31T23:59:59Z. Source: google.protobuf.Timestamp.
-const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+/// A text is not an RFC 3339 timestamp in the years 1 to 9999.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid timestamp `{text}`; use RFC 3339, like `2026-01-01T00:00:00Z`")]
+pub struct InvalidMoment {
+    text: String,
+}
 
 impl FromStr for Moment {
-    type Err = String;
+    type Err = InvalidMoment;
 
     /// Parses `2026-01-01T00:00:00Z`, with an optional fraction and UTC offset.
-    fn from_str(text: &str) -> Result<Self, String> {
-        read(text).ok_or_else(|| {
-            format!("invalid timestamp `{text}`; use RFC 3339, like `2026-01-01T00:00:00Z`")
+    fn from_str(text: &str) -> Result<Self, InvalidMoment> {
+        let timestamp = Timestamp::read_rfc3339(text).ok_or_else(|| InvalidMoment {
+            text: text.to_owned(),
+        })?;
+        Ok(Self {
+            seconds: timestamp.seconds,
+            nanoseconds: timestamp.nanos.unsigned_abs(),
         })
     }
 }
 
-fn read(text: &str) -> Option<Moment> {
-    let field = |from: usize, to: usize| {
-        let digits = text.get(from..to)?;
-        let all_digits = digits.bytes().all(|digit| digit.is_ascii_digit());
-        all_digits.then(|| digits.parse::<u32>().ok())?
-    };
-    for (at, separators) in [(4, "-"), (7, "-"), (10, "Tt"), (13, ":"), (16, ":")] {
-        text.get(at..=at)
-            .filter(|separator| separators.contains(*separator))?;
-    }
-    let civil = CivilDateTime::from_ymd_hms_opt(
-        i32::try_from(field(0, 4)?).ok()?,
-        field(5, 7)?,
-        field(8, 10)?,
-        field(11, 13)?,
-        field(14, 16)?,
-        field(17, 19)?,
-    )?;
-    let mut rest = text.get(19..)?;
-    let mut nanoseconds = 0;
-    if let Some(fraction) = rest.strip_prefix('.') {
-        let end = fraction.find(|c: char| !c.is_ascii_digit())?;
-        rest = fraction.get(end..).filter(|_| (1..=9).contains(&end))?;
-        nanoseconds = format!("{:0<9}", fraction.get(..end)?).parse().ok()?;
-    }
-    let offset = match rest {
-        "Z" | "z" => 0,
-        _ => offset(rest)?,
-    };
-    let Ok(Resolution::Single(Utc(local))) = Utc(0).resolve_civil(civil) else {
-        return None;
-    };
-    let seconds = local - offset;
-    SECONDS.contains(&seconds).then_some(Moment {
-        seconds,
-        nanoseconds,
-    })
-}
-
-/// Parses a UTC offset such as `+02:00` into seconds.
-pub fn offset(text: &str) -> Option<i64> {
-    let sign = match text.get(..1)? {
-        "+" => 1,
-        "-" => -1,
-        _ => return None,
-    };
-    let (hours, minutes) = text.get(1..)?.split_once(':')?;
-    let part = |digits: &str, max: i64| {
-        let is_two_digits = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_digit());
-        let value = is_two_digits.then(|| digits.parse::<i64>().ok())??;
-        (value <= max).then_some(value)
-    };
-    Some(sign * (part(hours, 23)? * 3_600 + part(minutes, 59)? * 60))
-}
-
 impl fmt::Display for Moment {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}", Utc(self.seconds).to_civil())?;
-        if self.nanoseconds > 0 {
-            let fraction = format!("{:09}", self.nanoseconds);
-            write!(formatter, ".{}", fraction.trim_end_matches('0'))?;
-        }
-        formatter.write_str("Z")
+        let timestamp = Timestamp {
+            seconds: self.seconds,
+            nanos: self.nanoseconds.cast_signed(),
+        };
+        timestamp.fmt(formatter)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kgents_timestamp::SECONDS;
     use proptest::prelude::*;
 
     #[test]
