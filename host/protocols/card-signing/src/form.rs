@@ -50,12 +50,20 @@ pub struct Signed {
     pub left_out: Vec<String>,
 }
 
+/// A field that an SDK would read as an alias of another. The two forms would then describe
+/// different cards.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("field `{path}` is ambiguous: it can be mistaken for another field")]
+pub struct AmbiguousField {
+    /// The field's path, such as `skills[0].input_modes`.
+    pub path: String,
+}
+
 /// Builds the payload that a signature in this form covers.
 ///
 /// # Errors
-/// The path of a field that an SDK would read as an alias of another. The two forms would then
-/// describe different cards.
-pub fn signed(card: &Value, form: Form) -> Result<Signed, String> {
+/// When the card has an ambiguous field.
+pub fn signed(card: &Value, form: Form) -> Result<Signed, AmbiguousField> {
     let mut walk = Walk {
         form,
         path_steps: Vec::new(),
@@ -66,7 +74,7 @@ pub fn signed(card: &Value, form: Form) -> Result<Signed, String> {
     let members = members.filter(|(name, _)| *name != "signatures");
     let kept = walk.members(members, &CARD);
     match walk.alias {
-        Some(alias) => Err(alias),
+        Some(path) => Err(AmbiguousField { path }),
         None => Ok(Signed {
             payload: canonical(&Value::Object(kept)),
             left_out: walk.left_out,
@@ -296,7 +304,7 @@ mod tests {
         ] {
             let card = read_json(card.as_bytes()).unwrap();
             for form in [Form::Spec, Form::Sdk] {
-                assert_eq!(signed(&card, form), Err(expected.to_owned()));
+                assert_eq!(signed(&card, form).unwrap_err().path, expected);
             }
         }
     }

@@ -26,7 +26,7 @@ mod verify;
 
 pub use algorithm::Algorithm;
 pub use fault::Fault;
-pub use form::{Form, NAMED_MAX, Signed, signed};
+pub use form::{AmbiguousField, Form, NAMED_MAX, Signed, signed};
 pub use header::Protected;
 pub use json::{Unreadable, read_json};
 pub use key::{KeyError, KeySet, PublicKey};

@@ -212,7 +212,8 @@ pub fn sign(
     .write();
     let mut payloads = Vec::new();
     for form in [Form::Sdk, Form::Spec] {
-        payloads.push(signed(&card, form).map_err(SignError::Ambiguous)?.payload);
+        let signed = signed(&card, form).map_err(|field| SignError::Ambiguous(field.path))?;
+        payloads.push(signed.payload);
     }
     payloads.dedup();
     let sign = |payload: &String| {

@@ -121,8 +121,9 @@ pub fn verify(card: &[u8], trusted: &[Trusted]) -> Result<Verified, Unverified> 
     if signatures.is_empty() {
         return Err(Unverified::Unsigned);
     }
-    let spec = signed(&card, Form::Spec).map_err(Unverified::Ambiguous)?;
-    let sdk = signed(&card, Form::Sdk).map_err(Unverified::Ambiguous)?;
+    let in_form = |form| signed(&card, form).map_err(|field| Unverified::Ambiguous(field.path));
+    let spec = in_form(Form::Spec)?;
+    let sdk = in_form(Form::Sdk)?;
     let mut forms = vec![(Form::Spec, spec)];
     if forms.iter().all(|(_, spec)| spec.payload != sdk.payload) {
         forms.push((Form::Sdk, sdk));

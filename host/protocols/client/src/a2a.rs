@@ -120,7 +120,7 @@ impl Stream {
                 return Ok(None);
             };
             self.ready
-                .extend(self.events.push(&chunk).map_err(Error::Malformed)?);
+                .extend(self.events.push(&chunk).map_err(Error::malformed)?);
         }
     }
 }
@@ -133,8 +133,7 @@ fn result_of(status: StatusCode, body: &[u8]) -> Result<Value, Error> {
     if !status.is_success() {
         return Err(Error::Refused(Refusal::bare(status)));
     }
-    let mut answer: Value =
-        serde_json::from_slice(body).map_err(|error| Error::Malformed(error.to_string()))?;
+    let mut answer: Value = serde_json::from_slice(body).map_err(Error::malformed)?;
     match answer.get_mut("result") {
         Some(result) => Ok(result.take()),
         None => Err(Error::Malformed("neither `result` nor `error`".to_owned())),

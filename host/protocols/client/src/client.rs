@@ -177,7 +177,7 @@ impl Client {
         }
         // DELETE may succeed without a body.
         let body: &[u8] = if body.is_empty() { b"null" } else { &body };
-        serde_json::from_slice(body).map_err(|error| Error::Malformed(error.to_string()))
+        serde_json::from_slice(body).map_err(Error::malformed)
     }
 
     /// Sends a request and reads its whole response within the timeout.

@@ -38,6 +38,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn malformed(problem: impl std::fmt::Display) -> Self {
+        Self::Malformed(problem.to_string())
+    }
+
     pub(crate) fn unreachable(url: &str, source: impl Into<Cause>) -> Self {
         Self::Unreachable {
             url: url.to_owned(),

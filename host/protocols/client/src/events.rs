@@ -6,6 +6,11 @@ use kgents_codecs::sse::Decoder;
 /// Four times the largest request that the mesh accepts by default.
 const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// An event is larger than 16 MiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("stream event is larger than {EVENT_BYTES_MAX} bytes")]
+pub struct EventTooLarge;
+
 /// Decodes a stream chunk by chunk.
 #[derive(Debug)]
 pub struct Events(Decoder);
@@ -20,11 +25,12 @@ impl Events {
     /// Returns the data of each event that `chunk` completes. Empty events are skipped.
     ///
     /// # Errors
-    /// A message, when an event is larger than 16 MiB.
-    pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<Bytes>, String> {
+    /// When an event is larger than 16 MiB.
+    pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<Bytes>, EventTooLarge> {
         let mut events = Vec::new();
-        let fed = self.0.feed(chunk, |event| events.push(event.data));
-        fed.map_err(|_| format!("stream event is larger than {EVENT_BYTES_MAX} bytes"))?;
+        self.0
+            .feed(chunk, |event| events.push(event.data))
+            .map_err(|_| EventTooLarge)?;
         Ok(events)
     }
 }

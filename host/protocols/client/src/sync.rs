@@ -47,15 +47,26 @@ impl std::fmt::Display for Key {
     }
 }
 
+/// A Reflex resource has a name that no reflex can have.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReflexNameError {
+    /// The name contains the separator between a tenant's namespace and name.
+    #[error("metadata.name: must not contain `--`")]
+    Separator,
+    /// The name in the mesh, which can include the namespace, is not a DNS label.
+    #[error("metadata.name: `{0}` must be at most 63 characters of a-z, 0-9 and `-`")]
+    NotALabel(String),
+}
+
 impl Key {
     /// A Reflex's name in a mesh that runs in `mesh_namespace`. Policies grant rights by name,
     /// so a tenant's reflex is `NAMESPACE--NAME`.
     ///
     /// # Errors
-    /// Why the name cannot be used.
-    pub fn reflex_name(&self, mesh_namespace: &str) -> Result<String, String> {
+    /// When the name cannot be used.
+    pub fn reflex_name(&self, mesh_namespace: &str) -> Result<String, ReflexNameError> {
         if self.name.contains("--") {
-            return Err("metadata.name: must not contain `--`".to_owned());
+            return Err(ReflexNameError::Separator);
         }
         let name = if self.namespace == mesh_namespace {
             self.name.clone()
@@ -63,9 +74,7 @@ impl Key {
             format!("{}--{}", self.namespace, self.name)
         };
         if !kgents_types::is_label(&name) {
-            return Err(format!(
-                "metadata.name: `{name}` must be at most 63 characters of a-z, 0-9 and `-`"
-            ));
+            return Err(ReflexNameError::NotALabel(name));
         }
         Ok(name)
     }

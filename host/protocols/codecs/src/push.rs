@@ -18,7 +18,7 @@ pub(crate) fn notification(secret: &str, body: Payload) -> Result<PushNotificati
         Ok(()) => body,
         Err(_) if body.member("kind").is_some() => event_03(&body, text)?,
         Err(_) if result_metadata::check(text, Shape::Task).is_ok() => task_event(&body),
-        Err(problem) => return Err(invalid(problem)),
+        Err(error) => return Err(invalid(error.to_string())),
     };
     Ok(PushNotification {
         secret: secret.to_owned(),
@@ -31,7 +31,7 @@ fn event_03(body: &Payload, text: &str) -> Result<Payload, Failure> {
     let json = body.as_bytes();
     let event = translate::read(Dialect::Json03, Object::Outcome, json, text).map_err(ambiguous)?;
     let text = json::text(event.as_bytes()).map_err(failure)?;
-    result_metadata::check(text, Shape::Stream).map_err(invalid)?;
+    result_metadata::check(text, Shape::Stream).map_err(|error| invalid(error.to_string()))?;
     Ok(event)
 }
 

@@ -104,14 +104,14 @@ fn validated(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failu
             Err(why) => why,
         };
         let repaired = crate::card::repair::camel_case_answer(text);
-        result_metadata::check(&repaired, expect.shape).map_err(|_| invalid(why))?;
+        result_metadata::check(&repaired, expect.shape).map_err(|_| invalid(why.to_string()))?;
         let answer = Payload::trusted(Bytes::from(repaired.clone()));
         return Ok(crate::missing_zones::with_zones(answer, &repaired));
     }
     let payload = translate::read(expect.dialect, expect.object, body, text).map_err(ambiguous)?;
     // The translation is always UTF-8.
     let text = std::str::from_utf8(payload.as_bytes()).unwrap_or_default();
-    result_metadata::check(text, expect.shape).map_err(invalid)?;
+    result_metadata::check(text, expect.shape).map_err(|error| invalid(error.to_string()))?;
     let annotated = translate::note_losses(expect.object, &payload, &expect.lost);
     Ok(if expect.no_history {
         translate::without_history(expect.object, &annotated)

@@ -6,8 +6,10 @@ use std::collections::HashSet;
 use futures_util::stream::StreamExt;
 use kgents_codecs::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX};
 use kgents_types::Payload;
+use kgents_types::error_chain;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tracing::debug;
 
 use crate::ask::{Ask, Client, Event, META, SERVER_INFO, Service};
 use crate::fault::{self, Fault};
@@ -222,7 +224,13 @@ async fn list_all(
     for _ in 0..PAGES_MAX {
         let page = match ask(service, method, params).await {
             // Some servers declare a capability but do not implement it.
-            Err(fault) if fault.code == fault::METHOD_NOT_FOUND => break,
+            Err(fault) if fault.code == fault::METHOD_NOT_FOUND => {
+                debug!(
+                    method,
+                    "MCP server does not implement a list that it declares"
+                );
+                break;
+            }
             page => page?,
         };
         bytes = bytes.saturating_add(page.get(name).map_or(0, |items| items.get().len()));
@@ -233,8 +241,8 @@ async fn list_all(
         for item in page.read::<Vec<Raw>>(name).unwrap_or_default() {
             match item::read(&item, name, &mut seen) {
                 Ok(item) => items.push(item),
-                Err(why) if left_out.len() < LEFT_OUT_MAX => {
-                    left_out.push(format!("{name}[{index}]: {why}"));
+                Err(error) if left_out.len() < LEFT_OUT_MAX => {
+                    left_out.push(format!("{name}[{index}]: {}", error_chain(&error)));
                 }
                 Err(_) => {}
             }

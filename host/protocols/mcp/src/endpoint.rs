@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::{HeaderMap, Method, StatusCode, header};
 use tokio::sync::watch;
+use tracing::debug;
 
 use crate::ask::{Ask, Event, Events, Service};
 use crate::fault::{self, Fault};
@@ -51,8 +52,9 @@ impl Endpoint {
             let fault = Fault::new(fault::INVALID_REQUEST, message);
             Err(Box::new(Reply::fault(None, fault.status(status))))
         };
-        if let Err(why) = self.guard.check(request.headers, request.authority) {
-            return refuse(StatusCode::FORBIDDEN, &why);
+        if let Err(error) = self.guard.check(request.headers, request.authority) {
+            debug!(reason = error.code(), "refusing MCP request");
+            return refuse(StatusCode::FORBIDDEN, &error.to_string());
         }
         let accepts = |kind: &str| accepts(request.headers, kind);
         match *request.method {

@@ -38,56 +38,83 @@ const NAMED: [&str; 4] = [
     "definitions",
 ];
 
+/// Why the annotations of a tool are invalid. The variants hold the annotation's value.
+#[derive(Debug, thiserror::Error)]
+pub enum AnnotationError {
+    /// The schema cannot be parsed, for example because it nests too deeply.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// Other keywords than `properties` lead to the annotation.
+    #[error("`{MARK}: {0:.64}` is not on an argument")]
+    NotOnArgument(String),
+    /// The value is not a header name.
+    #[error("`{MARK}: {0:.64}` is not a valid header name")]
+    HeaderName(String),
+    /// The argument is not a string, integer or boolean.
+    #[error("`{MARK}: {0:.64}` is on a type that cannot be sent in a header")]
+    ArgumentType(String),
+    /// Another argument has the same header.
+    #[error("`{MARK}: {0:.64}` is used twice")]
+    Duplicate(String),
+}
+
 /// Removes tools with invalid annotations from a `tools/list` result.
 #[must_use]
 pub fn admitted(mut result: Object) -> Object {
     let is_marked = |tools: &RawValue| tools.get().contains(MARK);
     if result.get("tools").is_some_and(is_marked) {
         let mut tools: Vec<Raw> = result.read("tools").unwrap_or_default();
-        tools.retain(|tool| first_error(tool).is_none());
+        tools.retain(|tool| check(tool).is_ok());
         result.set("tools", &tools);
     }
     result
 }
 
-/// Describes a tool's first invalid annotation, if any.
-#[must_use]
-pub fn first_error(tool: &RawValue) -> Option<String> {
+/// Validates a tool's annotations. A tool without an input schema has none.
+///
+/// # Errors
+/// The first invalid annotation.
+pub fn check(tool: &RawValue) -> Result<(), AnnotationError> {
     if !tool.get().contains(MARK) {
-        return None;
+        return Ok(());
     }
-    let tool: Object = serde_json::from_str(tool.get()).ok()?;
-    let schema = serde_json::from_str(tool.get("inputSchema")?.get());
-    let validated = schema
-        .map_err(|error| error.to_string())
-        .and_then(|schema: Value| validate(&schema, true, &mut BTreeSet::new()));
-    let name = tool.text("name").unwrap_or_default();
-    validated.err().map(|why| format!("`{name:.64}`: {why}"))
+    let tool: Object = serde_json::from_str(tool.get()).unwrap_or_default();
+    let Some(schema) = tool.get("inputSchema") else {
+        return Ok(());
+    };
+    let schema: Value = serde_json::from_str(schema.get())?;
+    validate(&schema, true, &mut BTreeSet::new())
 }
 
 /// Validates a schema recursively. `is_argument` is true if only `properties` lead to it.
-fn validate(schema: &Value, is_argument: bool, seen: &mut BTreeSet<String>) -> Result<(), String> {
+fn validate(
+    schema: &Value,
+    is_argument: bool,
+    seen: &mut BTreeSet<String>,
+) -> Result<(), AnnotationError> {
     let members = match schema {
         Value::Object(members) => members,
-        Value::Array(all) => return all.iter().try_for_each(|one| validate(one, false, seen)),
+        Value::Array(schemas) => {
+            return schemas
+                .iter()
+                .try_for_each(|schema| validate(schema, false, seen));
+        }
         _ => return Ok(()),
     };
     if let Some(mark) = members.get(MARK) {
         let mark = mark.as_str().unwrap_or_default();
         if !is_argument {
-            return Err(format!("`{MARK}: {mark:.64}` is not on an argument"));
+            return Err(AnnotationError::NotOnArgument(mark.to_owned()));
         }
         if mark.is_empty() || HeaderName::try_from(mark).is_err() {
-            return Err(format!("`{MARK}: {mark:.64}` is not a valid header name"));
+            return Err(AnnotationError::HeaderName(mark.to_owned()));
         }
         let kind = members.get("type").and_then(Value::as_str);
         if !kind.is_some_and(|kind| TYPES.contains(&kind)) {
-            return Err(format!(
-                "`{MARK}: {mark:.64}` is on a type that cannot be sent in a header"
-            ));
+            return Err(AnnotationError::ArgumentType(mark.to_owned()));
         }
         if !seen.insert(mark.to_ascii_lowercase()) {
-            return Err(format!("`{MARK}: {mark:.64}` is used twice"));
+            return Err(AnnotationError::Duplicate(mark.to_owned()));
         }
     }
     for (name, member) in members {
@@ -167,7 +194,7 @@ mod tests {
             argument[MARK] = "A".into();
             let schema = json!({ "properties": { "a": argument } });
             let tool = RawValue::from_string(json!({ "inputSchema": schema }).to_string());
-            assert!(first_error(&tool.unwrap()).is_some(), "{schema}");
+            assert!(check(&tool.unwrap()).is_err(), "{schema}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::header_annotations;
+use crate::header_annotations::{self, AnnotationError};
 use crate::object::Object;
 use crate::schema;
 
@@ -58,13 +58,65 @@ const RULES: [Rule; 25] = [
     ("/outputSchema", is_schema),
 ];
 
-/// Validates and normalizes an item of `list`. `seen` holds the keys of earlier items. The error
-/// is the reason for rejecting the item.
-pub fn read(item: &RawValue, list: &str, seen: &mut HashSet<String>) -> Result<Object, String> {
-    if let Some(flaw) = header_annotations::first_error(item) {
-        return Err(flaw);
-    }
-    let item = normalized(serde_json::from_str(item.get()).map_err(|_| "it is not an object")?);
+/// Why clients would reject an item.
+#[derive(Debug, thiserror::Error)]
+pub enum ItemError {
+    /// The item is not a JSON object.
+    #[error("it is not an object")]
+    NotAnObject,
+    /// A field that identifies the item is absent or blank.
+    #[error("it has no `{0}`")]
+    Unidentified(&'static str),
+    /// An earlier item of the list has the same value in this field.
+    #[error("an earlier item has the same `{0}`")]
+    Duplicate(&'static str),
+    /// The item has a fault in its content.
+    #[error("`{id:.64}`")]
+    Invalid {
+        /// The item's name or URI.
+        id: String,
+        /// The fault.
+        #[source]
+        source: ContentError,
+    },
+}
+
+/// A fault in the content of an item.
+#[derive(Debug, thiserror::Error)]
+pub enum ContentError {
+    /// An `x-mcp-header` annotation is invalid.
+    #[error(transparent)]
+    Annotation(#[from] AnnotationError),
+    /// The item has an unpaired surrogate, or nests too deeply.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The value at this JSON pointer has the wrong type.
+    #[error("`{0}` does not match the MCP schema")]
+    Mismatch(&'static str),
+    /// One of a tool's JSON Schemas is invalid.
+    #[error("`{field}` {problem}")]
+    Schema {
+        /// `inputSchema` or `outputSchema`.
+        field: &'static str,
+        /// A phrase that follows the field's name.
+        problem: String,
+    },
+    /// A tool has no input schema.
+    #[error("it has no `inputSchema`")]
+    NoInputSchema,
+}
+
+/// Validates and normalizes an item of `list`. `seen` holds the keys of earlier items.
+///
+/// # Errors
+/// When clients would reject the item.
+pub fn read(raw: &RawValue, list: &str, seen: &mut HashSet<String>) -> Result<Object, ItemError> {
+    let item: Object = serde_json::from_str(raw.get()).map_err(|_| ItemError::NotAnObject)?;
+    header_annotations::check(raw).map_err(|error| ItemError::Invalid {
+        id: item.text("name").unwrap_or_default(),
+        source: error.into(),
+    })?;
+    let item = normalized(item);
     let key = match list {
         "resources" => "uri",
         "resourceTemplates" => "uriTemplate",
@@ -74,30 +126,36 @@ pub fn read(item: &RawValue, list: &str, seen: &mut HashSet<String>) -> Result<O
     let text = |name| {
         item.text(name)
             .filter(is_nonblank)
-            .ok_or_else(|| format!("it has no `{name}`"))
+            .ok_or(ItemError::Unidentified(name))
     };
     let id = text("name").and(text(key))?;
-    // Fails on an unpaired surrogate or too deep nesting.
-    let value = serde_json::to_value(&item).map_err(|error| format!("`{id:.64}`: {error}"))?;
-    if let Some((pointer, _)) = RULES
-        .iter()
-        .find(|(pointer, rule)| !holds(&value, pointer, *rule))
-    {
-        Err(format!(
-            "`{id:.64}`: `{pointer}` does not match the MCP schema"
-        ))
-    } else if let Some(flaw) = SCHEMAS.iter().find_map(|name| {
-        let flaw = schema::first_error(value.get(name)?, *name == "inputSchema")?;
-        Some(format!("`{name}` {flaw}"))
-    }) {
-        Err(format!("`{id:.64}`: {flaw}"))
-    } else if list == "tools" && !item.has("inputSchema") {
-        Err(format!("`{id:.64}`: it has no `inputSchema`"))
-    } else if seen.replace(id).is_some() {
-        Err(format!("an earlier item has the same `{key}`"))
-    } else {
-        Ok(item)
+    if let Err(source) = check_content(&item, list) {
+        return Err(ItemError::Invalid { id, source });
     }
+    if !seen.insert(id) {
+        return Err(ItemError::Duplicate(key));
+    }
+    Ok(item)
+}
+
+fn check_content(item: &Object, list: &str) -> Result<(), ContentError> {
+    let value = serde_json::to_value(item)?;
+    for (pointer, rule) in RULES {
+        if !holds(&value, pointer, rule) {
+            return Err(ContentError::Mismatch(pointer));
+        }
+    }
+    for field in SCHEMAS {
+        if let Some(root) = value.get(field)
+            && let Some(problem) = schema::first_error(root, field == "inputSchema")
+        {
+            return Err(ContentError::Schema { field, problem });
+        }
+    }
+    if list == "tools" && !item.has("inputSchema") {
+        return Err(ContentError::NoInputSchema);
+    }
+    Ok(())
 }
 
 /// Fixes harmless deviations from the schema. Other fields stay byte for byte.
@@ -137,7 +195,7 @@ fn holds(value: &Value, pointer: &str, rule: fn(&Value) -> bool) -> bool {
         None => value.pointer(pointer).is_none_or(rule),
         Some((list, rest)) => {
             let list = value.pointer(list);
-            list.is_none_or(|list| each(list, |one| holds(one, rest, rule)))
+            list.is_none_or(|list| each(list, |element| holds(element, rest, rule)))
         }
     }
 }
@@ -163,7 +221,7 @@ fn is_schema(schema: &Value) -> bool {
 mod tests {
     use super::*;
 
-    fn tool(members: &str) -> Result<Object, String> {
+    fn tool(members: &str) -> Result<Object, ItemError> {
         let item = format!(r#"{{"name": "t", "inputSchema": {{}}, {members}}}"#);
         read(
             &RawValue::from_string(item).unwrap(),
@@ -184,7 +242,7 @@ mod tests {
             (r#""description": "\ud800""#, "escape"),
             (&deep, "recursion"),
         ] {
-            let error = tool(members).unwrap_err();
+            let error = kgents_types::error_chain(&tool(members).unwrap_err());
             assert!(error.contains(why), "{members}: {error}");
         }
         let unnamed = RawValue::from_string(r#"{"name": " ", "inputSchema": {}}"#.into()).unwrap();

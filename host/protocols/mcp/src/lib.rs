@@ -51,7 +51,7 @@ pub use ask::{Ask, Client, Event, Events, Service};
 pub use endpoint::{Endpoint, Request};
 pub use fault::Fault;
 pub use object::{Object, Raw};
-pub use origin_check::OriginCheck;
+pub use origin_check::{OriginCheck, OriginError};
 pub use reply::{Body, Reply};
 pub use session_files::{SessionFiles, SessionStore};
 pub use session_state::{Opening, SessionState};

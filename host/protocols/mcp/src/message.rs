@@ -160,7 +160,7 @@ pub fn is_batch(body: &[u8]) -> bool {
 }
 
 fn text(body: &[u8]) -> Result<&str, InvalidMessage> {
-    kgents_types::json::json_text(body).map_err(|detail| {
+    kgents_types::json::text(body).map_err(|detail| {
         InvalidMessage::without_id(fault::PARSE, format!("invalid JSON: {detail}"))
     })
 }

@@ -18,20 +18,41 @@ pub struct OriginCheck {
     pub is_local: bool,
 }
 
+/// Why a request may not reach this server. The message is for the caller.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OriginError {
+    /// The request's host, cut to 128 characters, is not one of this server's.
+    #[error(
+        "`{0}` is not a known host name of this mesh; to allow it, set `public_url` in mesh.yaml"
+    )]
+    UnknownHost(String),
+    /// The request comes from a page of another origin.
+    #[error("cross-origin requests to this mesh are not allowed")]
+    ForeignOrigin,
+}
+
+impl OriginError {
+    /// Stable name of the failure.
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::UnknownHost(_) => "unknown-host",
+            Self::ForeignOrigin => "foreign-origin",
+        }
+    }
+}
+
 impl OriginCheck {
-    /// Rejects an unknown host or a foreign origin, with a message for the caller. `authority`
-    /// is the host of an HTTP/2 request.
-    pub fn check(&self, headers: &HeaderMap, authority: Option<&str>) -> Result<(), String> {
+    /// Checks a request's host and origin. `authority` is the host of an HTTP/2 request.
+    ///
+    /// # Errors
+    /// When the host is unknown, or the origin is foreign.
+    pub fn check(&self, headers: &HeaderMap, authority: Option<&str>) -> Result<(), OriginError> {
         let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = text(header::HOST).or(authority).unwrap_or_default();
         let host_name = host.parse::<Authority>().ok();
         let host_name = host_name.as_ref().map(|host| normalize_host(host.host()));
         if !host_name.is_some_and(|name| self.is_allowed_host(&name)) {
-            let host: String = host.chars().take(128).collect();
-            return Err(format!(
-                "`{host}` is not a known host name of this mesh; to allow it, set `public_url` \
-                 in mesh.yaml"
-            ));
+            return Err(OriginError::UnknownHost(host.chars().take(128).collect()));
         }
         let Some(origin) = text(header::ORIGIN) else {
             return Ok(());
@@ -45,7 +66,7 @@ impl OriginCheck {
         if is_known || name.is_some_and(|name| self.is_trusted_name(&name)) {
             Ok(())
         } else {
-            Err("cross-origin requests to this mesh are not allowed".to_owned())
+            Err(OriginError::ForeignOrigin)
         }
     }
 

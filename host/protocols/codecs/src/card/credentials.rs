@@ -103,7 +103,7 @@ fn check_login(login: &AuthorizationCode) -> Result<(), Failure> {
     let path_of = |name: &str| format!("`spec.credentials.authorizationCode.{name}`");
     if let Some(issuer) = &login.issuer {
         check_url(issuer, Binding::JsonRpc)
-            .map_err(|problem| refused(&path_of("issuer"), &problem))?;
+            .map_err(|problem| refused(&path_of("issuer"), &problem.to_string()))?;
     }
     if login.client_id.as_deref() == Some("") {
         return Err(refused(&path_of("clientId"), "is empty"));
@@ -141,7 +141,7 @@ struct OAuthClient<'a> {
 fn check_client(client: &OAuthClient<'_>) -> Result<(), Failure> {
     let path_of = |name: &str| format!("`spec.credentials.{}.{name}`", client.key);
     check_url(client.token_url, Binding::JsonRpc)
-        .map_err(|problem| refused(&path_of("tokenUrl"), &problem))?;
+        .map_err(|problem| refused(&path_of("tokenUrl"), &problem.to_string()))?;
     if client.id.is_empty() {
         return Err(refused(&path_of("clientId"), "is empty"));
     }

@@ -185,7 +185,7 @@ fn usable(declared: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
                 unusable.push(format!("{field} {problem}"));
                 continue;
             }
-            Err(problem) => return Err(refused(&field, &problem)),
+            Err(problem) => return Err(refused(&field, &problem.to_string())),
         }
         usable.push(Interface {
             url,
@@ -255,23 +255,41 @@ fn absolute(url: String, binding: Binding) -> String {
     format!("{scheme}://{url}")
 }
 
+/// A fault in the syntax of an upstream URL. The message follows the field's name.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UrlError {
+    #[error("is longer than {URL_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("contains a character that is not allowed in a URL")]
+    Character,
+    #[error("has a fragment")]
+    Fragment,
+    #[error("is not a valid URL: `{0}`")]
+    Syntax(String),
+    #[error("must begin with http:// or https://")]
+    Scheme,
+    #[error("contains a user name; use `credentials` instead")]
+    UserInfo,
+    #[error("has no valid host: `{0}`")]
+    Host(String),
+    #[error("has a query string, so no path can be appended")]
+    Query,
+}
+
 /// Checks the syntax of an upstream URL, rejecting forms on which parsers disagree. The egress
 /// allowlist is checked later, when connecting.
-///
-/// # Errors
-/// A phrase that completes "`field` …".
-pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
+pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), UrlError> {
     if url.len() > URL_BYTES_MAX {
-        return Err(format!("is longer than {URL_BYTES_MAX} bytes"));
+        return Err(UrlError::TooLong);
     }
     if url
         .bytes()
         .any(|byte| !byte.is_ascii_graphic() || matches!(byte, b'\\' | b'"' | b'<' | b'>'))
     {
-        return Err("contains a character that is not allowed in a URL".to_owned());
+        return Err(UrlError::Character);
     }
     if url.contains('#') {
-        return Err("has a fragment".to_owned());
+        return Err(UrlError::Fragment);
     }
     let stdio_name = url
         .strip_prefix(STDIO_SCHEME)
@@ -281,16 +299,16 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
     }
     let uri: Uri = url
         .parse()
-        .map_err(|_| format!("is not a valid URL: `{}`", clip(url, 128)))?;
+        .map_err(|_| UrlError::Syntax(clip(url, 128).to_string()))?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
-        return Err("must begin with http:// or https://".to_owned());
+        return Err(UrlError::Scheme);
     }
     let authority = uri
         .authority()
         .map(http::uri::Authority::as_str)
         .unwrap_or_default();
     if authority.contains('@') {
-        return Err("contains a user name; use `credentials` instead".to_owned());
+        return Err(UrlError::UserInfo);
     }
     let host = uri.host().unwrap_or_default();
     let inner = host
@@ -311,10 +329,10 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
             .strip_prefix(':')
             .is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
     if !is_valid_host || !is_valid_port {
-        return Err(format!("has no valid host: `{}`", clip(authority, 128)));
+        return Err(UrlError::Host(clip(authority, 128).to_string()));
     }
     if binding == Binding::HttpJson && uri.query().is_some() {
-        return Err("has a query string, so no path can be appended".to_owned());
+        return Err(UrlError::Query);
     }
     Ok(())
 }

@@ -145,7 +145,7 @@ impl AgentResponses {
             unpack(response, &bytes).map_err(|error| invalid_response(error.to_string()))?;
         let text = json::text(payload.as_bytes())
             .map_err(|_| invalid_response("the message is not valid JSON".to_owned()))?;
-        result_metadata::check(text, self.shape).map_err(invalid)?;
+        result_metadata::check(text, self.shape).map_err(|error| invalid(error.to_string()))?;
         Ok(payload.translated_from(Dialect::Protobuf, bytes))
     }
 

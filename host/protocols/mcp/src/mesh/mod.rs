@@ -41,7 +41,7 @@ pub(crate) use a2a_content::{AgentMessage, send_message};
 pub use passthrough::Passthrough;
 pub use rights::Rights;
 pub use skills::{AGENT_PART_CHARS_MAX, agent_part};
-pub use tool_search::{Ranker, Ranking, SearchedTool, ToolSearch};
+pub use tool_search::{Ranker, Ranking, SearchedTool, ToolSearch, UnknownToolsMode};
 
 /// The cache lifetime of a list. Subscribers are notified of changes sooner.
 const LIST_TTL_MS: u64 = 10_000;

@@ -58,11 +58,11 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
             let agent = &agent.name;
             let skill = &skill.id;
             let typed = skill_schema::with_data_schema(tool.clone(), schema);
-            let warn = |why: &String| {
+            let warn = |error: &skill_schema::SchemaError| {
                 tracing::warn!(
                     agent,
                     skill,
-                    why,
+                    why = kgents_types::error_chain(error),
                     "listing a skill without its input schema"
                 );
             };

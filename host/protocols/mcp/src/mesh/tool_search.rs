@@ -83,6 +83,11 @@ pub struct ToolSearch {
     ranker: Arc<dyn Ranker>,
 }
 
+/// A URL's query gives `tools` a value other than `search`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown value of `tools` in the URL; use `tools=search`, or omit it to list every tool")]
+pub struct UnknownToolsMode;
+
 impl ToolSearch {
     /// Creates a server that searches the tools of `mesh`.
     #[must_use]
@@ -90,17 +95,16 @@ impl ToolSearch {
         Self { mesh, ranker }
     }
 
-    /// Whether a URL's query asks for search mode. Fails for any other value of `tools`.
-    pub fn is_requested(query: Option<&str>) -> Result<bool, &'static str> {
+    /// Whether a URL's query asks for search mode.
+    ///
+    /// # Errors
+    /// When `tools` has any other value.
+    pub fn is_requested(query: Option<&str>) -> Result<bool, UnknownToolsMode> {
         let mut is_requested = false;
         for pair in query.unwrap_or_default().split('&') {
             match pair.split_once('=').unwrap_or((pair, "")) {
                 ("tools", "search") => is_requested = true,
-                ("tools", _) => {
-                    return Err(
-                        "unknown value of `tools` in the URL; use `tools=search`, or omit it to list every tool",
-                    );
-                }
+                ("tools", _) => return Err(UnknownToolsMode),
                 _ => {}
             }
         }

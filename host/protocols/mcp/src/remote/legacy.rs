@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 use tokio::time::Instant;
+use tracing::debug;
 
 use super::notification_stream::{self, Messages};
 use super::pending_request::{
@@ -54,6 +55,7 @@ async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault
         let known = server.sessions.get(&key);
         if !known.is_some_and(|known| Arc::ptr_eq(&known, &session)) {
             if client.must_continue && !server.sessions.has_used(&client.session, &session) {
+                debug!("the shared MCP session is not the one that the client must continue");
                 return Err(Fault::session_lost());
             }
             server.sessions.put(key, Arc::clone(&session));
@@ -92,6 +94,7 @@ pub(super) async fn pooled_session(
 /// Continues the client's saved session, or opens and saves one.
 async fn resume_or_open_session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> {
     if let Some(saved) = server.sessions.load(&server.wire, &client.session) {
+        debug!("resuming a saved upstream MCP session");
         let first = first_number(SystemTime::now());
         server.next.fetch_max(first, Ordering::Relaxed);
         return Ok(Arc::new(saved));
@@ -99,6 +102,7 @@ async fn resume_or_open_session(server: &Server, client: &Client) -> Result<Arc<
     let session = open_session(server, client).await?;
     // A server without session ids had no session to lose.
     if client.must_continue && session.has_id() && !server.sessions.is_new_origin(&client.session) {
+        debug!("the upstream MCP session that the client must continue is lost");
         return Err(Fault::session_lost());
     }
     if client.is_legacy {
@@ -152,6 +156,7 @@ async fn open_session(server: &Server, client: &Client) -> Result<Arc<Session>, 
     let initialize_result = match outcome(received.messages).await {
         Ok(initialize_result) => initialize_result,
         Err(fault) => {
+            debug!(code = fault.code, "MCP server refused `initialize`");
             // The server may have been replaced, so detect its era again. The exception is a slow
             // program that exited on `server/discover`, because it would exit again.
             let was_slow = server.is_slow.swap(false, Ordering::SeqCst);
@@ -175,6 +180,7 @@ async fn open_session(server: &Server, client: &Client) -> Result<Arc<Session>, 
     ));
     let ready = message::request(None, "notifications/initialized", &Object::default());
     send_one_way(server, &session, ready).await?;
+    debug!(has_id = session.has_id(), "opened an upstream MCP session");
     Ok(session)
 }
 

@@ -25,6 +25,7 @@ use http::{HeaderMap, StatusCode};
 use kgents_types::fault::AGENT_STATUS;
 use kgents_types::{Cause, Failure, FailureKind};
 use tokio::sync::{Mutex, OnceCell};
+use tracing::debug;
 
 use crate::ask::{Ask, Client, Events, Service};
 use crate::fault::{self, Fault};
@@ -249,14 +250,20 @@ impl Server {
             Ok(era) => era?,
             // Some stdio servers ignore unknown methods.
             Err(_) if self.wire.is_shared() => {
+                debug!("MCP server did not answer the era probe; assuming a legacy revision");
                 self.is_slow.store(true, Ordering::SeqCst);
                 Era::Legacy
             }
             Err(_) => {
+                debug!(timeout = ?self.timeout, "MCP era probe timed out");
                 self.probe_timeouts.fetch_add(1, Ordering::SeqCst);
                 return Err(timed_out());
             }
         };
+        debug!(
+            is_legacy = matches!(era, Era::Legacy),
+            "detected the era of an MCP server"
+        );
         *known = Some(era.clone());
         Ok(era)
     }
@@ -287,6 +294,7 @@ impl Server {
 
     /// Clears the detected era, since the server may have been replaced.
     async fn forget(&self) {
+        debug!("forgetting the era of an MCP server");
         *self.era.lock().await = None;
     }
 }

@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use tracing::debug;
 
 use super::delegated::{self, Index};
 use super::notification_stream::NotificationStream;
@@ -284,6 +285,10 @@ impl Sessions {
                 .filter(|(key, _)| !is_crowded || is_delegated(key));
             let oldest = evictable.min_by_key(|(_, (_, used))| *used);
             let oldest = oldest.map(|(key, _)| key.clone());
+            debug!(
+                limit = SESSIONS_MAX,
+                is_crowded, "evicting the least recently used upstream MCP session"
+            );
             oldest.and_then(|key| open.remove(&key));
         }
         open.insert(key, (session, now));
@@ -291,6 +296,7 @@ impl Sessions {
 
     /// Removes this session, unless another has already replaced it.
     pub fn forget(&self, key: &str, session: &Arc<Session>) {
+        debug!("dropping an upstream MCP session that no longer works");
         session.remove_file();
         // The server has probably lost them too, and a call is repeated only once.
         self.spare.lock().clear();
