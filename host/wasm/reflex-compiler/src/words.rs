@@ -6,6 +6,7 @@ use kgents_engine::reflexes::{
     CallGroup, CallKind, CallTrigger, Cron, GroupBy, Input, Manifest, Phase, ReflexAction,
     Schedule, Trigger,
 };
+use kgents_types::caller::display_name;
 
 use crate::cel::scope::scalar;
 use crate::time;
@@ -78,7 +79,10 @@ fn describe_calls(calls: &CallTrigger, trigger: &Trigger) -> String {
     });
     let mut each = format!("each {}", joined(&kinds.collect::<Vec<_>>()));
     if let Trigger::Request { to, from } = trigger {
-        each.extend(from.iter().map(|from| format!(" from the caller {from}")));
+        each.extend(
+            from.iter()
+                .map(|from| format!(" from the caller {}", display_name(from))),
+        );
         each.extend(to.iter().map(|to| format!(" to {to}")));
     }
     match calls.phase {
@@ -116,9 +120,9 @@ fn describe_trigger(trigger: &Trigger) -> String {
             let to = to
                 .as_ref()
                 .map_or_else(String::new, |to| format!(" to {to}"));
-            let from = from
-                .as_ref()
-                .map_or_else(String::new, |from| format!(" from the caller {from}"));
+            let from = from.as_ref().map_or_else(String::new, |from| {
+                format!(" from the caller {}", display_name(from))
+            });
             let after = if to.is_empty() {
                 ""
             } else {

@@ -2,6 +2,7 @@
 //! Unlike those in `impossible`, they are warnings: some can match, and releases accepted the rest.
 
 use kgents_engine::reflexes::{CallKind, CallTrigger, Phase};
+use kgents_types::caller::{CallerName, escape_name, is_spiffe_id};
 
 use super::impossible;
 use super::scope::Scope;
@@ -22,15 +23,40 @@ pub fn tool(name: &str) -> Option<Doubt> {
     Some((message, hint))
 }
 
-/// Checks the name of a caller.
+/// Checks the name of a caller, or a part of one. Rules see an email address escaped.
 pub fn caller(name: &str) -> Option<Doubt> {
     name.contains('@').then(|| {
-        let hint = "write `_40` for `@`; `kgents audit tail` shows callers as rules see them";
-        (
-            format!("no caller's name contains `{name}`"),
-            hint.to_owned(),
-        )
+        // A caller of another trust domain is known by its SPIFFE ID.
+        let id = is_spiffe_id(name).then(|| name.parse::<CallerName>().ok()?.id("", &[]).ok());
+        let escaped = id.flatten().map_or_else(|| escape_name(name), String::from);
+        let message = format!("no caller's name contains `{name}`");
+        let hint = format!(
+            "write `{escaped}`; rules see an address escaped, after any prefix of its issuer"
+        );
+        (message, hint)
     })
+}
+
+/// Checks a regular expression for the names of callers.
+fn caller_pattern(pattern: &str) -> Option<Doubt> {
+    // In a class, as in `[^@]`, the character need not match anything.
+    (pattern.contains('@') && !pattern.contains('[')).then(|| {
+        let message = "no caller's name contains `@`".to_owned();
+        let at = escape_name("@");
+        let hint = format!("write `{at}` for `@`; rules see an email address escaped");
+        (message, hint)
+    })
+}
+
+/// Whether the value is a caller's name, as it is or in lower case.
+fn is_caller(value: &Expr) -> bool {
+    match &value.kind {
+        Kind::Field(_, Field::RequestCaller | Field::CallOrigin) => true,
+        Kind::Call(Function::LowerAscii | Function::Trim, operands) => {
+            operands.first().is_some_and(is_caller)
+        }
+        _ => false,
+    }
 }
 
 /// Checks the agent in a trigger's `to`.
@@ -59,7 +85,7 @@ pub fn roles(roles: &[Role], calls: &CallTrigger) -> Option<Doubt> {
         });
     let names: Vec<String> = roles
         .iter()
-        .map(|it| format!("{it:?}").to_lowercase())
+        .map(|role| format!("{role:?}").to_lowercase())
         .collect();
     let usual: std::collections::BTreeSet<&str> = usual.copied().collect();
     names.iter().all(|name| !usual.contains(&**name)).then(|| {
@@ -81,7 +107,7 @@ pub(super) fn call(function: Function, operands: &[Expr], scope: Scope<'_>) -> O
         let has_capital = || text.contains(|c: char| c.is_ascii_uppercase());
         match value.kind {
             Kind::Field(_, Field::CallTool) => tool(text),
-            Kind::Field(_, Field::RequestCaller | Field::CallOrigin) => caller(text),
+            _ if is_caller(value) && text.contains('@') => caller(text),
             _ => (is_lower_case(value) && has_capital()).then(|| capitals(text)),
         }
     };
@@ -106,7 +132,7 @@ pub(super) fn each_item(list: &Expr, local: u32, test: &Expr, scope: Scope<'_>) 
     };
     let position = operands
         .iter()
-        .position(|it| it.kind == Kind::Local(local))?;
+        .position(|operand| operand.kind == Kind::Local(local))?;
     let mut operands = operands.clone();
     items.iter().find_map(|item| {
         item.clone_into(operands.get_mut(position)?);
@@ -120,10 +146,15 @@ pub(super) fn pattern(text: &Expr, pattern: &str) -> Option<Doubt> {
     if let Kind::Field(_, Field::CallTool) = text.kind {
         return tool(pattern);
     }
+    if is_caller(text)
+        && let Some(doubt) = caller_pattern(pattern)
+    {
+        return Some(doubt);
+    }
     // Capitals in a class, a flag, a group's name or an escape need not match themselves.
     let is_plain = !["(?", "[", r"\p", r"\P", r"\x"]
         .iter()
-        .any(|it| pattern.contains(it));
+        .any(|syntax| pattern.contains(syntax));
     let mut pairs = " ".chars().chain(pattern.chars()).zip(pattern.chars());
     let has_capital = pairs.any(|(before, letter)| before != '\\' && letter.is_ascii_uppercase());
     (is_lower_case(text) && is_plain && has_capital).then(|| capitals(pattern))
@@ -146,7 +177,10 @@ pub(super) fn chain(all: &Expr, comparison: Function) -> Option<Doubt> {
                 },
             ] = &operands[..]
         {
-            if let Some((_, other)) = seen.iter().find(|it| it.0 == value && it.1 != text) {
+            if let Some((_, other)) = seen
+                .iter()
+                .find(|(earlier, other)| *earlier == value && other != text)
+            {
                 let message = format!(
                     "no value is both `{text}` and `{other}`, so this always has the same result"
                 );

@@ -6,7 +6,7 @@ use super::Reader;
 use super::part::Part;
 use crate::assumed::{self, Assumption};
 use crate::cel::doubtful;
-use crate::program::{Action, Field, Kind, Program};
+use crate::program::{Action, Expr, Field, Kind, Program};
 
 /// Returns the action with this index, or the rule's condition.
 fn part_of<'a>(spec: &Part<'a>, place: Option<usize>) -> Part<'a> {
@@ -97,17 +97,13 @@ impl Reader<'_> {
         }
         for step in &program.then {
             let doubt = match &step.action {
-                Action::Redact(redact) => calls.and_then(|it| doubtful::roles(&redact.roles, it)),
-                Action::Limit {
-                    agent: Some(target),
-                    ..
-                } => {
-                    let parts = target.parts().into_iter();
-                    let target: String = parts.filter_map(|part| part.literal_text()).collect();
-                    match LimitTarget::parse(&target) {
-                        LimitTarget::Tool { tool, .. } => doubtful::tool(tool),
-                        _ => None,
-                    }
+                Action::Redact(redact) => {
+                    calls.and_then(|calls| doubtful::roles(&redact.roles, calls))
+                }
+                Action::Limit { agent, caller, .. } => {
+                    let caller = caller.as_ref().and_then(Expr::literal_text);
+                    let of_tool = agent.as_ref().and_then(limited_tool);
+                    of_tool.or_else(|| caller.and_then(doubtful::caller))
                 }
                 _ => None,
             };
@@ -116,5 +112,15 @@ impl Reader<'_> {
         for (part, (message, hint)) in found {
             self.warn(&part, message, &hint);
         }
+    }
+}
+
+/// Checks the tool in the target of a limit.
+fn limited_tool(target: &Expr) -> Option<doubtful::Doubt> {
+    let parts = target.parts().into_iter();
+    let target: String = parts.filter_map(|part| part.literal_text()).collect();
+    match LimitTarget::parse(&target) {
+        LimitTarget::Tool { tool, .. } => doubtful::tool(tool),
+        _ => None,
     }
 }
