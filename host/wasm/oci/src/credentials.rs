@@ -10,7 +10,7 @@ use std::time::Duration;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
 use tokio::sync::oneshot;
 
-use crate::error::{OciError, quoted};
+use crate::error::{CredentialsError, OciError, quoted};
 use crate::reference::Reference;
 
 /// Docker Hub's keys in the Docker configuration, newest first.
@@ -53,7 +53,7 @@ impl Credentials {
         };
         let path = folder.join("config.json");
         let registry = reference.registry().to_owned();
-        let fail = |problem: String| OciError::Credentials {
+        let fail = |problem| OciError::Credentials {
             registry: registry.clone(),
             problem,
         };
@@ -68,11 +68,10 @@ impl Credentials {
         });
         match tokio::time::timeout(HELPER_TIMEOUT, found).await {
             Ok(Ok(result)) => result.map_err(fail),
-            Ok(Err(_)) => Err(fail("the lookup was aborted".to_owned())),
-            Err(_) => Err(fail(format!(
-                "the credential helper timed out after {} s",
-                HELPER_TIMEOUT.as_secs()
-            ))),
+            Ok(Err(_)) => Err(fail(CredentialsError::Aborted)),
+            Err(_) => Err(fail(CredentialsError::HelperTimeout {
+                seconds: HELPER_TIMEOUT.as_secs(),
+            })),
         }
     }
 }
@@ -111,11 +110,16 @@ impl fmt::Debug for Login {
 }
 
 /// Returns the credentials for the first of `names` that the configuration at `path` has.
-fn look_up(path: &Path, names: &[String]) -> Result<Login, String> {
+fn look_up(path: &Path, names: &[String]) -> Result<Login, CredentialsError> {
     let config = match std::fs::read(path) {
         Ok(config) => config,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Login::Anonymous),
-        Err(error) => return Err(format!("cannot read `{}`: {error}", path.display())),
+        Err(error) => {
+            return Err(CredentialsError::Read {
+                path: path.to_owned(),
+                error,
+            });
+        }
     };
     let sources = sources(config);
     for (config, name) in sources
@@ -128,7 +132,7 @@ fn look_up(path: &Path, names: &[String]) -> Result<Login, String> {
             }
             Ok(DockerCredential::IdentityToken(token)) => return Ok(Login::Identity(token)),
             Err(error) if is_absent(&error) => {}
-            Err(error) => return Err(problem(path, &error)),
+            Err(error) => return Err(classify(path, error)),
         }
     }
     Ok(Login::Anonymous)
@@ -162,25 +166,21 @@ fn is_absent(error: &CredentialRetrievalError) -> bool {
     }
 }
 
-fn problem(path: &Path, error: &CredentialRetrievalError) -> String {
-    let path = path.display();
+/// Converts the library's error for the configuration at `path`.
+fn classify(path: &Path, error: CredentialRetrievalError) -> CredentialsError {
+    let path = path.to_owned();
     match error {
         CredentialRetrievalError::HelperFailure { helper, stdout, .. } => {
-            format!("`{helper}` failed: {}", quoted(stdout, 200))
+            CredentialsError::HelperFailed {
+                helper,
+                output: quoted(&stdout, 200),
+            }
         }
-        CredentialRetrievalError::HelperCommunicationError => {
-            format!("cannot run the credential helper named in `{path}`; is it on the PATH?")
-        }
-        CredentialRetrievalError::MalformedHelperResponse => {
-            format!("the credential helper named in `{path}` returned an invalid response")
-        }
-        CredentialRetrievalError::CredentialDecodingError => {
-            format!("`auth` in `{path}` is not NAME:PASSWORD in base64; log in again")
-        }
-        CredentialRetrievalError::CredentialMismatchError => {
-            format!("`auth` in `{path}` does not match `username` and `password`; log in again")
-        }
-        _ => format!("`{path}` is not a valid Docker configuration"),
+        CredentialRetrievalError::HelperCommunicationError => CredentialsError::HelperAbsent(path),
+        CredentialRetrievalError::MalformedHelperResponse => CredentialsError::HelperResponse(path),
+        CredentialRetrievalError::CredentialDecodingError => CredentialsError::AuthEncoding(path),
+        CredentialRetrievalError::CredentialMismatchError => CredentialsError::AuthMismatch(path),
+        _ => CredentialsError::Malformed(path),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kgents_spin_app::{AppError, Digest};
+use kgents_spin_app::{AppError, Digest, Problem};
 
 /// A push or pull failed. Text quoted from a registry is truncated.
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +16,7 @@ pub enum OciError {
         /// The input.
         text: String,
         /// The syntax error.
-        problem: String,
+        problem: ReferenceError,
     },
     /// Docker's configuration, or a credential helper named there, failed.
     #[error("no credentials for `{registry}`: {problem}")]
@@ -24,7 +24,7 @@ pub enum OciError {
         /// Host and port of the registry.
         registry: String,
         /// The cause. It never contains a secret.
-        problem: String,
+        problem: CredentialsError,
     },
     /// The connection failed or broke.
     #[error("cannot reach `{registry}` for {what}")]
@@ -183,6 +183,97 @@ impl OciError {
             problem: problem.into(),
         }
     }
+}
+
+/// A fault in the syntax of a reference.
+#[derive(Debug, thiserror::Error)]
+pub enum ReferenceError {
+    /// The reference is a URL.
+    #[error("remove the scheme")]
+    Scheme,
+    /// The text after `@` is not a digest.
+    #[error(transparent)]
+    Digest(#[from] Problem),
+    /// The reference is only a host.
+    #[error("it names a registry but no repository")]
+    NoRepository,
+    /// This registry's host is neither a DNS name nor an IP address.
+    #[error("`{0}` is not a valid host")]
+    Host(String),
+    /// This registry's port is not a 16-bit number.
+    #[error("`{0}` has an invalid port (expected 0 to 65535)")]
+    Port(String),
+    /// The repository's name is too long.
+    #[error("the name is longer than {bytes_max} bytes")]
+    NameTooLong {
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// This segment of the repository's name is invalid.
+    #[error(
+        "`{0}` is not a valid name segment (lowercase letters and digits, separated by `.`, `_` \
+         or `-`)"
+    )]
+    NameSegment(String),
+    /// The tag is invalid.
+    #[error(
+        "`{tag}` is not a valid tag (up to {bytes_max} letters, digits, `_`, `.` and `-`, not \
+         starting with `.` or `-`)"
+    )]
+    Tag {
+        /// The tag.
+        tag: String,
+        /// The limit on its length.
+        bytes_max: usize,
+    },
+}
+
+/// Why a registry's credentials cannot be looked up. A path is that of Docker's configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialsError {
+    /// The configuration exists, but cannot be read.
+    #[error("cannot read `{}`: {error}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The I/O error.
+        error: std::io::Error,
+    },
+    /// The configuration cannot be parsed.
+    #[error("`{}` is not a valid Docker configuration", .0.display())]
+    Malformed(PathBuf),
+    /// The `auth` field cannot be decoded.
+    #[error("`auth` in `{}` is not NAME:PASSWORD in base64; log in again", .0.display())]
+    AuthEncoding(PathBuf),
+    /// The `auth` field contradicts the fields beside it.
+    #[error("`auth` in `{}` does not match `username` and `password`; log in again", .0.display())]
+    AuthMismatch(PathBuf),
+    /// The credential helper cannot be started.
+    #[error("cannot run the credential helper named in `{}`; is it on the PATH?", .0.display())]
+    HelperAbsent(PathBuf),
+    /// The credential helper reported a failure.
+    #[error("`{helper}` failed: {output}")]
+    HelperFailed {
+        /// The program.
+        helper: String,
+        /// The start of its standard output.
+        output: String,
+    },
+    /// The credential helper's output cannot be parsed.
+    #[error("the credential helper named in `{}` returned an invalid response", .0.display())]
+    HelperResponse(PathBuf),
+    /// The credential helper did not finish in time.
+    #[error("the credential helper timed out after {seconds} s")]
+    HelperTimeout {
+        /// The timeout.
+        seconds: u64,
+    },
+    /// The thread that reads the configuration panicked.
+    #[error("the lookup was aborted")]
+    Aborted,
+    /// The registry asks for basic authentication, which cannot use an identity token.
+    #[error("the Docker configuration has an identity token, but the registry requires a password")]
+    PasswordRequired,
 }
 
 /// Truncates untrusted text to `chars` characters and replaces control characters with spaces.

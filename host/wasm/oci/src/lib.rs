@@ -25,7 +25,7 @@ mod settings;
 mod transfer;
 
 pub use credentials::Credentials;
-pub use error::OciError;
+pub use error::{CredentialsError, OciError, ReferenceError};
 pub use reference::Reference;
 pub use settings::{Settings, Timeouts};
 pub use transfer::{Pulled, pull, push};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use kgents_spin_app::Digest;
 
-use crate::error::OciError;
+use crate::error::{OciError, ReferenceError};
 
 /// Docker Hub's name in references.
 const DOCKER: &str = "docker.io";
@@ -112,21 +112,16 @@ impl FromStr for Reference {
     }
 }
 
-fn parse(text: &str) -> Result<Reference, String> {
+fn parse(text: &str) -> Result<Reference, ReferenceError> {
     if text.contains("://") {
-        return Err("remove the scheme".to_owned());
+        return Err(ReferenceError::Scheme);
     }
     let (rest, digest) = match text.split_once('@') {
-        Some((rest, digest)) => {
-            let digest = digest
-                .parse::<Digest>()
-                .map_err(|problem| problem.to_string())?;
-            (rest, Some(digest))
-        }
+        Some((rest, digest)) => (rest, Some(digest.parse::<Digest>()?)),
         None => (text, None),
     };
     if !rest.contains('/') && is_host(rest) {
-        return Err("it names a registry but no repository".to_owned());
+        return Err(ReferenceError::NoRepository);
     }
     let (registry, rest) = match rest.split_once('/') {
         Some((first, rest)) if is_registry(first) => (first, rest),
@@ -166,17 +161,15 @@ fn is_host(text: &str) -> bool {
     host == "localhost" || host.contains('.') || host.starts_with('[')
 }
 
-fn check_registry(registry: &str) -> Result<(), String> {
-    let invalid_host = || format!("`{registry}` is not a valid host");
+fn check_registry(registry: &str) -> Result<(), ReferenceError> {
+    let invalid_host = || ReferenceError::Host(registry.to_owned());
     // The colons inside a bracketed IPv6 address do not start a port.
     let (host, port) = match registry.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, Some(port)),
         _ => (registry, None),
     };
     if port.is_some_and(|port| port.parse::<u16>().is_err()) {
-        return Err(format!(
-            "`{registry}` has an invalid port (expected 0 to 65535)"
-        ));
+        return Err(ReferenceError::Port(registry.to_owned()));
     }
     if let Some(address) = host
         .strip_prefix('[')
@@ -201,16 +194,15 @@ fn check_registry(registry: &str) -> Result<(), String> {
     }
 }
 
-fn check_name(name: &str) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), ReferenceError> {
     if name.len() > NAME_BYTES_MAX {
-        return Err(format!("the name is longer than {NAME_BYTES_MAX} bytes"));
+        return Err(ReferenceError::NameTooLong {
+            bytes_max: NAME_BYTES_MAX,
+        });
     }
     for part in name.split('/') {
         if !is_name_part(part) {
-            return Err(format!(
-                "`{part}` is not a valid name segment (lowercase letters and digits, separated \
-                 by `.`, `_` or `-`)"
-            ));
+            return Err(ReferenceError::NameSegment(part.to_owned()));
         }
     }
     Ok(())
@@ -237,7 +229,7 @@ fn is_name_part(part: &str) -> bool {
     seen && separator.is_empty()
 }
 
-fn check_tag(tag: &str) -> Result<(), String> {
+fn check_tag(tag: &str) -> Result<(), ReferenceError> {
     let is_word_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     let first = tag.bytes().next().is_some_and(is_word_byte);
     let rest = tag
@@ -246,10 +238,10 @@ fn check_tag(tag: &str) -> Result<(), String> {
     if first && rest && tag.len() <= TAG_BYTES_MAX {
         return Ok(());
     }
-    Err(format!(
-        "`{tag}` is not a valid tag (up to {TAG_BYTES_MAX} letters, digits, `_`, `.` and `-`, \
-         not starting with `.` or `-`)"
-    ))
+    Err(ReferenceError::Tag {
+        tag: tag.to_owned(),
+        bytes_max: TAG_BYTES_MAX,
+    })
 }
 
 #[cfg(test)]

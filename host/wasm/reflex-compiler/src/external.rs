@@ -144,7 +144,7 @@ fn conflicts(
         found.extend(
             words
                 .iter()
-                .filter_map(|word| Some((name, formats::word(word).err()?))),
+                .filter_map(|word| Some((name, formats::word(word).err()?.to_string()))),
         );
     }
     found

@@ -2,7 +2,7 @@
 
 use kgents_codecs::head::is_visible_to_reflexes;
 use kgents_engine::deciders::pheromone::KINDS;
-use kgents_engine::reflexes::{Cron, Moment};
+use kgents_engine::reflexes::{Cron, InvalidMoment, Moment};
 
 use crate::diagnostic::unknown;
 use crate::time;
@@ -10,90 +10,139 @@ use crate::time;
 /// Longest name of an agent or caller, in bytes. Source: SPIFFE-ID 2.3.
 const NAME_BYTES_MAX: usize = 2_048;
 
+/// The health statuses.
+pub(crate) const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
+
 /// Maximum period of a rate, in hours.
 pub const RATE_HOURS_MAX: i64 = 24;
 
-/// Validates a string against a schema `format`. The error message says what would be valid.
-pub fn check(format: &str, text: &str) -> Result<(), String> {
-    match format {
-        "kgents-label" => label(text),
-        "kgents-word" => word(text),
-        "kgents-name" => name(text),
-        "kgents-pheromone" => pheromone(text),
-        "kgents-span" => time::span(text).map(drop),
-        "kgents-moment" => text.parse::<Moment>().map(drop),
-        "kgents-cron" => Cron::parse(text).map(drop),
-        "kgents-rate" => rate(text).map(drop),
-        _ => Ok(()),
-    }
+/// A text does not have the required format. The message says what would be valid.
+#[derive(Debug, thiserror::Error)]
+pub enum FormatError {
+    /// Not an RFC 1123 label.
+    #[error(
+        "invalid name `{0}`; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either \
+         end (RFC 1123)"
+    )]
+    Label(String),
+    /// Not the name of a memory or a counter.
+    #[error(
+        "invalid name `{0}`; use at most 63 characters of a-z, 0-9 and `_`, starting with a letter"
+    )]
+    Word(String),
+    /// Not the name of an agent or a caller.
+    #[error("invalid name `{0}`; use printable ASCII without spaces")]
+    Name(String),
+    /// A pheromone type that is not in upper case.
+    #[error("pheromone types are upper case; write `{}`", .0.to_ascii_uppercase())]
+    PheromoneCase(String),
+    /// Not a pheromone type.
+    #[error("{}", unknown(.0, KINDS.into_iter()))]
+    UnknownPheromone(String),
+    /// Not an agent's status. All are listed, since the closest to `unhealthy` is its opposite.
+    #[error("unknown status `{0}`; expected one of `{known}`", known = STATUSES.join("`, `"))]
+    UnknownStatus(String),
+    /// A header name that is not in lower case.
+    #[error("header names are lower case; write `{}`", .0.to_ascii_lowercase())]
+    HeaderCase(String),
+    /// A header that rules do not see.
+    #[error(
+        "header `{0}` is not visible to rules; only `user-agent` and `x-` headers are, except \
+         those that may carry a credential"
+    )]
+    HiddenHeader(String),
+    /// Not a rate.
+    #[error("invalid rate `{0}`; expected a rate such as `20/s` or `5/10s`")]
+    Rate(String),
+    /// A rate whose period exceeds [`RATE_HOURS_MAX`].
+    #[error("the period of rate `{0}` is too long (limit {RATE_HOURS_MAX}h)")]
+    RatePeriod(String),
+    /// Not a duration.
+    #[error(transparent)]
+    Duration(#[from] time::DurationError),
+    /// Not a timestamp.
+    #[error(transparent)]
+    Moment(#[from] InvalidMoment),
 }
 
-/// An RFC 1123 label.
-fn label(text: &str) -> Result<(), String> {
+/// Validates a string against a schema `format`. An unknown format accepts any string.
+pub(crate) fn check(format: &str, text: &str) -> Result<(), Box<dyn std::error::Error>> {
+    match format {
+        "kgents-label" => label(text)?,
+        "kgents-word" => word(text)?,
+        "kgents-name" => name(text)?,
+        "kgents-pheromone" => pheromone(text)?,
+        "kgents-span" => _ = time::span(text)?,
+        "kgents-moment" => _ = text.parse::<Moment>()?,
+        "kgents-cron" => _ = Cron::parse(text)?,
+        "kgents-rate" => _ = rate(text)?,
+        _ => {}
+    }
+    Ok(())
+}
+
+/// An RFC 1123 label, such as the name of a reflex.
+pub fn label(text: &str) -> Result<(), FormatError> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let has_edge_dash = text.starts_with('-') || text.ends_with('-');
     if (1..=63).contains(&text.len()) && text.chars().all(allowed) && !has_edge_dash {
         return Ok(());
     }
-    Err(format!(
-        "invalid name `{text}`; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at \
-         either end (RFC 1123)"
-    ))
+    Err(FormatError::Label(text.to_owned()))
 }
 
 /// A name of a memory or a counter.
-pub fn word(text: &str) -> Result<(), String> {
+pub fn word(text: &str) -> Result<(), FormatError> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     let letter = text.starts_with(|c: char| c.is_ascii_lowercase());
     if letter && text.len() <= 63 && text.chars().all(allowed) {
         return Ok(());
     }
-    Err(format!(
-        "invalid name `{text}`; use at most 63 characters of a-z, 0-9 and `_`, starting with a \
-         letter"
-    ))
+    Err(FormatError::Word(text.to_owned()))
 }
 
 /// The name of an agent or a caller.
-pub fn name(text: &str) -> Result<(), String> {
+pub fn name(text: &str) -> Result<(), FormatError> {
     let visible = text.bytes().all(|byte| byte.is_ascii_graphic());
     if visible && (1..=NAME_BYTES_MAX).contains(&text.len()) {
         return Ok(());
     }
-    Err(format!(
-        "invalid name `{text}`; use printable ASCII without spaces"
-    ))
+    Err(FormatError::Name(text.to_owned()))
 }
 
 /// A pheromone type. The mesh accepts only the types in [`KINDS`].
-pub fn pheromone(text: &str) -> Result<(), String> {
+pub fn pheromone(text: &str) -> Result<(), FormatError> {
     if KINDS.contains(&text) {
         return Ok(());
     }
     let upper = text.to_ascii_uppercase();
     if KINDS.contains(&upper.as_str()) {
-        return Err(format!("pheromone types are upper case; write `{upper}`"));
+        return Err(FormatError::PheromoneCase(text.to_owned()));
     }
-    Err(unknown(text, KINDS.into_iter()))
+    Err(FormatError::UnknownPheromone(text.to_owned()))
+}
+
+/// A status that a rule can give an agent.
+pub fn status(text: &str) -> Result<(), FormatError> {
+    if STATUSES.contains(&text) {
+        return Ok(());
+    }
+    Err(FormatError::UnknownStatus(text.to_owned()))
 }
 
 /// The name of a header, as rules see it.
-pub fn header(text: &str) -> Result<(), String> {
-    let lower = text.to_ascii_lowercase();
-    if text != lower {
-        return Err(format!("header names are lower case; write `{lower}`"));
+pub fn header(text: &str) -> Result<(), FormatError> {
+    if text != text.to_ascii_lowercase() {
+        return Err(FormatError::HeaderCase(text.to_owned()));
     }
     if is_visible_to_reflexes(text) {
         return Ok(());
     }
-    Err(format!(
-        "header `{text}` is not visible to rules; only `user-agent` and `x-` headers are, \
-         except those that may carry a credential"
-    ))
+    Err(FormatError::HiddenHeader(text.to_owned()))
 }
 
 /// Parses a rate such as `20/s` or `5/10s` into requests and period.
-pub fn rate(text: &str) -> Result<(u32, time::Span), String> {
+pub fn rate(text: &str) -> Result<(u32, time::Span), FormatError> {
     let read = || {
         let (requests, per) = text.split_once('/')?;
         let per = match per {
@@ -103,13 +152,9 @@ pub fn rate(text: &str) -> Result<(u32, time::Span), String> {
         let requests = requests.parse().ok().filter(|requests| *requests > 0)?;
         Some((requests, per.ok().filter(|per| *per > (0, 0))?))
     };
-    let (requests, per) = read().ok_or_else(|| {
-        format!("invalid rate `{text}`; expected a rate such as `20/s` or `5/10s`")
-    })?;
+    let (requests, per) = read().ok_or_else(|| FormatError::Rate(text.to_owned()))?;
     if per > (RATE_HOURS_MAX * 3_600, 0) {
-        return Err(format!(
-            "the period of rate `{text}` is too long (limit {RATE_HOURS_MAX}h)"
-        ));
+        return Err(FormatError::RatePeriod(text.to_owned()));
     }
     Ok((requests, per))
 }
@@ -155,11 +200,11 @@ mod tests {
             );
         }
         assert_eq!(
-            pheromone("warning").unwrap_err(),
+            pheromone("warning").unwrap_err().to_string(),
             "pheromone types are upper case; write `WARNING`"
         );
         assert_eq!(
-            pheromone("WARNNG").unwrap_err(),
+            pheromone("WARNNG").unwrap_err().to_string(),
             "unknown name `WARNNG`; did you mean `WARNING`?"
         );
     }

@@ -17,17 +17,26 @@ const UNITS: [(&str, i128); 8] = [
     ("h", 3_600 * NANOS),
 ];
 
+/// A text is not a duration that rules can use.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    /// The text does not have the syntax of a duration.
+    #[error("invalid duration `{0}`; expected a duration such as `500ms`, `60s` or `1h30m`")]
+    Syntax(String),
+    /// The nanoseconds do not fit in 64 bits.
+    #[error("duration `{0}` is too long (limit 292 years)")]
+    TooLong(String),
+}
+
 /// Parses a duration such as `60s`, `1h30m` or `1.5s`.
 ///
 /// # Errors
-/// A message for the user, if the text is invalid or the duration exceeds 292 years.
-pub fn span(text: &str) -> Result<Span, String> {
-    let nanos = read_span(text).ok_or_else(|| {
-        format!("invalid duration `{text}`; expected a duration such as `500ms`, `60s` or `1h30m`")
-    })?;
+/// When the text is invalid or the duration exceeds 292 years.
+pub fn span(text: &str) -> Result<Span, DurationError> {
+    let nanos = read_span(text).ok_or_else(|| DurationError::Syntax(text.to_owned()))?;
     // Source: "Overflow" in the CEL language definition's vectors.
     if i64::try_from(nanos).is_err() {
-        return Err(format!("duration `{text}` is too long (limit 292 years)"));
+        return Err(DurationError::TooLong(text.to_owned()));
     }
     // The seconds fit because of the bound above, and the nanoseconds because they are a remainder.
     Ok(((nanos / NANOS) as i64, (nanos % NANOS) as i32))
@@ -65,7 +74,7 @@ fn read_span(text: &str) -> Option<i128> {
 ///
 /// # Errors
 /// As [`span`].
-pub fn nanos(text: &str) -> Result<i64, String> {
+pub fn nanos(text: &str) -> Result<i64, DurationError> {
     span(text).map(nanos_of)
 }
 
@@ -115,7 +124,12 @@ mod tests {
     fn a_sum_of_many_parts_does_not_wrap_around() {
         for sign in ["", "-"] {
             let text = format!("{sign}{}", "999999999999999999999999h".repeat(100));
-            assert!(span(&text).unwrap_err().ends_with("(limit 292 years)"));
+            assert!(
+                span(&text)
+                    .unwrap_err()
+                    .to_string()
+                    .ends_with("(limit 292 years)")
+            );
         }
     }
 

@@ -57,9 +57,9 @@ pub fn compose(id: &str, wasm: &Bytes, dependencies: &[Dependency]) -> Result<By
         encode_composition(id, wasm, dependencies, &matched_imports)
     }));
     composed
-        .unwrap_or_else(|_| Err("a component has a structure that cannot be composed".to_owned()))
+        .unwrap_or_else(|_| Err(ComposeError::Panicked))
         .map(Bytes::from)
-        .map_err(|problem| AppError::invalid(location, problem))
+        .map_err(|error| AppError::invalid(location, format!("{:#}", anyhow::Error::new(error))))
 }
 
 /// Lists the imports that each dependency satisfies, in the order of `dependencies`.
@@ -244,13 +244,54 @@ fn classify_import(import: &str) -> Requirement {
     }
 }
 
+/// Why the composition graph cannot be built or encoded.
+#[derive(Debug, thiserror::Error)]
+enum ComposeError {
+    #[error("{}", quoted(.name))]
+    Component { name: String, source: anyhow::Error },
+    #[error(
+        "{} does not export {} for the import {}; it exports {}",
+        quoted(.dependency),
+        quoted(.export),
+        quoted(.import),
+        format_names(.exports)
+    )]
+    NoExport {
+        dependency: String,
+        export: String,
+        import: String,
+        exports: Vec<String>,
+    },
+    #[error(
+        "{} exports {} with a type that differs from the component's import ({mismatch:#}); build \
+         both from the same WIT",
+        quoted(.dependency),
+        quoted(.export)
+    )]
+    ExportType {
+        dependency: String,
+        export: String,
+        mismatch: anyhow::Error,
+    },
+    #[error(transparent)]
+    Graph(anyhow::Error),
+    #[error("a component has a structure that cannot be composed")]
+    Panicked,
+}
+
+impl ComposeError {
+    fn graph(error: impl Into<anyhow::Error>) -> Self {
+        Self::Graph(error.into())
+    }
+}
+
 /// Builds and encodes the composition graph, in the same order as Spin.
 fn encode_composition(
     id: &str,
     wasm: &Bytes,
     dependencies: &[Dependency],
     matched_imports: &[Vec<String>],
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, ComposeError> {
     let mut graph = CompositionGraph::new();
     let (root, exports) = register(&mut graph, id, wasm)?;
     for (dependency, imports) in dependencies.iter().zip(matched_imports) {
@@ -259,41 +300,34 @@ fn encode_composition(
         for import in imports {
             let export = dependency.export.as_ref().unwrap_or(import);
             if !dependency_exports.contains(export) {
-                return Err(format!(
-                    "{} does not export {} for the import {}; it exports {}",
-                    quoted(&dependency.name.to_string()),
-                    quoted(export),
-                    quoted(import),
-                    format_names(&dependency_exports)
-                ));
+                return Err(ComposeError::NoExport {
+                    dependency: dependency.name.to_string(),
+                    export: export.clone(),
+                    import: import.clone(),
+                    exports: dependency_exports,
+                });
             }
             let argument = graph
                 .alias_instance_export(instance, export)
-                .map_err(|error| error_chain(&error))?;
+                .map_err(ComposeError::graph)?;
             graph
                 .set_instantiation_argument(root, import, argument)
-                .map_err(|error| {
-                    format!(
-                        "{} exports {} with a type that differs from the component's import ({}); \
-                     build both from the same WIT",
-                        quoted(&dependency.name.to_string()),
-                        quoted(export),
-                        error_chain(&error)
-                    )
+                .map_err(|error| ComposeError::ExportType {
+                    dependency: dependency.name.to_string(),
+                    export: export.clone(),
+                    mismatch: error.into(),
                 })?;
         }
     }
     for export in exports {
         let alias = graph
             .alias_instance_export(root, &export)
-            .map_err(|error| error_chain(&error))?;
-        graph
-            .export(alias, &export)
-            .map_err(|error| error_chain(&error))?;
+            .map_err(ComposeError::graph)?;
+        graph.export(alias, &export).map_err(ComposeError::graph)?;
     }
     graph
         .encode(EncodeOptions::default())
-        .map_err(|error| error_chain(&error))
+        .map_err(ComposeError::graph)
 }
 
 /// Adds an instance of a component to the graph. Returns its node and its export names.
@@ -301,28 +335,19 @@ fn register(
     graph: &mut CompositionGraph,
     name: &str,
     wasm: &Bytes,
-) -> Result<(NodeId, Vec<String>), String> {
-    let in_component = |problem: String| format!("{}: {problem}", quoted(name));
-    let package = Package::from_bytes(name, None, wasm.to_vec(), graph.types_mut())
-        .map_err(|error| in_component(format!("{error:#}")))?;
+) -> Result<(NodeId, Vec<String>), ComposeError> {
+    let in_component = |source| ComposeError::Component {
+        name: name.to_owned(),
+        source,
+    };
+    let package =
+        Package::from_bytes(name, None, wasm.to_vec(), graph.types_mut()).map_err(in_component)?;
     let world = package.ty();
     let package = graph
         .register_package(package)
-        .map_err(|error| in_component(error_chain(&error)))?;
+        .map_err(|error| in_component(error.into()))?;
     let exports = graph.types()[world].exports.keys().cloned().collect();
     Ok((graph.instantiate(package), exports))
-}
-
-/// Formats an error and its sources on one line.
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut message = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        message.push_str(": ");
-        message.push_str(&error.to_string());
-        cause = error.source();
-    }
-    message
 }
 
 #[cfg(test)]

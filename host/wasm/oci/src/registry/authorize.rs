@@ -45,9 +45,7 @@ impl Registry {
             (Some(Challenge::Basic), Login::Identity(_)) => {
                 return Err(OciError::Credentials {
                     registry: self.name.clone(),
-                    problem: "the Docker configuration has an identity token, but the registry \
-                         requires a password"
-                        .to_owned(),
+                    problem: crate::error::CredentialsError::PasswordRequired,
                 });
             }
             (Some(Challenge::Basic) | None, _) => return Err(self.denied(what, String::new())),

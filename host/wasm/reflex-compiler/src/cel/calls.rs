@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use kgents_engine::reflexes::offset;
+use kgents_timestamp::utc_offset;
 
 use super::Problem;
 use super::ast::{Kind as Node, Name, Tree};
@@ -103,7 +103,7 @@ impl Checker<'_> {
             match parsed {
                 Ok(Literal::String(_)) => {}
                 Ok(literal) => return Some(of_literal(literal)),
-                Err(message) => return self.report(Problem::new(from.at.clone(), message)),
+                Err(error) => return self.report(Problem::new(from.at.clone(), error.to_string())),
             }
         }
         let kind = Kind::Call(Function::Convert, vec![value]);
@@ -166,7 +166,7 @@ impl Checker<'_> {
         let offset = match zone {
             "UTC" | "Z" => Some(0),
             // Other CEL implementations also accept an offset without its plus sign.
-            _ => offset(zone).or_else(|| offset(&format!("+{zone}"))),
+            _ => utc_offset(zone).or_else(|| utc_offset(&format!("+{zone}"))),
         };
         match offset {
             Some(offset) => Some(of_literal(Literal::Int(offset))),
@@ -288,7 +288,9 @@ impl Checker<'_> {
     /// Reports a key that the map never has: a header that rules do not see, or an unknown role.
     pub(super) fn key(&mut self, map: &Expr, key: &str, at: &Range<usize>) {
         let message = match map.kind {
-            Kind::Field(_, Field::RequestHeaders) => formats::header(key).err(),
+            Kind::Field(_, Field::RequestHeaders) => {
+                formats::header(key).err().map(|error| error.to_string())
+            }
             Kind::Field(_, Field::CallTextByRole) if !Role::NAMES.contains(&key) => {
                 Some(unknown(key, Role::NAMES.into_iter()))
             }

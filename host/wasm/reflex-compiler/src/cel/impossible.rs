@@ -7,9 +7,9 @@ use kgents_engine::reflexes::{CallKind, Trigger};
 use kgents_types::{McpCall, PushVerb};
 
 use super::scope::Scope;
+use crate::formats::STATUSES;
 use crate::program::{Expr, Field, Function, Kind, Literal, Type};
 
-const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
 /// The request methods that reflexes see, apart from push notification and MCP methods.
 const METHODS: [&str; 7] = [
     "SendMessage",

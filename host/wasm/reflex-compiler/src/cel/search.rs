@@ -26,11 +26,11 @@ impl Checker<'_> {
         self.warn(&pattern.at, doubt);
         let kind = match pattern::automaton(source) {
             Ok(automaton) => Kind::Matches(text?, automaton),
-            Err(error) if pattern::is_too_large(&error) => match nfa::compile(source) {
+            Err(pattern::PatternError::TooLarge) => match nfa::compile(source) {
                 Ok(nfa) => Kind::MatchesNfa(text?, Box::new(nfa)),
-                Err(message) => return self.report(problem(message)),
+                Err(error) => return self.report(problem(error.to_string())),
             },
-            Err(message) => return self.report(problem(message)),
+            Err(error) => return self.report(problem(error.to_string())),
         };
         Some(Expr::new(kind, Type::Bool))
     }

@@ -3,6 +3,7 @@
 use kgents_engine::reflexes::Moment;
 
 use super::functions;
+use crate::formats::FormatError;
 use crate::program::{Expr, Function, Kind, Literal, Type};
 use crate::time;
 
@@ -114,12 +115,13 @@ pub fn a(of: &Type) -> String {
 }
 
 /// Parses a timestamp literal.
-pub fn moment(text: &str) -> Result<Literal, String> {
+pub fn moment(text: &str) -> Result<Literal, FormatError> {
     let read: Moment = text.parse()?;
     Ok(Literal::Timestamp(read.seconds, read.nanoseconds))
 }
 
 /// Parses a duration literal.
-pub fn span(text: &str) -> Result<Literal, String> {
-    time::span(text).map(|(seconds, nanos)| Literal::Duration(seconds, nanos))
+pub fn span(text: &str) -> Result<Literal, FormatError> {
+    let (seconds, nanos) = time::span(text)?;
+    Ok(Literal::Duration(seconds, nanos))
 }

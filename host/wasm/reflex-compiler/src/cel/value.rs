@@ -133,8 +133,8 @@ fn plain_text(
         ExpectedType::Text | ExpectedType::Scalar | ExpectedType::Exactly(Type::String) => {
             Ok(Literal::String(plain))
         }
-        ExpectedType::Exactly(Type::Duration) => span(&plain),
-        ExpectedType::Exactly(Type::Timestamp) => moment(&plain),
+        ExpectedType::Exactly(Type::Duration) => span(&plain).map_err(|error| error.to_string()),
+        ExpectedType::Exactly(Type::Timestamp) => moment(&plain).map_err(|error| error.to_string()),
         ExpectedType::Exactly(of) => Err(format!(
             "expected a value of type {of}, found a string; for CEL, write \"${{…}}\""
         )),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kgents_engine::reflexes::{
-    Cause, Change, Entry, GroupBy, Moment, Pheromone, Request, Scalar, Status, Stimulus, Trigger,
-    Value,
+    Cause, Change, Entry, GroupBy, InvalidMoment, Moment, Pheromone, Request, Scalar, Status,
+    Stimulus, Trigger, Value,
 };
 
 use crate::cel::scope::Scope;
@@ -140,9 +140,10 @@ impl Reader<'_> {
             .into_iter()
             .try_fold(example.clone(), |part, name| part.get(name));
         for (key, part) in headers.map_or_else(Vec::new, |part| part.entries()) {
-            if let Err(message) = formats::header(&key.name) {
-                let mut mistake = Mistake::at(part.node, part.path, message);
-                (mistake.line, mistake.column) = (key.line, key.column);
+            if let Err(error) = formats::header(&key.name) {
+                let mut mistake = Mistake::at(part.node, part.path, error.to_string());
+                mistake.line = key.line;
+                mistake.column = key.column;
                 self.report(mistake);
             }
         }
@@ -173,7 +174,7 @@ impl Reader<'_> {
                     name,
                     scope.memory.iter().map(|cell| cell.name.as_str()),
                 )),
-                Some(cell) => value(fact, cell.of),
+                Some(cell) => value(fact, cell.of).map_err(|error| error.to_string()),
             };
             match read {
                 Ok(value) => found.push(Entry {
@@ -241,8 +242,19 @@ pub const fn status(status: spec::Status) -> Status {
     }
 }
 
+/// A YAML value does not fit its memory cell.
+#[derive(Debug, thiserror::Error)]
+enum CellError {
+    #[error(transparent)]
+    Moment(#[from] InvalidMoment),
+    #[error(transparent)]
+    Duration(#[from] time::DurationError),
+    #[error("expected a value of type {}, as declared under `memory`", crate::cel::scope::scalar(*.0))]
+    Type(Scalar),
+}
+
 /// Converts a YAML value to a memory cell's type.
-fn value(fact: &Fact, of: Scalar) -> Result<Value, String> {
+fn value(fact: &Fact, of: Scalar) -> Result<Value, CellError> {
     Ok(match (fact, of) {
         (Fact::Truth(truth), Scalar::Bool) => Value::Truth(*truth),
         (Fact::Whole(number), Scalar::Int) => Value::Whole(*number),
@@ -256,11 +268,6 @@ fn value(fact: &Fact, of: Scalar) -> Result<Value, String> {
         (Fact::Text(text), Scalar::String) => Value::Text(text.clone()),
         (Fact::Text(text), Scalar::Timestamp) => Value::Moment(text.parse()?),
         (Fact::Text(text), Scalar::Duration) => Value::Span(time::nanos(text)?),
-        _ => {
-            return Err(format!(
-                "expected a value of type {}, as declared under `memory`",
-                crate::cel::scope::scalar(of)
-            ));
-        }
+        _ => return Err(CellError::Type(of)),
     })
 }

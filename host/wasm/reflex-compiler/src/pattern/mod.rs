@@ -2,6 +2,7 @@
 //! byte. As CEL specifies, patterns have RE2 semantics: unanchored, over Unicode, with ASCII
 //! `\w`, `\d` and `\s`.
 
+mod error;
 mod minimize;
 pub mod nfa;
 mod re2;
@@ -14,6 +15,7 @@ use regex_automata::nfa::thompson;
 use regex_automata::util::primitives::StateID;
 use regex_automata::util::syntax;
 
+pub use error::PatternError;
 use minimize::merged;
 use re2::as_rust;
 
@@ -48,13 +50,11 @@ const NFA_STEPS_MAX: u64 = 450;
 /// The states that such a DFA may have, beyond two for each state of the NFA.
 const QUICK_STATES: usize = 512;
 
-const TOO_LARGE: &str = "pattern is too complex to compile; make it shorter or more specific";
-
 /// The two final states: no match (0) and match (1).
 const FINAL_STATES: usize = 2;
 
-/// Compiles `pattern` to a minimal DFA table, or returns an error message for its author.
-pub fn automaton(pattern: &str) -> Result<Automaton, String> {
+/// Compiles `pattern` to a minimal DFA table.
+pub fn automaton(pattern: &str) -> Result<Automaton, PatternError> {
     let nfa = thompson(pattern, false)?;
     let mut cells_max = STEPS_MAX / nfa.states().len().max(1);
     if nfa::compile(pattern).is_ok_and(|nfa| nfa.steps_per_byte() <= NFA_STEPS_MAX) {
@@ -73,19 +73,14 @@ pub fn automaton(pattern: &str) -> Result<Automaton, String> {
                 .determinize_size_limit(Some(BUILD_BYTES_MAX)),
         )
         .build_from_nfa(&nfa)
-        .map_err(|error| error_message(&error, error.is_size_limit_exceeded()))?;
-    table(pattern, &dfa).ok_or_else(|| TOO_LARGE.to_owned())
-}
-
-/// Whether `error`, from [`automaton`], is for a valid pattern whose table would be too large.
-pub fn is_too_large(error: &str) -> bool {
-    error == TOO_LARGE
+        .map_err(|error| PatternError::from_library(&error, error.is_size_limit_exceeded()))?;
+    table(pattern, &dfa).ok_or(PatternError::TooLarge)
 }
 
 /// Parses `pattern` into the library's NFA. With `is_utf8`, it may match only whole characters.
-fn thompson(pattern: &str, is_utf8: bool) -> Result<thompson::NFA, String> {
+fn thompson(pattern: &str, is_utf8: bool) -> Result<thompson::NFA, PatternError> {
     if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(TOO_LARGE.to_owned());
+        return Err(PatternError::TooLarge);
     }
     thompson::Compiler::new()
         .syntax(syntax::Config::new().utf8(is_utf8))
@@ -95,22 +90,7 @@ fn thompson(pattern: &str, is_utf8: bool) -> Result<thompson::NFA, String> {
                 .nfa_size_limit(Some(BUILD_BYTES_MAX)),
         )
         .build(&as_rust(pattern)?)
-        .map_err(|error| error_message(&error, error.size_limit().is_some()))
-}
-
-/// Converts a regex library error to a message for the pattern's author.
-fn error_message(error: &dyn std::error::Error, is_too_large: bool) -> String {
-    if is_too_large {
-        return TOO_LARGE.to_owned();
-    }
-    let error_message = source(error);
-    let error_message = error_message.rsplit("error: ").next().unwrap_or_default();
-    error_message.trim().to_owned()
-}
-
-/// Returns the message of the root cause.
-fn source(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), source)
+        .map_err(|error| PatternError::from_library(&error, error.size_limit().is_some()))
 }
 
 /// Copies the DFA into a table in breadth-first order, and minimizes it.
@@ -286,7 +266,7 @@ mod tests {
         ] {
             match automaton(pattern) {
                 Ok(_) => assert_eq!(message, "", "{pattern}"),
-                Err(error_message) => assert_eq!(error_message, message, "{pattern}"),
+                Err(error) => assert_eq!(error.to_string(), message, "{pattern}"),
             }
         }
         for too_complex in [
@@ -297,7 +277,7 @@ mod tests {
             "((a{100}){100}){100}",
             &"a".repeat(1_001),
         ] {
-            let error_message = automaton(too_complex).unwrap_err();
+            let error_message = automaton(too_complex).unwrap_err().to_string();
             assert!(
                 error_message.contains("too complex to compile"),
                 "{too_complex}: {error_message}"

@@ -8,7 +8,7 @@ use regex_automata::util::look::Look;
 use regex_automata::util::primitives::StateID;
 use runtime::NfaState;
 
-use super::{TOO_LARGE, thompson};
+use super::{PatternError, thompson};
 
 /// Most states: 96 KiB in the component. One Unicode letter class takes 300.
 const STATES_MAX: usize = 8_192;
@@ -25,9 +25,6 @@ const STATES_PER_STEP: u64 = 32;
 /// The columns of a row before those of the bytes: the end, and a byte that has not arrived.
 const EXTRA_COLUMNS: u8 = 2;
 
-const TOO_SLOW: &str = "pattern is too complex to compile; use smaller counts, such as `{50,}` \
-    in place of `{50,1000}`, or split it into several patterns";
-
 /// A regular expression as the tables of [`runtime::Nfa`], which documents them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the runtime documents the tables")]
@@ -42,10 +39,10 @@ pub struct Nfa {
     pub visits_max: u16,
 }
 
-/// Compiles `pattern`, or returns an error message for its author.
-pub fn compile(pattern: &str) -> Result<Nfa, String> {
+/// Compiles `pattern` to NFA tables.
+pub fn compile(pattern: &str) -> Result<Nfa, PatternError> {
     let source = thompson(pattern, true)?;
-    let mut nfa = tables(pattern, &source).ok_or(TOO_LARGE)?;
+    let mut nfa = tables(pattern, &source).ok_or(PatternError::TooLarge)?;
     let start = nfa.closure([nfa.start]);
     let matches_empty = nfa.matches_empty();
     let mut first_bytes = [0; 256];
@@ -55,7 +52,7 @@ pub fn compile(pattern: &str) -> Result<Nfa, String> {
     nfa.first_bytes = first_bytes;
     nfa.visits_max = u16::try_from(nfa.visits()).unwrap_or(u16::MAX);
     if nfa.steps_per_byte() > STEPS_PER_BYTE_MAX {
-        return Err(TOO_SLOW.to_owned());
+        return Err(PatternError::TooSlow);
     }
     Ok(nfa)
 }

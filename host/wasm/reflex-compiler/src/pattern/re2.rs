@@ -3,15 +3,11 @@
 
 use std::str::Chars;
 
-/// POSIX class names, as in `[[:digit:]]`. Source: RE2's syntax.
-const NAMED: [&str; 14] = [
-    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
-    "space", "upper", "word", "xdigit",
-];
+use super::error::{CLASS_NAMES, PatternError};
 
 /// Translates an RE2 pattern. The Rust parser reports most errors later; this fails only on
 /// syntax that RE2 rejects and the Rust parser would misread.
-pub fn as_rust(pattern: &str) -> Result<String, String> {
+pub fn as_rust(pattern: &str) -> Result<String, PatternError> {
     let mut output = String::with_capacity(pattern.len());
     let mut input = pattern.chars();
     while let Some(letter) = input.next() {
@@ -68,7 +64,7 @@ fn escaped(input: &mut Chars<'_>, output: &mut String) -> bool {
 }
 
 /// Translates a bracketed class, up to its closing bracket.
-fn bracketed(input: &mut Chars<'_>, output: &mut String) -> Result<(), String> {
+fn bracketed(input: &mut Chars<'_>, output: &mut String) -> Result<(), PatternError> {
     output.push('[');
     if input.as_str().starts_with('^') {
         output.extend(input.next());
@@ -80,9 +76,7 @@ fn bracketed(input: &mut Chars<'_>, output: &mut String) -> Result<(), String> {
         if is_single_char && after.is_some_and(|after| !after.starts_with(']')) {
             output.extend(input.next());
             if !member(input, output)? {
-                let message = "a range must end with a character, not a class; write `\\-` for a literal \
-                     dash";
-                return Err(message.to_owned());
+                return Err(PatternError::RangeToClass);
             }
         }
         let rest = input.as_str();
@@ -94,14 +88,11 @@ fn bracketed(input: &mut Chars<'_>, output: &mut String) -> Result<(), String> {
 }
 
 /// Translates one item of a bracketed class. Returns true for a single character, false for a class.
-fn member(input: &mut Chars<'_>, output: &mut String) -> Result<bool, String> {
+fn member(input: &mut Chars<'_>, output: &mut String) -> Result<bool, PatternError> {
     let named = input.as_str().strip_prefix("[:");
     if let Some((name, after)) = named.and_then(|named| named.split_once(":]")) {
-        if !NAMED.contains(&name.strip_prefix('^').unwrap_or(name)) {
-            let known = NAMED.join(", ");
-            return Err(format!(
-                "unknown character class `[:{name}:]`; expected one of {known}"
-            ));
+        if !CLASS_NAMES.contains(&name.strip_prefix('^').unwrap_or(name)) {
+            return Err(PatternError::UnknownClass(name.to_owned()));
         }
         output.push_str(&format!("[:{name}:]"));
         *input = after.chars();

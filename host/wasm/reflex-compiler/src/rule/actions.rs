@@ -13,8 +13,6 @@ use crate::diagnostic::unknown;
 use crate::formats;
 use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Step, Type};
 
-/// The health statuses.
-const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
 /// Maximum duration of a limit or a mark, in hours: a week.
 const DURATION_HOURS_MAX: i64 = 7 * 24;
 /// Maximum half-life and TTL of a pheromone, in hours: a hundred years.
@@ -159,7 +157,7 @@ impl Values<'_, '_> {
             }
             "mark" => {
                 let agent = self.name("agent");
-                let status = self.checked("status", status);
+                let status = self.checked("status", formats::status);
                 let lasts = self.span("for", DURATION_HOURS_MAX);
                 let reason = self.field("reason", &ExpectedType::Text);
                 Action::Mark {
@@ -260,14 +258,18 @@ impl Values<'_, '_> {
     }
 
     /// Reads a string, and validates it with `validate` if it is a literal.
-    fn checked(&mut self, name: &str, validate: fn(&str) -> Result<(), String>) -> Option<Expr> {
+    fn checked(
+        &mut self,
+        name: &str,
+        validate: fn(&str) -> Result<(), formats::FormatError>,
+    ) -> Option<Expr> {
         let part = self.of.get(name)?;
         let value = self.value(&part, &ExpectedType::Exactly(Type::String))?;
         if let Kind::Literal(Literal::String(text)) = &value.kind
-            && let Err(message) = validate(text)
+            && let Err(error) = validate(text)
         {
             self.reader
-                .report(Mistake::at(part.node, part.path, message));
+                .report(Mistake::at(part.node, part.path, error.to_string()));
             self.is_valid = false;
             return None;
         }
@@ -300,7 +302,8 @@ impl Values<'_, '_> {
                     unknown(&key.name, known)
                 };
                 let mut mistake = Mistake::at(part.node, &*self.of.path, message);
-                (mistake.line, mistake.column) = (key.line, key.column);
+                mistake.line = key.line;
+                mistake.column = key.column;
                 self.reader
                     .report(mistake.hint("declare it under `memory`"));
                 self.is_valid = false;
@@ -366,15 +369,4 @@ impl Values<'_, '_> {
             _ => Level::Info,
         }
     }
-}
-
-/// Validates a status. Lists all of them, since the closest match for `unhealthy` is its opposite.
-fn status(text: &str) -> Result<(), String> {
-    if STATUSES.contains(&text) {
-        return Ok(());
-    }
-    let known = STATUSES.join("`, `");
-    Err(format!(
-        "unknown status `{text}`; expected one of `{known}`"
-    ))
 }

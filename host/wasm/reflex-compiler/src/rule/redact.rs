@@ -134,11 +134,11 @@ impl Values<'_, '_> {
                 self.refuse(name, "the pattern must not match the empty text")
             }
             Ok(nfa) => Some(nfa),
-            Err(message) if pattern.starts_with('*') => self.refuse(
+            Err(error) if pattern.starts_with('*') => self.refuse(
                 name,
-                format!("{message}; this is a regular expression, so remove the `*`"),
+                format!("{error}; this is a regular expression, so remove the `*`"),
             ),
-            Err(message) => self.refuse(name, message),
+            Err(error) => self.refuse(name, error.to_string()),
         }
     }
 }

@@ -203,9 +203,10 @@ impl Reader<'_> {
             self.report(Mistake::at(part.node, &*part.path, message).too_complex());
         }
         for (key, entry) in entries {
-            if let Err(message) = formats::word(&key.name) {
-                let mut mistake = Mistake::at(entry.node, &*part.path, message);
-                (mistake.line, mistake.column) = (key.line, key.column);
+            if let Err(error) = formats::word(&key.name) {
+                let mut mistake = Mistake::at(entry.node, &*part.path, error.to_string());
+                mistake.line = key.line;
+                mistake.column = key.column;
                 self.report(mistake);
             }
             let name = key.name.clone();

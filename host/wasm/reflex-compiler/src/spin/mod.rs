@@ -226,7 +226,7 @@ fn component_file(name: &str) -> String {
 fn is_component_file(file: &str) -> bool {
     let name = file.strip_prefix("reflex-");
     let name = name.and_then(|name| name.strip_suffix(".wasm"));
-    name.is_some_and(|name| formats::check("kgents-label", name).is_ok())
+    name.is_some_and(|name| formats::label(name).is_ok())
 }
 
 #[cfg(test)]

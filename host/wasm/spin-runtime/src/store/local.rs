@@ -40,7 +40,7 @@ struct Write {
     key: String,
     /// `None` removes the key.
     value: Option<Vec<u8>>,
-    done: oneshot::Sender<Result<(), String>>,
+    done: oneshot::Sender<Result<(), Arc<redb::Error>>>,
 }
 
 impl File {
@@ -100,7 +100,7 @@ fn write_all(database: &Database, queue: &Receiver<Write>) {
         }
         let result = commit(database, &group).map_err(|error| {
             tracing::error!(%error, "cannot write to a key-value store");
-            error.to_string()
+            Arc::new(error)
         });
         for write in group {
             // The caller may have been cancelled.
@@ -185,7 +185,8 @@ impl Local {
         };
         let stopped = || Error::Other("the store is closed".to_owned());
         self.file.writes.send(write).map_err(|_| stopped())?;
-        result.await.map_err(|_| stopped())?.map_err(Error::Other)
+        let committed = result.await.map_err(|_| stopped())?;
+        committed.map_err(|error| Error::Other(error.to_string()))
     }
 
     /// Runs `read` on a blocking thread. Returns `None` if the table does not exist yet.

@@ -7,7 +7,7 @@ use runtime::{Arena, Detector, Finder, matches_nfa, scan};
 
 use super::compile;
 use crate::pattern::re2::as_rust;
-use crate::pattern::{automaton, is_too_large};
+use crate::pattern::{PatternError, automaton};
 
 type Match = (usize, usize, usize);
 
@@ -72,7 +72,7 @@ fn everyday_patterns_are_cheap_and_match() {
         ),
         (assignment, format!("MY_ACME_KEY = '{}", "a".repeat(32))),
     ] {
-        assert!(is_too_large(&automaton(pattern).unwrap_err()), "{pattern}");
+        assert_eq!(automaton(pattern), Err(PatternError::TooLarge), "{pattern}");
         let steps = compile(pattern).unwrap().steps_per_byte();
         assert!(steps <= 420, "{pattern}: {steps}");
         let arena = arena();
@@ -91,10 +91,10 @@ fn costly_and_invalid_patterns_are_refused() {
         ("(a", "unclosed group"),
         (r"(?-u:\xFF)", "invalid UTF-8"),
     ] {
-        let error = compile(pattern).unwrap_err();
+        let error = compile(pattern).unwrap_err().to_string();
         assert!(error.contains(message), "{pattern}: {error}");
     }
-    assert!(!is_too_large(&automaton("(a").unwrap_err()));
+    assert!(matches!(automaton("(a"), Err(PatternError::Syntax(_))));
 }
 
 #[test]
