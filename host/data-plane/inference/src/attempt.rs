@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use kgents_codecs::sse;
 use kgents_exchange::Interaction;
-use kgents_http_client::source_chain;
+
 use kgents_ports::ownership::{StoredState, TaskOwner};
 use kgents_types::cause::{bare_url, excerpt};
 use kgents_types::json::well_formed;
-use kgents_types::{Cause, FailureKind, Payload, ProviderError};
+use kgents_types::{Cause, FailureKind, Payload, ProviderError, error_chain};
 use kgents_upstream::balancer::{InFlight, Verdict};
 use reqwest::Response;
 use serde_json::Value;
@@ -152,8 +152,9 @@ impl Attempt<'_> {
     /// Records the caller as the owner of an id. `tokens` is what a reference to it adds.
     pub fn own(&self, interaction: &mut Interaction, id: &str, tokens: Option<u64>) {
         let provider = &self.candidate.target.provider;
-        let who = interaction.context().who.as_ref();
-        if let Some(owner) = who.and_then(|who| stored::owner(who, provider, id)) {
+        let principal = interaction.context().caller.principal.as_ref();
+        if let Some(owner) = principal.and_then(|principal| stored::owner(principal, provider, id))
+        {
             let stored = Some(Box::new(StoredState {
                 model: self.name.to_owned(),
                 tokens,
@@ -171,9 +172,12 @@ impl Attempt<'_> {
     ) -> Result<Response, Fault> {
         let mut retries = 0;
         loop {
-            let start = interaction.context().start_step();
+            let start = interaction.context().timing.start_step();
             let response = self.send_once(client, interaction).await?;
-            interaction.context().end_step("provider.request", start);
+            interaction
+                .context()
+                .timing
+                .end_step("provider.request", start);
             let secrets = &self.progress.secrets;
             let mut headers = fault::passed_headers(response.headers(), &secrets.all);
             self.additions
@@ -196,7 +200,11 @@ impl Attempt<'_> {
                 })
                 .filter(|_| may_retry)
             {
-                Some(additions) => (self.additions, retries) = (additions, retries + 1),
+                Some(additions) => {
+                    self.additions = additions;
+                    retries += 1;
+                    tracing::debug!(event = %interaction.context().event, provider = self.candidate.target.provider.name, status = status.as_u16(), retries, "repeating a model call without what the provider refused");
+                }
                 None => {
                     let error = ProviderError {
                         status: status.as_u16(),
@@ -248,14 +256,15 @@ impl Attempt<'_> {
                 .header("content-type", "application/json")
                 .body(body);
         }
-        (self.progress.secrets, self.progress.last_activity) = (secrets, Some(Instant::now()));
+        self.progress.secrets = secrets;
+        self.progress.last_activity = Some(Instant::now());
         let was_delivered = std::mem::replace(&mut self.progress.is_delivered, true);
         match request.send().await {
             Ok(response) => Ok(response),
             Err(error) => {
                 self.progress.is_delivered = was_delivered || !error.is_connect();
                 let diagnosis = Box::pin(client.diagnose(&error)).await;
-                let detail = source_chain(&error.without_url());
+                let detail = error_chain(&error.without_url());
                 Err(Fault::unreachable(
                     &target.provider.name,
                     &diagnosis,

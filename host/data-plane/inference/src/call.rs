@@ -158,7 +158,7 @@ impl Call {
             let has_begun = attempt.progress.is_committed || attempt.progress.meter.has_output;
             if fault.may_fail_over && attempt.has_successor && !has_begun {
                 if status.is_some_and(|status| status != 200) {
-                    explained = Some((fault.failure, interaction.context().reply_headers.clone()));
+                    explained = Some((fault.failure, interaction.context().reply.headers.clone()));
                 }
                 continue;
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kgents_ports::Available;
+use kgents_types::caller::display_account;
 use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 
@@ -225,10 +226,12 @@ fn price_features(
             Gap::Unauthorized => "the mesh cannot authorize the models of".to_owned(),
             _ if request.mode == Mode::Estimate && is_metered => continue,
             _ if has_cost_limit => {
+                let account = display_account(account);
                 format!("`{account}` has a cost limit, and the mesh cannot price")
             }
             Gap::Unpriced => continue,
             Gap::Unknown if payer.unspent.tokens <= needed => {
+                let account = display_account(account);
                 format!("`{account}` has a token limit, and the mesh cannot bound")
             }
             Gap::Unknown => {

@@ -5,13 +5,14 @@ use std::collections::HashSet;
 use kgents_codecs::card::may_be_credential;
 use kgents_exchange::Interaction;
 use kgents_ports::ownership;
-use kgents_types::InferenceCall;
 use kgents_types::cause::mask_credentials;
 use kgents_types::json::clip;
 use kgents_types::resources::Credentials;
+use kgents_types::{Failure, InferenceCall};
 use kgents_upstream::dial::{USER_AGENT, stored_header};
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 
+use crate::error::{CatalogError, HeaderProblem};
 use crate::provider::Provider;
 use crate::secrets::Secrets;
 
@@ -21,29 +22,33 @@ pub(crate) const ANTHROPIC_VERSION: (&str, &str) = ("anthropic-version", "2023-0
 const SESSION_DIGITS: usize = 32;
 
 /// Checks the names of a provider's `headers` and `session_header`.
-pub(crate) fn check(provider: &Provider) -> Result<(), String> {
+pub(crate) fn check(provider: &Provider) -> Result<(), CatalogError> {
     // Azure's header depends on whether the key is a JWT.
     let key_headers = ["", "eyJ"].map(|key| provider.key_header(key));
-    let names = provider.headers.iter().map(|it| ("headers", &it.name));
+    let names = provider
+        .headers
+        .iter()
+        .map(|header| ("headers", &header.name));
     let session = provider.session_header.iter();
     let mut seen = HashSet::new();
     for (setting, name) in names.chain(session.map(|name| ("session_header", name))) {
         let problem = match name.parse::<HeaderName>() {
-            Err(_) => "is not a valid header name; correct it",
+            Err(_) => HeaderProblem::InvalidName,
             Ok(name) if !may_be_credential(&name) || name.as_str().ends_with("-encoding") => {
-                "is reserved for the mesh; remove it"
+                HeaderProblem::Reserved
             }
             Ok(name) if provider.key_file.is_some() && key_headers.contains(&name.as_str()) => {
-                "carries the key from `key_file`; remove one of them, or change `key_header`"
+                HeaderProblem::CarriesKey
             }
-            Ok(name) if !seen.insert(name.clone()) => "is set twice; remove one",
+            Ok(name) if !seen.insert(name.clone()) => HeaderProblem::Repeated,
             Ok(_) => continue,
         };
-        let provider = &provider.name;
-        let name = clip(name, 64);
-        return Err(format!(
-            "`providers.{provider}.{setting}` in mesh.yaml: the header `{name}` {problem}"
-        ));
+        return Err(CatalogError::Header {
+            provider: provider.name.clone(),
+            setting,
+            name: clip(name, 64),
+            problem,
+        });
     }
     Ok(())
 }
@@ -60,7 +65,7 @@ pub(crate) fn sessions(
     let first = given.clone().next().map_or("", |(_, id)| id);
     let required = provider.session_header.as_deref().map(|name| (name, first));
     let hashed = |(name, id): (&str, &str)| {
-        let session = ownership::session(interaction.context().who.as_ref()?, id);
+        let session = ownership::session(interaction.context().caller.principal.as_ref()?, id);
         // 0xff never occurs in UTF-8, so these bytes cannot collide with an audited input.
         let input = [b"provider session\xff", session.as_bytes()].concat();
         let hash = interaction.exchange().audit.input_hash(&input);
@@ -74,15 +79,20 @@ pub(crate) fn sessions(
     headers
 }
 
+/// One of the operator's headers has no value. The message contains no secret.
+#[derive(Debug, thiserror::Error)]
+#[error("`{header}`: {failure}")]
+pub(crate) struct MissingValue {
+    header: String,
+    failure: Failure,
+}
+
 /// Adds all other headers but the key's. Returns the operator's values, which may be secrets.
-///
-/// # Errors
-/// Why one of the operator's headers has no value. The message contains no secret.
 pub(crate) fn add(
     provider: &Provider,
     call: &InferenceCall,
     headers: &mut HeaderMap,
-) -> Result<Secrets, String> {
+) -> Result<Secrets, MissingValue> {
     // A sidecar could send any header, so they are filtered again.
     for name in InferenceCall::HEADERS {
         for (_, value) in call.headers.iter().filter(|(given, _)| given == name) {
@@ -98,8 +108,13 @@ pub(crate) fn add(
     }
     let mut secrets = Secrets::default();
     for header in &provider.headers {
-        let (name, mut value) = stored_header(&Credentials::Header(header.clone()))
-            .map_err(|why| format!("`{}`: {why}", header.name))?;
+        let (name, mut value) =
+            stored_header(&Credentials::Header(header.clone())).map_err(|failure| {
+                MissingValue {
+                    header: header.name.clone(),
+                    failure,
+                }
+            })?;
         let text = String::from_utf8_lossy(value.as_bytes()).into_owned();
         // These are lists, and the caller's request may depend on its own entries.
         if InferenceCall::HEADERS.contains(&name.as_str()) && name.as_str().contains("-beta") {
@@ -149,7 +164,7 @@ mod tests {
                 ..provider("p")
             });
             match expected {
-                Some(part) => assert!(found.unwrap_err().contains(part), "{names:?}"),
+                Some(part) => assert!(found.unwrap_err().to_string().contains(part), "{names:?}"),
                 None => assert_eq!(found, Ok(())),
             }
         }

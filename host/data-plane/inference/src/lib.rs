@@ -14,7 +14,7 @@
 //! - Another provider is tried only while the caller has received no event.
 //! - Keys and prompts reach no log, span or audit event. A key that a provider repeats is masked.
 //!
-//! Reading order: the settings in `provider`, `price` and `catalog`; the pure `features`, `stored`,
+//! Reading order: the settings in `provider`, `price`, `catalog` and `error`; the pure `features`, `stored`,
 //! `files`, `named`, `input`, `prompt`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`, `meter`,
 //! `secrets` and `fault`; then `prefixes`, `owners`, `headers`, `client`, `gateway`, `admission`,
 //! `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
@@ -28,6 +28,7 @@ mod candidates;
 mod cap;
 mod catalog;
 mod client;
+mod error;
 mod fault;
 mod features;
 mod files;
@@ -54,6 +55,7 @@ mod usage;
 mod uses;
 
 pub use catalog::Catalog;
+pub use error::{CatalogError, HeaderProblem};
 pub use gateway::Gateway;
 pub use price::{Price, Surcharge};
 pub use provider::Provider;

@@ -91,12 +91,9 @@ impl Metrics {
 
     /// Counts a call that has ended, from the facts of its audit event.
     pub fn count(&self, interaction: &Interaction, has_succeeded: bool) {
-        let Some((call, who)) = interaction
-            .context()
-            .processing
-            .inference
-            .as_ref()
-            .zip(interaction.context().who.as_ref())
+        let context = interaction.context();
+        let (Some(call), Some(principal)) =
+            (&context.processing.inference, &context.caller.principal)
         else {
             return;
         };
@@ -110,7 +107,7 @@ impl Metrics {
         ]
         .map(|tokens| tokens.unwrap_or(0));
         let spender = Spender {
-            caller: label(&caller(who)),
+            caller: label(&caller(principal)),
             model: label(&call.model),
             provider,
         };

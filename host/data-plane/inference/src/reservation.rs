@@ -8,6 +8,7 @@ use kgents_exchange::{Interaction, Refusal};
 use kgents_ports::delegation::Amount;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Accounts, Available, Balance, Reservation, bug};
+use kgents_types::caller::display_account;
 use kgents_types::{Failure, FailureKind};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -171,8 +172,8 @@ fn dearest(
 }
 
 fn crowded(account: &str, has_cap: bool) -> Failure {
-    let mut message =
-        format!("calls in flight have reserved the rest of the budget of `{account}`");
+    let name = display_account(account);
+    let mut message = format!("calls in flight have reserved the rest of the budget of `{name}`");
     if has_cap {
         message.push_str(", or of this request's cap");
     }

@@ -32,7 +32,7 @@ pub(crate) fn settle(
     };
     let some = |tokens: u64| (tokens > 0).then_some(tokens);
     let first_token = progress.first_token.filter(|_| bound.is_stream);
-    let first_token = first_token.map(|at| at - interaction.context().started);
+    let first_token = first_token.map(|at| at - interaction.context().timing.started);
     interaction.used(usage.total());
     interaction.set_inference(kgents_audit::Inference {
         model: candidate.target.model.clone(),

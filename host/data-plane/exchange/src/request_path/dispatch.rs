@@ -3,14 +3,14 @@
 use super::response::Events;
 use super::response::stream::{Relay, StreamOptions};
 use super::{
-    ActionType, AuditContext, Done, EventStream, Exchange, Interaction, Reply, ReplyBody,
-    changes_the_mesh,
+    AuditContext, Done, EventStream, Exchange, Interaction, Reply, ReplyBody, changes_the_mesh,
 };
 use futures_util::FutureExt;
 use kgents_codecs::Address;
 use kgents_ports::activity::until_idle;
 use kgents_ports::boxed::pin_in_place;
 use kgents_ports::{Action, RAISE_TIMEOUT, bug, panicked, stopping};
+use kgents_types::audit::ActionType;
 use kgents_types::{Call, Failure, FailureKind, Operation};
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -41,9 +41,9 @@ impl Exchange {
     ) -> Performed {
         let deadline = self.deadline(interaction);
         let idle = self.idle_timeout(interaction);
-        let activity = interaction.context.activity.clone();
+        let activity = interaction.context.timing.activity.clone();
         let reauthorization = interaction.reauthorization.clone();
-        let agent_timeout = Arc::clone(&interaction.context.agent_timeout);
+        let agent_timeout = Arc::clone(&interaction.context.timing.agent_timeout);
         // Boxed, since each wrapper below would hold and copy several kilobytes.
         let dispatching = pin_in_place(|| self.dispatch_by_operation(interaction, call, base_url));
         let performing = AssertUnwindSafe(dispatching).catch_unwind();
@@ -101,7 +101,7 @@ impl Exchange {
     }
 
     fn idle_timeout(&self, interaction: &Interaction) -> Duration {
-        match interaction.context.agent_timeout.get() {
+        match interaction.context.timing.agent_timeout.get() {
             Some((_, timeout)) => *timeout,
             None => self.limits.idle.max(timeout_min(&interaction.context)),
         }
@@ -113,7 +113,7 @@ impl Exchange {
         call: &Call,
         base_url: &Address,
     ) -> Result<Done, Failure> {
-        let Some(principal) = interaction.context.who.clone() else {
+        let Some(principal) = interaction.context.caller.principal.clone() else {
             return Err(bug());
         };
         if let Some(tenant) = &call.tenant {
@@ -171,9 +171,9 @@ impl Exchange {
     /// The time at which the request times out.
     pub fn deadline(&self, interaction: &Interaction) -> Instant {
         let context = &interaction.context;
-        match context.agent_timeout.get() {
+        match context.timing.agent_timeout.get() {
             Some((deadline, _)) => *deadline,
-            None => context.started + self.limits.answer.max(timeout_min(context)),
+            None => context.timing.started + self.limits.answer.max(timeout_min(context)),
         }
     }
 }
@@ -187,7 +187,7 @@ fn timed_out(timeout: Duration) -> Failure {
 /// The lower limit of a request's timeouts. A sidecar leaves the timeout of a model call to the
 /// nucleus, which knows the provider's, and only waits for a few of the nucleus's heartbeats.
 fn timeout_min(audit_context: &AuditContext) -> Duration {
-    match audit_context.kind {
+    match audit_context.action.kind {
         ActionType::Infer => kgents_codecs::ingress::HEARTBEAT_AFTER * 4,
         _ => Duration::ZERO,
     }

@@ -18,6 +18,7 @@
 
 mod admission;
 mod arrival;
+mod audit_context;
 mod control;
 mod dependencies;
 mod dispatch;
@@ -37,12 +38,14 @@ pub use admission::{Admission, Admitted, Callee};
 pub use arrival::chain::Presented;
 pub use arrival::shared_session::AgentSession;
 pub use arrival::unknown_webhook;
+pub use audit_context::{
+    ActionFacts, AuditContext, CallerFacts, DecisionFacts, ReplyFacts, RoutingFacts, Timing,
+};
 pub use control::{ChangeCounts, ControlPlane, Inference, PushRequest};
 pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody, RevocationCheck};
 pub use interaction::Interaction;
-pub use interaction::audit_context::AuditContext;
 pub use notice::Notice;
-pub use operation_facts::{ActionType, is_call_kind};
+
 pub use response::events::EventStream;
 pub use response::reauthorize::Reauthorization;
 pub use response::reflexes::DocumentRules;

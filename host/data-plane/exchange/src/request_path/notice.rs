@@ -8,13 +8,15 @@ use kgents_ports::Effects;
 use kgents_ports::metrics::Refused;
 use kgents_ports::trace::TraceContext;
 use kgents_types::FailureKind;
+use kgents_types::audit::{ActionType, Method, Reason};
+use kgents_types::caller::{self, CallerRef, is_spiffe_id};
 use tokio::time::Instant;
 
 /// The contents of such an event.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Notice<'a> {
-    /// The action type, such as `CONNECT`.
-    pub kind: &'static str,
+    /// The action type.
+    pub kind: ActionType,
     /// The SPIFFE ID of the actor; empty if it is unknown.
     pub svid: &'a str,
     /// What was acted on.
@@ -24,7 +26,7 @@ pub struct Notice<'a> {
     /// How it ended.
     pub outcome: DecisionOutcome,
     /// The code of a denial or failure.
-    pub reason: Option<&'a str>,
+    pub reason: Option<Reason>,
 }
 
 impl Exchange {
@@ -37,23 +39,25 @@ impl Exchange {
         let TraceContext {
             trace_id, span_id, ..
         } = TraceContext::new(None, trace_random);
-        let name = notice
-            .svid
-            .rsplit_once('/')
-            .map_or("unknown", |(_, name)| name);
+        let name = match CallerRef::of(notice.svid) {
+            Some(actor) => actor.name().into(),
+            // The nucleus, or a peer whose certificate names no caller.
+            None if is_spiffe_id(notice.svid) => caller::display(notice.svid),
+            None => "unknown".into(),
+        };
         let now_ms = self.clock.now_ms();
         let spec = kgents_audit::event::Spec {
             processing: kgents_audit::Processing::default(),
             timestamp: timestamp(now_ms),
             agent: Agent {
-                name: name.into(),
+                name: name.as_ref().into(),
                 svid: notice.svid.into(),
                 cluster: self.cluster.as_str().into(),
             },
             action: Action {
-                kind: notice.kind.into(),
+                kind: notice.kind,
                 target: notice.target.into(),
-                method: "Sidecar".into(),
+                method: Method::Sidecar,
                 operation: Some(notice.operation.to_owned()),
                 input_hash: self.audit.input_hash(&[]),
                 ..Default::default()
@@ -63,7 +67,7 @@ impl Exchange {
                 policy: "mesh".into(),
                 policies_checked: Vec::new(),
                 latency_ms: 0,
-                reason: notice.reason.map(str::to_owned),
+                reason: notice.reason,
                 shadow: None,
                 audit_required: false,
                 fault: None,
@@ -83,34 +87,34 @@ impl Exchange {
             return;
         }
         let mut event = self.event(Notice {
-            kind: "RECOVER",
+            kind: ActionType::Recover,
             svid,
             target: "audit:log",
             operation: &format!("{count} earlier calls have no outcome"),
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        event.spec.action.method = "Recovery".into();
+        event.spec.action.method = Method::Recovery;
         // The adapter logs a failure, and the next start tries again.
         let _ = self.audit.conclude(event, Effects::default());
     }
 
     /// Audits that a peer was refused before it made a call, up to the rate for unauthenticated
     /// callers. `svid` is empty unless it is verified.
-    pub fn refuse_peer(&self, svid: &str, target: &str, operation: &str, reason: &str) {
+    pub fn refuse_peer(&self, svid: &str, target: &str, operation: &str, reason: Reason) {
         let Some(left_out) = self.0.unauthenticated_limit.record(Instant::now()) else {
             let code = FailureKind::Unauthenticated.code();
             self.metrics.refused.get_or_create(&Refused { code }).inc();
             return;
         };
-        let reason = super::interaction::audit_context::with_count(reason, left_out);
+        let reason = super::audit_context::with_count(reason, left_out);
         let event = self.event(Notice {
-            kind: "CONNECT",
+            kind: ActionType::Connect,
             svid,
             target,
             operation,
             outcome: DecisionOutcome::Denied,
-            reason: Some(&reason),
+            reason: Some(reason),
         });
         // The adapter logs a failure, and the peer is refused either way.
         let _ = self.audit.conclude(event, Effects::default());

@@ -1,58 +1,7 @@
 //! The action type and the hashed input of each operation, for its audit event.
 
-use kgents_types::{AdminOperation, Operation};
-
-macro_rules! action_types {
-    ($($variant:ident $name:literal $doc:literal,)*) => {
-        /// The action type of a call in its audit event.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum ActionType {
-            $(#[doc = $doc] $variant,)*
-            /// An admin operation, whose route has its name.
-            Admin(AdminOperation),
-        }
-
-        impl ActionType {
-            const NAMES: &[&str] = &[$($name),*];
-
-            /// Its name in audit events.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $name,)*
-                    Self::Admin(operation) => operation.route().kind,
-                }
-            }
-        }
-    };
-}
-
-action_types! {
-    HoldCall "HOLD_CALL" "A call that waits for approval.",
-    Invoke "INVOKE" "A message or a tool call.",
-    GetTask "GET_TASK" "A read of a task.",
-    CancelTask "CANCEL_TASK" "A cancellation of a task.",
-    Subscribe "SUBSCRIBE" "A subscription to a task.",
-    ListTasks "LIST_TASKS" "A list of tasks.",
-    PushConfig "PUSH_CONFIG" "An operation on a push notification config.",
-    Notify "NOTIFY" "An agent's push notification.",
-    Card "CARD" "A read of a card or a public document.",
-    Route "ROUTE" "A routing decision without a call.",
-    Describe "DESCRIBE" "A description of an agent, or an MCP request that calls no tool.",
-    List "LIST" "A list of agents, rights or models.",
-    Register "REGISTER" "A registration of an agent.",
-    Remove "REMOVE" "A removal of an agent or a reflex.",
-    Emit "EMIT" "An emission of a pheromone.",
-    Sense "SENSE" "A read of pheromones.",
-    Teach "TEACH" "An operation on routing feedback.",
-    Observe "OBSERVE" "A read of reflexes.",
-    Infer "INFER" "A model call.",
-}
-
-/// Whether a call can have this action type, as opposed to a notice such as `GAP`.
-pub fn is_call_kind(kind: &str) -> bool {
-    let mut admin = AdminOperation::ALL.iter();
-    ActionType::NAMES.contains(&kind) || admin.any(|operation| operation.route().kind == kind)
-}
+use kgents_types::audit::ActionType;
+use kgents_types::{Call, Message, Operation};
 
 /// Returns the action type of `operation` in audit events.
 pub(super) fn kind(operation: &Operation) -> ActionType {
@@ -84,9 +33,17 @@ pub(super) fn kind(operation: &Operation) -> ActionType {
             ActionType::Teach
         }
         Operation::ListReflexes | Operation::DescribeReflex { .. } => ActionType::Observe,
-        Operation::Admin(call) => ActionType::Admin(call.operation),
+        Operation::Admin(call) => call.operation.route().kind.clone(),
         Operation::Infer(call) if call.api.is_listing() => ActionType::List,
         Operation::Infer(_) => ActionType::Infer,
+    }
+}
+
+/// The message of a call that sends one.
+pub(crate) const fn message_of(call: &Call) -> Option<&Message> {
+    match &call.operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => Some(message),
+        _ => None,
     }
 }
 
@@ -152,7 +109,7 @@ mod tests {
         .unwrap();
         assert_eq!(operations.len(), kgents_types::NucleusOperation::ALL.len());
         for operation in &operations {
-            assert_eq!(kind(operation).name(), operation.route().unwrap().kind);
+            assert_eq!(&kind(operation), operation.route().unwrap().kind);
         }
     }
 }

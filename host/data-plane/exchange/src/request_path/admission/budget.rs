@@ -111,7 +111,7 @@ impl Exchange {
     ) -> Result<(), Failure> {
         let is_required = interaction
             .context
-            .judgement
+            .decision.judgement
             .as_ref()
             .is_some_and(|decision| decision.audit_required)
             // The intent has the request's spending, which a crash must not lose.

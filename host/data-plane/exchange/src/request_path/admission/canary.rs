@@ -1,7 +1,7 @@
 //! Sends a share of a named agent's new conversations to the canary that a reflex has chosen. Later
 //! calls go to whichever of the two holds their task or conversation.
 
-use super::target::message_of;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::{Exchange, Interaction};
 use kgents_directory::{Agent, Status};
 use kgents_ports::ownership::{caller, conversations_with, shared_with};

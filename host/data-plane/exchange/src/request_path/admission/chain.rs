@@ -3,8 +3,9 @@
 
 use super::exemptions::{Case, Step};
 use crate::request_path::arrival::follow_up;
-use crate::request_path::{ActionType, AuditContext, Exchange, Interaction, Presented, Refusal};
+use crate::request_path::{AuditContext, Exchange, Interaction, Presented, Refusal};
 use kgents_ports::bug;
+use kgents_types::audit::ActionType;
 use std::sync::Arc;
 
 use kgents_codecs::card::declarations::enforces_delegation;
@@ -18,7 +19,7 @@ impl Exchange {
     /// Refuses a damaged chain. A sidecar also refuses work below a cancelled task, which the nucleus
     /// could not tell from a relayed token.
     pub(crate) fn check_arriving_chain(&self, context: &AuditContext) -> Result<(), Refusal> {
-        let presented = &context.presented;
+        let presented = &context.caller.presented;
         if presented.invalid == Some(Invalid::Changed) {
             return Err(invalid_chain(Invalid::Changed));
         }
@@ -26,7 +27,7 @@ impl Exchange {
             .ended
             .as_ref()
             .is_some_and(|it| it.end == End::Cancelled);
-        let is_work = matches!(context.kind, ActionType::Invoke | ActionType::Infer);
+        let is_work = matches!(context.action.kind, ActionType::Invoke | ActionType::Infer);
         if is_cancelled && is_work && self.delegation.role == Role::Outbound {
             Err(ended(End::Cancelled))
         } else {
@@ -44,13 +45,13 @@ impl Exchange {
     ) -> Result<(), Refusal> {
         let context = &interaction.context;
         let hop = context.trace.hop.as_deref().ok_or_else(|| bug())?;
-        let target = &context.target;
+        let target = &context.action.target;
         let settings = &self.delegation.settings;
         let calls = &self.delegation.calls;
         let is_enforced = settings.is_enforced
             || hop.is_enforced
             || agent.is_some_and(|agent| enforces_delegation(&agent.card.labels));
-        let presented = &context.presented;
+        let presented = &context.caller.presented;
         if let Some(end) = calls.end_of(hop).filter(|_| hop.parent.is_some()) {
             return Err(ended(end));
         }
@@ -129,8 +130,12 @@ impl Exchange {
                 is_finished: false,
             },
         );
-        let guard =
-            (delegation.calls).open(token, hop, Callee::of(agent), interaction.context.began_ms);
+        let guard = (delegation.calls).open(
+            token,
+            hop,
+            Callee::of(agent),
+            interaction.context.timing.began_ms,
+        );
         if let Some(task) = follow_up::task_of(call) {
             guard.call.set_continued_task(task);
         }

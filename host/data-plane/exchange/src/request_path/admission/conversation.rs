@@ -4,7 +4,7 @@
 //! The conversation of a request belongs to the original caller at every agent. An agent that acts
 //! for her uses it under her name, so it keeps no right to it when the chain ends.
 
-use super::target::message_of;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::{Exchange, Interaction};
 use kgents_directory::Agent;
 use kgents_ports::delegation::{Hop, Role};

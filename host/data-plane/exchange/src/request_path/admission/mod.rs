@@ -113,7 +113,7 @@ impl Exchange {
         // INVARIANT: every step sees the call as the steps before it have changed it.
         let original = call;
         let mut changed = verdict.changed;
-        interaction.context.judgement = Some(callee.authorize(interaction, &mut target)?);
+        interaction.context.decision.judgement = Some(callee.authorize(interaction, &mut target)?);
         let agent = C::agent(&target);
         case.kind = Kind::of(&call.operation, agent.map(Arc::as_ref));
         // A step that needs an agent fails for a model that is not exempt from it.
@@ -123,7 +123,7 @@ impl Exchange {
             changed = self.check_target_reflexes(interaction, principal, call).await?.or(changed);
         }
         let call = changed.as_deref().unwrap_or(original);
-        interaction.context.agent = agent.map(|agent| agent.name.as_str().into());
+        interaction.context.action.agent = agent.map(|agent| agent.name.as_str().into());
         target::check_protocol(call, agent)?;
         target::check_not_paused(call, agent)?;
         if case.needs(Step::Chain) {
@@ -142,7 +142,7 @@ impl Exchange {
         let mut grant = None;
         if case.needs(Step::Items) {
             (checked, rewritten) = self.check_items(interaction, principal, the_agent()?, call).await?;
-            interaction.context.items = std::mem::take(&mut checked.items);
+            interaction.context.action.items = std::mem::take(&mut checked.items);
         }
         changed = rewritten.map(Box::new).or(changed);
         let call = changed.as_deref().unwrap_or(original);

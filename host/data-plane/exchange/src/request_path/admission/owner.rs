@@ -1,6 +1,6 @@
 //! Checks that the tasks that a call names are its caller's.
 
-use super::target::message_of;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::tasks::not_found;
 use crate::request_path::{Exchange, Interaction};
 use kgents_directory::Agent;
@@ -26,8 +26,8 @@ impl Exchange {
             return Ok(());
         };
         message.task_id.iter().try_for_each(check)?;
-        let is_vouched =
-            interaction.context.presented.has_own_references || principal.home_cluster().is_some();
+        let is_vouched = interaction.context.caller.presented.has_own_references
+            || principal.home_cluster().is_some();
         let mut references = message.reference_task_ids.iter();
         references.try_for_each(|task| self.check_reference(principal, agent, task, is_vouched))
     }

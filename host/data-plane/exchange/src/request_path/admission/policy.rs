@@ -62,9 +62,12 @@ impl Exchange {
         principal: &Principal,
         requests: [PolicyRequest<'_>; N],
     ) -> Result<[PolicyDecision; N], Failure> {
-        let start = interaction.context.start_step();
+        let start = interaction.context.timing.start_step();
         let mut decisions = self.evaluate_all(principal, &requests)?.into_iter();
-        interaction.context.end_step("policy.evaluate", start);
+        interaction
+            .context
+            .timing
+            .end_step("policy.evaluate", start);
         Ok(requests.map(|_| decisions.next().unwrap_or_else(PolicyDecision::none)))
     }
 

@@ -1,6 +1,6 @@
 //! Runs request reflexes before and after routing, and applies the rate limits they set.
 
-use super::target::message_of;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::{Exchange, Interaction, Refusal};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_directory::Agent;
@@ -60,7 +60,7 @@ impl Exchange {
         principal: &Principal,
         call: &Call,
     ) -> Result<Option<Box<Call>>, Refusal> {
-        let target = interaction.context.target.clone();
+        let target = interaction.context.action.target.clone();
         let skill = if self.interceptor.needs_skill(principal, call, &target) {
             Some(self.routed_skill(call, &target).await?)
         } else {
@@ -141,7 +141,7 @@ impl Exchange {
         InterceptedCall {
             who: principal,
             call,
-            lineage: &interaction.context.lineage,
+            lineage: &interaction.context.caller.lineage,
             event: &interaction.context.event,
             model: None,
             task_tool: None,

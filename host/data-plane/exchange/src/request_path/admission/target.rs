@@ -1,6 +1,7 @@
 //! Finds the agent that a call names, or that the router picks, and checks that it can take the call.
 
 use super::reflexes::rule;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::{Callee, Exchange, Interaction, Refusal};
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
@@ -8,6 +9,7 @@ use kgents_ports::{
     Action, PolicyDecision, PolicyRequest, Resource, Route, RouteOverride, RouteRequest, Verdict,
     bug,
 };
+use kgents_types::audit::RoutingMethod;
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Target};
 use std::sync::Arc;
 
@@ -64,7 +66,10 @@ impl Callee for AgentCall<'_> {
         let call = verdict.changed.as_deref().unwrap_or(self.call);
         let canary = exchange.canary(interaction, principal, call, verdict)?;
         if canary.is_some() {
-            interaction.context.routed("rule", 1.0, false);
+            interaction
+                .context
+                .routing
+                .choose(RoutingMethod::Rule, 1.0, false);
         }
         let (agent, route) = match (self.twin.clone().or(canary), message_of(call), &call.target) {
             (Some(chosen), ..) => (chosen, None),
@@ -116,12 +121,18 @@ impl Exchange {
     ) -> Result<(Arc<Agent>, Option<Route>), Failure> {
         if let Target::Agent(name) = &call.target {
             let (agent, method, confidence) = self.router.by_name(name)?;
-            interaction.context.routed(method, confidence, false);
+            interaction
+                .context
+                .routing
+                .choose(method.into(), confidence, false);
             return Ok((agent, None));
         }
         if let Some(task) = &message.task_id {
             let agent = self.owner_of(principal, task)?;
-            interaction.context.routed("exact", 1.0, false);
+            interaction
+                .context
+                .routing
+                .choose(RoutingMethod::Exact, 1.0, false);
             return Ok((agent, None));
         }
         self.authorize(
@@ -151,11 +162,15 @@ impl Exchange {
         }
         interaction.end_routing(started);
         self.decided(interaction, principal, &message.text, &route);
-        if let Some(routing) = interaction.context.routing.as_mut() {
+        if let Some(routing) = interaction.context.routing.chosen.as_mut() {
             let rule = route_override.filter(|_| route.method == "rule");
             routing.rule = rule.map(|rule| rule.reflex.to_string());
         }
-        interaction.context.deprecated.clone_from(&route.instead_of);
+        interaction
+            .context
+            .routing
+            .deprecated
+            .clone_from(&route.instead_of);
         match route.agent.clone() {
             Some(agent) => Ok((agent, Some(route))),
             None => {
@@ -196,17 +211,14 @@ impl Exchange {
             .routed(&interaction.context.event, principal, text, route);
         interaction
             .context
-            .routed(route.method, route.confidence, route.fallback);
-        interaction.context.encoder.clone_from(&route.encoder);
-        interaction.context.degraded = route.degraded;
-    }
-}
-
-/// The message of a call that sends one.
-pub(crate) const fn message_of(call: &Call) -> Option<&Message> {
-    match &call.operation {
-        Operation::SendMessage(message) | Operation::StreamMessage(message) => Some(message),
-        _ => None,
+            .routing
+            .choose(route.method.into(), route.confidence, route.fallback);
+        interaction
+            .context
+            .routing
+            .encoder
+            .clone_from(&route.encoder);
+        interaction.context.routing.degraded = route.degraded;
     }
 }
 
@@ -256,7 +268,7 @@ pub(super) fn note_deprecation(
     if let Some(agent) =
         agent.filter(|it| message_of(call).is_some() && it.card.deprecated().is_some())
     {
-        interaction.context.deprecated = Some(agent.name.clone());
+        interaction.context.routing.deprecated = Some(agent.name.clone());
     }
 }
 

@@ -16,7 +16,8 @@ use kgents_ports::delegation::{
     Account, Amount, CAP_HEADER, End, Ended, Hop, Invalid, OpenCall, PROOF_TTL_MS, Role, Token,
     UserToken,
 };
-use kgents_ports::principal::{Declarations, OriginCheck, Principal, PrincipalKind};
+use kgents_ports::principal::{Declarations, OriginCheck, Principal};
+use kgents_types::caller::PrincipalKind;
 
 /// The most caps that one call counts under. Each of them is stored with its audit records.
 const CAPS_MAX: usize = 128;
@@ -268,7 +269,7 @@ impl Exchange {
         presented: Presented,
     ) {
         // The sender's event may have a receipt after its name.
-        let event = match &context.caller_event {
+        let event = match &context.caller.event {
             Some(event) => event.split('.').next().unwrap_or_default().into(),
             None => context.event.clone(),
         };
@@ -287,6 +288,6 @@ impl Exchange {
                 _ => token,
             });
         }
-        context.presented = presented;
+        context.caller.presented = presented;
     }
 }

@@ -89,7 +89,7 @@ impl Exchange {
         subject: &str,
         call: &Call,
     ) -> Result<(), Failure> {
-        audit_context.input_hash = self.audit.input_hash(&[]);
+        audit_context.action.input_hash = self.audit.input_hash(&[]);
         if let Some(subjects) = self.control.subjects().cloned() {
             let subject = subject.trim().to_owned();
             let key = kgents_ports::blocking(move || {
@@ -103,7 +103,7 @@ impl Exchange {
             });
             let key = key.await?;
             audit_context.processing.subject = Some(key.pseudonym());
-            audit_context.input_hash = key.input_hash(input(&call.operation));
+            audit_context.action.input_hash = key.input_hash(input(&call.operation));
         }
         Ok(())
     }

@@ -159,10 +159,8 @@ impl Exchange {
         hop.has_own_references =
             self.delegation.role == Role::Outbound && self.has_own_references(&principal, call);
         let mut interaction = self.begin(&principal, call, &hop);
-        (
-            interaction.context.lineage,
-            interaction.context.caller_event,
-        ) = (lineage, caller_event);
+        interaction.context.caller.lineage = lineage;
+        interaction.context.caller.event = caller_event;
         self.join(&mut interaction.context, (hop, caller), presented);
         let mut ready = self
             .check_arrival(&mut interaction, credential, call)
@@ -210,7 +208,7 @@ impl Exchange {
         credential: Credential,
         call: &Call,
     ) -> Result<(), Failure> {
-        if let Some(activity) = &mut interaction.context.activity
+        if let Some(activity) = &mut interaction.context.timing.activity
             && let Some(forwarded) = (credential.peer.as_ref()).and_then(|it| it.activity.as_ref())
         {
             activity.clone_from(forwarded);

@@ -39,9 +39,9 @@ impl Exchange {
             .metadata
             .iter()
             .find(|(name, _)| name == API_KEY_FACT);
-        audit_context.api_key = api_key.map(|(_, id)| id.clone());
+        audit_context.caller.api_key = api_key.map(|(_, id)| id.clone());
         let mut interaction = Interaction::begin(self, audit_context);
-        interaction.context.left_out = left_out;
+        interaction.context.decision.left_out = left_out;
         interaction.finish(Err(failure)).await
     }
 }

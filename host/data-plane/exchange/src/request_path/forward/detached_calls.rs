@@ -187,8 +187,8 @@ impl Drop for SentMessage<'_> {
             exchange: self.exchange.clone(),
             principal: self.principal.clone(),
             agent: Arc::clone(self.agent),
-            notified: self.interaction.context.notified.clone(),
-            judgement: self.interaction.context.judgement.clone(),
+            notified: self.interaction.context.action.push_config.clone(),
+            judgement: self.interaction.context.decision.judgement.clone(),
             traceparent: self.interaction.context.trace.traceparent(),
             open_call: self.interaction.open_call.clone(),
             _slot: slot,
@@ -300,7 +300,11 @@ impl DetachedCall {
         );
         let mut interaction = Interaction::begin(exchange, audit_context);
         interaction.set_agent(&self.agent.name);
-        interaction.context.judgement.clone_from(&self.judgement);
+        interaction
+            .context
+            .decision
+            .judgement
+            .clone_from(&self.judgement);
         interaction.replica = replica;
         interaction.open_call.clone_from(&self.open_call);
         interaction.own(task);

@@ -105,26 +105,24 @@ impl Exchange {
         let mut context = AuditContext::open(
             call,
             None,
-            failed.who.clone(),
-            failed.input_hash.clone(),
+            failed.caller.principal.clone(),
+            failed.action.input_hash.clone(),
             self.clock.now_ms(),
             self.random.as_ref(),
         );
         context.trace.trace_id.clone_from(&failed.trace.trace_id);
-        let mut next = Interaction::begin(
-            self,
-            AuditContext {
-                started: failed.started,
-                agent_timeout: Arc::clone(&failed.agent_timeout),
-                activity: failed.activity.clone(),
-                caller_event: failed.caller_event.clone(),
-                lineage: failed.lineage.clone(),
-                notified: failed.notified.clone(),
-                ..context
-            },
-        );
+        context.timing.started = failed.timing.started;
+        context.timing.agent_timeout = Arc::clone(&failed.timing.agent_timeout);
+        context.timing.activity.clone_from(&failed.timing.activity);
+        context.caller.event.clone_from(&failed.caller.event);
+        context.caller.lineage.clone_from(&failed.caller.lineage);
+        context
+            .action
+            .push_config
+            .clone_from(&failed.action.push_config);
+        let mut next = Interaction::begin(self, context);
         if let Some(again) = failed.trace.hop.as_ref().and_then(|hop| hop.again()) {
-            self.join(&mut next.context, again, failed.presented.clone());
+            self.join(&mut next.context, again, failed.caller.presented.clone());
         }
         next.reauthorization = attempt.reauthorization.clone();
         next

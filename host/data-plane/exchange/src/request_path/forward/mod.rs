@@ -4,7 +4,8 @@ pub(crate) mod detached_calls;
 mod failover;
 mod follow_up;
 
-use crate::request_path::admission::target::{AgentCall, message_of};
+use crate::request_path::admission::target::AgentCall;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::tasks::subscription::check_task_not_finished;
 use crate::request_path::{Admission, Done, Exchange, Interaction};
 use futures_util::{StreamExt, stream};
@@ -135,7 +136,7 @@ impl Exchange {
         call: &Call,
         agent: &Arc<Agent>,
     ) -> Result<Answer, Failure> {
-        let routing = interaction.context.routing.as_ref();
+        let routing = interaction.context.routing.chosen.as_ref();
         let span = tracing::debug_span!(
             "agent.invoke",
             agent.source = principal.name(),
@@ -165,16 +166,17 @@ impl Exchange {
             let deadline = tokio::time::Instant::now() + timeout;
             interaction
                 .context
+                .timing
                 .agent_timeout
                 .get_or_init(|| (deadline, timeout));
         }
         interaction
             .reauthorization
-            .calls_agent(call, agent, &interaction.context.items);
+            .calls_agent(call, agent, &interaction.context.action.items);
         if matches!(call.operation, Operation::SendMessage(_)) && !agent.card.is_server() {
             let sending = self.send_detachable(interaction, principal, agent, call, affinity, span);
             let response = sending.await?;
-            interaction.context.extensions = response.extensions;
+            interaction.context.reply.extensions = response.extensions;
             interaction.served_by(response.replica, conversation);
             return Ok(response.answer);
         }
@@ -186,7 +188,7 @@ impl Exchange {
             activated: Some(&activated),
             who: Some(principal),
             deadline: self.deadline(interaction),
-            activity: interaction.context.activity.as_ref(),
+            activity: interaction.context.timing.activity.as_ref(),
             is_routed: call.target == Target::Mesh,
             origin: Some(CallOrigin {
                 reply_headers: None,
@@ -202,7 +204,7 @@ impl Exchange {
             .upstream
             .send_operation(agent, &call.operation, &call_context);
         let answer = request.instrument(span).await?;
-        interaction.context.extensions = activated.into_inner();
+        interaction.context.reply.extensions = activated.into_inner();
         interaction.served_by(served_by.into_inner(), conversation);
         Ok(answer)
     }

@@ -3,13 +3,13 @@
 use crate::request_path::Interaction;
 use kgents_audit::Cause;
 use kgents_ports::FailureText;
+use kgents_types::audit::Reason;
 use kgents_types::cause::{ACCOUNT, ACTION};
 use kgents_types::fault::AGENT_STATUS;
 use kgents_types::json::clip;
 use kgents_types::{Failure, Payload};
 use serde_json::Value;
 
-const TASK_FAILED: &str = "TASK_FAILED";
 /// A failure may come from a sidecar or another cluster.
 const NAME_CHARS_MAX: usize = 256;
 /// Where a tool's error or a failed task has its first text.
@@ -24,8 +24,13 @@ impl Interaction {
     pub(super) fn note_failure(&mut self, failure: &Failure) {
         let name = |fact| failure.find_fact(fact).map(|it| clip(it, NAME_CHARS_MAX));
         // A denial by the callee's side has an action too, but this side's policies allowed the call.
-        let denial = self.context.judgement.as_ref().filter(|it| !it.allowed);
-        let hidden = self.context.hidden.then(|| "list".to_owned());
+        let denial = self
+            .context
+            .decision
+            .judgement
+            .as_ref()
+            .filter(|it| !it.allowed);
+        let hidden = self.context.decision.is_hidden.then(|| "list".to_owned());
         let provider = failure.provider_error.as_ref();
         let status = failure.find_fact(AGENT_STATUS);
         let status = status.and_then(|status| status.parse().ok());
@@ -52,7 +57,7 @@ impl Interaction {
     /// Masks the called agent's own secrets in a text that it wrote.
     fn without_secrets(&self, text: &str) -> String {
         let directory = self.exchange.catalog.directory();
-        match directory.agent(&self.context.target) {
+        match directory.agent(&self.context.action.target) {
             Some(agent) => self.exchange.upstream.mask_secrets(agent, text),
             None => text.to_owned(),
         }
@@ -60,11 +65,11 @@ impl Interaction {
 
     /// A failed task fails its message. A later read of the task succeeds, and records what it saw.
     pub(super) fn note_failed_task(&mut self, response: &Payload) {
-        if self.context.is_message {
-            self.reported_failure = Some(TASK_FAILED);
+        if self.context.action.is_message {
+            self.reported_failure = Some(Reason::TaskFailed);
         } else {
             self.cause = Some(Box::new(Cause {
-                code: Some(TASK_FAILED.to_owned()),
+                code: Some(Reason::TaskFailed.to_string()),
                 ..Cause::default()
             }));
         }

@@ -9,7 +9,7 @@ use crate::request_path::Interaction;
 impl Interaction {
     /// Ends the chains that a finished task of its agent has kept open.
     pub(super) fn end_task(&mut self, task: &str) {
-        let Some(agent) = &self.context.agent else {
+        let Some(agent) = &self.context.action.agent else {
             return;
         };
         if self.exchange.delegation.calls.end_task(agent, task) {
@@ -71,6 +71,7 @@ impl Interaction {
         let cost_micros = inference.and_then(|it| it.cost_micros).unwrap_or(0);
         if let Some(parent) = self
             .context
+            .caller
             .presented
             .parent
             .as_ref()
@@ -90,7 +91,7 @@ impl Interaction {
             });
         }
         // Without a call of its own under the cap, it may still have a task that counts there.
-        if self.context.reserved.is_some() || self.chain_effects.call.is_some() {
+        if self.context.decision.reserved_tokens.is_some() || self.chain_effects.call.is_some() {
             self.chain_effects.accounts = self.accounts();
         }
         if self.exchange.delegation.settings.charges_origin {

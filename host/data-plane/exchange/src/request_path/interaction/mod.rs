@@ -1,14 +1,13 @@
 //! A request in flight. Its outcome is recorded and its reservation settled exactly once, even
 //! if it is cancelled or panics.
 
-pub(crate) mod audit_context;
 mod cause;
 mod chain;
 mod owners;
 mod results;
 
 use crate::request_path::response::McpResponse;
-use crate::request_path::{ActionType, AuditContext, Exchange, Reauthorization, Refusal};
+use crate::request_path::{AuditContext, Exchange, Reauthorization, Refusal};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_ports::affinity::ReplicaId;
@@ -17,14 +16,12 @@ use kgents_ports::metrics::Interaction as Labels;
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::spans::{Finished, sink};
 use kgents_ports::{Effects, LogPosition, Reservation, ResponseRules};
+use kgents_types::audit::{ActionType, Reason};
 use kgents_types::result_metadata::UsageMeter;
 use kgents_types::{Failure, FailureKind, McpCall, Payload, ReplyHead, ResultMetadata, TaskState};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tracing::Span;
-
-/// The outcome reason of a call whose caller disconnected.
-const CANCELLED: &str = "CANCELLED";
 
 /// A request whose outcome is not recorded yet. Dropping it records a cancellation.
 pub struct Interaction {
@@ -71,7 +68,7 @@ pub struct Interaction {
     /// The event of a traced interaction, and when it was appended.
     traced: Option<Box<(AgentAuditEvent, SystemTime)>>,
     /// The reason to record if the agent's response says that its tool or task failed.
-    pub(crate) reported_failure: Option<&'static str>,
+    pub(crate) reported_failure: Option<Reason>,
     /// The facts behind its failure, for the audit event.
     cause: Option<Box<kgents_audit::Cause>>,
     /// The words of its failure.
@@ -157,7 +154,7 @@ impl Interaction {
         if facts.state == Some(TaskState::Failed) {
             self.note_failed_task(payload);
         }
-        if !self.context.is_message {
+        if !self.context.action.is_message {
             return;
         }
         self.open_call.iter().for_each(|call| call.observe(facts));
@@ -178,16 +175,16 @@ impl Interaction {
     /// Notes whether the last event of a tool call says that the tool failed.
     pub(crate) fn note_tool_result(&mut self, event: &Payload) {
         let is_call =
-            self.context.action.tool.is_some() && self.context.kind != ActionType::HoldCall;
+            self.context.action.tool.is_some() && self.context.action.kind != ActionType::HoldCall;
         if is_call && McpCall::is_tool_error(event) {
-            self.reported_failure = Some("TOOL_ERROR");
+            self.reported_failure = Some(Reason::ToolError);
             self.note_reported_text(event);
         }
     }
 
     /// Records that the agent has answered. Returns the log position to wait on for durability.
     pub fn succeed(&mut self) -> Result<LogPosition, Failure> {
-        match self.reported_failure {
+        match self.reported_failure.clone() {
             None => self.close(DecisionOutcome::Allowed, None),
             reason => self.close(DecisionOutcome::Failed, reason),
         }
@@ -204,15 +201,15 @@ impl Interaction {
         if is_abandoned && !failure.is_undelivered {
             self.charge_reservation();
         }
-        if self.called_upstream && self.context.kind != ActionType::Infer {
+        if self.called_upstream && self.context.action.kind != ActionType::Infer {
             let seconds = failure
                 .find_fact(RETRY_AFTER_FACT)
                 .and_then(|it| it.parse().ok());
-            self.context.fault = failure.agent_fault().map(|fault| (fault, seconds));
+            self.context.decision.fault = failure.agent_fault().map(|fault| (fault, seconds));
         }
         self.note_failure(failure);
         let outcome = outcome_of(&self.context, failure);
-        self.close(outcome, Some(failure.codes().reason))
+        self.close(outcome, Some(failure.codes().reason.into()))
     }
 
     /// Records why the stream is revoked, and returns the failure to end it with.
@@ -225,7 +222,7 @@ impl Interaction {
     pub fn recorded(&mut self) {
         self.open = false;
         self.count(DecisionOutcome::Allowed);
-        self.traced = self.context.start_step().map(|now| {
+        self.traced = self.context.timing.start_step().map(|now| {
             Box::new((
                 self.context
                     .outcome(&self.exchange.cluster, DecisionOutcome::Allowed, None),
@@ -248,7 +245,7 @@ impl Interaction {
     /// the charge by disconnecting early.
     fn charge_reservation(&mut self) {
         if self.called_upstream && self.tokens.is_none() {
-            self.unreported_tokens = self.context.reserved.unwrap_or(0);
+            self.unreported_tokens = self.context.decision.reserved_tokens.unwrap_or(0);
         }
     }
 
@@ -258,13 +255,13 @@ impl Interaction {
         let mut intent = self.context.intent();
         intent.carried = self.carried_spending();
         let position = self.exchange.audit.intend(intent, Some(reservation))?;
-        self.context.reserved = Some(tokens);
+        self.context.decision.reserved_tokens = Some(tokens);
         Ok(position)
     }
 
     /// Forgets a reservation that the ledger refused, and frees its part of the request's cap.
     pub fn release_reservation(&mut self) {
-        self.context.reserved = None;
+        self.context.decision.reserved_tokens = None;
         if let Some(reserved) = self.under_cap.take() {
             reserved.settle(Amount::default());
         }
@@ -273,7 +270,7 @@ impl Interaction {
     fn close(
         &mut self,
         outcome: DecisionOutcome,
-        reason: Option<&str>,
+        reason: Option<Reason>,
     ) -> Result<LogPosition, Failure> {
         self.open = false;
         self.close_response_rules();
@@ -295,9 +292,10 @@ impl Interaction {
             .context
             .outcome(&self.exchange.cluster, outcome, reason);
         event.spec.decision.cause = self.cause.take();
-        (self.exchange.0.group_lists).shorten(&mut event, self.context.began_ms);
+        (self.exchange.0.group_lists).shorten(&mut event, self.context.timing.began_ms);
         self.traced = self
             .context
+            .timing
             .start_step()
             .map(|now| Box::new((event.clone(), now)));
         let effects = Effects {
@@ -319,14 +317,15 @@ impl Interaction {
             DecisionOutcome::Failed => "FAILED",
         };
         let labels = Labels {
-            method: self.context.method,
+            method: self.context.action.method.label(),
             outcome,
         };
         metrics.interactions.get_or_create(&labels).inc();
-        let elapsed = self.context.started.elapsed();
+        let elapsed = self.context.timing.started.elapsed();
         let exemplar = self
             .context
-            .timings
+            .timing
+            .spans
             .as_ref()
             .map(|_| [("trace_id", self.context.trace.trace_id.to_string())]);
         metrics
@@ -340,16 +339,16 @@ impl Drop for Interaction {
         if self.open {
             self.charge_reservation();
             let reason = if std::thread::panicking() {
-                FailureKind::Internal.code()
+                Reason::Failure(FailureKind::Internal)
             } else {
-                CANCELLED
+                Reason::Cancelled
             };
             // Nothing waits for durability here; the next group commit includes the record.
             let _ = self.close(DecisionOutcome::Failed, Some(reason));
         }
         if let Some((event, appended)) = self.traced.take().map(|traced| *traced) {
-            self.context.end_step("audit.commit", Some(appended));
-            if let Some((sink, timings)) = sink().zip(self.context.timings.take()) {
+            self.context.timing.end_step("audit.commit", Some(appended));
+            if let Some((sink, timings)) = sink().zip(self.context.timing.spans.take()) {
                 sink.record(Finished {
                     event,
                     parent_id: self.context.trace.parent_id.take().map(String::from),
@@ -363,7 +362,7 @@ impl Drop for Interaction {
 fn outcome_of(audit_context: &AuditContext, failure: &Failure) -> DecisionOutcome {
     match failure.kind {
         // The rate limit of a provider or an agent is no decision of the mesh.
-        _ if failure.provider_error.is_some() || audit_context.fault.is_some() => {
+        _ if failure.provider_error.is_some() || audit_context.decision.fault.is_some() => {
             DecisionOutcome::Failed
         }
         FailureKind::Unauthenticated
@@ -372,7 +371,7 @@ fn outcome_of(audit_context: &AuditContext, failure: &Failure) -> DecisionOutcom
         | FailureKind::LoopDetected
         | FailureKind::RateLimited => DecisionOutcome::Denied,
         // A denial, although the caller is told that the agent does not exist.
-        FailureKind::UnknownAgent if audit_context.hidden => DecisionOutcome::Denied,
+        FailureKind::UnknownAgent if audit_context.decision.is_hidden => DecisionOutcome::Denied,
         _ => DecisionOutcome::Failed,
     }
 }

@@ -1,8 +1,9 @@
 //! Records the caller as the owner of the tasks, conversations and stored state of its call.
 
-use crate::request_path::{ActionType, Interaction};
+use crate::request_path::Interaction;
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::ownership::{Holder, TaskOwner, caller, on_behalf_of};
+use kgents_types::audit::ActionType;
 use kgents_types::{Payload, ResultMetadata};
 
 impl Interaction {
@@ -18,7 +19,9 @@ impl Interaction {
         if self.has_task {
             return;
         }
-        if let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) {
+        if let (Some(principal), Some(agent)) =
+            (&self.context.caller.principal, &self.context.action.agent)
+        {
             self.has_task = true;
             self.context.processing.task = Some(task.to_owned());
             let caller = caller(principal);
@@ -39,7 +42,9 @@ impl Interaction {
 
     /// Records an owner of the conversation `context`, which the call has claimed or the agent has named.
     pub fn own_conversation(&mut self, context: &str) {
-        let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) else {
+        let (Some(principal), Some(agent)) =
+            (&self.context.caller.principal, &self.context.action.agent)
+        else {
             return;
         };
         match self.exchange.conversation_owner(principal, agent, context) {
@@ -51,7 +56,7 @@ impl Interaction {
     /// Records `owner`, the caller or the original caller, as an owner of the conversation `context`.
     pub(crate) fn own_conversation_as(&mut self, owner: String, context: &str) {
         let on_behalf_of = self.begun_for().filter(|origin| *origin != owner);
-        let agent = self.context.agent.as_ref();
+        let agent = self.context.action.agent.as_ref();
         if let Some(record) = agent.and_then(|it| TaskOwner::of_conversation(it, context, owner)) {
             self.record_state_owner(TaskOwner {
                 replica: self.replica,
@@ -71,9 +76,10 @@ impl Interaction {
     fn begun_for(&self) -> Option<String> {
         let principal = self
             .context
-            .who
+            .caller
+            .principal
             .as_ref()
-            .filter(|_| self.context.kind == ActionType::Invoke);
+            .filter(|_| self.context.action.kind == ActionType::Invoke);
         principal.and_then(on_behalf_of)
     }
 
@@ -92,6 +98,7 @@ impl Interaction {
         let is_fallback = self
             .context
             .routing
+            .chosen
             .as_ref()
             .is_some_and(|routing| routing.fallback);
         let known = self.holder.as_ref();
@@ -106,11 +113,13 @@ impl Interaction {
             None => facts
                 .context_id
                 .as_ref()
-                .or(self.context.conversation.as_ref()),
+                .or(self.context.action.conversation.as_ref()),
         };
-        let (Some(context), Some(principal), Some(agent)) =
-            (context, &self.context.who, &self.context.agent)
-        else {
+        let (Some(context), Some(principal), Some(agent)) = (
+            context,
+            &self.context.caller.principal,
+            &self.context.action.agent,
+        ) else {
             return;
         };
         let has_asked = had_asked || facts.asks(payload);
@@ -122,8 +131,8 @@ impl Interaction {
             agent: agent.to_string(),
             has_asked,
         };
-        let is_generated =
-            principal.chain().is_none() && self.context.conversation.as_ref() != Some(context);
+        let is_generated = principal.chain().is_none()
+            && self.context.action.conversation.as_ref() != Some(context);
         let request = is_generated.then(|| self.request_name()).flatten();
         let record = TaskOwner::of_holder(caller(principal), context, holder);
         self.holder = record.map(|record| TaskOwner { request, ..record });

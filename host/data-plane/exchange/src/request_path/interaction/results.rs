@@ -1,17 +1,15 @@
 //! Takes the results of a request's steps into its audit event and response headers.
 
-use crate::request_path::{ActionType, Interaction, Refusal};
+use crate::request_path::{Interaction, Refusal};
 use kgents_ports::PolicyDecision;
 use kgents_types::Failure;
+use kgents_types::audit::ActionType;
 use tokio::time::Instant;
 
 impl Interaction {
     /// Records the decision behind a refusal, and returns the failure for the caller.
     pub fn refuse(&mut self, refusal: Refusal) -> Failure {
-        if let Some((decision, is_hidden)) = refusal.decision.map(|decision| *decision) {
-            (self.context.judgement, self.context.hidden) = (Some(decision), is_hidden);
-        }
-        refusal.failure
+        self.context.refuse(refusal)
     }
 
     /// Records the result of a policy check.
@@ -19,55 +17,53 @@ impl Interaction {
         &mut self,
         checked: Result<PolicyDecision, Refusal>,
     ) -> Result<(), Failure> {
-        let decision = checked.map_err(|refusal| self.refuse(refusal))?;
-        self.set_decision(decision);
-        Ok(())
+        self.context.record(checked)
     }
 
     /// Sets the deciding policy result.
     pub fn set_decision(&mut self, decision: impl Into<Option<PolicyDecision>>) {
-        self.context.judgement = decision.into();
+        self.context.decision.judgement = decision.into();
     }
 
     /// Sets whether the caller may not know that the target exists.
     pub const fn set_hidden(&mut self, is_hidden: bool) {
-        self.context.hidden = is_hidden;
+        self.context.decision.is_hidden = is_hidden;
     }
 
     /// Replaces the action type that the operation implies.
-    pub const fn set_action_type(&mut self, kind: ActionType) {
-        self.context.kind = kind;
+    pub fn set_action_type(&mut self, kind: ActionType) {
+        self.context.action.kind = kind;
     }
 
     /// Names what the request acts on.
     pub fn set_target(&mut self, target: impl AsRef<str>) {
-        self.context.target = target.as_ref().into();
+        self.context.set_target(target);
     }
 
     /// Names the agent that answers.
     pub fn set_agent(&mut self, agent: &str) {
-        self.context.agent = Some(agent.into());
+        self.context.action.agent = Some(agent.into());
     }
 
     /// Describes what the mesh itself did for the request.
     pub fn set_operation(&mut self, operation: String) {
-        self.context.operation = Some(operation);
+        self.context.action.operation = Some(operation);
     }
 
     /// Names the approval that the request is about, and its tool.
     pub fn set_approval(&mut self, id: String, tool: Option<String>) {
-        (self.context.action.approval, self.context.action.tool) = (Some(id), tool);
+        self.context.action.approval = Some(id);
+        self.context.action.tool = tool;
     }
 
     /// Names the agents or providers that did not respond to a fan-out request.
     pub fn set_missing(&mut self, missing: Vec<String>) {
-        self.context.missing = missing;
+        self.context.reply.missing = missing;
     }
 
     /// Describes a model call. It counts as sent once it names a provider.
     pub fn set_inference(&mut self, inference: kgents_audit::Inference) {
-        self.context.processing.sent |= inference.provider.is_some();
-        self.context.processing.inference = Some(inference);
+        self.context.set_inference(inference);
     }
 
     /// Records the regions of the providers that received a model call, in order.
@@ -76,25 +72,20 @@ impl Interaction {
             return;
         };
         let unknown = kgents_audit::Processing::UNKNOWN_REGION;
-        let earlier = earlier.iter().map(|it| it.unwrap_or(unknown).to_owned());
+        let earlier = earlier
+            .iter()
+            .map(|region| region.unwrap_or(unknown).to_owned());
         self.context.processing.earlier_regions = earlier.collect();
         self.context.processing.to_region = last.map(str::to_owned);
     }
 
     /// Sets the further response headers of a model call.
     pub fn set_reply_headers(&mut self, headers: Vec<(String, String)>) {
-        self.context.reply_headers = headers;
+        self.context.reply.headers = headers;
     }
 
     /// Records the latency of a routing call that began at `started`.
     pub fn end_routing(&mut self, started: Instant) {
-        let elapsed = started.elapsed();
-        self.context.routing_us = u64::try_from(elapsed.as_micros()).ok();
-        self.context.end_step(
-            "router.resolve",
-            self.context
-                .start_step()
-                .and_then(|now| now.checked_sub(elapsed)),
-        );
+        self.context.end_routing(started);
     }
 }

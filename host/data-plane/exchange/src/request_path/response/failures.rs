@@ -1,9 +1,10 @@
 //! Completes a failure for the caller: its event, its agent, and the name that was meant.
 
-use crate::request_path::interaction::audit_context::NO_NAME;
-use crate::request_path::{ActionType, Interaction};
+use crate::request_path::Interaction;
+use crate::request_path::audit_context::NO_NAME;
 use kgents_ports::principal::{Principal, UNKNOWN_GROUPS_HINT};
 use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::audit::ActionType;
 use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind};
 
@@ -11,38 +12,50 @@ impl Interaction {
     /// Names this call's event and agent in `failure`.
     pub(crate) fn identify(&self, mut failure: Failure) -> Failure {
         let context = &self.context;
-        let is_target_known = match context.kind {
+        let is_target_known = match context.action.kind {
             // The target of a model call is set only if the model exists, which a denial must not reveal.
             ActionType::Infer => failure.kind != FailureKind::Denied,
             ActionType::Invoke | ActionType::HoldCall | ActionType::Describe => true,
             ActionType::GetTask | ActionType::CancelTask | ActionType::Subscribe => true,
             _ => false,
         };
-        let is_unknown = context.hidden || failure.kind == FailureKind::UnknownAgent;
-        let target = Some(context.target.as_str()).filter(|target| {
+        let is_unknown = context.decision.is_hidden || failure.kind == FailureKind::UnknownAgent;
+        let target = Some(context.action.target.as_str()).filter(|target| {
             is_target_known
                 && !is_unknown
-                && context.who.is_some()
+                && context.caller.principal.is_some()
                 && !["mesh", NO_NAME].contains(target)
         });
         // Also for an agent that is missing, which must look the same as a hidden one.
-        let is_refusal = is_unknown || context.judgement.as_ref().is_some_and(|it| !it.allowed);
+        let is_refusal = is_unknown
+            || context
+                .decision
+                .judgement
+                .as_ref()
+                .is_some_and(|it| !it.allowed);
         if is_refusal
             && context
-                .who
+                .caller
+                .principal
                 .as_ref()
                 .is_some_and(Principal::has_unknown_groups)
         {
             failure = failure.hint(UNKNOWN_GROUPS_HINT);
         }
-        failure.in_call(&context.event, context.agent.as_deref().or(target))
+        failure.in_call(&context.event, context.action.agent.as_deref().or(target))
     }
 
     /// If the addressed agent is unknown or hidden, suggests a similar one that the caller may list.
     pub(super) fn suggest_agent(&self, failure: Failure) -> Failure {
         let is_about_target = failure.kind == FailureKind::UnknownAgent
-            && failure == kgents_directory::unknown(&self.context.target);
-        let Some(principal) = self.context.who.as_ref().filter(|_| is_about_target) else {
+            && failure == kgents_directory::unknown(&self.context.action.target);
+        let Some(principal) = self
+            .context
+            .caller
+            .principal
+            .as_ref()
+            .filter(|_| is_about_target)
+        else {
             return failure;
         };
         let directory = self.exchange.catalog.directory();
@@ -55,7 +68,7 @@ impl Interaction {
         };
         let names = directory.agents().map(|agent| agent.name.as_str());
         failure.suggesting(
-            similar(&self.context.target, names)
+            similar(&self.context.action.target, names)
                 .into_iter()
                 .find(may_list),
         )

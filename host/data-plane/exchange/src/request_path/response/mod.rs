@@ -47,7 +47,12 @@ impl Interaction {
             is_pinned_description,
         }) = &self.mcp_response
         {
-            let principal = self.context.who.as_ref().ok_or_else(|| bug())?;
+            let principal = self
+                .context
+                .caller
+                .principal
+                .as_ref()
+                .ok_or_else(|| bug())?;
             payload = exchange.seal_request_state(principal, server, self.replica, payload);
             if let Some(field) = list
                 && let Some(result) = payload.member("result")

@@ -4,11 +4,13 @@
 //! only after they or the agents have changed. A unary call has nothing to check.
 
 use crate::request_path::admission::policy::unless_denied;
-use crate::request_path::{ActionType, AuditContext, Exchange, Peer, Refusal};
+use crate::request_path::{AuditContext, Exchange, Peer, Refusal};
 use kgents_directory::{Agent, unknown};
 use kgents_ports::delegation::Hop;
-use kgents_ports::principal::{Principal, PrincipalKind, removal_id};
+use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Item, PolicyDecision, PolicyRequest, Resource};
+use kgents_types::audit::ActionType;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::{Call, Failure, Operation, Target};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
@@ -101,7 +103,7 @@ impl Exchange {
     pub(crate) fn check_user(&self, principal: &Principal) -> Result<(), Failure> {
         let origin = principal.origin();
         match origin.kind() {
-            PrincipalKind::User => self.identity.check_user(&removal_id(origin.svid())),
+            PrincipalKind::User => self.identity.check_user(origin),
             _ => Ok(()),
         }
     }
@@ -121,7 +123,7 @@ impl Reauthorization {
         call: &Call,
         credential: Credential,
     ) -> Self {
-        let Some(principal) = &context.who else {
+        let Some(principal) = &context.caller.principal else {
             return Self(None);
         };
         let is_endless = match &call.operation {
@@ -136,7 +138,7 @@ impl Reauthorization {
             principal: principal.clone(),
             is_endless,
             stoppable: (context.trace.hop.clone())
-                .filter(|_| matches!(context.kind, ActionType::Invoke | ActionType::Infer)),
+                .filter(|_| matches!(context.action.kind, ActionType::Invoke | ActionType::Infer)),
             credential,
             opened_ms,
             verified_ms: opened_ms.into(),

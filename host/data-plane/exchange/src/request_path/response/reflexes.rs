@@ -49,7 +49,7 @@ impl Exchange {
         principal: &Principal,
         call: &Call,
     ) {
-        let agent = interaction.context.agent.as_deref();
+        let agent = interaction.context.action.agent.as_deref();
         let task_tool = agent.and_then(|agent| self.task_tool(principal, agent, call));
         let intercepted = InterceptedCall {
             model: interaction.model(),
@@ -162,7 +162,7 @@ impl Interaction {
     fn ending(&self, outcome: ResponseOutcome) -> Ending {
         Ending {
             outcome,
-            latency: self.context.started.elapsed(),
+            latency: self.context.timing.started.elapsed(),
         }
     }
 }

@@ -127,7 +127,7 @@ impl Relay {
     }
 
     pub(crate) fn activity(&self) -> Option<Activity> {
-        self.interaction.context.activity.clone()
+        self.interaction.context.timing.activity.clone()
     }
 
     /// Returns the next event, or `None` at the end. A failure is the last event. Cancel-safe.
@@ -229,7 +229,7 @@ impl Relay {
         idle: Duration,
     ) -> Result<Option<Result<Payload, Failure>>, Elapsed> {
         let interaction = &mut self.interaction;
-        let activity = interaction.context.activity.as_ref();
+        let activity = interaction.context.timing.activity.as_ref();
         let deadline = Instant::now() + idle;
         let received = match self.peeked.take() {
             Some(event) => Ok(Ok(Some(event))),
@@ -306,6 +306,7 @@ impl Relay {
     fn agent(&self) -> &str {
         self.interaction
             .context
+            .action
             .agent
             .as_deref()
             .unwrap_or("the agent")

@@ -119,7 +119,7 @@ impl Exchange {
             return Err(failure);
         }
         failures.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        interaction.context.missing = failures.into_iter().map(|(agent, _)| agent).collect();
+        interaction.context.reply.missing = failures.into_iter().map(|(agent, _)| agent).collect();
         page(tasks, list).map(Done::Once)
     }
 
@@ -139,7 +139,7 @@ impl Exchange {
             [Action::List, Action::ReadTask].map(|a| PolicyRequest::new(a, Resource::Agent(agent)))
         });
         let decisions = self.evaluate_all(principal, &requests.collect::<Vec<_>>())?;
-        interaction.context.judgement = decisions
+        interaction.context.decision.judgement = decisions
             .iter()
             .find(|judgement| judgement.allowed)
             .cloned();

@@ -44,7 +44,7 @@ impl Held {
             approvals,
             principal: principal.clone(),
             hop: interaction.context.trace.hop.clone(),
-            lineage: interaction.context.lineage.clone(),
+            lineage: interaction.context.caller.lineage.clone(),
             id,
         }
     }

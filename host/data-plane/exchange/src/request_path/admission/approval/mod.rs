@@ -10,7 +10,7 @@ mod held;
 mod task;
 
 use super::items::{Checked, needs_approval};
-use crate::request_path::{ActionType, Done, Exchange, Interaction, input};
+use crate::request_path::{Done, Exchange, Interaction, input};
 use crate::tools::Tool;
 use crate::tools::arguments::canonical;
 use held::Held;
@@ -20,6 +20,7 @@ use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL, REPEAT_HELD_CALL}
 use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_ports::{blocking, bug};
+use kgents_types::audit::ActionType;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -119,16 +120,19 @@ impl Exchange {
             Status::Pending => {}
             _ => return Err(refusal(&ticket.approval)),
         }
-        if interaction.context.notified.is_some() {
+        if interaction.context.action.push_config.is_some() {
             let failure = Failure::new(FailureKind::Denied, waiting(&ticket.approval));
             return Err(failure
                 .hint("send it again once it is approved, or without a push notification config"));
         }
-        (interaction.context.kind, interaction.context.is_message) = (ActionType::HoldCall, false);
+        (
+            interaction.context.action.kind,
+            interaction.context.action.is_message,
+        ) = (ActionType::HoldCall, false);
         self.intend(interaction).await?;
         interaction
             .reauthorization
-            .calls_agent(&call, agent, &interaction.context.items);
+            .calls_agent(&call, agent, &interaction.context.action.items);
         let held = Held::new(interaction, approvals, principal, id);
         Ok(Gate::Answered(match &call.operation {
             Operation::Mcp(_) => {
@@ -201,6 +205,7 @@ fn describe(
     let digest = binding::digest(principal, agent, tool, &arguments);
     let decision = interaction
         .context
+        .decision
         .judgement
         .as_ref()
         .ok_or_else(|| bug())?;

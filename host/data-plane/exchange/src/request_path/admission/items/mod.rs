@@ -8,7 +8,7 @@ mod message;
 mod params;
 
 use super::policy::{denied, denied_caller};
-use super::target::message_of;
+use crate::request_path::operation_facts::message_of;
 use crate::request_path::{Exchange, Interaction, Refusal};
 use crate::tools::arguments::misspelt_field;
 use crate::tools::{Tool, Tools};
@@ -179,7 +179,7 @@ impl Exchange {
                 && !is_passive
                 && depends_on(interaction) == DependsOn::Arguments
             {
-                let on_name = interaction.context.judgement.as_ref();
+                let on_name = interaction.context.decision.judgement.as_ref();
                 *checked = Some(checked_prompt_arguments(arguments, on_name)?);
                 self.authorize_item(interaction, principal, server, &item)?;
             }
@@ -239,7 +239,11 @@ impl Exchange {
         let mut item = tool.item();
         self.authorize_item(interaction, principal, server, &item)?;
         if let Some(given) = arguments.filter(|_| depends_on(interaction) == DependsOn::Arguments) {
-            let checked = checked_arguments(&tool, given, interaction.context.judgement.as_ref())?;
+            let checked = checked_arguments(
+                &tool,
+                given,
+                interaction.context.decision.judgement.as_ref(),
+            )?;
             if let Item::Tool { arguments, .. } = &mut item {
                 *arguments = Some(checked);
             }
@@ -286,7 +290,7 @@ impl Exchange {
         )? {
             return Ok(());
         }
-        let decision = interaction.context.judgement.as_ref();
+        let decision = interaction.context.decision.judgement.as_ref();
         let mut failure = denied(principal, Action::Invoke, &server.name, decision);
         let (what, fact, name) = match item {
             Item::Tool { name, .. } => ("call the tool", REFUSED_TOOL, recorded(name)),
@@ -295,7 +299,7 @@ impl Exchange {
             Item::AnyResource | Item::Other => (
                 "use the method",
                 REFUSED_ITEM,
-                interaction.context.method.to_owned(),
+                interaction.context.action.method.to_string(),
             ),
         };
         let how = match item {
@@ -328,6 +332,7 @@ impl Exchange {
 fn depends_on(interaction: &Interaction) -> DependsOn {
     interaction
         .context
+        .decision
         .judgement
         .as_ref()
         .map(|decision| decision.depends_on)
@@ -338,6 +343,7 @@ fn depends_on(interaction: &Interaction) -> DependsOn {
 pub(crate) fn needs_approval(interaction: &Interaction) -> bool {
     interaction
         .context
+        .decision
         .judgement
         .as_ref()
         .is_some_and(|decision| decision.approval.is_some())
