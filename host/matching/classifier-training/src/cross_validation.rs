@@ -265,7 +265,9 @@ pub(crate) fn score_all(
 ) -> Result<Vec<Option<RouterScores>>, Error> {
     let answers = judge
         .judge(tables, questions)
-        .map_err(|problem| Error::Judge { problem })?;
+        .map_err(|error| Error::Judge {
+            problem: error.to_string(),
+        })?;
     if answers.len() != questions.len() {
         let answers = answers.len();
         let questions = questions.len();

@@ -50,5 +50,5 @@ pub use kgents_classifier::{
 };
 pub use model::Model;
 pub use packed::{pack, unpack};
-pub use ports::{Judge, Progress, RouterScores, Sentences};
+pub use ports::{Judge, JudgeError, Progress, RouterScores, Sentences};
 pub use training_set::{LINES_MAX, Line, ROUTES_MAX, Route, TrainingSet};

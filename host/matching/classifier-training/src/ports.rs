@@ -35,9 +35,13 @@ impl RouterScores {
     /// Whether `agent` does the same work as the best agent. If equivalent agents fill the router's
     /// list, any agent may be one of those that were left out.
     pub(crate) fn is_equivalent(&self, agent: &str) -> bool {
-        self.equivalents.len() + 1 >= LISTED_MAX || self.equivalents.iter().any(|one| one == agent)
+        self.equivalents.len() + 1 >= LISTED_MAX
+            || self.equivalents.iter().any(|name| name == agent)
     }
 }
+
+/// Why a [`Judge`] gave no scores. Each router has an error type of its own.
+pub type JudgeError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The router's scoring. Calibration uses the same implementation as routing.
 pub trait Judge {
@@ -47,12 +51,12 @@ pub trait Judge {
     /// the tables have it and the question has a sentence vector.
     ///
     /// # Errors
-    /// The router's error message, if it rejected the tables or failed.
+    /// If the router rejected the tables or failed.
     fn judge(
         &self,
         tables: &Tables,
         questions: &[Vectors],
-    ) -> Result<Vec<Option<RouterScores>>, String>;
+    ) -> Result<Vec<Option<RouterScores>>, JudgeError>;
 
     /// Whether to abandon the training, which then fails. Asked before each line is trained on, so
     /// it must be cheap. Once true, it must stay so.

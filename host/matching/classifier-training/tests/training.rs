@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use judge::BruteForce;
 use kgents_classifier_training::{
-    Calibrated, Error, Judge, Line, Model, Progress, Route, RouterScores, Sentences, Table, Tables,
-    TrainingSet, Vectors, pack, unpack,
+    Calibrated, Error, Judge, JudgeError, Line, Model, Progress, Route, RouterScores, Sentences,
+    Table, Tables, TrainingSet, Vectors, pack, unpack,
 };
 
 /// Topics with disjoint vocabularies.
@@ -410,10 +410,10 @@ fn operators_lines_calibrate_a_model_and_change_nothing_else() {
 struct Broken(Option<usize>);
 
 impl Judge for Broken {
-    fn judge(&self, _: &Tables, _: &[Vectors]) -> Result<Vec<Option<RouterScores>>, String> {
+    fn judge(&self, _: &Tables, _: &[Vectors]) -> Result<Vec<Option<RouterScores>>, JudgeError> {
         match self.0 {
             Some(answers) => Ok(vec![None; answers]),
-            None => Err("tables.words: too large".to_owned()),
+            None => Err("tables.words: too large".into()),
         }
     }
 }
@@ -472,7 +472,7 @@ impl Judge for Cancelling {
         &self,
         tables: &Tables,
         questions: &[Vectors],
-    ) -> Result<Vec<Option<RouterScores>>, String> {
+    ) -> Result<Vec<Option<RouterScores>>, JudgeError> {
         BruteForce.judge(tables, questions)
     }
 

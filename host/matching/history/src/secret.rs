@@ -97,6 +97,30 @@ impl Secrets {
         }
     }
 
+    /// The subjects that have a key, in no particular order.
+    ///
+    /// # Errors
+    /// When the key folder or a key exists but cannot be read.
+    pub fn subjects(&self) -> io::Result<Vec<String>> {
+        let entries = match fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut subjects = Vec::new();
+        for entry in entries {
+            let path = entry?.path();
+            if path.extension().is_none_or(|extension| extension != "key") {
+                continue;
+            }
+            let text = match fs::read_to_string(path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                text => text?,
+            };
+            subjects.extend(text.lines().nth(1).map(str::to_owned));
+        }
+        Ok(subjects)
+    }
+
     fn path(&self, subject: &str) -> PathBuf {
         // A subject may be too long for a file name, or contain a slash.
         let name = Id::of(&[subject.as_bytes()]);
@@ -111,7 +135,7 @@ impl Secrets {
         Ok(self.known.get(subject).and_then(Option::as_ref))
     }
 
-    /// Creates a key file: the key in base64, then the subject for human readers.
+    /// Creates a key file: the key in base64, then the subject, for [`Self::subjects`].
     fn make(&self, subject: &str) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
         let mut key = [0; 32];
@@ -179,6 +203,18 @@ mod tests {
         reader.clear_key_cache();
         assert_eq!(reader.open(ada, &of_ada).unwrap(), None);
         assert_eq!(reader.open(ada, &later).unwrap(), text("fold a hat"));
+    }
+
+    #[test]
+    fn the_subjects_are_those_that_have_a_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut secrets = Secrets::of(dir.path());
+        assert!(secrets.subjects().unwrap().is_empty());
+        secrets.seal("ada", "x").unwrap();
+        secrets.seal("bob", "x").unwrap();
+        secrets.destroy("bob").unwrap();
+        fs::write(secrets.dir.join("notes.txt"), "first\nsecond\n").unwrap();
+        assert_eq!(secrets.subjects().unwrap(), ["ada"]);
     }
 
     #[test]

@@ -4,7 +4,9 @@
 use std::cmp::Ordering;
 
 use kgents_classifier_training::tables::{Calibration, Examples, Head, Logistic};
-use kgents_classifier_training::{Features, Judge, RANKED_MAX, RouterScores, Tables, Vectors};
+use kgents_classifier_training::{
+    Features, Judge, JudgeError, RANKED_MAX, RouterScores, Tables, Vectors,
+};
 
 /// Scores by exhaustive comparison, without an index.
 pub struct BruteForce;
@@ -14,7 +16,7 @@ impl Judge for BruteForce {
         &self,
         tables: &Tables,
         questions: &[Vectors],
-    ) -> Result<Vec<Option<RouterScores>>, String> {
+    ) -> Result<Vec<Option<RouterScores>>, JudgeError> {
         let places = places(tables);
         Ok(questions
             .iter()

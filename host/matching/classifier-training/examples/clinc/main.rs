@@ -19,8 +19,8 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use kgents_classifier_training::measures::{self, Outcome};
 use kgents_classifier_training::{
-    Judge, Line, Model, Progress, Route, RouterScores, Sentences, Table, Tables, TrainingSet,
-    Vectors,
+    Judge, JudgeError, Line, Model, Progress, Route, RouterScores, Sentences, Table, Tables,
+    TrainingSet, Vectors,
 };
 use kgents_encoder::Encoder;
 
@@ -98,7 +98,7 @@ impl Judge for NoopJudge {
         &self,
         _: &Tables,
         questions: &[Vectors],
-    ) -> Result<Vec<Option<RouterScores>>, String> {
+    ) -> Result<Vec<Option<RouterScores>>, JudgeError> {
         Ok(vec![None; questions.len()])
     }
 }
