@@ -86,7 +86,8 @@ impl Account {
     /// An account in the same window, with this usage and no budget.
     pub(super) fn part(&self, usage: Usage) -> Self {
         let mut part = Self::new(self.window);
-        (part.window_number, part.rewound_from) = (self.window_number, self.rewound_from);
+        part.window_number = self.window_number;
+        part.rewound_from = self.rewound_from;
         part.terms.time_zone.clone_from(&self.terms.time_zone);
         (part.spent, part.cost_spent) = usage.spent;
         (part.reserved, part.cost_reserved) = usage.reserved;
@@ -196,7 +197,8 @@ impl Account {
             (self.today.number, self.today.consumers) =
                 (self.window_number, self.consumers.clone());
         }
-        (self.window, self.terms) = (window, terms);
+        self.window = window;
+        self.terms = terms;
         if is_other {
             self.window_number = self.window_at(now_ms);
         }
@@ -211,7 +213,8 @@ impl Account {
         if number > self.window_number {
             self.window_number = number;
             if self.rewound_from.take() != Some(number) {
-                (self.spent, self.cost_spent) = (0, 0);
+                self.spent = 0;
+                self.cost_spent = 0;
                 self.consumers.clear();
                 self.models = ModelRows::default();
                 Arc::make_mut(&mut self.users).retain(|_, usage| {
@@ -254,10 +257,8 @@ impl Account {
     /// Adds or subtracts a reservation of tokens and money, its own or a descendant's.
     pub(super) fn hold(&mut self, change: fn(u64, u64) -> u64, tokens: u64, cost: u64, role: Role) {
         let tokens = if role.counts_tokens() { tokens } else { 0 };
-        (self.reserved, self.cost_reserved) = (
-            change(self.reserved, tokens),
-            change(self.cost_reserved, cost),
-        );
+        self.reserved = change(self.reserved, tokens);
+        self.cost_reserved = change(self.cost_reserved, cost);
         if role != Role::Own {
             self.below = (change(self.below.0, tokens), change(self.below.1, cost));
         }

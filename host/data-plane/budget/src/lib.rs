@@ -33,8 +33,11 @@ pub use today::OTHERS;
 pub use users::{PerUser, USER_PREFIX, USERS_MAX, user_of};
 pub use window::{Window, is_time_zone};
 
+use kgents_ports::Reservation;
+use kgents_types::caller::removal_id;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use tracing::debug;
 
 /// The source of all allocations, and the payer for callers without an account.
 pub const MESH_ACCOUNT: &str = "mesh";
@@ -91,7 +94,7 @@ impl Ledger {
         for budget in budgets {
             self.grant(budget, now_ms);
             if let Some(user) = &budget.terms.user {
-                let user = kgents_ports::principal::removal_id(user).into_owned();
+                let user = removal_id(user).into_owned();
                 self.payers.entry(user).or_insert(budget.account.clone());
             }
         }
@@ -189,7 +192,7 @@ impl Ledger {
         self.open_share_of(&entry, now_ms);
         match &entry {
             Entry::Reserve(held) => {
-                self.check(&held.account, held.tokens, held.cost_micros, now_ms)?;
+                self.check_reservation(held, now_ms)?;
             }
             Entry::Allocate { account, tokens } => {
                 self.check_allocation(account, *tokens, now_ms)?;
@@ -201,6 +204,23 @@ impl Ledger {
         }
         self.replay(&entry, now_ms);
         Ok(entry)
+    }
+
+    fn check_reservation(&self, reservation: &Reservation, now_ms: u64) -> Result<(), Error> {
+        let Reservation {
+            account,
+            tokens,
+            cost_micros,
+            ..
+        } = reservation;
+        let checked = self.check(account, *tokens, *cost_micros, now_ms);
+        match &checked {
+            Ok(()) => debug!(%account, tokens, cost_micros, "reserving tokens"),
+            Err(error) => {
+                debug!(%account, tokens, cost_micros, code = error.code(), limited_by = error.account(), "refusing a reservation")
+            }
+        }
+        checked
     }
 
     fn open_share_of(&mut self, entry: &Entry, now_ms: u64) {

@@ -6,15 +6,16 @@
 
 use std::sync::Arc;
 
-use kgents_ports::principal::{Principal, PrincipalKind, removal_id};
+use kgents_ports::principal::Principal;
+use kgents_types::caller::{PrincipalKind, USER_ACCOUNT_PREFIX, removal_id, user_account};
 use serde::{Deserialize, Serialize};
-use smol_str::{SmolStr, format_smolstr};
+use smol_str::SmolStr;
 
 use crate::hierarchy::Role;
 use crate::{Account, Error, Ledger, MESH_ACCOUNT, Terms};
 
 /// The start of the name of a default account. No other account has a `/` in its name.
-pub const USER_PREFIX: &str = "users/";
+pub const USER_PREFIX: &str = USER_ACCOUNT_PREFIX;
 /// The most users with a default budget in one window: about 3 MB of memory. Further ones are refused.
 pub const USERS_MAX: usize = 50_000;
 
@@ -38,14 +39,9 @@ pub(super) struct Usage {
     pub reserved: (u64, u64),
 }
 
-/// The name of a user's default account. All cases of an email address share one.
-fn default_account(user: &str) -> SmolStr {
-    format_smolstr!("{USER_PREFIX}{}", removal_id(user))
-}
-
-/// The user whose default account has this name.
+/// The user whose default account has this name. No other account has a `/` in its name.
 pub fn user_of(account: &str) -> Option<&str> {
-    account.strip_prefix(USER_PREFIX)
+    account.strip_prefix(USER_ACCOUNT_PREFIX)
 }
 
 impl Account {
@@ -66,7 +62,7 @@ impl Ledger {
         let user = (principal.kind() == PrincipalKind::User).then(|| principal.entity())?;
         match self.own_account(user) {
             Some(account) => Some(account.into()),
-            None => self.per_user().map(|_| default_account(user)),
+            None => self.per_user().map(|_| user_account(user)),
         }
     }
 

@@ -3,6 +3,7 @@
 use kgents_ports::Reservation;
 use kgents_ports::principal::Principal;
 use serde::{Deserialize, Serialize};
+use tracing::debug;
 
 use super::{Answer, Report};
 use crate::{Entry, Ledger};
@@ -78,6 +79,11 @@ impl Grant {
         let mut renewal = Renewal::default();
         if self.lease != report.lease {
             if report.granted > 0 {
+                debug!(
+                    holder = principal.entity(),
+                    lease = report.lease,
+                    "closing an unknown lease"
+                );
                 return (Answer::Closed, renewal);
             }
             renewal.entries.extend(self.forfeit(ledger, now_ms));
@@ -93,7 +99,8 @@ impl Grant {
         renewal.entries.extend(self.reinstate(ledger, now_ms));
         let quote = ledger.quote(principal, now_ms);
         let payer = String::from(quote.account);
-        (self.consumer, self.namespace) = (quote.consumer.into(), quote.namespace);
+        self.consumer = quote.consumer.into();
+        self.namespace = quote.namespace;
         if self.held() == 0 {
             self.account.clone_from(&payer);
         }
@@ -105,6 +112,12 @@ impl Grant {
             self.account.clone_from(&payer);
         }
         if let Some(in_doubt) = report.in_doubt {
+            debug!(
+                holder = self.consumer,
+                lease = self.lease,
+                in_doubt,
+                "ending the lease of a process that has exited"
+            );
             renewal
                 .entries
                 .extend(self.end(ledger, report.used.saturating_add(in_doubt), now_ms));
@@ -116,6 +129,12 @@ impl Grant {
             .entries
             .extend(self.extend(ledger, forgotten, now_ms));
         if self.granted < report.granted {
+            debug!(
+                holder = self.consumer,
+                lease = self.lease,
+                forgotten,
+                "closing a lease that the ledger no longer covers"
+            );
             renewal.entries.extend(self.forfeit(ledger, now_ms));
             return (Answer::Closed, renewal);
         }
@@ -124,6 +143,17 @@ impl Grant {
             .min(report.wanted.max(report.needed))
             .saturating_sub(self.held());
         renewal.entries.extend(self.extend(ledger, more, now_ms));
+        if !renewal.entries.is_empty() {
+            debug!(
+                holder = self.consumer,
+                account = self.account,
+                lease = self.lease,
+                held = self.held(),
+                wanted = report.wanted,
+                keep,
+                "renewed a lease"
+            );
+        }
         let granted = self.granted;
         (Answer::Open { granted, keep }, renewal)
     }
@@ -165,7 +195,15 @@ impl Grant {
 
     /// Writes off the holder's remaining tokens as spent, until the holder reports again.
     pub fn forfeit(&mut self, ledger: &mut Ledger, now_ms: u64) -> Option<Entry> {
-        let entry = self.release(ledger, self.held(), now_ms)?;
+        let tokens = self.held();
+        let entry = self.release(ledger, tokens, now_ms)?;
+        debug!(
+            holder = self.consumer,
+            account = self.account,
+            lease = self.lease,
+            tokens,
+            "wrote off a lease"
+        );
         self.write_off = Some(WriteOff {
             at_ms: now_ms,
             ancestors: ledger.ancestors(&self.account).collect(),
@@ -179,6 +217,12 @@ impl Grant {
             return Vec::new();
         };
         let held = self.reservation(self.held());
+        debug!(
+            holder = self.consumer,
+            lease = self.lease,
+            tokens = held.tokens,
+            "reinstating a lease that was written off"
+        );
         let mut entries = Vec::new();
         // A new ancestor was never charged, so a refund would create tokens there.
         if ledger.ancestors(&self.account).eq(write_off.ancestors) {

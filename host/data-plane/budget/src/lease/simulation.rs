@@ -136,7 +136,8 @@ fn simulate(seed: u64, has_faults: bool) -> u64 {
             // One answer in ten is lost.
             if !has_faults || random.u8(..10) > 0 {
                 sidecar.wallet.answered(&report, answer);
-                (sidecar.answered_ms, sidecar.previous) = (now_ms, None);
+                sidecar.answered_ms = now_ms;
+                sidecar.previous = None;
             }
         }
         assert!(spent <= TOKENS, "seed {seed}: {spent} tokens spent");

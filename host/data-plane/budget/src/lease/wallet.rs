@@ -1,5 +1,7 @@
 //! The sidecar's side of a lease.
 
+use tracing::debug;
+
 use super::{Answer, Balance, Report};
 
 /// The default lease size of an idle sidecar: 32 calls at the default reservation.
@@ -57,9 +59,18 @@ impl Wallet {
     /// Reserves tokens for a call. Returns false if too few are available.
     pub fn reserve(&mut self, tokens: u64) -> bool {
         self.peak = self.peak.max(self.reserved.saturating_add(tokens));
-        let is_covered = self.available() >= tokens;
-        self.reserved += if is_covered { tokens } else { 0 };
-        is_covered
+        let available = self.available();
+        let lease = self.totals.lease;
+        if available < tokens {
+            debug!(
+                lease,
+                tokens, available, "the lease does not cover a reservation"
+            );
+            return false;
+        }
+        debug!(lease, tokens, available, "reserving leased tokens");
+        self.reserved += tokens;
+        true
     }
 
     /// Releases a reservation and records the call's usage.
@@ -108,6 +119,7 @@ impl Wallet {
                 self.keep = keep;
             }
             Answer::Closed => {
+                debug!(lease = report.lease, "the ledger has closed the lease");
                 self.totals = Report {
                     lease: report.lease.wrapping_add(1),
                     ..Report::default()
