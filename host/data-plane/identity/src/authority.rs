@@ -7,9 +7,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use kgents_ports::SvidIssuer;
-use kgents_ports::principal;
 use kgents_ports::principal::Principal;
 use kgents_storage_api::Documents;
+use kgents_types::caller::{self, CallerId, PrincipalKind};
 use kgents_types::{Failure, FailureKind, Payload};
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The gateway name under which the mesh calls agents.
+const MESH_GATEWAY: &str = "mesh";
 const KEY_FILE: &str = "authority.p8";
 /// The maximum lifetime of an issued token: one day.
 pub const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -45,9 +47,12 @@ pub enum Error {
         /// The key file.
         path: PathBuf,
     },
-    /// The requested subject is not a SPIFFE ID of this mesh.
+    /// The requested subject is not a valid SPIFFE ID.
     #[error(transparent)]
-    Subject(#[from] principal::Error),
+    Subject(#[from] caller::Error),
+    /// The requested subject belongs to another trust domain.
+    #[error("`{0}` belongs to another trust domain")]
+    ForeignSubject(CallerId),
     /// The lifetime is zero or longer than [`TTL_MAX`].
     #[error("a token's lifetime must be between one second and 24 hours")]
     Ttl,
@@ -62,7 +67,7 @@ impl Error {
         match self {
             Self::Key { .. } => "authority-key",
             Self::NotAKey { .. } => "authority-not-a-key",
-            Self::Subject(_) => "token-subject",
+            Self::Subject(_) | Self::ForeignSubject(_) => "token-subject",
             Self::Ttl => "token-ttl",
             Self::Sign(_) => "token-sign",
         }
@@ -72,8 +77,8 @@ impl Error {
 /// The claims of a token to issue.
 #[derive(Clone, Debug)]
 pub struct Grant {
-    /// SPIFFE path: `/users/ada`, `/agents/b-gent`, `/gateways/spin`.
-    pub path: String,
+    /// The `sub` claim: a caller of the authority's trust domain.
+    pub subject: CallerId,
     /// The `aud` claim. The mesh's listeners accept the trust domain's name.
     pub audience: String,
     /// The lifetime: one second to [`TTL_MAX`].
@@ -183,7 +188,7 @@ impl Authority {
     /// Issues a token.
     ///
     /// # Errors
-    /// When the path is not that of a user, agent or gateway, or the lifetime is out of range.
+    /// When the subject belongs to another trust domain, or the lifetime is out of range.
     pub fn issue(&self, grant: &Grant, now_ms: u64) -> Result<String, Error> {
         self.issue_in_groups(grant, Vec::new(), now_ms)
     }
@@ -201,6 +206,15 @@ impl Authority {
         self.sign(grant, groups, None, now_ms)
     }
 
+    /// The claims with which the mesh calls `agent`.
+    fn upstream_grant(&self, agent: &str, ttl: Duration) -> Result<Grant, Error> {
+        Ok(Grant {
+            subject: CallerId::new(&self.trust_domain, PrincipalKind::Gateway, MESH_GATEWAY)?,
+            audience: CallerId::new(&self.trust_domain, PrincipalKind::Agent, agent)?.into(),
+            ttl,
+        })
+    }
+
     fn sign(
         &self,
         grant: &Grant,
@@ -211,11 +225,12 @@ impl Authority {
         if grant.ttl.as_secs() == 0 || grant.ttl > TTL_MAX {
             return Err(Error::Ttl);
         }
-        let sub = format!("spiffe://{}{}", self.trust_domain, grant.path);
-        Principal::parse(&sub, &self.trust_domain)?;
+        if grant.subject.parts().trust_domain() != self.trust_domain {
+            return Err(Error::ForeignSubject(grant.subject.clone()));
+        }
         let now = now_ms / 1000;
         let claims = Claims {
-            sub,
+            sub: grant.subject.to_string(),
             aud: OneOrMany::Many(vec![grant.audience.clone()]),
             exp: now.saturating_add(grant.ttl.as_secs()),
             nbf: None,
@@ -346,18 +361,14 @@ impl SvidIssuer for Authority {
         callers: &[String],
         ttl: Duration,
         now_ms: u64,
-    ) -> Result<String, String> {
-        let grant = Grant {
-            path: "/gateways/mesh".to_owned(),
-            audience: format!("spiffe://{}/agents/{agent}", self.trust_domain),
-            ttl,
-        };
+    ) -> Result<String, Failure> {
         let act = callers
             .iter()
             .cloned()
             .fold(None, |act, sub| Some(Box::new(Actor { sub, act })));
-        self.sign(&grant, Vec::new(), act, now_ms)
-            .map_err(|error| error.to_string())
+        self.upstream_grant(agent, ttl)
+            .and_then(|grant| self.sign(&grant, Vec::new(), act, now_ms))
+            .map_err(|error| Failure::new(FailureKind::Unreachable, error.to_string()))
     }
 }
 
@@ -373,7 +384,7 @@ mod tests {
 
     fn grant(path: &str, audience: &str) -> Grant {
         Grant {
-            path: path.into(),
+            subject: format!("spiffe://mesh.local{path}").parse().unwrap(),
             audience: audience.into(),
             ttl: Duration::from_secs(60),
         }
@@ -442,14 +453,16 @@ mod tests {
     }
 
     #[test]
-    fn invalid_paths_and_lifetimes_are_refused() {
+    fn foreign_subjects_and_invalid_lifetimes_are_refused() {
         let (_dir, authority) = authority();
-        for path in ["/roots/x", "/users/", "users/x", "/users/a/b"] {
-            assert!(
-                authority.issue(&grant(path, "mesh.local"), 0).is_err(),
-                "{path}"
-            );
-        }
+        let foreign = Grant {
+            subject: "spiffe://other/users/ada".parse().unwrap(),
+            ..grant("/users/ada", "mesh.local")
+        };
+        assert_eq!(
+            authority.issue(&foreign, 0).unwrap_err().code(),
+            "token-subject"
+        );
         let forever = Grant {
             ttl: TTL_MAX * 2,
             ..grant("/users/ada", "mesh.local")

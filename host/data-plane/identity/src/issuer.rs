@@ -5,7 +5,7 @@
 use super::groups::texts;
 use crate::authority::{CRITICAL, TOKEN_BYTES_MAX, VERIFIED_CAPACITY, Verified};
 use crate::es512;
-use crate::key_endpoint::KeyEndpoint;
+use crate::key_endpoint::{KeyEndpoint, key_set};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
@@ -15,7 +15,7 @@ use kgents_codecs::passthrough;
 use kgents_ports::Upstream;
 use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
-use kgents_types::{Cause, Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind, error_chain};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -77,16 +77,6 @@ pub enum IssuerKeys {
     At(String),
     /// At a URL that needs a CA or a token.
     Protected(KeyEndpoint),
-}
-
-/// Parses a JWKS. Fails if it is invalid or has no key.
-pub fn key_set(bytes: &[u8]) -> Result<JwkSet, String> {
-    let keys: JwkSet =
-        serde_json::from_slice(bytes).map_err(|error| format!("invalid JWKS: {error}"))?;
-    if keys.keys.is_empty() {
-        return Err("a JWKS without a key".to_owned());
-    }
-    Ok(keys)
 }
 
 /// Verifies the tokens of one issuer.
@@ -326,14 +316,14 @@ impl Issuer {
         };
         loop {
             let fetched = match protected {
-                Some(endpoint) => endpoint.fetch().await,
+                Some(endpoint) => endpoint.fetch().await.map_err(|error| error_chain(&error)),
                 None => upstream
                     .fetch_card(url)
                     .await
                     .map(|body| body.as_bytes().clone())
                     .map_err(|failure| failure.for_operator()),
             };
-            match fetched.and_then(|body| key_set(&body)) {
+            match fetched.and_then(|body| key_set(&body).map_err(|error| error_chain(&error))) {
                 Ok(keys) => self.set_keys(keys),
                 Err(why) => {
                     tracing::warn!(
@@ -411,7 +401,7 @@ pub(crate) fn refuse(message: &str) -> Failure {
 mod tests {
     use super::*;
     use jsonwebtoken::{Algorithm, EncodingKey, encode};
-    use kgents_ports::principal::escape_name;
+    use kgents_types::caller::escape_name;
     use proptest::prelude::*;
     use ring::rand::SystemRandom;
     use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
@@ -610,7 +600,7 @@ mod tests {
         fn escaped_subjects_never_collide(one in "[a_@.0-9]{1,4}", other in "[a_@.0-9]{1,4}") {
             prop_assert_eq!(escape_name(&one) == escape_name(&other), one == other);
             let name = format!("x{}", escape_name(&one));
-            prop_assert!(kgents_ports::principal::is_segment(&name));
+            prop_assert!(kgents_types::caller::is_segment(&name));
         }
     }
 }

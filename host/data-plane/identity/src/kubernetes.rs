@@ -6,9 +6,11 @@
 //! | ServiceAccount `NAME` in `NAMESPACE` | `Agent::"NAME.NAMESPACE"` | `namespace.NAMESPACE` |
 //! | Kubernetes user | `User::"k8s.NAME"` | `k8s.GROUP` |
 
-use crate::issuer::{Issuer, IssuerKeys, IssuerSettings, key_set};
+use crate::issuer::{Issuer, IssuerKeys, IssuerSettings};
+use crate::key_endpoint::{KeysError, key_set};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use kgents_ports::principal::{Principal, escape_name};
+use kgents_ports::principal::Principal;
+use kgents_types::caller::{self, CallerId, KUBERNETES_PREFIX};
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -17,7 +19,7 @@ use std::sync::Arc;
 /// The `aud` of ServiceAccount tokens for the mesh. Tokens for the API server are refused.
 pub const AUDIENCE: &str = "kgents";
 /// The prefix of Kubernetes user and group names in policies.
-pub const PREFIX: &str = "k8s.";
+pub const PREFIX: &str = KUBERNETES_PREFIX;
 
 /// Verifies the ServiceAccount tokens of one cluster, once its keys are known.
 #[derive(Default)]
@@ -30,8 +32,8 @@ impl ServiceAccounts {
     /// Accepts only tokens of this issuer that are signed by a key in this JWKS.
     ///
     /// # Errors
-    /// Why `jwks` is not a key set.
-    pub fn trust(&self, issuer: &str, jwks: &[u8], trust_domain: &str) -> Result<(), String> {
+    /// If `jwks` is not a key set.
+    pub fn trust(&self, issuer: &str, jwks: &[u8], trust_domain: &str) -> Result<(), KeysError> {
         let settings = IssuerSettings {
             issuer: issuer.to_owned(),
             keys: IssuerKeys::Known(key_set(jwks)?),
@@ -94,9 +96,12 @@ pub fn issued_ms(token: &str) -> u64 {
     (seconds.unwrap_or(0.0) * 1000.0) as u64
 }
 
-/// The SPIFFE path of a Kubernetes user.
-pub fn user_path(username: &str) -> String {
-    format!("/users/{PREFIX}{}", escape_name(username))
+/// The ID of a Kubernetes user.
+///
+/// # Errors
+/// If the escaped name is too long.
+pub fn user_id(trust_domain: &str, username: &str) -> Result<CallerId, caller::Error> {
+    CallerId::external_user(trust_domain, KUBERNETES_PREFIX, username)
 }
 
 fn service_account(claims: &Map<String, Value>, trust_domain: &str) -> Result<Principal, Failure> {
@@ -106,11 +111,12 @@ fn service_account(claims: &Map<String, Value>, trust_domain: &str) -> Result<Pr
         .and_then(|subject| subject.strip_prefix("system:serviceaccount:"))
         .and_then(|account| account.split_once(':'))
         .ok_or_else(|| refuse("the token's subject is not a ServiceAccount"))?;
-    let svid = format!("spiffe://{trust_domain}/agents/{name}.{namespace}");
-    let principal = Principal::parse(&svid, trust_domain)
+    let pod = CallerId::pod(trust_domain, namespace, name)
         .map_err(|_| refuse("the ServiceAccount's name and namespace exceed 127 characters"))?;
     let groups = vec![format!("namespace.{namespace}")];
-    Ok(principal.in_namespace(namespace).in_groups(groups))
+    Ok(Principal::new(pod.parts(), trust_domain)
+        .in_namespace(namespace)
+        .in_groups(groups))
 }
 
 #[cfg(test)]
@@ -153,6 +159,7 @@ mod tests {
 
     #[test]
     fn a_user_name_is_escaped() {
-        assert_eq!(user_path("ada@acme.io"), "/users/k8s.ada_40acme.io");
+        let user = user_id("mesh.local", "ada@acme.io").unwrap();
+        assert_eq!(user.as_str(), "spiffe://mesh.local/users/k8s.ada_40acme.io");
     }
 }

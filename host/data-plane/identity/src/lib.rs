@@ -22,6 +22,6 @@ mod user;
 pub use addresses::addresses;
 pub use authenticator::Authenticator;
 pub use authority::{Authority, Error, Grant, TTL_MAX};
-pub use issuer::{Issuer, IssuerKeys, IssuerSettings, key_set};
-pub use key_endpoint::KeyEndpoint;
+pub use issuer::{Issuer, IssuerKeys, IssuerSettings};
+pub use key_endpoint::{KeyEndpoint, KeysError, key_set};
 pub use user::unverified_claims;

@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use jsonwebtoken::dangerous::insecure_decode_claims;
-use kgents_ports::principal::{Principal, escape_name};
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+use kgents_types::caller::CallerId;
 use serde_json::{Map, Value};
 
 use crate::groups::{self, texts};
@@ -69,12 +70,11 @@ impl Issuer {
                 "the token's `{claim}` claim is missing or not a string"
             )));
         }
-        let name = format!("{prefix}{}", escape_name(subject));
-        let svid = format!("spiffe://{}/users/{name}", self.trust_domain);
-        Principal::parse(&svid, &self.trust_domain).map_err(|_| {
+        let user = CallerId::external_user(&self.trust_domain, prefix, subject).map_err(|_| {
             refuse(&format!(
                 "the token's `{claim}` claim is not a valid user name"
             ))
-        })
+        })?;
+        Ok(Principal::new(user.parts(), &self.trust_domain))
     }
 }

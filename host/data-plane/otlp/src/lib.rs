@@ -34,6 +34,23 @@ use settings::{Export, Variables};
 /// How long a stopping process waits for the collector.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The exporter cannot be set up. The cause is part of the message, since the advice follows it.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot export traces: {0}; check the OTEL_* variables")]
+pub struct Error(SetupError);
+
+#[derive(Debug, thiserror::Error)]
+enum SetupError {
+    #[error("cannot read `OTEL_EXPORTER_OTLP_CERTIFICATE`: {0}")]
+    Certificate(std::io::Error),
+    #[error(transparent)]
+    Tls(std::io::Error),
+    #[error(transparent)]
+    Client(#[from] reqwest::Error),
+    #[error(transparent)]
+    Exporter(#[from] opentelemetry_otlp::ExporterBuildError),
+}
+
 enum Item {
     Spans(Box<Finished>),
     Flush(oneshot::Sender<()>),
@@ -53,7 +70,7 @@ impl Telemetry {
     ///
     /// # Errors
     /// When the collector's root certificate cannot be used.
-    pub fn start(service: &str, cluster: &str, metrics: &mut Registry) -> Result<Self, String> {
+    pub fn start(service: &str, cluster: &str, metrics: &mut Registry) -> Result<Self, Error> {
         let exported = Counter::default();
         let dropped = Counter::default();
         metrics.register(
@@ -75,9 +92,7 @@ impl Telemetry {
         let Some(settings) = settings else {
             return Ok(Self(None));
         };
-        let mut exporter = exporter(&settings).map_err(|error| {
-            format!("cannot export traces: {error}; check the OTEL_* variables")
-        })?;
+        let mut exporter = exporter(&settings).map_err(Error)?;
         let defaults = [
             KeyValue::new("kgents.cluster", cluster.to_owned()),
             KeyValue::new("service.name", service.to_owned()),
@@ -192,13 +207,13 @@ async fn export(
 
 /// Every setting is passed explicitly, since the library's own reading of the variables departs
 /// from the specification.
-fn exporter(settings: &Export) -> Result<SpanExporter, Box<dyn std::error::Error>> {
+fn exporter(settings: &Export) -> Result<SpanExporter, SetupError> {
     let authority = settings
         .certificate
         .as_ref()
         .map(std::fs::read)
         .transpose()
-        .map_err(|error| format!("cannot read `OTEL_EXPORTER_OTLP_CERTIFICATE`: {error}"))?;
+        .map_err(SetupError::Certificate)?;
     if settings.is_grpc {
         let mut builder = SpanExporter::builder()
             .with_tonic()
@@ -218,7 +233,8 @@ fn exporter(settings: &Export) -> Result<SpanExporter, Box<dyn std::error::Error
         kgents_http_client::Roots::SystemOrEmpty,
         kgents_http_client::Roots::Pem,
     );
-    let client = kgents_http_client::builder(roots)?
+    let client = kgents_http_client::builder(roots)
+        .map_err(SetupError::Tls)?
         .redirect(reqwest::redirect::Policy::default())
         .default_headers(settings.headers.clone())
         .timeout(settings.timeout)

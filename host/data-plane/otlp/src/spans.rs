@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_ports::spans::Finished;
+use kgents_types::InferenceApi;
+use kgents_types::audit::{ActionType, Method, Reason};
 use opentelemetry::trace::{
     SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
 };
@@ -52,9 +54,9 @@ pub(crate) fn convert(finished: Finished, batch: &mut Vec<SpanData>) {
         status: Status::Unset,
         instrumentation_scope: InstrumentationScope::builder("kgents").build(),
     };
-    let name = match (spec.action.kind.as_str(), &spec.processing.inference) {
-        ("INVOKE", _) => "agent.invoke".into(),
-        ("HOLD_CALL", _) => "approval.wait".into(),
+    let name = match (&spec.action.kind, &spec.processing.inference) {
+        (ActionType::Invoke, _) => "agent.invoke".into(),
+        (ActionType::HoldCall, _) => "approval.wait".into(),
         (_, Some(call)) => format!("{} {}", model_operation(&event), call.model).into(),
         _ => spec.action.method.to_string().into(),
     };
@@ -68,8 +70,8 @@ pub(crate) fn convert(finished: Finished, batch: &mut Vec<SpanData>) {
         status: spec
             .decision
             .reason
-            .clone()
-            .map_or(Status::Unset, Status::error),
+            .as_ref()
+            .map_or(Status::Unset, |reason| Status::error(reason.to_string())),
         attributes: attributes(&event),
         ..span(
             own.span_id(),
@@ -89,7 +91,7 @@ pub(crate) fn convert(finished: Finished, batch: &mut Vec<SpanData>) {
 }
 
 fn model_operation(event: &AgentAuditEvent) -> &'static str {
-    if event.spec.action.method == "CreateEmbedding" {
+    if event.spec.action.method == Method::Inference(InferenceApi::Embeddings) {
         "embeddings"
     } else {
         "chat"
@@ -98,9 +100,9 @@ fn model_operation(event: &AgentAuditEvent) -> &'static str {
 
 /// The event's reason, or the name that the MCP conventions give it.
 fn error_type(event: &AgentAuditEvent) -> Option<Value> {
-    Some(match event.spec.decision.reason.as_deref()? {
-        "TOOL_ERROR" => Value::from("tool_error"),
-        reason => Value::from(reason.to_owned()),
+    Some(match event.spec.decision.reason.as_ref()? {
+        Reason::ToolError => Value::from("tool_error"),
+        reason => Value::from(reason.to_string()),
     })
 }
 
@@ -111,10 +113,17 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
     let call = spec.processing.inference.as_ref();
     let text = |text: &str| Some(Value::from(text.to_owned()));
     let count = |count: Option<u64>| Some(Value::I64(count?.try_into().ok()?));
-    let is_invoke = action.kind == "INVOKE";
-    let is_mcp = action.method.contains('/');
-    let is_a2a =
-        !is_mcp && (is_invoke || action.kind.contains("TASK") || action.kind == "SUBSCRIBE");
+    let is_invoke = action.kind == ActionType::Invoke;
+    let is_mcp = action.method.as_str().contains('/');
+    let is_a2a = !is_mcp
+        && matches!(
+            action.kind,
+            ActionType::Invoke
+                | ActionType::GetTask
+                | ActionType::CancelTask
+                | ActionType::ListTasks
+                | ActionType::Subscribe
+        );
     let operation = match call {
         Some(_) => Some(model_operation(event)),
         None => is_invoke.then_some(if is_mcp {
@@ -128,7 +137,7 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
         ("agent.target", text(&action.target)),
         (
             "routing.method",
-            routing.and_then(|route| text(&route.method)),
+            routing.and_then(|route| text(route.method.as_str())),
         ),
         (
             "routing.score",
@@ -169,7 +178,7 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
         ),
         (
             "a2a.method.name",
-            is_a2a.then(|| text(&action.method)).flatten(),
+            is_a2a.then(|| text(action.method.as_str())).flatten(),
         ),
         (
             "a2a.task.id",
@@ -181,7 +190,7 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
         ),
         (
             "mcp.method.name",
-            is_mcp.then(|| text(&action.method)).flatten(),
+            is_mcp.then(|| text(action.method.as_str())).flatten(),
         ),
     ];
     let details = action.details().map(|(field, value)| {

@@ -20,6 +20,7 @@ use kgents_ports::activity::{Activity, until_idle};
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::delegation::Token;
 use kgents_ports::{Answer, CallContext};
+use kgents_types::caller::{is_segment, nucleus_id};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 use kgents_upstream::balancer::{Replicas, choose_only};
 use kgents_upstream::dial::MtlsResponse;
@@ -160,7 +161,7 @@ impl PeerCall {
         to: &Endpoint,
         call_context: &CallContext<'_>,
     ) -> Result<Self, Failure> {
-        let is_relayed = to.id == kgents_svid::nucleus_id(kgents_svid::trust_domain_of(&to.id));
+        let is_relayed = to.id == nucleus_id(kgents_svid::trust_domain_of(&to.id));
         if !is_relayed {
             Token::remove(&mut self.context.propagated);
         }
@@ -219,9 +220,7 @@ impl PeerCall {
     /// Returns the decoded call and the name of the sender's audit event. With `takes_writes`,
     /// registry changes are accepted too.
     pub fn decode(mut self, takes_writes: bool) -> (Result<Call, Failure>, Option<String>) {
-        let is_name = |event: &String| {
-            event.len() <= EVENT_BYTES_MAX && kgents_ports::principal::is_segment(event)
-        };
+        let is_name = |event: &String| event.len() <= EVENT_BYTES_MAX && is_segment(event);
         let event = self.event.take().filter(is_name);
         (self.call(takes_writes), event)
     }
@@ -326,7 +325,8 @@ pub async fn read_call(
         // The exchange adds the caller itself.
         hop.callers.pop();
         if hop.callers.is_empty() {
-            (hop.request, hop.parent) = (Default::default(), None);
+            hop.request = Default::default();
+            hop.parent = None;
         }
         Ok(Arc::new(hop))
     });
@@ -389,7 +389,13 @@ pub async fn send_to_agent(
         if let Some(only) = to.address(0) {
             choose_only(ReplicaId::of(only), affinity)?;
         }
-        return send(0).await;
+        let result = send(0).await;
+        tracing::debug!(
+            peer = to.id,
+            code = result.as_ref().err().map(|failure| failure.kind.code()),
+            "the call to a peer returned"
+        );
+        return result;
     }
     let replicas = Replicas {
         name: &to.id,

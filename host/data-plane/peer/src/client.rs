@@ -253,17 +253,20 @@ impl Peers {
 /// The failure that the peer sent, or `Unreachable` for a broken response.
 pub async fn read_body(response: MtlsResponse) -> Result<Bytes, Failure> {
     let status = response.status();
-    let broken = |what| {
+    let broken = |what: &dyn std::fmt::Display| {
         Failure::new(
             FailureKind::Unreachable,
             format!("the peer returned {what}"),
         )
     };
-    let body = response.body(BODY_BYTES_MAX).await.map_err(broken)?;
+    let body = response
+        .body(BODY_BYTES_MAX)
+        .await
+        .map_err(|error| broken(&error))?;
     if status.is_success() {
         return Ok(body);
     }
-    Err(serde_json::from_slice(&body).unwrap_or_else(|_| broken(format!("HTTP {status}"))))
+    Err(serde_json::from_slice(&body).unwrap_or_else(|_| broken(&format_args!("HTTP {status}"))))
 }
 
 fn failed(to: &Endpoint, address: &str, error: &MtlsError) -> Failure {

@@ -1,6 +1,7 @@
 //! Maps the SPIFFE IDs of certificates to principals.
 
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
+use kgents_types::caller::{CallerRef, PrincipalKind};
 use kgents_types::{Failure, FailureKind};
 
 /// The metadata key that marks the failure of a revoked identity.
@@ -9,13 +10,13 @@ const REVOKED_FACT: &str = "revoked";
 /// Maps an X.509-SVID of `trust_domain` to an agent principal. `NAME.NAMESPACE` is a
 /// ServiceAccount, and joins its namespace's group, as it does with a token.
 pub fn principal(id: &str, trust_domain: &str) -> Option<Principal> {
-    let principal = Principal::parse(id, trust_domain).ok()?;
-    if principal.kind() != PrincipalKind::Agent || principal.trust_domain() != trust_domain {
+    let caller = CallerRef::of(id)?;
+    if caller.kind() != PrincipalKind::Agent || caller.trust_domain() != trust_domain {
         return None;
     }
-    Some(match principal.name().rsplit_once('.') {
-        Some((_, namespace)) => principal
-            .clone()
+    let principal = Principal::new(caller, trust_domain);
+    Some(match caller.namespace() {
+        Some(namespace) => principal
             .in_namespace(namespace)
             .in_groups(vec![format!("namespace.{namespace}")]),
         None => principal,

@@ -24,6 +24,8 @@ pub const REVOKED: &str = "revoked";
 pub const STOPPED: &str = "stopped";
 /// The bytes of the sidecar's `ReceiptKey`.
 pub const RECEIPT_KEY: &str = "receipt-key";
+/// The `LogLevel`.
+pub const LOG_LEVEL: &str = "log-level";
 /// The number of processes that share a rate limit.
 pub const PROCESSES: &str = "processes";
 /// Key prefix for a namespace's `PolicySources`. The mesh folder has an empty suffix.
@@ -227,7 +229,8 @@ impl AgentItem {
         };
         let mut agent = Agent::new(name.to_owned(), card, origin, revision, cluster);
         if let Some((cluster, region)) = self.remote.clone() {
-            (agent.cluster, agent.region) = (cluster.into(), region);
+            agent.cluster = cluster.into();
+            agent.region = region;
         }
         Ok(agent)
     }

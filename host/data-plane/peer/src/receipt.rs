@@ -54,7 +54,7 @@ mod tests {
         let key = |svid| ReceiptKey::new(&ReceiptKey::new(b"mesh").derive(svid));
         let name = kgents_audit::event_name(0, [0; 5]);
         let text = key("a").attach(&name, "callee");
-        assert!(text.len() <= 64 && kgents_ports::principal::is_segment(&text));
+        assert!(text.len() <= 64 && kgents_types::caller::is_segment(&text));
         assert_eq!(event(&text), name);
         assert!(key("a").verifies(&text, "callee"));
         assert!(!key("b").verifies(&text, "callee"));

@@ -8,6 +8,7 @@ use kgents_listener::http_handler::peers::failed;
 use kgents_listener::http_handler::{Body, HttpHandler, whole};
 use kgents_listener::tls::{Connection, Handshake};
 use kgents_svid::{Certificate, Refusal};
+use kgents_types::caller::nucleus_id;
 use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -82,7 +83,7 @@ pub fn mutual(
     let certificate =
         certificate.map_pod_id(peers.credentials().is_some_and(|own| own.accepts_pod_ids));
     match crate::identity::principal(&certificate.id, trust_domain) {
-        None if certificate.id != kgents_svid::nucleus_id(trust_domain) => {
+        None if certificate.id != nucleus_id(trust_domain) => {
             Err(Some((Refusal::WrongIdentity, certificate.id)))
         }
         agent => Ok(Connection::Mutual {

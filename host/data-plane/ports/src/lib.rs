@@ -77,11 +77,10 @@ pub trait Identity: Send + Sync {
     }
 
     /// Checks that an administrator has not removed a user, for work that outlasts her request.
-    /// `user` is a [`principal::removal_id`].
     ///
     /// # Errors
     /// `Unauthenticated` until she is readmitted.
-    fn check_user(&self, _user: &str) -> Result<(), Failure> {
+    fn check_user(&self, _user: &Principal) -> Result<(), Failure> {
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Metrics of the exchange. Labels come from closed sets.
 
+use kgents_types::audit::RoutingMethod;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::exemplar::HistogramWithExemplars;
@@ -104,7 +105,8 @@ impl Metrics {
     }
 
     /// Counts a routing decision by the stage that made it.
-    pub fn count_decision(&self, method: &'static str) {
+    pub fn count_decision(&self, method: &RoutingMethod) {
+        let method = method.label();
         self.decisions.get_or_create(&Decision { method }).inc();
     }
 

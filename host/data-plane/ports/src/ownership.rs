@@ -1,9 +1,10 @@
 //! Which caller owns a task, a conversation or an MCP session.
 
 use crate::affinity::{Affinity, ReplicaId};
-use crate::principal::{OriginCheck, Principal, escape_name};
+use crate::principal::{OriginCheck, Principal};
 use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
+use kgents_types::caller::escape_name;
 use kgents_types::validate::ID_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -288,7 +289,7 @@ pub fn owned_by(caller: &str, records: impl IntoIterator<Item = TaskOwner>) -> O
 /// Returns the caller's key in ownership records. It includes the kind, so a user and an agent
 /// with the same name differ. All anonymous callers share one key.
 pub fn caller(principal: &Principal) -> String {
-    format!("{}/{}", principal.kind().name(), principal.entity())
+    principal.kind().owner(principal.entity())
 }
 
 /// The original caller's key, if `principal` calls on behalf of one.
@@ -306,9 +307,10 @@ pub fn shared_with(principal: &Principal, context: &str) -> Option<String> {
 /// one. Anonymous callers have an empty prefix. The key of a delegated call is `CALLER/~ORIGIN/ID`,
 /// whether or not the caller's sidecar has added a prefix already.
 pub fn session(principal: &Principal, client: &str) -> String {
-    let own = match principal.svid() {
-        "" => "/".to_owned(),
-        _ => format!("{}/", caller(principal)),
+    let own = if principal.is_identified() {
+        caller(principal) + "/"
+    } else {
+        "/".to_owned()
     };
     let Some(chain) = principal.chain() else {
         return own + client;

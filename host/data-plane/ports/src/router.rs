@@ -4,6 +4,7 @@ use crate::principal::Principal;
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 use kgents_types::Failure;
+use kgents_types::audit::RoutingMethod;
 use std::sync::Arc;
 
 /// The input of a routing decision.
@@ -37,8 +38,8 @@ pub struct Rule<'a> {
 pub struct Route {
     /// The agent to call, if one was found.
     pub agent: Option<Arc<Agent>>,
-    /// The routing stage that decided, as audit events and metrics name it.
-    pub method: &'static str,
+    /// The routing stage that decided.
+    pub method: RoutingMethod,
     /// The calibrated probability that the agent is right, 0 to 1.
     pub confidence: f32,
     /// Whether a name, rule or conversation chose the agent, so that no twin may replace it.
@@ -67,7 +68,7 @@ pub trait Router: Send + Sync {
     ///
     /// # Errors
     /// `UnknownAgent`; `Unavailable` when the decider fails.
-    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, &'static str, f32), Failure>;
+    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, RoutingMethod, f32), Failure>;
 
     /// Routes a request by its text, among the agents that `principal` may call.
     ///

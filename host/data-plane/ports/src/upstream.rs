@@ -172,14 +172,14 @@ pub trait SvidIssuer: Send + Sync {
     /// the SPIFFE IDs in `callers`, whose first is the original caller.
     ///
     /// # Errors
-    /// A sentence that says why no token can be issued.
+    /// If no token can be issued. The message says why.
     fn svid_for(
         &self,
         agent: &str,
         callers: &[String],
         ttl: Duration,
         now_ms: u64,
-    ) -> Result<String, String>;
+    ) -> Result<String, Failure>;
 }
 
 /// Posts push notifications to callers' webhooks.

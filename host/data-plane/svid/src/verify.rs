@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kgents_types::audit::Reason;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{
@@ -145,15 +146,15 @@ impl Refusal {
         }
     }
 
-    /// Its name in audit events.
-    pub const fn code(self) -> &'static str {
+    /// Its reason in audit events.
+    pub const fn code(self) -> Reason {
         match self {
-            Self::Plaintext => "PLAINTEXT",
-            Self::NoCertificate => "NO_CERTIFICATE",
-            Self::Expired => "CERTIFICATE_EXPIRED",
-            Self::Untrusted => "CERTIFICATE_UNTRUSTED",
-            Self::WrongIdentity => "WRONG_IDENTITY",
-            Self::Revoked => "CERTIFICATE_REVOKED",
+            Self::Plaintext => Reason::Plaintext,
+            Self::NoCertificate => Reason::NoCertificate,
+            Self::Expired => Reason::CertificateExpired,
+            Self::Untrusted => Reason::CertificateUntrusted,
+            Self::WrongIdentity => Reason::WrongIdentity,
+            Self::Revoked => Reason::CertificateRevoked,
         }
     }
 }

@@ -18,7 +18,7 @@ use kgents_codecs::{Encoded, passthrough};
 use kgents_exchange::{EventStream, InboundCall, Reply, ReplyBody};
 use kgents_ports::activity::Activity;
 use kgents_ports::boxed::pin_in_place;
-use kgents_ports::principal::PrincipalKind;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::{Failure, FailureKind, Operation, Payload, ReplyHead};
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ fn admit<B>(
     }
     Err(Failure::new(
         FailureKind::Denied,
-        format!("`{}` is not a gateway", principal.name()),
+        format!("`{}` is not a gateway", principal.display_name()),
     )
     .hint("this needs a gateway's key: kgents keys create --gateway NAME"))
 }

@@ -21,7 +21,7 @@ use kgents_exchange::{Exchange, InboundCall, Peer, ReplyBody};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
     AGENT_PART_CHARS_MAX, AgentToolInfo, Answered, CallResponse, Exchange as _, Mesh, Passthrough,
-    Ranker, Ranking, Revision, SearchedTool, ToolSearch, agent_part,
+    Ranker, Ranking, Revision, SearchedTool, ToolSearch, UnknownToolsMode, agent_part,
 };
 use kgents_mcp::origin_check::share;
 use kgents_mcp::{Endpoint, Fault, Reply, exchange_adapter, fault};
@@ -141,12 +141,19 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
     caller.principal = Some(principal.clone());
     let context = Arc::clone(&caller.context);
     let mesh = (&handler.mcp, &handler.exchange);
-    respond(
-        match serving(handler, &parts.uri, principal.svid(), caller) {
-            Ok(to) => context.answer(mesh, (head, &body), &principal, to).await,
-            Err(why) => bad_url(&body, why),
-        },
-    )
+    respond(match serving(handler, &parts.uri, &principal, caller) {
+        Ok(to) => context.answer(mesh, (head, &body), &principal, to).await,
+        Err(error) => bad_url(&body, &error.to_string()),
+    })
+}
+
+/// Why the query of a URL selects no service.
+#[derive(Debug, thiserror::Error)]
+enum UrlError {
+    #[error(transparent)]
+    Mode(#[from] UnknownToolsMode),
+    #[error("`tools=search` is available only at the mesh's `/mcp`")]
+    SearchAtServer,
 }
 
 fn bad_url(body: &Bytes, why: &str) -> Reply {
@@ -158,9 +165,9 @@ fn bad_url(body: &Bytes, why: &str) -> Reply {
 fn serving(
     handler: &HttpHandler,
     uri: &http::Uri,
-    svid: &str,
+    principal: &Principal,
     caller: Caller,
-) -> Result<Serving, &'static str> {
+) -> Result<Serving, UrlError> {
     let agent = match passthrough::server(uri.path()) {
         Some(passthrough::Server::Agent(agent)) => Some(agent.to_owned()),
         _ => handler.agent.clone(),
@@ -168,13 +175,13 @@ fn serving(
     let caller = Arc::new(caller);
     let service: Arc<dyn kgents_mcp::Service> =
         match (&agent, ToolSearch::is_requested(uri.query())?) {
-            (Some(_), true) => return Err("`tools=search` is available only at the mesh's `/mcp`"),
+            (Some(_), true) => return Err(UrlError::SearchAtServer),
             (Some(agent), false) => Arc::new(Passthrough::new(caller, agent.clone())),
             (None, true) => Arc::new(ToolSearch::new(Mesh::new(caller.clone()), caller)),
             (None, false) => Arc::new(Mesh::new(caller)),
         };
     Ok(Serving {
-        caller: svid.to_owned(),
+        caller: principal.svid().to_owned(),
         agent,
         service,
     })

@@ -7,9 +7,10 @@ use kgents_exchange::{AgentSession, Exchange, InboundCall};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::{Endpoint, Reply, Request};
 use kgents_ports::delegation::Token;
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
 use kgents_ports::trace::is_traceparent;
 use kgents_types::Call;
+use kgents_types::caller::PrincipalKind;
 use std::sync::OnceLock;
 
 /// The context that an HTTP request adds to each of its calls.

@@ -7,6 +7,7 @@ use http::{Extensions, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use kgents_codecs::ingress::{HEALTH_PATH, READY_PATH};
 use kgents_exchange::Peer;
+use kgents_types::audit::Reason;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
@@ -80,14 +81,14 @@ pub(super) fn refusal(
             ..
         } => {
             let (failure, reason) = match revocation.check() {
-                Err(failure) => (failure, "CERTIFICATE_REVOKED"),
+                Err(failure) => (failure, Reason::CertificateRevoked),
                 Ok(()) if handler.exchange.clock.now_ms() < *expires_ms => return None,
                 Ok(()) => {
                     let message = "the client certificate has expired";
                     let failure = Failure::new(FailureKind::Unauthenticated, message);
                     (
                         failure.hint("connect again with a new one"),
-                        "CERTIFICATE_EXPIRED",
+                        Reason::CertificateExpired,
                     )
                 }
             };

@@ -80,7 +80,8 @@ impl Account {
     pub(super) fn catch_up(&self, record: &AccountRecord) {
         let mut state = self.state.lock();
         if record.version > state.version {
-            (state.used, state.version) = (record.spent, record.version);
+            state.used = record.spent;
+            state.version = record.version;
         }
     }
 

@@ -67,7 +67,8 @@ impl ReportedCaps {
     /// The last reports of these caps. A cap without one has version 0 and has spent nothing.
     pub fn last(&self, records: &[AccountRecord]) -> Vec<AccountRecord> {
         let last = |mut record: AccountRecord| {
-            (record.spent, record.version) = (Amount::default(), 0);
+            record.spent = Amount::default();
+            record.version = 0;
             self.0.get(&record.id).copied().unwrap_or(record)
         };
         records.iter().copied().map(last).collect()
@@ -132,7 +133,8 @@ impl InheritedCaps {
             effects.accounts = innermost.records();
         } else if !before.is_empty() {
             // Without its cap, the chain must not go on.
-            (effects.call, effects.accounts) = (None, Vec::new());
+            effects.call = None;
+            effects.accounts = Vec::new();
         }
         restorer.apply(effects.clone(), at_ms);
     }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::{Account, Token, UserToken};
-use crate::principal::{Declarations, Principal, PrincipalKind};
+use crate::principal::{Declarations, Principal};
+use kgents_types::caller::PrincipalKind;
 
 /// A call and its chain. Before [`Self::made_by`], it has only the earlier callers, and no event.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -64,7 +64,11 @@ impl Settings {
         if count <= self.repeats_max {
             return Ok(());
         }
-        let caller = hop.callers.last().map_or("", |caller| caller.name());
+        let caller = hop
+            .callers
+            .last()
+            .map(|caller| caller.display_name())
+            .unwrap_or_default();
         let message = format!(
             "`{caller}` has called `{target}` {} times for one request",
             self.repeats_max

@@ -162,7 +162,8 @@ impl OpenCall {
     pub(super) fn renew(&self, token: &UserToken) {
         if token.replaces(self.user_token().as_ref()) {
             let mut state = self.state.lock();
-            (state.user_token, state.checked_ms) = (Some(token.clone()), 0);
+            state.user_token = Some(token.clone());
+            state.checked_ms = 0;
         }
     }
 

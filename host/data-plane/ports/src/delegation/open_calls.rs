@@ -238,8 +238,10 @@ impl OpenCalls {
             .map(|call| call.hop.event.to_string())
             .collect();
         let caller = calls.first().and_then(|call| call.hop.callers.last());
-        self.cancel_below(agent, &events, caller.map(|it| it.svid()), now_ms);
-        (calls.iter()).for_each(|call| self.close_as(call.token, End::Revoked));
+        self.cancel_below(agent, &events, caller.map(|caller| caller.svid()), now_ms);
+        for call in &calls {
+            self.close_as(call.token, End::Revoked);
+        }
         events
     }
 

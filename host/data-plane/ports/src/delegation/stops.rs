@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use smol_str::SmolStr;
 
 use super::{End, Hop, OpenCalls, Token};
-use crate::principal::quota_key;
+use crate::principal::{Principal, quota_key};
 
 const CANCELLATION: &str = "cancel-";
 /// A stop outlasts every chain of its request: `delegation.max_age` is at most a day.
@@ -66,12 +66,12 @@ impl Owner {
 }
 
 impl OpenCalls {
-    /// Stops a request. The stop counts against the SPIFFE ID `owner`; the operator's has none.
+    /// Stops a request. The stop counts against `owner`; the operator's has none.
     /// Returns false, and changes nothing, if the owner or its namespace has too many stops.
     #[must_use]
-    pub fn stop(&self, request: &str, owner: Option<&str>, now_ms: u64) -> bool {
+    pub fn stop(&self, request: &str, owner: Option<&Principal>, now_ms: u64) -> bool {
         let mut stops = self.stopped.write();
-        match owner.map(Owner::new) {
+        match owner.map(|owner| Owner::new(owner.svid())) {
             None => drop(stops.owners.remove(request)),
             Some(_) if stops.times_ms.contains_key(request) => {}
             Some(owner) if !stops.has_room_for(&owner) => return false,
@@ -82,7 +82,7 @@ impl OpenCalls {
     }
 
     /// Ends all that `agent` has begun while it served the calls of these events. The entries count
-    /// against the SPIFFE ID `owner`.
+    /// against `owner`, a SPIFFE ID as the log has it: empty for the anonymous caller.
     pub fn cancel_below(&self, agent: &str, events: &[String], owner: Option<&str>, now_ms: u64) {
         let mut stops = self.stopped.write();
         for event in events {
@@ -106,7 +106,8 @@ impl OpenCalls {
 
     /// Restores the owner of a stored entry.
     pub fn restore_stop_owner(&self, name: &str, svid: &str) {
-        (self.stopped.write().owners).insert(name.to_owned(), Owner::new(svid));
+        let mut stops = self.stopped.write();
+        stops.owners.insert(name.to_owned(), Owner::new(svid));
     }
 
     /// Changes the table of [`Self::stopped`].
@@ -125,8 +126,10 @@ impl Stops {
             .filter(|(name, _)| !is_cancellation(name));
         let namespace = stops
             .clone()
-            .filter(|(_, it)| it.quota_key == owner.quota_key);
-        let own = namespace.clone().filter(|(_, it)| it.svid == owner.svid);
+            .filter(|(_, other)| other.quota_key == owner.quota_key);
+        let own = namespace
+            .clone()
+            .filter(|(_, other)| other.svid == owner.svid);
         if stops.count() < CROWDED_STOPS {
             own.count() < CALLER_STOPS_MAX && namespace.count() < NAMESPACE_STOPS_MAX
         } else {
@@ -139,7 +142,7 @@ impl Stops {
             return;
         }
         let own = self.owners.iter();
-        let own = own.filter(|(name, it)| it.quota_key == quota_key && is_cancellation(name));
+        let own = own.filter(|(name, owner)| owner.quota_key == quota_key && is_cancellation(name));
         let mut own: Vec<_> = own
             .map(|(name, _)| (self.times_ms.get(name), name))
             .collect();
@@ -147,7 +150,11 @@ impl Stops {
         if excess > 0 {
             own.select_nth_unstable(excess);
         }
-        let oldest: Vec<_> = own.iter().take(excess).map(|it| it.1.clone()).collect();
+        let oldest: Vec<_> = own
+            .iter()
+            .take(excess)
+            .map(|(_, name)| (*name).clone())
+            .collect();
         for name in &oldest {
             self.owners.remove(name);
             self.times_ms.remove(name);
@@ -193,8 +200,8 @@ mod tests {
 
     /// How many of `count` new stops by this pod or user are accepted.
     fn accepted(calls: &OpenCalls, path: &str, count: usize) -> usize {
-        let svid = format!("spiffe://home/{path}");
-        let stop = |number: &usize| calls.stop(&format!("{path}{number}"), Some(&svid), 0);
+        let owner = Principal::parse(&format!("spiffe://home/{path}"), "home").unwrap();
+        let stop = |number: &usize| calls.stop(&format!("{path}{number}"), Some(&owner), 0);
         (0..count).filter(stop).count()
     }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kgents_directory::Agent;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::validate::ID_BYTES_MAX;
 use sha2::{Digest as _, Sha256};
 
-use super::{Facts, Principal, PrincipalKind};
+use super::{Facts, Principal};
 
 /// The callers of a delegated call, as policies see them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +83,7 @@ impl Principal {
     /// The same caller, in a request with this `contextId`. An id that is too long is ignored.
     #[must_use]
     pub fn in_conversation(self, context: Option<&str>) -> Self {
-        let Some(context) = context.filter(|it| it.len() <= ID_BYTES_MAX) else {
+        let Some(context) = context.filter(|context| context.len() <= ID_BYTES_MAX) else {
             return self;
         };
         Self(Arc::new(Facts {
@@ -110,8 +111,10 @@ impl Principal {
             return self;
         };
         let all = || earlier.iter().chain([&self]);
-        let keys = all().fold(Sha256::new_with_prefix([check as u8]), |digest, one| {
-            digest.chain_update(one.policy_key()).chain_update([0xff])
+        let keys = all().fold(Sha256::new_with_prefix([check as u8]), |digest, caller| {
+            digest
+                .chain_update(caller.policy_key())
+                .chain_update([0xff])
         });
         let chain = Chain {
             origin: origin.clone(),
@@ -119,8 +122,8 @@ impl Principal {
             check,
         };
         Self(Arc::new(Facts {
-            data_class: all().find_map(|one| one.0.data_class.clone()),
-            subject: all().find_map(|one| one.0.subject.clone()),
+            data_class: all().find_map(|caller| caller.0.data_class.clone()),
+            subject: all().find_map(|caller| caller.0.subject.clone()),
             policy_key: Some(format!("{} {}", self.svid(), hex::encode(keys.finalize()))),
             chain: Some(Arc::new(chain)),
             ..Facts::clone(&self.0)
@@ -155,7 +158,7 @@ impl Principal {
         let earlier = self
             .chain()
             .into_iter()
-            .flat_map(|it| it.via.iter().chain([&it.origin]));
+            .flat_map(|chain| chain.via.iter().chain([&chain.origin]));
         let mut classes: Vec<&str> = earlier.chain([self]).flat_map(Self::data_classes).collect();
         classes.retain(|class| Some(*class) != self.data_class());
         classes.sort_unstable();

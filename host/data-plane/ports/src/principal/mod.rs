@@ -72,6 +72,30 @@ struct Facts {
     chain: Option<Arc<Chain>>,
 }
 
+impl Facts {
+    /// A user of `trust_domain`, without a name or attributes.
+    fn blank(trust_domain: &str) -> Self {
+        Self {
+            kind: PrincipalKind::User,
+            name: String::new(),
+            svid: SmolStr::default(),
+            entity: String::new(),
+            trust_domain: trust_domain.to_owned(),
+            groups: Vec::new(),
+            namespace: None,
+            visiting: None,
+            data_class: None,
+            other_data_classes: Vec::new(),
+            subject: None,
+            conversation: None,
+            api_key: None,
+            has_oauth_token: false,
+            policy_key: None,
+            chain: None,
+        }
+    }
+}
+
 /// The other cluster that a call comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeCluster {
@@ -98,40 +122,16 @@ impl Principal {
             name: caller.name().to_owned(),
             svid: caller.as_str().into(),
             entity: caller.cedar_id(home).to_owned(),
-            trust_domain: caller.trust_domain().to_owned(),
-            groups: Vec::new(),
-            namespace: None,
-            visiting: None,
-            data_class: None,
-            other_data_classes: Vec::new(),
-            subject: None,
-            conversation: None,
-            api_key: None,
-            has_oauth_token: false,
-            policy_key: None,
-            chain: None,
+            ..Facts::blank(caller.trust_domain())
         }))
     }
 
     /// The unauthenticated caller, for audit events of refused calls and for `anonymous: allow`.
     pub fn anonymous(home: &str) -> Self {
         Self(Arc::new(Facts {
-            kind: PrincipalKind::User,
             name: ANONYMOUS.to_owned(),
-            svid: Default::default(),
             entity: ANONYMOUS.to_owned(),
-            trust_domain: home.to_owned(),
-            groups: Vec::new(),
-            namespace: None,
-            visiting: None,
-            data_class: None,
-            other_data_classes: Vec::new(),
-            subject: None,
-            conversation: None,
-            api_key: None,
-            has_oauth_token: false,
-            policy_key: None,
-            chain: None,
+            ..Facts::blank(home)
         }))
     }
 

@@ -1,28 +1,23 @@
 //! Names the party that a caller's use of a shared limit counts against.
 
+use kgents_types::caller::CallerRef;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::Principal;
 
-/// The trust domain and the namespace in the SPIFFE ID of a pod (`ACCOUNT.NAMESPACE`), or of a
-/// tenant's reflex (`NAMESPACE--NAME`).
-pub fn namespace_of(svid: &str) -> Option<(&str, &str)> {
-    let (trust_domain, path) = svid.strip_prefix("spiffe://")?.split_once('/')?;
-    let namespace = match path.split_once('/')? {
-        ("agents", name) => name.rsplit_once('.')?.1,
-        ("reflexes", name) => name.rsplit_once("--")?.0,
-        _ => return None,
-    };
-    Some((trust_domain, namespace))
+/// The key of the quotas that the pods and reflexes of a namespace share; `None` for other callers.
+pub fn namespace_key(caller: CallerRef<'_>) -> Option<SmolStr> {
+    let namespace = caller.namespace()?;
+    Some(format_smolstr!("{}/{namespace}", caller.trust_domain()))
 }
 
-/// The key of a caller's quotas: its namespace, or else its SPIFFE ID. A tenant can create any
-/// number of identities, so a quota for each would not limit it.
+/// The key of a caller's quotas: its namespace, or else its SPIFFE ID, which is empty for the
+/// anonymous caller. A tenant can create any number of identities, so a quota for each would not
+/// limit it.
 pub fn quota_key(svid: &str) -> SmolStr {
-    match namespace_of(svid) {
-        Some((trust_domain, namespace)) => format_smolstr!("{trust_domain}/{namespace}"),
-        None => svid.into(),
-    }
+    CallerRef::of(svid)
+        .and_then(namespace_key)
+        .unwrap_or_else(|| svid.into())
 }
 
 impl Principal {

@@ -110,7 +110,8 @@ pub(super) fn substitute(classified: &mut Classified, stand_ins: &[(String, Arc<
     }
     for classed in &mut classified.agents {
         if let Some((_, copy)) = stand_ins.iter().find(|(owner, _)| *owner == classed.agent) {
-            (classed.agent, classed.cluster) = (copy.name.clone(), copy.cluster.to_string());
+            classed.agent = copy.name.clone();
+            classed.cluster = copy.cluster.to_string();
         }
     }
     let mut seen = HashSet::new();

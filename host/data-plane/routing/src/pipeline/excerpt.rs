@@ -77,11 +77,14 @@ impl Routing {
         text: String,
     ) -> Result<(Decision, RoutingState), Failure> {
         let mut input = state.input.clone();
-        (input.text, input.explain) = (text, false);
-        (input.has_context, input.holder) = (false, None);
+        input.text = text;
+        input.explain = false;
+        input.has_context = false;
+        input.holder = None;
         let mut alone =
             RoutingState::new(input, state.trained.clone(), Arc::clone(&state.overrides));
-        (alone.may_block, alone.is_request_found) = (true, true);
+        alone.may_block = true;
+        alone.is_request_found = true;
         alone.evidence = Evidence {
             classifier: None,
             search: None,

@@ -11,6 +11,7 @@ use kgents_engine::deciders::router::{
 };
 use kgents_ports::rounded;
 use kgents_types::Failure;
+use kgents_types::audit::RoutingMethod;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -41,9 +42,6 @@ struct StageReport {
     /// stage and may change with the router.
     evidence: Value,
 }
-
-/// Name of the stage that considers the agents of other clusters.
-pub(super) const FEDERATED: &str = "federated";
 
 impl Explanation {
     /// The summary and the evidence of each stage.
@@ -81,7 +79,7 @@ impl Explanation {
         let mut evidence = json!(joint);
         round(&mut evidence);
         let stage = StageReport {
-            rung: FEDERATED,
+            rung: RoutingMethod::Federated.label(),
             decided,
             says: says.to_owned(),
             evidence,
@@ -428,15 +426,16 @@ fn round(value: &mut Value) {
     }
 }
 
-const fn stage_name(rung: Rung) -> &'static str {
-    match rung {
-        Rung::Exact => "exact",
-        Rung::Rule => "rule",
-        Rung::Conversation => "conversation",
-        Rung::Cache => "cache",
-        Rung::Similar => "similar",
-        Rung::Classifier => "classifier",
-        Rung::Search => "search",
-        Rung::Fallback => "fallback",
-    }
+fn stage_name(rung: Rung) -> &'static str {
+    let method = match rung {
+        Rung::Exact => RoutingMethod::Exact,
+        Rung::Rule => RoutingMethod::Rule,
+        Rung::Conversation => RoutingMethod::Conversation,
+        Rung::Cache => RoutingMethod::Cache,
+        Rung::Similar => RoutingMethod::Similar,
+        Rung::Classifier => RoutingMethod::Classifier,
+        Rung::Search => RoutingMethod::Search,
+        Rung::Fallback => RoutingMethod::Fallback,
+    };
+    method.label()
 }

@@ -102,7 +102,10 @@ impl Routing {
             // The state has changed since, so the evidence no longer reproduces the decision.
             Ok(None) => writer.again::<RouteRecord>(question, &event),
             Err(failure) => {
-                tracing::debug!(%failure.message, "cannot record a routing request in the history; only counting it");
+                tracing::debug!(
+                    code = failure.kind.code(),
+                    "cannot record a routing request in the history; only counting it"
+                );
                 writer.again::<RouteRecord>(question, &event);
             }
         }

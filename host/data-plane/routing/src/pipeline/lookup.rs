@@ -46,7 +46,8 @@ impl Routing {
             ..RouteRequest::default()
         };
         let mut state = self.ask(principal, &request);
-        (state.may_block, state.input.is_lookup) = (true, true);
+        state.may_block = true;
+        state.input.is_lookup = true;
         let decision = self.conclude(&mut state, &mut None)?;
         let decision = decision.ok_or_else(undecided)?;
         if state.evidence.search.is_none() {

@@ -1,7 +1,8 @@
 //! Routing as the router port of the exchange.
 
+use super::routed::routing_method;
 use super::steering::Purpose;
-use super::{Routed, Routing, RoutingState, method_name};
+use super::{Routed, Routing, RoutingState};
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::Method;
@@ -9,8 +10,10 @@ use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Route, RouteRequest, Router};
 use kgents_types::Failure;
+use kgents_types::audit::RoutingMethod;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tracing::debug;
 
 /// How long a query waits for a deferred training, which takes about a second in an unoptimised build.
 const TRAINING_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -53,6 +56,7 @@ impl Routing {
         if let Some(routed) = quick {
             return self.finish(state, routed, purpose);
         }
+        debug!("a routing stage would block; continuing on the blocking pool");
         blocking(move || {
             let _entered = span.enter();
             let routed = self.decide(&mut state)?;
@@ -69,6 +73,7 @@ impl Routing {
         purpose: Purpose,
     ) -> Result<Routed, Failure> {
         let steered = self.steer(&state, &routed, purpose)?;
+        log_decision(&state, &routed, steered.as_ref());
         if purpose == Purpose::Call {
             self.remember(&state, steered.as_ref().unwrap_or(&routed))?;
         }
@@ -77,10 +82,29 @@ impl Routing {
     }
 }
 
+/// Leaves out the decision's reason, which can quote the question.
+fn log_decision(state: &RoutingState, routed: &Routed, steered: Option<&Routed>) {
+    let decision = &routed.decision;
+    debug!(
+        stages = ?state.stages_run(decision),
+        method = %routed.method(),
+        agent = decision.agent.as_deref(),
+        confidence = decision.confidence,
+        in_scope = decision.in_scope,
+        is_fallback = decision.fallback,
+        alternatives = decision.alternatives.len(),
+        instead_of = routed.instead_of.as_deref(),
+        denied = routed.denied.as_deref(),
+        degraded = routed.degraded,
+        steered_to = steered.and_then(|steered| steered.decision.agent.as_deref()),
+        "routed a request"
+    );
+}
+
 impl Router for Routing {
-    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, &'static str, f32), Failure> {
+    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, RoutingMethod, f32), Failure> {
         let (agent, decision) = self.named(name)?;
-        Ok((agent, method_name(&decision), decision.confidence))
+        Ok((agent, routing_method(&decision), decision.confidence))
     }
 
     fn route<'a>(

@@ -2,7 +2,6 @@
 
 use super::eligibility::SkippedAgent;
 use super::excerpt::EXCERPT;
-use super::explain::FEDERATED;
 use super::history_record::is_named;
 use super::language::UNREADABLE;
 use super::{Explanation, Routing, RoutingState};
@@ -11,6 +10,7 @@ use kgents_directory::Agent;
 use kgents_engine::deciders::router::{Alternative, Decision, Method, Tier};
 use kgents_ports::rounded;
 use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
+use kgents_types::audit::RoutingMethod;
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -324,11 +324,11 @@ struct ShownPolicy<'a> {
 
 impl Routed {
     /// The stage that decided.
-    pub fn method(&self) -> &'static str {
+    pub fn method(&self) -> RoutingMethod {
         if self.is_federated {
-            FEDERATED
+            RoutingMethod::Federated
         } else {
-            method_name(&self.decision)
+            routing_method(&self.decision)
         }
     }
 
@@ -345,7 +345,7 @@ impl Routed {
             id,
             agent: decision.agent.as_deref(),
             cluster: decision.cluster.as_deref(),
-            method: self.method(),
+            method: self.method().label(),
             confidence: rounded(decision.confidence),
             in_scope: rounded(decision.in_scope),
             fallback: decision.fallback,
@@ -368,14 +368,19 @@ impl Routed {
 
 /// Returns the API name of the stage that decided.
 pub fn method_name(decision: &Decision) -> &'static str {
+    routing_method(decision).label()
+}
+
+/// The stage that decided, as audit events record it.
+pub(super) fn routing_method(decision: &Decision) -> RoutingMethod {
     match decision.method {
-        Method::Exact => "exact",
-        Method::Rule => "rule",
-        Method::Conversation => "conversation",
-        Method::Cache => "cache",
-        Method::Similar => "similar",
-        Method::Classifier => "classifier",
-        Method::Search => "search",
-        Method::Fallback => "fallback",
+        Method::Exact => RoutingMethod::Exact,
+        Method::Rule => RoutingMethod::Rule,
+        Method::Conversation => RoutingMethod::Conversation,
+        Method::Cache => RoutingMethod::Cache,
+        Method::Similar => RoutingMethod::Similar,
+        Method::Classifier => RoutingMethod::Classifier,
+        Method::Search => RoutingMethod::Search,
+        Method::Fallback => RoutingMethod::Fallback,
     }
 }

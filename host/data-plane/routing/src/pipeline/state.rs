@@ -9,7 +9,7 @@ use crate::route_cache::{CacheHit, Flight, QuantizedVector};
 use kgents_directory::{Agent, Readability, Via};
 use kgents_encoder::Embedding;
 use kgents_engine::deciders::router::{
-    Classified, Context, Evidence, Named, Ruled, Rung, Similar, Turn, Vectors,
+    Classified, Context, Decision, Evidence, Method, Named, Ruled, Rung, Similar, Turn, Vectors,
 };
 use kgents_types::Failure;
 use std::sync::{Arc, OnceLock};
@@ -106,7 +106,8 @@ impl RoutingState {
     /// Takes over the text and the embeddings of a state that has routed a part of this text, or all.
     pub(super) fn narrow_to(&mut self, request: Self) {
         self.whole = Some(std::mem::replace(&mut self.input.text, request.input.text));
-        (self.words, self.sentence) = (request.words, request.sentence);
+        self.words = request.words;
+        self.sentence = request.sentence;
         self.readability = request.readability;
         self.is_request_found = true;
         // Texts with the same paste look alike, whatever they ask.
@@ -116,8 +117,29 @@ impl RoutingState {
     /// Marks the text as not English, and forgets what the encoders made of it.
     pub(super) fn mark_foreign(&mut self) {
         self.readability = Readability::Foreign.into();
-        (self.evidence.classifier, self.evidence.search) = (None, None);
-        (self.sentence, self.failing) = (None, None);
+        self.evidence.classifier = None;
+        self.evidence.search = None;
+        self.sentence = None;
+        self.failing = None;
+    }
+
+    /// The stages that ran for `decision`, in the router's order.
+    pub(super) fn stages_run(&self, decision: &Decision) -> Vec<Rung> {
+        let evidence = &self.evidence;
+        let has_run = |stage: &Rung| match stage {
+            Rung::Exact => evidence.exact.is_some(),
+            Rung::Rule => evidence.rule.is_some(),
+            Rung::Conversation => evidence.conversation.is_some(),
+            Rung::Cache => evidence.cache.is_some(),
+            Rung::Similar => evidence.similar.is_some(),
+            // The fast path leaves no evidence when it decides.
+            Rung::Classifier => {
+                evidence.classifier.is_some() || decision.method == Method::Classifier
+            }
+            Rung::Search => evidence.search.is_some(),
+            Rung::Fallback => evidence.fallback.is_some(),
+        };
+        STAGES.into_iter().filter(has_run).collect()
     }
 
     /// Whether the sentence encoder was asked, and failed.
@@ -169,7 +191,8 @@ impl Routing {
             },
             Rung::Search => match self.search(state)? {
                 Some(found) => {
-                    (state.evidence.search, state.turn) = (Some(found), self.turn(state)?)
+                    state.turn = self.turn(state)?;
+                    state.evidence.search = Some(found);
                 }
                 None => return Ok(GatherResult::Later),
             },

@@ -32,8 +32,8 @@ pub use entry::{Basis, CacheHit, Decided, Next};
 pub use key::{Key, Scope, ScopeInputs, TEXT_BYTES_MAX};
 pub use quantized::{DIMENSIONS, Encode, QuantizedVector};
 #[cfg(feature = "redis")]
-pub use redis::{Error, Redis, RedisUrl};
-pub use shared::{Shared, SharedCounts};
+pub use redis::{Error, InvalidUrl, Redis, RedisUrl};
+pub use shared::{Shared, SharedCounts, SharedError};
 pub use similar::{ALL_MAX, SCOPE_MAX};
 pub use singleflight::Flight;
 
@@ -199,7 +199,7 @@ impl RouteCache {
     ///
     /// # Errors
     /// As [`Shared::clear`].
-    pub fn clear(&self) -> Result<(), &'static str> {
+    pub fn clear(&self) -> Result<(), SharedError> {
         self.slots.clear();
         self.similar.clear();
         self.shared.as_ref().map_or(Ok(()), |shared| shared.clear())

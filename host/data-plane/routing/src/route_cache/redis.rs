@@ -2,7 +2,7 @@
 //! background thread connects (which may need DNS) and writes. A circuit breaker skips an
 //! unresponsive server for a few seconds.
 
-use super::shared::{PREFIX, Shared, SharedCounts, VALUE_BYTES_MAX};
+use super::shared::{PREFIX, Shared, SharedCounts, SharedError, VALUE_BYTES_MAX};
 use kgents_ports::resilience::CircuitBreaker;
 use parking_lot::Mutex;
 use redis::{Client, Connection, FromRedisValue, IntoConnectionInfo, RedisError, cmd};
@@ -39,20 +39,23 @@ impl RedisUrl {
     }
 }
 
-impl FromStr for RedisUrl {
-    type Err = String;
+/// A text is not a Redis URL. The message never shows it, since it may contain a password.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("is not a valid Redis URL; write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`")]
+pub struct InvalidUrl;
 
-    /// The error shows the expected form, never the input, which may contain a password.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let hint = "write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`";
+impl FromStr for RedisUrl {
+    type Err = InvalidUrl;
+
+    fn from_str(text: &str) -> Result<Self, InvalidUrl> {
         let has_scheme = text.starts_with("redis://") || text.starts_with("rediss://");
         if !has_scheme {
-            return Err(format!("is not a valid Redis URL; {hint}"));
+            return Err(InvalidUrl);
         }
         let info = text.into_connection_info();
         // Reject what the client would ignore, so that it cannot connect to an unintended server.
         if info.is_err() || text.contains(['#', '?']) || text.chars().any(char::is_whitespace) {
-            return Err(format!("is not a valid Redis URL; {hint}"));
+            return Err(InvalidUrl);
         }
         Ok(Self(text.to_owned()))
     }
@@ -106,7 +109,7 @@ enum Job {
     /// Store a value under a key.
     Write(String, Vec<u8>),
     /// Delete all decisions, and report the result.
-    Clear(SyncSender<Result<(), &'static str>>),
+    Clear(SyncSender<Result<(), SharedError>>),
 }
 
 struct Server {
@@ -156,18 +159,18 @@ impl Redis {
     /// Checks on a new connection that the server answers a read.
     ///
     /// # Errors
-    /// A description of the failure that contains no secrets.
-    pub fn check(&self) -> Result<(), &'static str> {
-        let mut connection = self.server.connect().map_err(|error| kind(&error))?;
+    /// If it does not, or is part of a cluster.
+    pub fn check(&self) -> Result<(), SharedError> {
+        let mut connection = self.server.connect().map_err(|error| classify(&error))?;
         // If `INFO` is not permitted, the first redirect reveals a cluster instead.
         let info = cmd("INFO").arg("cluster").query::<String>(&mut connection);
         if info.is_ok_and(|info| info.contains("cluster_enabled:1")) {
-            return Err(CLUSTER);
+            return Err(SharedError::Cluster);
         }
         let mut get = cmd("GETRANGE");
         get.arg(format!("{PREFIX}check")).arg(0).arg(0);
         let result = get.query::<Vec<u8>>(&mut connection);
-        result.map(drop).map_err(|error| kind(&error))
+        result.map(drop).map_err(|error| classify(&error))
     }
 
     fn request_connection(&self) {
@@ -201,11 +204,11 @@ impl Shared for Redis {
         }
     }
 
-    fn clear(&self) -> Result<(), &'static str> {
+    fn clear(&self) -> Result<(), SharedError> {
         let (done, result) = sync_channel(1);
         // If the send fails, the job's sender is dropped and `recv` fails too.
         let _ = self.jobs.send(Job::Clear(done));
-        result.recv().unwrap_or(Err("the writer thread has ended"))
+        result.recv().unwrap_or(Err(SharedError::WriterEnded))
     }
 
     fn counts(&self) -> SharedCounts {
@@ -228,7 +231,7 @@ impl Server {
                     self.is_connecting.store(false, Ordering::Release);
                 }
                 Job::Clear(done) => {
-                    let _ = done.send(self.clear().map_err(|error| kind(&error)));
+                    let _ = done.send(self.clear().map_err(|error| classify(&error)));
                 }
                 Job::Write(name, value) => {
                     let mut set = cmd("SET");
@@ -347,21 +350,21 @@ impl Server {
         self.idle.lock().clear();
         let has_opened = self.breaker.lock().failed(Instant::now());
         if has_opened {
-            let kind = kind(error);
+            let kind = classify(error).to_string();
             tracing::warn!(kind, "Redis is unavailable; pausing the shared route cache");
         }
     }
 }
 
-const CLUSTER: &str = "Redis Cluster is not supported; use a single server";
-
-/// Classifies an error. Its own text is not used, since it may echo the request.
-fn kind(error: &RedisError) -> &'static str {
-    match error {
-        error if error.is_timeout() => "request timed out",
-        error if error.is_io_error() => "connection failed",
-        error if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) => CLUSTER,
-        _ => "request rejected by the server",
+fn classify(error: &RedisError) -> SharedError {
+    if error.is_timeout() {
+        SharedError::TimedOut
+    } else if error.is_io_error() {
+        SharedError::Connection
+    } else if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) {
+        SharedError::Cluster
+    } else {
+        SharedError::Rejected
     }
 }
 

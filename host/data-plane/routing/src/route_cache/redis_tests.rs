@@ -170,7 +170,7 @@ fn decisions_survive_a_restart_and_a_server_outage_fails_no_request() {
 #[test]
 fn the_check_fails_only_without_a_server() {
     let gone = client(&url(free_port()));
-    assert_eq!(gone.check(), Err("connection failed"));
+    assert_eq!(gone.check(), Err(SharedError::Connection));
     let Some(server) = Process::start(free_port()) else {
         return;
     };
@@ -190,9 +190,9 @@ fn the_check_names_a_cluster_as_unsupported() {
     let redis = client(&url.parse().unwrap());
     until(|| match redis.check() {
         // The check has the timeouts of a request, which a busy machine can exceed.
-        Err("request timed out") => false,
+        Err(SharedError::TimedOut) => false,
         result => {
-            assert_eq!(result, Err(CLUSTER));
+            assert_eq!(result, Err(SharedError::Cluster));
             true
         }
     });
@@ -294,7 +294,7 @@ fn an_address_shows_neither_user_nor_password() {
         "unix:///hidden",
         "",
     ] {
-        let error = text.parse::<RedisUrl>().unwrap_err();
+        let error = text.parse::<RedisUrl>().unwrap_err().to_string();
         assert!(
             !error.contains("hidden") && error.contains("redis://"),
             "{error}"

@@ -23,11 +23,31 @@ pub trait Shared: Send + Sync {
     /// Deletes all decisions, including those that wait to be written. Blocks.
     ///
     /// # Errors
-    /// The cause, without anything that may be secret.
-    fn clear(&self) -> Result<(), &'static str>;
+    /// If the store fails.
+    fn clear(&self) -> Result<(), SharedError>;
 
     /// Returns the store's counters.
     fn counts(&self) -> SharedCounts;
+}
+
+/// Why a shared store failed. The server's own message is left out, since it may echo the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SharedError {
+    /// The server did not answer in time.
+    #[error("request timed out")]
+    TimedOut,
+    /// The server is unreachable, or the connection broke.
+    #[error("connection failed")]
+    Connection,
+    /// The server is part of a Redis Cluster.
+    #[error("Redis Cluster is not supported; use a single server")]
+    Cluster,
+    /// The server answered with an error.
+    #[error("request rejected by the server")]
+    Rejected,
+    /// The thread that writes to the server is gone.
+    #[error("the writer thread has ended")]
+    WriterEnded,
 }
 
 /// Counters of a shared store.

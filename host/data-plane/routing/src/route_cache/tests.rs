@@ -578,7 +578,7 @@ impl Shared for Fake {
         self.0.lock().insert(name, value);
     }
 
-    fn clear(&self) -> Result<(), &'static str> {
+    fn clear(&self) -> Result<(), SharedError> {
         self.0.lock().clear();
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The load and health of one agent's replicas, and the choice among them. Pure.
+//! The load and health of one agent's replicas, and the choice among them. No I/O.
 
 use super::Replica;
 use kgents_ports::affinity::{Affinity, ReplicaId};
@@ -174,7 +174,9 @@ impl Group {
         let state = self.states.entry(attempt.replica).or_default();
         if verdict == Verdict::Answered {
             state.answers += 1;
-            (state.unanswered, state.failures, state.ejections) = (0, 0, 0);
+            state.unanswered = 0;
+            state.failures = 0;
+            state.ejections = 0;
             state.probe_at = None;
             return false;
         }
@@ -198,6 +200,13 @@ impl Group {
         }
         state.probe_at = Some(now + pause);
         state.ejections = state.ejections.saturating_add(1);
+        tracing::debug!(
+            replica = attempt.replica.0,
+            ?verdict,
+            ejections = state.ejections,
+            ?pause,
+            "ejecting a replica until it passes a probe"
+        );
         state.ejections == 1
     }
 

@@ -26,6 +26,7 @@ use retry::Failures;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tracing::debug;
 
 /// The state of an agent that gets no calls is dropped after this.
 const UNUSED: Duration = Duration::from_secs(600);
@@ -131,13 +132,27 @@ impl Balancer {
     ) -> Result<(T, InFlight), Failure> {
         let group = self.group(replicas.name);
         probe_ejected(&group, &replicas);
+        let agent = replicas.name;
         let mut tried = Vec::new();
         let mut failures = Failures::default();
         loop {
             let next = group
                 .lock()
                 .begin(replicas.list, affinity, &tried, Instant::now());
-            let Some((index, attempt)) = next else { break };
+            let Some((index, attempt)) = next else {
+                debug!(agent, attempts = tried.len(), "no replica is left to try");
+                break;
+            };
+            let replica = attempt.replica.0;
+            let is_home = affinity.home == Some(attempt.replica);
+            debug!(
+                agent,
+                replica,
+                attempt = tried.len() + 1,
+                replicas = replicas.list.len(),
+                is_home,
+                "chose a replica"
+            );
             let mut in_flight = InFlight {
                 group: Arc::clone(&group),
                 attempt,
@@ -151,18 +166,23 @@ impl Balancer {
                 }
                 Err(failure) => failure,
             };
-            if in_flight.judge(retry::verdict(&failure)) {
-                let agent = replicas.name;
-                let code = failure.kind.code();
-                tracing::warn!(
-                    agent,
-                    replica = attempt.replica.0,
-                    code,
-                    "ejected a replica"
-                );
+            let verdict = retry::verdict(&failure);
+            let code = failure.kind.code();
+            if in_flight.judge(verdict) {
+                tracing::warn!(agent, replica, code, "ejected a replica");
             }
             tried.push(attempt.replica);
-            if !failures.add(failure, is_read, affinity.home == Some(attempt.replica)) {
+            let may_retry = failures.add(failure, is_read, is_home);
+            debug!(
+                agent,
+                replica,
+                attempt = tried.len(),
+                code,
+                ?verdict,
+                may_retry,
+                "the replica failed the call"
+            );
+            if !may_retry {
                 break;
             }
         }
@@ -193,8 +213,10 @@ impl Balancer {
 /// `TaskNotFound` if the call may go only to another replica.
 pub fn choose_only(replica: ReplicaId, affinity: &Affinity<'_>) -> Result<(), Failure> {
     if !affinity.allows(replica) {
+        debug!(replica = replica.0, "the only replica did not run the task");
         return Err(replica_gone());
     }
+    debug!(replica = replica.0, attempt = 1, "chose the only replica");
     affinity.record(replica);
     Ok(())
 }
@@ -215,12 +237,20 @@ fn probe_ejected(group: &Arc<Mutex<Group>>, replicas: &Replicas<'_>) {
             continue;
         };
         let group = Arc::clone(group);
+        let agent = replicas.name.to_owned();
         let probing = (replicas.probe)(index);
         tokio::spawn(async move {
             let has_passed = match probing {
                 Some(probing) => probing.await,
                 None => false,
             };
+            if has_passed {
+                debug!(
+                    agent,
+                    replica = id.0,
+                    "readmitting a replica that passed its probe"
+                );
+            }
             group.lock().probed(id, has_passed, Instant::now());
         });
     }

@@ -267,8 +267,12 @@ impl Supervisor {
         };
         // Read first, so that a change during the start is noticed later.
         let file_values = launch::file_values(&self.program);
-        let (mut command, secrets) = launch::command(&self.program)
-            .map_err(|why| failed("the `env` or `cwd` of its program cannot be used", why))?;
+        let (mut command, secrets) = launch::command(&self.program).map_err(|error| {
+            failed(
+                "the `env` or `cwd` of its program cannot be used",
+                kgents_types::error_chain(&error),
+            )
+        })?;
         let mut process = ProcessGroup::start(&mut command).map_err(|error| {
             let what = match error.kind() {
                 ErrorKind::NotFound => "its program was not found",

@@ -11,6 +11,7 @@ use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_ports::delegation::Hop;
 use kgents_ports::principal::Principal;
 use kgents_ports::{CallContext, SvidIssuer};
+use kgents_types::caller::anonymous_id;
 use kgents_types::resources::Credentials;
 use kgents_types::{Cause, Failure, FailureKind};
 use quick_cache::sync::Cache;
@@ -111,10 +112,12 @@ impl<'a> Callee<'a> {
 
 /// The SPIFFE IDs of a call's callers, the original one first.
 pub(super) fn caller_ids(hop: &Hop) -> Vec<String> {
-    let id = |caller: &Principal| match caller.svid() {
-        // The anonymous user's name is reserved, so this is nobody else's ID.
-        "" => format!("spiffe://{}/users/{}", caller.trust_domain(), caller.name()),
-        svid => svid.to_owned(),
+    let id = |caller: &Principal| {
+        if caller.is_identified() {
+            caller.svid().to_owned()
+        } else {
+            anonymous_id(caller.trust_domain())
+        }
     };
     hop.callers.iter().map(id).collect()
 }
@@ -161,7 +164,7 @@ impl CredentialProvider {
                 Credentials::ClientCredentials(_)
                 | Credentials::TokenExchange(_)
                 | Credentials::AuthorizationCode(_) => continue,
-                Credentials::Svid => self.svid(callee, now_ms).map_err(unusable),
+                Credentials::Svid => self.svid(callee, now_ms),
                 other => stored(other),
             };
             let (header, value) = made.map_err(failed)?;
@@ -188,6 +191,10 @@ impl CredentialProvider {
         if reply.status != StatusCode::UNAUTHORIZED {
             return Ok(reply);
         }
+        tracing::debug!(
+            agent = callee.name,
+            "the agent refused its OAuth token; retrying with a new one"
+        );
         let refused = retry.headers.get(header::AUTHORIZATION);
         self.forget(callee, refused).await;
         if self.add(&mut retry.headers, callee, now_ms).await.is_err() {
@@ -204,7 +211,7 @@ impl CredentialProvider {
         }
     }
 
-    fn svid(&self, callee: Callee<'_>, now_ms: u64) -> Result<(HeaderName, HeaderValue), String> {
+    fn svid(&self, callee: Callee<'_>, now_ms: u64) -> Result<(HeaderName, HeaderValue), Failure> {
         let callers = callee.hop().map(caller_ids).unwrap_or_default();
         let key = (callee.name.to_owned(), callers);
         if let Some((value, renew_ms)) = self.svids.get(&key)
@@ -216,7 +223,8 @@ impl CredentialProvider {
         }
         let token = self
             .authority
-            .svid_for(callee.name, &key.1, SVID_TTL, now_ms)?;
+            .svid_for(callee.name, &key.1, SVID_TTL, now_ms)
+            .map_err(|failure| unusable(failure.message))?;
         let (header, value) = bearer(&token)?;
         let renew_ms = now_ms.saturating_add(SVID_REUSE_MS);
         self.svids.insert(key, (value.clone(), renew_ms));
@@ -227,16 +235,16 @@ impl CredentialProvider {
 /// The header for a credential that is kept in a file, a variable or the card.
 ///
 /// # Errors
-/// A message that contains no secret.
-pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), String> {
+/// If the secret is missing or unusable. The message names neither the secret nor its place.
+pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), Failure> {
     stored(credentials).map_err(logged)
 }
 
 /// Checks that this process can read the secret of `credentials`, if they have one. Logs nothing.
 ///
 /// # Errors
-/// A message for the operator that contains no secret.
-pub fn check_credentials(credentials: &Credentials) -> Result<(), String> {
+/// If it cannot. The message is for the operator: it names the file or variable, and no secret.
+pub fn check_credentials(credentials: &Credentials) -> Result<(), Failure> {
     let client_secret = |file: &Option<String>, env: &Option<String>| match (file, env) {
         (None, None) => Ok(()),
         _ => read_secret(file.as_deref(), env.as_deref()).map(drop),
@@ -254,23 +262,27 @@ pub fn check_credentials(credentials: &Credentials) -> Result<(), String> {
             stored(credentials).map(drop)
         }
     };
-    checked.map_err(|failure| failure.for_operator())
+    checked.map_err(|failure| Failure {
+        message: failure.for_operator(),
+        detail: None,
+        ..failure
+    })
 }
 
 /// Like [`stored_header`]. The detail of its failure names the file or variable.
 pub(super) fn stored(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), Failure> {
     match credentials {
-        Credentials::BearerFile(path) => bearer(&read_secret(Some(path), None)?).map_err(unusable),
-        Credentials::BearerEnv(name) => bearer(&read_secret(None, Some(name))?).map_err(unusable),
+        Credentials::BearerFile(path) => bearer(&read_secret(Some(path), None)?),
+        Credentials::BearerEnv(name) => bearer(&read_secret(None, Some(name))?),
         Credentials::Header(header) => {
             let name = HeaderName::try_from(header.name.as_str())
                 .map_err(|_| unusable(format!("`{}` is not a valid header name", header.name)))?;
             let secret = match &header.value {
                 Some(value) => super::variables::from_environment(value)
-                    .map_err(|why| unusable(why).caused_by(Cause::SecretMissing))?,
+                    .map_err(|unset| unusable(unset.to_string()).caused_by(Cause::SecretMissing))?,
                 None => read_secret(header.file.as_deref(), header.env.as_deref())?,
             };
-            Ok((name, sensitive(&secret).map_err(unusable)?))
+            Ok((name, sensitive(&secret)?))
         }
         Credentials::Svid
         | Credentials::ClientCredentials(_)
@@ -297,16 +309,16 @@ pub fn secret_file(path: impl AsRef<std::path::Path>) -> std::io::Result<String>
     Ok(text.trim().to_owned())
 }
 
-pub(super) fn bearer(secret: &str) -> Result<(HeaderName, HeaderValue), String> {
+pub(super) fn bearer(secret: &str) -> Result<(HeaderName, HeaderValue), Failure> {
     Ok((
         header::AUTHORIZATION,
         sensitive(&format!("Bearer {secret}"))?,
     ))
 }
 
-pub(super) fn sensitive(secret: &str) -> Result<HeaderValue, String> {
+pub(super) fn sensitive(secret: &str) -> Result<HeaderValue, Failure> {
     let mut value = HeaderValue::try_from(secret).map_err(|_| {
-        "its secret contains characters that are invalid in an HTTP header".to_owned()
+        unusable("its secret contains characters that are invalid in an HTTP header")
     })?;
     value.set_sensitive(true);
     Ok(value)
@@ -354,13 +366,19 @@ pub(super) fn read_secret(file: Option<&str>, env: Option<&str>) -> Result<Strin
 }
 
 /// Reads a secret from `file`, or else from the variable `env`.
-pub fn secret(file: Option<&str>, env: Option<&str>) -> Result<String, String> {
+///
+/// # Errors
+/// As [`stored_header`].
+pub fn secret(file: Option<&str>, env: Option<&str>) -> Result<String, Failure> {
     read_secret(file, env).map_err(logged)
 }
 
 /// The path or variable goes to the log only, not to callers.
-fn logged(failure: Failure) -> String {
+fn logged(failure: Failure) -> Failure {
     let detail = failure.detail.as_deref();
     tracing::error!(detail, "cannot use a secret: {failure}");
-    failure.message
+    Failure {
+        detail: None,
+        ..failure
+    }
 }

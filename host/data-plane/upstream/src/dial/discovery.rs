@@ -1,7 +1,7 @@
 //! Fetches agent cards and key sets, and finds a card from its agent's base URL.
 
 use super::failures::{request_failed, timed_out};
-use super::json::{invalid_response, read_body};
+use super::json::read_body;
 use super::pool::{Error, Reply};
 use super::{UpstreamClient, get, redirect};
 use crate::endpoint::{card_urls, is_card};
@@ -56,7 +56,7 @@ impl UpstreamClient {
             let freshness = Freshness::of(&reply.headers);
             let body = read_body(reply, CARD_BYTES_MAX).await;
             Ok((
-                Some(body.map_err(|w| invalid_response(&bare_url(url), &w))?),
+                Some(body.map_err(|error| error.failure(&bare_url(url)))?),
                 freshness,
             ))
         };

@@ -15,10 +15,17 @@ pub enum Rule {
     Net(IpNet),
 }
 
-impl std::str::FromStr for Rule {
-    type Err = String;
+/// A text that is not a [`Rule`].
+#[derive(Debug, thiserror::Error)]
+#[error("`{text}` is not loopback, private, or a range like 10.1.0.0/16")]
+pub struct InvalidRule {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl std::str::FromStr for Rule {
+    type Err = InvalidRule;
+
+    fn from_str(text: &str) -> Result<Self, InvalidRule> {
         match text {
             "loopback" => Ok(Self::Loopback),
             "private" => Ok(Self::Private),
@@ -26,8 +33,8 @@ impl std::str::FromStr for Rule {
                 .parse::<IpNet>()
                 .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
                 .map(Self::Net)
-                .map_err(|_| {
-                    format!("`{text}` is not loopback, private, or a range like 10.1.0.0/16")
+                .map_err(|_| InvalidRule {
+                    text: text.to_owned(),
                 }),
         }
     }
@@ -241,7 +248,13 @@ mod tests {
 
     #[test]
     fn an_invalid_rule_lists_the_valid_forms() {
-        assert!("lan".parse::<Rule>().unwrap_err().contains("loopback"));
+        assert!(
+            "lan"
+                .parse::<Rule>()
+                .unwrap_err()
+                .to_string()
+                .contains("loopback")
+        );
         assert!("10.0.0.0/40".parse::<Rule>().is_err());
     }
 

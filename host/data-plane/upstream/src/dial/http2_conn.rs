@@ -131,7 +131,10 @@ impl Http2Pool {
             };
             // A pooled connection was closed before anything was sent, so a retry is safe.
             match error.take_message().filter(|_| !is_new) {
-                Some(unsent) => request = unsent,
+                Some(unsent) => {
+                    tracing::debug!("a pooled connection was closed; retrying on another");
+                    request = unsent;
+                }
                 None if !call.is_answered.load(Ordering::Relaxed) => {
                     let mut error = error.into_error();
                     // The connection ended first, and only it knows why.

@@ -20,11 +20,10 @@ use kgents_types::fault::AGENT_STATUS;
 use kgents_types::{Binding, Cause, Failure, FailureKind, Operation, Payload};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
+use tracing::debug;
 
 /// JSON-RPC's "method not found", and "invalid request", which early servers answer instead.
 const UNKNOWN_METHOD: [i64; 2] = [-32601, -32600];
-/// The problem of a response whose connection closed early.
-const INCOMPLETE: &str = "an incomplete response";
 /// The content type of a streamed response.
 const EVENT_STREAM: &str = "text/event-stream";
 
@@ -67,6 +66,11 @@ impl UpstreamClient {
         }
         // The agent may have been upgraded since, so the retry goes both ways.
         let other = if is_old { interface.clone() } else { old() };
+        debug!(
+            agent = agent.name,
+            version = other.version,
+            "the agent does not know the method; retrying in the other A2A version"
+        );
         let retried =
             Box::pin(self.call_json_interface(agent, &other, pod, operation, call_context)).await;
         let is_unsupported =
@@ -103,7 +107,10 @@ impl UpstreamClient {
         operation: &Operation,
         call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
-        let for_tenant = interface.tenant.as_ref().map(|t| operation.for_tenant(t));
+        let for_tenant = interface
+            .tenant
+            .as_ref()
+            .map(|tenant| operation.for_tenant(tenant));
         let operation = for_tenant.as_ref().unwrap_or(operation);
         let request = upstream::request(interface, operation, 1)?;
         let expect = request.expect.clone();
@@ -129,7 +136,7 @@ impl UpstreamClient {
             let body = match read_body(reply, ANSWER_BYTES_MAX).await {
                 // The status says more, and some proxies cut off their error pages.
                 Err(_) if !status.is_success() => Bytes::new(),
-                read => read.map_err(|problem| invalid_response(&agent.name, &problem))?,
+                read => read.map_err(|error| error.failure(&agent.name))?,
             };
             let answer = upstream::answer(&expect, status, content_type, body.clone());
             answer
@@ -174,8 +181,11 @@ impl UpstreamClient {
         let reply = if callee.uses_oauth() {
             let now_ms = self.clock.now_ms();
             // Boxed, so that it does not enlarge every call's future.
-            Box::pin((self.credentials).send(&self.pool, callee, now_ms, request.url, outgoing))
-                .await
+            Box::pin(
+                self.credentials
+                    .send(&self.pool, callee, now_ms, request.url, outgoing),
+            )
+            .await
         } else {
             let warn = |failure: &Failure| tracing::warn!(%failure, "cannot follow a redirect");
             let rebuild = || Box::pin(async { build().await.inspect_err(warn).ok() });
@@ -184,6 +194,11 @@ impl UpstreamClient {
                 .await
         };
         let reply = reply.map_err(|error| request_failed(&agent.name, &error))?;
+        debug!(
+            agent = agent.name,
+            status = reply.status.as_u16(),
+            "received the agent's response headers"
+        );
         if callee.is_per_user() && matches!(reply.status.as_u16(), 401 | 403) {
             reply.discard();
             return Err(user_rejected(&agent.name));
@@ -266,14 +281,36 @@ fn events(
     .boxed()
 }
 
-/// Reads a body of at most `max` bytes. The error is a phrase for [`invalid_response`].
-pub(super) async fn read_body(mut reply: Reply, max: usize) -> Result<Bytes, String> {
+/// Why a response's body was not read. The message completes "the server returned".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BodyError {
+    /// The connection ended before the body did.
+    #[error("an incomplete response")]
+    Incomplete,
+    /// The body is longer than this many bytes.
+    #[error("more than {0} bytes")]
+    TooLarge(usize),
+}
+
+impl BodyError {
+    /// The failure of a call whose response came from `agent`.
+    pub(super) fn failure(self, agent: &str) -> Failure {
+        let failure = invalid_response(agent, &self.to_string());
+        match self {
+            Self::Incomplete => failure.caused_by(Cause::ConnectionClosed),
+            Self::TooLarge(_) => failure,
+        }
+    }
+}
+
+/// Reads a body of at most `max` bytes.
+pub(super) async fn read_body(mut reply: Reply, max: usize) -> Result<Bytes, BodyError> {
     let mut single: Option<Bytes> = None;
     let mut buffer = BytesMut::new();
     while let Some(data) = reply.data().await {
-        let data = data.map_err(|_| INCOMPLETE.to_owned())?;
+        let data = data.map_err(|_| BodyError::Incomplete)?;
         if single.as_ref().map_or(0, Bytes::len) + buffer.len() + data.len() > max {
-            return Err(format!("more than {max} bytes"));
+            return Err(BodyError::TooLarge(max));
         }
         // Most responses are one frame, which is not copied.
         match (&single, buffer.is_empty()) {
@@ -307,9 +344,5 @@ fn use_legacy_headers(headers: &mut HeaderMap) {
 
 pub(super) fn invalid_response(agent: &str, problem: &str) -> Failure {
     let message = format!("`{agent}` returned {problem}");
-    let failure = Failure::new(FailureKind::InvalidAgentResponse, message);
-    match problem {
-        INCOMPLETE => failure.caused_by(Cause::ConnectionClosed),
-        _ => failure,
-    }
+    Failure::new(FailureKind::InvalidAgentResponse, message)
 }

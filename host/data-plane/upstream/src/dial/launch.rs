@@ -1,10 +1,10 @@
 //! Builds the command that starts an MCP server, reads its lines, and keeps what explains a failed start.
 
-use super::variables::from_environment;
+use super::variables::{UnsetInEnvironment, from_environment};
 use kgents_types::resources::{EnvValue, Program};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 use tokio::process::Command;
@@ -16,28 +16,57 @@ const LINES_MAX: usize = 20;
 /// The most characters of them that a failure keeps.
 const TAIL_CHARS_MAX: usize = 1800;
 
+/// Why a program cannot be started. No message contains a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum ProgramError {
+    /// `command` is empty.
+    #[error("no command is configured")]
+    NoCommand,
+    /// A variable of `env` refers to one that is not set.
+    #[error("`env.{name}`")]
+    Variable {
+        /// The key in `env`.
+        name: String,
+        /// The variable that it refers to.
+        source: UnsetInEnvironment,
+    },
+    /// The file of a variable of `env` cannot be read.
+    #[error("`env.{name}`: cannot read `{file}`")]
+    File {
+        /// The key in `env`.
+        name: String,
+        /// The file's path.
+        file: String,
+        /// The cause.
+        source: std::io::Error,
+    },
+    /// `cwd` is not a directory.
+    #[error("`cwd`: `{0}` is not a directory")]
+    NotADirectory(String),
+    /// The executable does not exist.
+    #[error("`command`: cannot find `{0}`")]
+    NotFound(PathBuf),
+}
+
 /// The command, and the values of its configured variables, which may be secrets.
-///
-/// # Errors
-/// Why it cannot be started, without any secret.
-pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), String> {
+pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), ProgramError> {
     let (name, arguments) = program
         .command
         .split_first()
-        .ok_or("no command is configured")?;
+        .ok_or(ProgramError::NoCommand)?;
     let mut command = Command::new(name);
     command.args(arguments).env_clear();
     let inherited = INHERITED.iter();
     command.envs(inherited.filter_map(|name| Some((*name, std::env::var_os(name)?))));
     let mut values = Vec::new();
     for (name, value) in &program.env {
-        let value = resolve(value).map_err(|why| format!("`env.{name}`: {why}"))?;
+        let value = resolve(name, value)?;
         command.env(name, &value);
         values.extend(value.lines().map(str::to_owned));
     }
     if let Some(cwd) = &program.cwd {
         if !Path::new(cwd).is_dir() {
-            return Err(format!("`cwd`: `{cwd}` is not a directory"));
+            return Err(ProgramError::NotADirectory(cwd.clone()));
         }
         command.current_dir(cwd);
     }
@@ -52,7 +81,7 @@ pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), Strin
 ///
 /// # Errors
 /// Why it could not, without any secret.
-pub fn check_program(program: &Program) -> Result<(), String> {
+pub fn check_program(program: &Program) -> Result<(), ProgramError> {
     let (command, _) = command(program)?;
     let command = command.as_std();
     let name = Path::new(command.get_program());
@@ -69,7 +98,7 @@ pub fn check_program(program: &Program) -> Result<(), String> {
     if is_found {
         Ok(())
     } else {
-        Err(format!("`command`: cannot find `{}`", name.display()))
+        Err(ProgramError::NotFound(name.to_owned()))
     }
 }
 
@@ -83,18 +112,29 @@ pub(super) fn values(program: &Program) -> Vec<String> {
 /// The contents of the files that a program's variables come from. `None` while one is missing or
 /// empty, as it is for a moment when it is rewritten.
 pub(super) fn file_values(program: &Program) -> Option<Vec<String>> {
-    let files = (program.env.values()).filter(|value| matches!(value, EnvValue::File { .. }));
-    files
-        .map(|file| resolve(file).ok().filter(|text| !text.is_empty()))
+    program
+        .env
+        .iter()
+        .filter(|(_, value)| matches!(value, EnvValue::File { .. }))
+        .map(|(name, file)| resolve(name, file).ok().filter(|text| !text.is_empty()))
         .collect()
 }
 
-fn resolve(value: &EnvValue) -> Result<String, String> {
+fn resolve(name: &str, value: &EnvValue) -> Result<String, ProgramError> {
+    let unset = |source| ProgramError::Variable {
+        name: name.to_owned(),
+        source,
+    };
     match value {
-        EnvValue::Text(text) => from_environment(text),
-        EnvValue::Env { env } => from_environment(&format!("${{{env}}}")),
-        EnvValue::File { file } => super::credentials::secret_file(file)
-            .map_err(|error| format!("cannot read `{file}`: {error}")),
+        EnvValue::Text(text) => from_environment(text).map_err(unset),
+        EnvValue::Env { env } => from_environment(&format!("${{{env}}}")).map_err(unset),
+        EnvValue::File { file } => {
+            super::credentials::secret_file(file).map_err(|source| ProgramError::File {
+                name: name.to_owned(),
+                file: file.clone(),
+                source,
+            })
+        }
     }
 }
 

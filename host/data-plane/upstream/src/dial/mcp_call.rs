@@ -234,7 +234,8 @@ fn without_http_error(failure: Failure, is_tool_call: bool) -> Failure {
 
 /// Whether a server's credentials differ by caller. A program is sent none.
 fn names_callers(agent: &Agent) -> bool {
-    let differs = |one: &Credentials| one.is_per_user() || *one == Credentials::Svid;
+    let differs =
+        |credentials: &Credentials| credentials.is_per_user() || *credentials == Credentials::Svid;
     agent.card.program.is_none() && agent.card.credentials.iter().any(differs)
 }
 

@@ -55,7 +55,8 @@ pub(super) struct ServerClient {
 impl ServerClient {
     /// Sends a request to `url`, which is within the server's origin.
     pub async fn send_to(&self, url: String, mut outgoing: Outgoing) -> Result<Sending, Fault> {
-        (outgoing.pod, outgoing.ca_file) = (self.pod, self.ca_file.clone());
+        outgoing.pod = self.pod;
+        outgoing.ca_file = self.ca_file.clone();
         // A GET only accompanies a request, and says nothing about it.
         let is_post = outgoing.method == Method::POST;
         let hop = self.chain.as_ref().map(LatestHop::get);
@@ -137,12 +138,22 @@ impl ServerClient {
                 let failure = with_reason(failure, reply.status, &said);
                 return Err(no_credentials(failure, is_post));
             }
+            tracing::debug!(
+                status = reply.status.as_u16(),
+                "the MCP server refused the user's token; retrying with a new one"
+            );
             reply.discard();
             rejected = Some(token);
         }
     }
 
     fn received(&self, reply: Reply) -> Result<Sending, Fault> {
+        // The name of a server that is being registered is its URL, which can hold a secret.
+        tracing::debug!(
+            server = kgents_types::is_label(&self.name).then_some(&*self.name),
+            status = reply.status.as_u16(),
+            "received the MCP server's response headers"
+        );
         if let Some(to) = redirect::target(&reply) {
             // Only the caller who registers a server gets the address. Its name is then its URL.
             let failure = if kgents_types::is_label(&self.name) {

@@ -78,7 +78,9 @@ impl UpstreamClient {
                 let said = refusal.agent_error.is_some().then_some(refusal.message);
                 let said = refusal.detail.map(String::from).or(said);
                 refusal = Failure::new(FailureKind::Denied, message).fact(USER_TOKEN, "REJECTED");
-                refusal = said.iter().fold(refusal, |it, said| it.with_detail(said));
+                if let Some(said) = said {
+                    refusal = refusal.with_detail(&said);
+                }
             }
             self.servers.note_no_user(agent, Some(&refusal));
             return Err(refusal);
@@ -91,7 +93,12 @@ impl UpstreamClient {
         let user = server.settings.list_as.as_ref();
         let user = user.map_or_else(
             || "a user".to_owned(),
-            |name| format!("`User::\"{name}\"` of `listAs`"),
+            |name| {
+                format!(
+                    "the user `{}` of `listAs`",
+                    kgents_types::caller::display_name(name)
+                )
+            },
         );
         let message = format!("`{}` lists its tools once {user} has connected", agent.name);
         Err(Failure::new(FailureKind::Denied, message).fact(USER_TOKEN, "MISSING"))

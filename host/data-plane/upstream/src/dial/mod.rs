@@ -43,9 +43,10 @@ mod webhook;
 pub use connect::{TLS_TEST_TIMEOUT, trusting_ca_file};
 pub use credentials::{check_credentials, secret, secret_file, stored_header};
 pub use detour::AgentTransport;
-pub use egress_allowlist::{Allow, Rule};
+pub use egress_allowlist::{Allow, InvalidRule, Rule};
 pub use internal_http::{InternalHttpClient, PostError};
-pub use launch::check_program;
+pub use json::BodyError;
+pub use launch::{ProgramError, check_program};
 pub use mcp_http::{NEEDS_CREDENTIALS, USER_AGENT};
 pub use mtls::{MtlsClient, MtlsError, MtlsResponse, SERVER_NAME};
 pub use proxy::has_proxy;
@@ -78,6 +79,7 @@ use pool::{Outgoing, Pool, PoolLimits};
 use servers::Servers;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tracing::debug;
 
 /// The largest unary response that is read.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -214,7 +216,11 @@ impl UpstreamClient {
     }
 
     fn timeout_of(&self, agent: &Agent) -> Duration {
-        (agent.card.call_settings.timeout()).unwrap_or(self.timeouts.answer)
+        agent
+            .card
+            .call_settings
+            .timeout()
+            .unwrap_or(self.timeouts.answer)
     }
 
     fn detour(&self, agent: &Agent) -> Option<&Arc<dyn AgentTransport>> {
@@ -338,6 +344,13 @@ impl UpstreamClient {
                     .await
             }
         };
+        debug!(
+            agent = agent.name,
+            replica = backend.replica.id.0,
+            binding = ?backend.interface.binding,
+            result = result_code(&result),
+            "upstream attempt returned"
+        );
         self.explained(agent, &backend.interface.url, result)
     }
 }
@@ -350,6 +363,10 @@ impl Upstream for UpstreamClient {
         call_context: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         if let Some(detour) = self.detour(agent) {
+            debug!(
+                agent = agent.name,
+                "calling the agent through a sidecar or another cluster"
+            );
             return detour.send_operation(agent, operation, call_context);
         }
         pin_in_place(|| async move {
@@ -529,6 +546,15 @@ impl Upstream for UpstreamClient {
             );
             reading.await.map_err(|_| timed_out(&agent.name))?
         })
+    }
+}
+
+/// Names a result for the log, without its content.
+fn result_code(result: &Result<Answer, Failure>) -> &'static str {
+    match result {
+        Ok(Answer::Once(_)) => "response",
+        Ok(Answer::Events(_)) => "stream",
+        Err(failure) => failure.kind.code(),
     }
 }
 

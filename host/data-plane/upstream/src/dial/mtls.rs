@@ -2,7 +2,7 @@
 
 use super::connect::{self, HttpVersion};
 use super::failures::request_failed;
-use super::json::read_body;
+use super::json::{BodyError, read_body};
 use super::pool::{Error, Outgoing, Pool, PoolLimits, Reply};
 use super::{Allow, Rule};
 use bytes::Bytes;
@@ -97,7 +97,10 @@ impl MtlsResponse {
 
     /// Whether the server closes the connection after this response.
     pub fn is_last(&self) -> bool {
-        (self.0.headers.get(http::header::CONNECTION)).is_some_and(|it| it == "close")
+        self.0
+            .headers
+            .get(http::header::CONNECTION)
+            .is_some_and(|value| value == "close")
     }
 
     /// The next bytes of the body; `None` at its end, or when the connection breaks.
@@ -113,8 +116,8 @@ impl MtlsResponse {
     /// The whole body.
     ///
     /// # Errors
-    /// What is wrong with it, as a phrase.
-    pub async fn body(self, bytes_max: usize) -> Result<Bytes, String> {
+    /// If it is incomplete, or longer than `bytes_max`.
+    pub async fn body(self, bytes_max: usize) -> Result<Bytes, BodyError> {
         read_body(self.0, bytes_max).await
     }
 }

@@ -64,12 +64,6 @@ pub(super) enum TokenError {
     Failed(Failure),
 }
 
-impl From<String> for TokenError {
-    fn from(reason: String) -> Self {
-        Self::Failed(unusable(reason))
-    }
-}
-
 /// The fields of a token response that the mesh uses.
 #[derive(Deserialize)]
 struct TokenResponse {
@@ -136,7 +130,10 @@ impl TokenCache {
         let mut headers =
             HeaderMap::from_iter([(header::ACCEPT, JSON), (header::CONTENT_TYPE, FORM)]);
         if let Some(basic) = basic {
-            headers.insert(header::AUTHORIZATION, sensitive(&basic)?);
+            headers.insert(
+                header::AUTHORIZATION,
+                sensitive(&basic).map_err(TokenError::Failed)?,
+            );
         }
         let outgoing = Outgoing {
             method: Method::POST,
@@ -185,7 +182,7 @@ impl TokenCache {
             .as_u64()
             .or(from_text)
             .map(|s| s.saturating_mul(1000));
-        let (_, value) = bearer(&response.access_token)?;
+        let (_, value) = bearer(&response.access_token).map_err(TokenError::Failed)?;
         Ok((value, lifetime_ms.unwrap_or(DEFAULT_LIFETIME_MS)))
     }
 

@@ -4,6 +4,7 @@
 
 use super::pool::{Error, Outgoing, Pool, Reply};
 use http::{Method, StatusCode, header};
+use tracing::debug;
 use url::Url;
 
 /// Enough for a trailing slash and a moved path; more is a loop.
@@ -38,13 +39,24 @@ impl Pool {
             };
             let location = location(&reply).filter(|_| keeps_request);
             let Some(next) = location.and_then(|location| within_origin(&url, location)) else {
+                if reply.status.is_redirection() {
+                    debug!(
+                        status = reply.status.as_u16(),
+                        keeps_request, "not following a redirect"
+                    );
+                }
                 return Ok(reply);
             };
             let Some(rebuilt) = rebuild().await else {
                 return Ok(reply);
             };
+            debug!(
+                status = reply.status.as_u16(),
+                "following a redirect within the origin"
+            );
             reply.discard();
-            (url, outgoing) = (next, rebuilt);
+            url = next;
+            outgoing = rebuilt;
         }
         self.send_pooled(url, outgoing).await
     }

@@ -1,11 +1,27 @@
 //! Expands `${NAME}` in configured values, in the forms that MCP clients' settings use.
 
+/// A variable has no value. The message never repeats the text around the reference.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the variable `{name:.64}` is not set")]
+pub struct UnsetVariable {
+    /// The variable's name.
+    pub name: String,
+}
+
+/// A variable has no value in this process's environment.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} in the environment of `kgents up`")]
+pub struct UnsetInEnvironment(UnsetVariable);
+
 /// Replaces `${NAME}`, `${env:NAME}` and `${NAME:-default}` by what `lookup` gives. `$${` is a
 /// literal `${`.
 ///
 /// # Errors
-/// A message that names a variable without a value; it never repeats the rest of `text`.
-pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+/// If a variable has neither a value nor a default.
+pub fn expand(
+    text: &str,
+    lookup: impl Fn(&str) -> Option<String>,
+) -> Result<String, UnsetVariable> {
     let mut expanded = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {
@@ -22,7 +38,9 @@ pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Str
             None => (reference, None),
         };
         let value = lookup(name).filter(|value| !value.is_empty() || default.is_none());
-        let unset = || format!("the variable `{name:.64}` is not set");
+        let unset = || UnsetVariable {
+            name: name.to_owned(),
+        };
         expanded.push_str(before);
         expanded.push_str(&value.or(default).ok_or_else(unset)?);
         rest = after;
@@ -31,9 +49,8 @@ pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Str
 }
 
 /// [`expand`] with this process's environment.
-pub(super) fn from_environment(text: &str) -> Result<String, String> {
-    let expanded = expand(text, |name| std::env::var(name).ok());
-    expanded.map_err(|why| format!("{why} in the environment of `kgents up`"))
+pub(super) fn from_environment(text: &str) -> Result<String, UnsetInEnvironment> {
+    expand(text, |name| std::env::var(name).ok()).map_err(UnsetInEnvironment)
 }
 
 #[cfg(test)]
@@ -53,10 +70,8 @@ mod tests {
             ("$KEY $${KEY} ${", Ok("$KEY ${KEY} ${")),
             ("hunter2${OTHER}", Err("the variable `OTHER` is not set")),
         ] {
-            assert_eq!(
-                expand(text, lookup).as_deref().map_err(String::as_str),
-                expected
-            );
+            let expanded = expand(text, lookup).map_err(|error| error.to_string());
+            assert_eq!(expanded.as_deref().map_err(String::as_str), expected);
         }
     }
 
