@@ -38,8 +38,8 @@ impl Setup {
     ///
     /// # Errors
     /// [`NucleusError::Variable`] for the first missing or invalid one. The error omits the value.
-    pub fn read(
-        get: impl Fn(&'static str) -> Result<Option<String>, String>,
+    pub fn read<E: std::fmt::Display>(
+        get: impl Fn(&'static str) -> Result<Option<String>, E>,
     ) -> Result<Self, NucleusError> {
         let text = |variable| match get(variable) {
             Ok(value) => Ok(value.unwrap_or_default()),
@@ -131,13 +131,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use std::convert::Infallible;
 
     fn read(url: &str, token: &str, max: &str, public: &str) -> Result<Setup, NucleusError> {
         let values = [url, token, max, public].map(str::to_owned);
         Setup::read(|name| {
             let names = [NUCLEUS_URL, GATEWAY_TOKEN, BODY_MAX, PUBLIC_URL];
             let at = names.iter().position(|known| *known == name).unwrap();
-            Ok(Some(values[at].clone()))
+            Ok::<_, Infallible>(Some(values[at].clone()))
         })
     }
 
@@ -196,7 +197,10 @@ mod tests {
         for public in ["m.example", "ftp://a", "/", "http://a?b"] {
             assert_eq!(refused(read(good.0, good.1, good.2, public)), PUBLIC_URL);
         }
-        assert_eq!(refused(Setup::read(|_| Ok(None))), NUCLEUS_URL);
+        assert_eq!(
+            refused(Setup::read(|_| Ok::<_, Infallible>(None))),
+            NUCLEUS_URL
+        );
         let missing = Setup::read(|_| Err("the vault is shut".to_owned())).err();
         let text = missing.map(|fault| fault.to_string());
         assert_eq!(

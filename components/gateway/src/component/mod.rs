@@ -60,12 +60,12 @@ async fn handle(request: IncomingRequest, out: ResponseOutparam) {
     }
 }
 
-fn variable(name: &'static str) -> Result<Option<String>, String> {
+fn variable(name: &'static str) -> Result<Option<String>, spin_sdk::variables::Error> {
     use spin_sdk::variables::{Error, get};
     match get(name) {
         Ok(value) => Ok(Some(value)),
         Err(Error::Undefined(_)) => Ok(None),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error),
     }
 }
 

@@ -1,6 +1,7 @@
 //! JSON client for remote deciders (`/v1/decide`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kgents_decide_wire::{BODY_BYTES_MAX, from_json, path, to_json};
 use serde::Serialize;
@@ -8,8 +9,33 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
-/// How a [`Remote`] begins the message for a response with an error status, which follows.
-pub const ERROR_STATUS: &str = "the server returned ";
+/// A request to a remote decider or reflex failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoteError {
+    /// The response has an error status.
+    #[error("the server returned {code} {reason}: {message}")]
+    Status {
+        /// The HTTP status code.
+        code: u16,
+        /// The code's reason phrase, such as `Bad Request`.
+        reason: &'static str,
+        /// The beginning of the server's error message.
+        message: String,
+    },
+    /// No complete response arrived within this time.
+    #[error("timed out after {0:?}")]
+    Timeout(Duration),
+    /// The transport did not send the request, or could not read the response.
+    #[error(transparent)]
+    Transport(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl RemoteError {
+    /// The message, followed by those of its sources.
+    pub(crate) fn into_detail(self) -> String {
+        format!("{:#}", wasmtime::Error::new(self))
+    }
+}
 
 /// Transport to remote deciders or reflexes. It keeps HTTP out of this crate.
 pub trait Remote: Send + Sync {
@@ -17,10 +43,10 @@ pub trait Remote: Send + Sync {
     fn url(&self) -> &str;
 
     /// POSTs `body` to `path`, or sends a GET if there is no body. Returns the body of a successful
-    /// response, or an error message.
+    /// response.
     ///
     /// Blocks. Implementations must enforce a timeout, because callers may be async or hold locks.
-    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String>;
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError>;
 
     /// Whether a request timed out and none has been answered since.
     fn is_silent(&self) -> bool {
@@ -54,13 +80,19 @@ impl RemoteClient {
         &self,
         request: &impl Serialize,
     ) -> Result<Option<Response>, Error> {
-        let is_refusal = |detail: &str| {
-            let status = detail.strip_prefix(ERROR_STATUS);
-            status.is_some_and(|status| status.starts_with('4'))
-        };
-        match self.ask(request) {
-            Err(Error::Remote { detail, .. }) if is_refusal(&detail) => Ok(None),
-            response => response.map(Some),
+        match self.post(self.body(request)?)? {
+            Err(RemoteError::Status {
+                code: code @ 400..500,
+                ..
+            }) => {
+                tracing::debug!(
+                    decider = self.decider,
+                    status = code,
+                    "the remote decider lacks a function; using an earlier one"
+                );
+                Ok(None)
+            }
+            response => self.decode(response).map(Some),
         }
     }
 
@@ -74,14 +106,25 @@ impl RemoteClient {
         &self,
         body: Vec<u8>,
     ) -> Result<Response, Error> {
+        self.decode(self.post(body)?)
+    }
+
+    /// Sends an encoded request. The outer error is for a request that is too large to send.
+    fn post(&self, body: Vec<u8>) -> Result<Result<Vec<u8>, RemoteError>, Error> {
         if body.len() > BODY_BYTES_MAX {
             let bytes = body.len();
             return Err(self.failed(format!(
                 "the request is too large ({bytes} bytes, limit {BODY_BYTES_MAX})"
             )));
         }
-        let response = self.remote.ask(&path(self.decider), Some(body));
-        let response = response.map_err(|detail| self.failed(detail))?;
+        Ok(self.remote.ask(&path(self.decider), Some(body)))
+    }
+
+    fn decode<Response: DeserializeOwned>(
+        &self,
+        response: Result<Vec<u8>, RemoteError>,
+    ) -> Result<Response, Error> {
+        let response = response.map_err(|error| self.failed(error.into_detail()))?;
         from_json(&response).map_err(|error| self.failed(format!("invalid response: {error}")))
     }
 
@@ -91,5 +134,23 @@ impl RemoteClient {
             url: self.remote.url().to_owned(),
             detail,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("cannot connect")]
+    struct ConnectError(#[source] std::io::Error);
+
+    #[test]
+    fn the_detail_of_a_transport_error_has_each_cause_once() {
+        let error = ConnectError(std::io::Error::other("connection refused"));
+        assert_eq!(
+            RemoteError::Transport(error.into()).into_detail(),
+            "cannot connect: connection refused"
+        );
     }
 }

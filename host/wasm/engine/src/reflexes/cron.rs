@@ -14,15 +14,27 @@ pub struct Cron(croner::Cron);
 /// 2000-01-01T00:00:00Z. An expression that matches no later date never matches.
 const YEAR_2000: i64 = 946_684_800;
 
+const HINT: &str = "write minute, hour, day, month and weekday, for example `0 3 * * *`";
+
+/// A text is not a usable cron expression. Each variant has the text.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseCronError {
+    /// It does not have five fields of ASCII.
+    #[error("cron expression `{0}` must have five fields; {HINT}")]
+    FieldCount(String),
+    /// A field is malformed or out of range.
+    #[error("invalid cron expression `{0}`; {HINT}")]
+    Invalid(String),
+    /// It names a date that does not exist, such as 30 February.
+    #[error("cron expression `{0}` never matches a date")]
+    NeverMatches(String),
+}
+
 impl Cron {
-    /// Parses minute, hour, day of the month, month and day of the week. The error is a message
-    /// for the user.
-    pub fn parse(line: &str) -> Result<Self, String> {
-        let hint = "write minute, hour, day, month and weekday, for example `0 3 * * *`";
+    /// Parses minute, hour, day of the month, month and day of the week.
+    pub fn parse(line: &str) -> Result<Self, ParseCronError> {
         if line.split_whitespace().count() != 5 || !line.is_ascii() {
-            return Err(format!(
-                "cron expression `{line}` must have five fields; {hint}"
-            ));
+            return Err(ParseCronError::FieldCount(line.to_owned()));
         }
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
@@ -31,10 +43,10 @@ impl Cron {
         let cron = parser
             .parse(line)
             .map(Self)
-            .map_err(|_| format!("invalid cron expression `{line}`; {hint}"))?;
+            .map_err(|_| ParseCronError::Invalid(line.to_owned()))?;
         match cron.after(YEAR_2000) {
             Some(_) => Ok(cron),
-            None => Err(format!("cron expression `{line}` never matches a date")),
+            None => Err(ParseCronError::NeverMatches(line.to_owned())),
         }
     }
 
@@ -136,7 +148,7 @@ mod tests {
             ("61 * * * *", "invalid cron expression"),
             ("0 0 30 2 *", "never matches a date"),
         ] {
-            let error = Cron::parse(line).unwrap_err();
+            let error = Cron::parse(line).unwrap_err().to_string();
             assert!(error.contains(message), "{error}");
         }
     }

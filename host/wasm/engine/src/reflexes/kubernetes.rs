@@ -41,6 +41,14 @@ pub enum Operation {
     },
 }
 
+/// An emission has a reserved type, but is not a valid operation.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid `{action}` action")]
+pub struct DecodeError {
+    action: String,
+    source: serde_json::Error,
+}
+
 /// The action that an emission of this type stands for; `None` for a pheromone.
 pub fn reflex_action(kind: &str) -> Option<ReflexAction> {
     if kind == PROPOSE {
@@ -56,11 +64,14 @@ pub fn reflex_action(kind: &str) -> Option<ReflexAction> {
 
 impl Operation {
     /// Decodes an emission's type and JSON payload; `None` for a pheromone.
-    pub fn decode(kind: &str, payload: &[u8]) -> Option<Result<Self, String>> {
+    pub fn decode(kind: &str, payload: &[u8]) -> Option<Result<Self, DecodeError>> {
         let name = kind.strip_prefix(PREFIX)?;
         let decoded = serde_json::from_slice::<serde_json::Value>(payload)
             .and_then(|fields| serde_json::from_value(serde_json::json!({ name: fields })));
-        Some(decoded.map_err(|error| format!("invalid `{name}` action: {error}")))
+        Some(decoded.map_err(|source| DecodeError {
+            action: name.to_owned(),
+            source,
+        }))
     }
 }
 
@@ -71,10 +82,16 @@ mod tests {
     #[test]
     fn only_reserved_types_are_operations() {
         let scale = Operation::decode("kubernetes:scale", br#"{"replicas":3}"#);
-        assert_eq!(scale, Some(Ok(Operation::Scale { replicas: 3 })));
-        assert_eq!(Operation::decode("WARNING", b"{}"), None);
+        assert_eq!(scale.unwrap().unwrap(), Operation::Scale { replicas: 3 });
+        assert!(Operation::decode("WARNING", b"{}").is_none());
         let negative = Operation::decode("kubernetes:scale", br#"{"replicas":-1}"#);
-        assert!(negative.unwrap().unwrap_err().contains("`scale`"));
+        assert!(
+            negative
+                .unwrap()
+                .unwrap_err()
+                .to_string()
+                .contains("`scale`")
+        );
         assert!(
             Operation::decode("kubernetes:delete", b"{}")
                 .unwrap()

@@ -65,7 +65,7 @@ impl RemoteReflex {
     /// Fetches the manifests of all remote reflexes. Blocks.
     pub fn all(remote: Arc<dyn Remote>) -> Result<Vec<Self>, Error> {
         let list = remote.ask(PATH, None);
-        let list = list.map_err(|detail| failed(&*remote, detail))?;
+        let list = list.map_err(|error| failed(&*remote, error.into_detail()))?;
         let List { reflexes } = serde_json::from_slice(&list).map_err(|error| {
             failed(
                 &*remote,
@@ -109,7 +109,8 @@ impl RemoteReflex {
         let body = to_json(request).map_err(|error| failed(&*self.remote, error.to_string()))?;
         let path = format!("{PATH}/{}", self.manifest.name);
         let response = self.remote.ask(&path, Some(body));
-        let response = response.map_err(|detail| {
+        let response = response.map_err(|error| {
+            let detail = error.into_detail();
             if self.remote.is_silent() {
                 Error::Silent {
                     url: self.remote.url().to_owned(),

@@ -3,13 +3,15 @@
 use std::sync::{Arc, LazyLock, Mutex};
 
 use kgents_engine::deciders::{health, pheromone, router};
-use kgents_engine::{Engine, EngineConfig, Health, Origin, Pheromones, Remote, Router};
+use kgents_engine::{
+    Engine, EngineConfig, Health, Origin, Pheromones, Remote, RemoteError, Router,
+};
 
 use crate::hostile::wat_component::{artifact, component, trapping};
 
 const URL: &str = "http://decide.example";
 
-type Answer = dyn Fn(&str) -> Result<String, String> + Send + Sync;
+type Answer = dyn Fn(&str) -> Result<String, RemoteError> + Send + Sync;
 
 /// A mock transport that returns scripted responses and records requests.
 struct MockRemote {
@@ -22,7 +24,7 @@ impl Remote for MockRemote {
         URL
     }
 
-    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError> {
         let body = String::from_utf8(body.unwrap_or_default()).unwrap();
         let answer = (self.answer)(&body);
         let mut requests = self.requests.lock().unwrap();
@@ -32,7 +34,7 @@ impl Remote for MockRemote {
 }
 
 fn mock_remote(
-    answer: impl Fn(&str) -> Result<String, String> + Send + Sync + 'static,
+    answer: impl Fn(&str) -> Result<String, RemoteError> + Send + Sync + 'static,
 ) -> Arc<MockRemote> {
     Arc::new(MockRemote {
         answer: Box::new(answer),
@@ -154,7 +156,7 @@ fn the_classifier_result_is_sent_as_evidence() {
 
 #[test]
 fn models_are_evaluated_locally() {
-    let remote = mock_remote(|_| Err("it is not there".to_owned()));
+    let remote = mock_remote(|_| Err(RemoteError::Transport("it is not there".into())));
     let table = || router::Examples {
         steps: Vec::new(),
         scales: Vec::new(),
@@ -310,7 +312,9 @@ fn an_invalid_response_names_the_decider_and_its_url() {
         let answer = router_at(remote).decide(&question(), &NOTHING);
         answer.unwrap_err()
     };
-    let error = decide(mock_remote(|_| Err("connection refused".to_owned())));
+    let error = decide(mock_remote(|_| {
+        Err(RemoteError::Transport("connection refused".into()))
+    }));
     assert_eq!(error.decider(), Some("router"));
     let expected_text = "request to decider `router` at http://decide.example failed: ";
     assert_eq!(
@@ -346,7 +350,7 @@ mod reflexes {
         Stimulus, Trigger, Value,
     };
 
-    use super::{always, mock_remote};
+    use super::{RemoteError, always, mock_remote};
 
     fn manifest(name: &str) -> Manifest {
         Manifest {
@@ -420,7 +424,10 @@ mod reflexes {
             reason: "division by zero".into(),
         };
         assert_eq!(one.react(&stimulus(), &[]), Ok(Err(fault)));
-        for remote in [always("<html>"), mock_remote(|_| Err("it is gone".into()))] {
+        for remote in [
+            always("<html>"),
+            mock_remote(|_| Err(RemoteError::Transport("it is gone".into()))),
+        ] {
             let error = RemoteReflex::new(manifest("a"), remote.clone())
                 .react(&stimulus(), &[])
                 .unwrap_err();
@@ -451,16 +458,17 @@ fn a_router_that_refuses_the_context_decides_without_it_but_a_failing_one_fails(
         is_unreadable: false,
         overlaps: Vec::new(),
     };
-    for (status, is_decided) in [
-        ("400 Bad Request", true),
-        ("503 Service Unavailable", false),
+    for (code, reason, is_decided) in [
+        (400, "Bad Request", true),
+        (503, "Service Unavailable", false),
     ] {
         let remote = mock_remote(move |body| {
             if body.contains("decideInContext") {
-                Err(format!(
-                    "{}{status}: no",
-                    kgents_engine::deciders::ERROR_STATUS
-                ))
+                Err(RemoteError::Status {
+                    code,
+                    reason,
+                    message: "no".to_owned(),
+                })
             } else {
                 Ok(r#"{"decide":{"need":"exact"}}"#.to_owned())
             }
