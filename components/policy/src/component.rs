@@ -5,7 +5,7 @@ mod bindings {
 }
 
 use bindings::exports::kgents::policy::{
-    arguments, authorization as wit, linting, slicing, tooling,
+    arguments, authorization as wit, linting, slicing, splitting, tooling,
 };
 
 struct Component;
@@ -20,16 +20,10 @@ impl wit::Guest for Component {
 
 impl tooling::Guest for Component {
     fn annotated(sources: Vec<(String, String)>, names: Vec<String>) -> Vec<Vec<String>> {
-        let sources = sources
-            .into_iter()
-            .map(|(name, text)| crate::Source { name, text });
-        crate::tooling::annotated(&sources.collect::<Vec<_>>(), &names)
+        crate::tooling::annotated(&files(sources), &names)
     }
 
     fn tool_rules(sources: Vec<(String, String)>) -> Vec<tooling::ToolRule> {
-        let sources = sources
-            .into_iter()
-            .map(|(name, text)| crate::Source { name, text });
         let convert = |rule: crate::Summary| tooling::ToolRule {
             id: rule.id,
             approval: rule.approval,
@@ -38,20 +32,17 @@ impl tooling::Guest for Component {
             tools: rule.tools.into_iter().collect(),
             arguments: rule.arguments.into_iter().collect(),
         };
-        let rules = crate::tooling::tool_rules(&sources.collect::<Vec<_>>());
+        let rules = crate::tooling::tool_rules(&files(sources));
         rules.into_iter().map(convert).collect()
     }
 
     fn format(text: String) -> Result<String, String> {
-        crate::tooling::format(text)
+        crate::tooling::format(text).map_err(|error| error.to_string())
     }
 }
 
 impl linting::Guest for Component {
     fn lint(sources: Vec<(String, String)>, mesh: linting::Mesh) -> Vec<linting::Warning> {
-        let sources = sources
-            .into_iter()
-            .map(|(name, text)| crate::Source { name, text });
         let mesh = crate::lint::Mesh {
             agents: mesh.agents,
             servers: mesh.servers,
@@ -66,8 +57,16 @@ impl linting::Guest for Component {
             messages: warning.messages,
             correction: warning.correction,
         };
-        let warnings = crate::lint::lint(&sources.collect::<Vec<_>>(), &mesh);
+        let warnings = crate::lint::lint(&files(sources), &mesh);
         warnings.into_iter().map(convert).collect()
+    }
+}
+
+impl splitting::Guest for Component {
+    fn split(
+        sources: Vec<(String, String)>,
+    ) -> Result<Vec<splitting::Statement>, Vec<splitting::Problem>> {
+        crate::split(&files(sources)).map(all).map_err(all)
     }
 }
 
@@ -112,6 +111,13 @@ impl wit::GuestPolicySet for crate::PolicySet {
         let queries: Vec<crate::Query> = all(queries);
         all(self.evaluate(&subject.into(), &queries))
     }
+}
+
+fn files(sources: Vec<(String, String)>) -> Vec<crate::Source> {
+    sources
+        .into_iter()
+        .map(|(name, text)| crate::Source { name, text })
+        .collect()
 }
 
 fn all<A, B>(values: Vec<A>) -> Vec<B>
@@ -207,6 +213,52 @@ impl From<crate::Verdict> for wit::Verdict {
             policy: verdict.policy,
             checked: verdict.checked,
             errors: verdict.errors,
+        }
+    }
+}
+
+impl From<crate::Statement> for splitting::Statement {
+    fn from(statement: crate::Statement) -> Self {
+        Self {
+            source: statement.source.name,
+            text: statement.source.text,
+            principal: statement.principal.into(),
+            actions: statement.actions,
+            resource: statement.resource.into(),
+        }
+    }
+}
+
+impl From<crate::Constraint> for splitting::Constraint {
+    fn from(constraint: crate::Constraint) -> Self {
+        Self {
+            entity_type: constraint.kind.map(Into::into),
+            id: constraint.id,
+            group: constraint.group,
+        }
+    }
+}
+
+impl From<crate::Kind> for splitting::EntityType {
+    fn from(kind: crate::Kind) -> Self {
+        match kind {
+            crate::Kind::User => Self::User,
+            crate::Kind::Agent => Self::Agent,
+            crate::Kind::Gateway => Self::Gateway,
+            crate::Kind::Reflex => Self::Reflex,
+            crate::Kind::Account => Self::Account,
+            crate::Kind::Pheromone => Self::Pheromone,
+            crate::Kind::Mesh => Self::Mesh,
+        }
+    }
+}
+
+impl From<crate::Problem> for splitting::Problem {
+    fn from(problem: crate::Problem) -> Self {
+        Self {
+            source: problem.source,
+            line: problem.line,
+            message: problem.message,
         }
     }
 }

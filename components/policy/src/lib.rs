@@ -11,7 +11,7 @@
 //! Reading order: `query` (inputs and outputs), `schema`, `problem`, `limits` and `load`
 //! (parsing and validation), `index`, `entity`, `unknown_groups` and `evaluate`, `policy_set`, `component`.
 //! For policies about tools: `logic`, `expression`, `condition`, `spelling`, `comparison`,
-//! `views`, `tool_rule`, `call_context`, and the warnings in [`lint`].
+//! `views`, `tool_rule`, `call_context`, and the warnings in [`lint`]. For sidecars: `split`.
 
 mod call_context;
 mod chain;
@@ -33,6 +33,7 @@ mod problem;
 mod query;
 mod schema;
 mod spelling;
+mod split;
 mod tool_rule;
 pub mod tooling;
 mod unknown_groups;
@@ -44,4 +45,5 @@ pub use policy_set::PolicySet;
 pub use problem::{Problem, Source};
 pub use query::{Attribute, DEFAULT_DENY, Kind, POLICY_ERROR, Query, Subject, Value, Verdict};
 pub use schema::SCHEMA;
+pub use split::{Constraint, Statement, split};
 pub use tool_rule::Summary;

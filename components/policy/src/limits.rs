@@ -1,6 +1,8 @@
 //! Size and nesting limits on policy text. They are checked before Cedar's parser runs, so
 //! hostile text cannot overflow the stack.
 
+use std::ops::Range;
+
 use crate::problem::{Problem, Source};
 
 /// Maximum file size, 1 MiB: about 5,000 typical policies.
@@ -26,6 +28,8 @@ pub(crate) struct Outline {
     /// Number of `;` outside strings and comments: the number of policies, if
     /// the text parses.
     pub statements: usize,
+    /// The bytes of each comment, without its line break.
+    pub comments: Vec<Range<usize>>,
     /// Exceeded limits, at most one per policy.
     pub problems: Vec<Problem>,
 }
@@ -56,7 +60,8 @@ pub(crate) fn outline(source: &Source) -> Outline {
             }
             b'/' if bytes.peek().is_some_and(|(_, next)| *next == b'/') => {
                 let inside = |(_, byte): &(usize, u8)| *byte != b'\n' && *byte != b'\r';
-                bytes.by_ref().take_while(inside).for_each(drop);
+                let comment_bytes = 1 + bytes.by_ref().take_while(inside).count();
+                outline.comments.push(offset..offset + comment_bytes);
             }
             b';' => {
                 outline.statements += 1;

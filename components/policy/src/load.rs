@@ -25,7 +25,7 @@ pub const ID_BYTES_MAX: usize = 128;
 pub(crate) struct LocatedPolicy<'a> {
     pub source: &'a Source,
     /// Its first byte in the text.
-    offset: usize,
+    pub offset: usize,
     pub policy: Policy,
     pub rule: Option<ToolRule>,
 }
@@ -44,33 +44,8 @@ pub(crate) fn load<'a>(
 ) -> Result<Vec<LocatedPolicy<'a>>, Vec<Problem>> {
     let mut problems = Vec::new();
     let mut policies = BTreeMap::new();
-    let mut files_by_stem: BTreeMap<&str, usize> = BTreeMap::new();
-    for source in sources {
-        *files_by_stem.entry(source.stem()).or_default() += 1;
-    }
-    let mut statements = 0;
-    for source in sources {
-        let outline = outline(source);
-        let before = statements;
-        statements += outline.statements;
-        let read = if !outline.problems.is_empty() {
-            Err(outline.problems)
-        } else if statements > POLICIES_MAX {
-            // Report this once, for the file that crossed the limit.
-            let crossed = before <= POLICIES_MAX;
-            Err(crossed.then(|| too_many(source)).into_iter().collect())
-        } else {
-            let is_shared = files_by_stem
-                .get(source.stem())
-                .is_some_and(|count| *count > 1);
-            let path_stem = source
-                .name
-                .rsplit_once('.')
-                .filter(|_| is_shared)
-                .map(|(stem, _)| stem);
-            read(source, path_stem.unwrap_or(source.stem()))
-        };
-        match read {
+    for file in read_files(sources) {
+        match file {
             Ok(placed) => admit(placed, &mut policies, &mut problems),
             Err(found) => problems.extend(found),
         }
@@ -94,6 +69,39 @@ pub(crate) fn load<'a>(
     });
     problems.dedup();
     Err(problems)
+}
+
+/// Checks the limits of each file, parses it and names its policies. It does not validate them.
+pub(crate) fn read_files(
+    sources: &[Source],
+) -> impl Iterator<Item = Result<Vec<LocatedPolicy<'_>>, Vec<Problem>>> {
+    let mut files_by_stem: BTreeMap<&str, usize> = BTreeMap::new();
+    for source in sources {
+        *files_by_stem.entry(source.stem()).or_default() += 1;
+    }
+    let mut statements = 0;
+    sources.iter().map(move |source| {
+        let outline = outline(source);
+        let before = statements;
+        statements += outline.statements;
+        if !outline.problems.is_empty() {
+            Err(outline.problems)
+        } else if statements > POLICIES_MAX {
+            // Report this once, for the file that crossed the limit.
+            let crossed = before <= POLICIES_MAX;
+            Err(crossed.then(|| too_many(source)).into_iter().collect())
+        } else {
+            let is_shared = files_by_stem
+                .get(source.stem())
+                .is_some_and(|count| *count > 1);
+            let path_stem = source
+                .name
+                .rsplit_once('.')
+                .filter(|_| is_shared)
+                .map(|(stem, _)| stem);
+            read(source, path_stem.unwrap_or(source.stem()))
+        }
+    })
 }
 
 fn too_many(source: &Source) -> Problem {

@@ -1,6 +1,7 @@
 //! The mesh's Cedar schema, parsed once per instance.
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::sync::LazyLock;
 
 use cedar_policy::{Entities, EntityId, EntityTypeName, EntityUid, Schema};
@@ -54,9 +55,9 @@ impl Vocabulary {
     }
 
     fn parse() -> Result<Self, Problem> {
-        let broken = |message: String| Problem::unplaced(&format!("schema: {message}"));
+        let broken = |error: Box<dyn Error>| Problem::unplaced(&format!("schema: {error}"));
         let (schema, _warnings) =
-            Schema::from_cedarschema_str(SCHEMA).map_err(|error| broken(error.to_string()))?;
+            Schema::from_cedarschema_str(SCHEMA).map_err(|error| broken(error.into()))?;
         let actions = actions(&schema).map_err(broken)?;
         let types = types().map_err(broken)?;
         Ok(Self {
@@ -106,10 +107,8 @@ impl Vocabulary {
     }
 }
 
-fn actions(schema: &Schema) -> Result<HashMap<String, Action>, String> {
-    let all = schema
-        .action_entities()
-        .map_err(|error| error.to_string())?;
+fn actions(schema: &Schema) -> Result<HashMap<String, Action>, Box<dyn Error>> {
+    let all = schema.action_entities()?;
     let groups: Vec<&EntityUid> = schema.action_groups().collect();
     let mut uids: Vec<&EntityUid> = schema
         .actions()
@@ -118,8 +117,7 @@ fn actions(schema: &Schema) -> Result<HashMap<String, Action>, String> {
     uids.sort();
     let mut actions = HashMap::with_capacity(uids.len());
     for (number, uid) in uids.into_iter().enumerate() {
-        let entities = Entities::from_entities(all.get(uid).cloned(), None)
-            .map_err(|error| error.to_string())?;
+        let entities = Entities::from_entities(all.get(uid).cloned(), None)?;
         let action = Action {
             number,
             uid: uid.clone(),
@@ -130,10 +128,10 @@ fn actions(schema: &Schema) -> Result<HashMap<String, Action>, String> {
     Ok(actions)
 }
 
-fn types() -> Result<Types, String> {
+fn types() -> Result<Types, Box<dyn Error>> {
     let name = |name: &str| {
         name.parse::<EntityTypeName>()
-            .map_err(|error| error.to_string())
+            .map_err(Box::<dyn Error>::from)
     };
     Ok(Types {
         group: name("Group")?,

@@ -19,6 +19,7 @@ use kgents_ports::{Action, Policy as _, PolicyDecision, PolicyRequest, Resource}
 use kgents_ports::{blocking, interrupted};
 use kgents_reflex_host::reflexes::PermitRequest;
 use kgents_types::Failure;
+use kgents_types::audit::{ActionType, Reason};
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -51,7 +52,8 @@ impl Sidecars {
             let journal = &self.services.journal;
             let event = |renewal: &Renewal| {
                 let description = describe_entries(&renewal.entries);
-                let mut event = self.event("LEASE", principal.svid(), &id, &description, None);
+                let mut event =
+                    self.event(ActionType::Lease, principal.svid(), &id, &description, None);
                 event.spec.processing.claimed_tokens = renewal.claimed_tokens;
                 event
             };
@@ -111,6 +113,11 @@ impl Sidecars {
                         .is_some_and(|name| name.len() > CALLER_BYTES_MAX)
                     || !quota.admits_bucket(limit, quota.now())
                 {
+                    tracing::debug!(
+                        caller = %principal.display_name(),
+                        reflex = %limit.reflex,
+                        "refusing a sidecar the permits of a rate limit"
+                    );
                     return None;
                 }
                 request.permits = request.permits.min(left);
@@ -137,7 +144,10 @@ impl Sidecars {
         {
             let text = kgents_ports::FailureText::new(&text.message, &text.hint, &text.detail);
             let event = kgents_types::json::clip(event, EVENT_CHARS_MAX);
-            (self.services.journal.failure_texts).insert(&batch.id, &event, text);
+            self.services
+                .journal
+                .failure_texts
+                .insert(&batch.id, &event, text);
         }
         to_completion(async move {
             let _permit = permit;
@@ -165,7 +175,7 @@ impl Sidecars {
                 let directory = sidecars.services.registry.directory();
                 let sender = Sender {
                     id: &sidecar,
-                    who: &principal,
+                    principal: &principal,
                     cluster: &exchange.cluster,
                     agent: match directory.agent(principal.agent_name()) {
                         Some(agent) if principal.serves(agent) => SidecarRelation::Own,
@@ -314,10 +324,10 @@ impl Evidence for Facts<'_> {
         } else {
             Action::List
         };
-        let ask = |who| self.sidecars.denial(self.directory, who, action, target);
+        let ask = |caller| self.sidecars.denial(self.directory, caller, action, target);
         // The data class may have been declared by the caller or by the card, so try both.
-        let declaring = data_class.map(|class| self.sender.who.clone().declaring(class));
-        let denial = match (ask(self.sender.who), &declaring) {
+        let declaring = data_class.map(|class| self.sender.principal.clone().declaring(class));
+        let denial = match (ask(self.sender.principal), &declaring) {
             (Ok(Some(_)), Some(declaring)) => ask(declaring),
             (denial, _) => denial,
         };
@@ -330,7 +340,7 @@ impl Evidence for Facts<'_> {
 
     fn proves_caller(&mut self, svid: &str, caller_event: Option<&str>, index: u64) -> bool {
         let key = ReceiptKey::new(&self.sidecars.receipt_key.derive(svid));
-        let callee = self.sender.who.agent_name();
+        let callee = self.sender.principal.agent_name();
         let Some(receipt) = caller_event.filter(|text| key.verifies(text, callee)) else {
             return caller_event.is_some() && self.without_receipts.contains(svid);
         };
@@ -349,11 +359,15 @@ impl Evidence for Facts<'_> {
     }
 
     fn rejection(&mut self, what: &str) -> AgentAuditEvent {
-        let svid = self.sender.who.svid();
+        let svid = self.sender.principal.svid();
         let id = self.sender.id;
-        let mut event = self
-            .sidecars
-            .event("SIDECAR", svid, id, what, Some("RECORD_REJECTED"));
+        let mut event = self.sidecars.event(
+            ActionType::Sidecar,
+            svid,
+            id,
+            what,
+            Some(Reason::RecordRejected),
+        );
         event.spec.decision.outcome = DecisionOutcome::Denied;
         event
     }

@@ -11,7 +11,8 @@ use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_peer::Peers;
 use kgents_peer::server::mutual;
-use kgents_svid::{Authorities, Credentials, Error, KeyRequest, Subject, nucleus_id};
+use kgents_svid::{Authorities, Credentials, Error, KeyRequest, Subject};
+use kgents_types::caller::{CallerId, PrincipalKind, nucleus_id};
 use kgents_upstream::dial::SERVER_NAME;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -146,12 +147,21 @@ impl Certificates {
         let pods = self.pods.lock();
         let revoked = self.keys.revoked()?;
         let domain = &self.settings.trust_domain;
-        let by_id = |(name, at_ms): (_, &u64)| (format!("spiffe://{domain}/agents/{name}"), *at_ms);
+        let by_id = |(name, at_ms): (&String, &u64)| {
+            // No SVID has an invalid name, so there is nothing to revoke for one.
+            let id = CallerId::new(domain, PrincipalKind::Agent, name).ok()?;
+            Some((String::from(id), *at_ms))
+        };
         // Sidecars meet users only in chains, so they need no removal that is older than any chain.
         let chain_ms = self.exchange.delegation.settings.age_ms_max;
-        let since_ms = (self.exchange.clock.now_ms()).saturating_sub(chain_ms.saturating_mul(2));
+        let since_ms = self
+            .exchange
+            .clock
+            .now_ms()
+            .saturating_sub(chain_ms.saturating_mul(2));
         let users = self.exchange.identity.removed_users(since_ms);
-        (self.peers).set_revoked(revoked.iter().map(by_id).chain(users).collect());
+        self.peers
+            .set_revoked(revoked.iter().filter_map(by_id).chain(users).collect());
         pods.set_revoked(revoked);
         Ok(())
     }

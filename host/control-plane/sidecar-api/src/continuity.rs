@@ -5,6 +5,7 @@ use crate::sidecars::Sidecars;
 use kgents_peer::messages::{Batch, Continuity};
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+use kgents_types::audit::{ActionType, Reason};
 use std::sync::atomic::Ordering;
 
 /// A mismatch between a sidecar's log and the trail.
@@ -51,9 +52,14 @@ impl Sidecars {
         let from = batch.from;
         let journal = &self.services.journal;
         let known = journal.sidecar(id).unwrap_or_default().shipped;
-        let gap = |reason, text: String| {
-            tracing::warn!(sidecar = id, gap = text, reason, "the trail has a gap");
-            self.event("GAP", principal.svid(), id, &text, Some(reason))
+        let gap = |reason: Reason, text: String| {
+            tracing::warn!(
+                sidecar = id,
+                gap = text,
+                reason = reason.as_str(),
+                "the trail has a gap"
+            );
+            self.event(ActionType::Gap, principal.svid(), id, &text, Some(reason))
         };
         let (position, event) = match find_break(known, from, log) {
             None => return Ok((known == from).then_some(from)),
@@ -63,7 +69,7 @@ impl Sidecars {
                         "the sidecar says that {from} of its records were acknowledged, and the trail has {known}; \
                          after a restore of the nucleus, the calls that it served since the backup are missing"
                     );
-                    let recorded = self.record(gap("NUCLEUS_RESTORED", text)).await;
+                    let recorded = self.record(gap(Reason::NucleusRestored, text)).await;
                     self.is_restore_recorded
                         .store(recorded.is_ok(), Ordering::Relaxed);
                     recorded?;
@@ -75,20 +81,20 @@ impl Sidecars {
                     "its log was restored and continues after record {from}; of its earlier log, \
                      any records after the first {known} are missing"
                 );
-                (from, gap("SIDECAR_RESTORED", text))
+                (from, gap(Reason::SidecarRestored, text))
             }
             Some(Break::Discarded) => {
                 let count = log.first_kept - known;
                 let text = format!(
                     "{count} records after the first {known} are missing; the sidecar has discarded them"
                 );
-                (log.first_kept, gap("RECORDS_DISCARDED", text))
+                (log.first_kept, gap(Reason::RecordsDiscarded, text))
             }
             Some(Break::Forgotten) => {
                 let text = format!("resumed after record {from}");
                 (
                     from,
-                    self.event("SIDECAR", principal.svid(), id, &text, None),
+                    self.event(ActionType::Sidecar, principal.svid(), id, &text, None),
                 )
             }
         };

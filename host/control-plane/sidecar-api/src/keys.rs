@@ -28,7 +28,7 @@ impl Keys {
 
     /// Loads the key that signs join tokens and replicated state. It is created on first use.
     pub fn signer(&self) -> Result<Signer, Error> {
-        let invalid = |why: String| documents::at(&self.0, MESH_KEY)(io::Error::other(why));
+        let invalid = |cause: io::Error| documents::at(&self.0, MESH_KEY)(cause);
         let stored = || documents::read_json::<[u8; 32]>(&self.0, MESH_KEY);
         // A start does not wait for the lock unless it must create the key.
         let _lock = stored()?.is_none().then(|| self.lock()).transpose()?;
@@ -36,12 +36,13 @@ impl Keys {
             Some(seed) => seed,
             None => {
                 let mut seed = [0; 32];
-                getrandom::fill(&mut seed).map_err(|error| invalid(error.to_string()))?;
+                getrandom::fill(&mut seed)
+                    .map_err(|error| invalid(io::Error::other(error.to_string())))?;
                 documents::write_json(&self.0, MESH_KEY, &seed)?;
                 seed
             }
         };
-        Signer::from_seed(&seed).map_err(|error| invalid(error.to_string()))
+        Signer::from_seed(&seed).map_err(|error| invalid(io::Error::other(error)))
     }
 
     /// Loads the CAs. They are created on a trust domain's first use, and kept when it changes.

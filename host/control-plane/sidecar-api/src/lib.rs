@@ -4,7 +4,7 @@
 //! - [`keys`]: key files shared with the CLI. `certificates`: the CA and the listener's certificate.
 //! - `workload_bundle`: the CAs of a Workload API, such as SPIRE's.
 //! - `joins`, `members`: the known sidecars. `detour`: calls to them.
-//! - `publish`: snapshots of replicated state. `view`, `statements`, `model`: each identity's subset.
+//! - `publish`: snapshots of replicated state. `view`, `audience`, `model`: each identity's subset.
 //! - `routes`, `relayed`, `accounting`: request handlers. `quota`: their limits. `shipped`: audit record checks.
 //!
 //! Invariant: any pod can get an identity, so a request is trusted only for that identity's own data.
@@ -12,11 +12,12 @@
 //! Design:
 //! - Sidecars use the main listener, so a mesh needs no extra port or setting.
 //! - Leaving a `forbid` out of a sidecar's subset would allow calls. So the selection reads only a
-//!   policy's scope, and keeps whatever it does not understand.
+//!   policy's scope, as the policy decider parsed it. If the decider fails, nothing is published.
 //! - Renewing an SVID must not escape a revocation, and a new token should need no new name. So an
 //!   SVID carries the time of the token that it was issued for, and revocations compare with that.
 
 mod accounting;
+mod audience;
 mod certificates;
 mod continuity;
 mod detour;
@@ -37,7 +38,6 @@ mod services;
 mod settings;
 mod shipped;
 mod sidecars;
-mod statements;
 mod view;
 mod workload_bundle;
 

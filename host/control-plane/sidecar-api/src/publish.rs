@@ -3,11 +3,11 @@
 
 use crate::model::{Model, binary};
 use crate::services::Services;
-use crate::statements::Statement;
 use bytes::Bytes;
 use kgents_authorization::{PolicySources, PolicyStore};
 use kgents_directory::{Agent, Embeddings as _, Example, Status, all_texts};
 use kgents_engine::LoadError;
+use kgents_engine::deciders::policy::Statement;
 use kgents_engine::reflexes::CallKind;
 use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState};
 use kgents_peer::server::json;
@@ -105,6 +105,7 @@ impl Published {
         for (key, value) in [
             (items::PROCESSES, json(&sidecar_state.processes)),
             (items::BUNDLE, bundle),
+            (items::LOG_LEVEL, json(&kgents_logging::level())),
             (
                 items::STOPPED,
                 json(&services.exchange.delegation.calls.stopped()),
@@ -136,18 +137,27 @@ impl Published {
             return Ok(());
         }
         let store = services.policies.with_changed(&[])?;
-        let set = |whole: PolicySources| {
+        let mut sets = BTreeMap::new();
+        for whole in store.sources() {
             let name = whole.namespace.as_ref().map_or("", |(_, name)| name);
-            let (name, known) = (name.to_owned(), self.next.policies.get(name));
-            let known = known.filter(|known| known.whole == whole).cloned();
-            let set = known.unwrap_or_else(|| {
-                let statements = Statement::split(&whole.sources);
-                Arc::new(PolicySet { whole, statements })
-            });
-            (name, set)
-        };
-        self.next.policies = Arc::new(store.sources().into_iter().map(set).collect());
-        (self.next.store, self.policies) = (Some(Arc::new(store)), Some(generation));
+            let name = name.to_owned();
+            let set = match self.next.policies.get(&name) {
+                Some(known) if known.whole == whole => Arc::clone(known),
+                _ => {
+                    let statements = store.split(&whole.sources)?;
+                    tracing::debug!(
+                        namespace = name,
+                        policies = statements.len(),
+                        "publishing a changed policy set to sidecars"
+                    );
+                    Arc::new(PolicySet { whole, statements })
+                }
+            };
+            sets.insert(name, set);
+        }
+        self.next.policies = Arc::new(sets);
+        self.next.store = Some(Arc::new(store));
+        self.policies = Some(generation);
         self.next.number += 1;
         Ok(())
     }
@@ -165,7 +175,8 @@ impl Published {
             let paused = directory.agents().filter(|agent| agent.is_paused());
             let paused: Vec<String> = paused.map(|agent| agent.name.clone()).collect();
             if *self.next.unhealthy != unhealthy || *self.next.paused != paused {
-                (self.next.unhealthy, self.next.paused) = (Arc::new(unhealthy), Arc::new(paused));
+                self.next.unhealthy = Arc::new(unhealthy);
+                self.next.paused = Arc::new(paused);
                 self.next.number += 1;
             }
         }
@@ -266,7 +277,7 @@ fn agent_entry(
     }
     let vector = |text| {
         let cached = services.registry.embedder().cached(&[text])?;
-        Some(cached.iter().flat_map(|one| one.to_bytes()).collect())
+        Some(cached.iter().flat_map(|vector| vector.to_bytes()).collect())
     };
     let vectors: Vec<Option<Vec<u8>>> = all_texts(&agent.card).map(vector).collect();
     let is_final = vectors.iter().all(Option::is_some) && !agent.card.is_server();

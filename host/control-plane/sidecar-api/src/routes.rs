@@ -23,6 +23,8 @@ use kgents_ports::Effects;
 use kgents_ports::principal::Principal;
 use kgents_ports::{blocking, bug};
 use kgents_registry::Entry;
+use kgents_types::audit::ActionType;
+use kgents_types::caller::{CallerId, PrincipalKind};
 use kgents_types::{Failure, FailureKind, Payload};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -160,19 +162,20 @@ impl Sidecars {
             .await
             .inspect_err(|failure| {
                 if failure.kind == FailureKind::Unauthenticated {
-                    exchange.refuse_peer("", "mesh", &failure.message, failure.kind.code());
+                    exchange.refuse_peer("", "mesh", &failure.message, failure.kind.into());
                 }
             })?;
         let svid = self
             .certificates
-            .issue(&svid_request.request, &id, granted_ms, &[]);
+            .issue(&svid_request.request, id.as_str(), granted_ms, &[]);
         let svid =
             svid.map_err(|error| Failure::new(FailureKind::InvalidParams, error.to_string()))?;
+        tracing::debug!(%id, granted_ms, "issued an SVID");
         Ok(json(&[svid]))
     }
 
     /// Verifies a proof of identity. Returns the SPIFFE ID, and when the proof's token was issued.
-    async fn prove(self: &Arc<Self>, proof: Proof) -> Result<(String, u64), Failure> {
+    async fn prove(self: &Arc<Self>, proof: Proof) -> Result<(CallerId, u64), Failure> {
         let now_ms = self.services.clock.now_ms();
         let (secret, join) = match proof {
             Proof::Secret { secret, join } => (secret, join),
@@ -186,7 +189,8 @@ impl Sidecars {
                             "the token is not a ServiceAccount token of the mesh's cluster";
                         Err(Failure::new(FailureKind::Unauthenticated, message))
                     });
-                return Ok((pod?.svid().to_owned(), issued_ms(&token)));
+                let id = pod?.id().map(|id| id.to_id()).ok_or_else(|| bug())?;
+                return Ok((id, issued_ms(&token)));
             }
         };
         let sidecars = Arc::clone(self);
@@ -203,10 +207,17 @@ impl Sidecars {
                 .grant(&secret, join.as_deref(), key, now_ms)
         })
         .await?;
-        let id = format!("spiffe://{}/agents/{agent}", self.settings().trust_domain);
+        let id = CallerId::new(&self.settings().trust_domain, PrincipalKind::Agent, &agent)
+            .map_err(|error| Failure::new(FailureKind::InvalidParams, error.to_string()))?;
         if is_new {
-            self.record(self.event("JOIN", &id, &agent, "with a join token", None))
-                .await?;
+            self.record(self.event(
+                ActionType::Join,
+                id.as_str(),
+                &agent,
+                "with a join token",
+                None,
+            ))
+            .await?;
         }
         Ok((id, issued_ms))
     }
@@ -230,6 +241,7 @@ impl Sidecars {
             .lock()
             .report(principal, granted_ms, status, now_ms)?;
         if is_start {
+            tracing::debug!(sidecar = status.id, ?before, "a sidecar started");
             let sidecars = Arc::clone(self);
             let permit = quota.enter().await?;
             blocking(move || {
@@ -245,8 +257,14 @@ impl Sidecars {
                 }
                 _ => "started",
             };
-            self.record(self.event("SIDECAR", principal.svid(), &status.id, operation, None))
-                .await?;
+            self.record(self.event(
+                ActionType::Sidecar,
+                principal.svid(),
+                &status.id,
+                operation,
+                None,
+            ))
+            .await?;
             self.wake.notify_one();
         }
         Ok(())
@@ -295,6 +313,9 @@ impl Sidecars {
         let _permit = quota.enter().await?;
         let view = view.lock_owned().await;
         let is_full = status.cursor.epoch != view.cursor().epoch;
+        if status.cursor != view.cursor() {
+            tracing::debug!(sidecar = status.id, is_full, "sending changes to a sidecar");
+        }
         let turn = self.quotas.enter_sync(&quota, is_full).await?;
         blocking(move || {
             let _turn = turn;
@@ -326,7 +347,13 @@ impl Sidecars {
             return Err(Failure::new(FailureKind::Refused, message));
         }
         self.services.cards.admit(&card).await?;
-        let mut event = self.event("REGISTER", principal.svid(), &name, "by its sidecar", None);
+        let mut event = self.event(
+            ActionType::Register,
+            principal.svid(),
+            &name,
+            "by its sidecar",
+            None,
+        );
         event.spec.action.target = name.as_str().into();
         let registrar = self.services.registrar.clone();
         blocking(move || {
@@ -355,10 +382,12 @@ impl Sidecars {
                 },
             );
         }
+        tracing::debug!(sidecar = id, is_drained, "a sidecar is stopping");
         self.find_endpoints();
         self.wake.notify_one();
         if *is_drained {
-            let event = |_: &_| self.event("SIDECAR", principal.svid(), id, "stopped", None);
+            let event =
+                |_: &_| self.event(ActionType::Sidecar, principal.svid(), id, "stopped", None);
             let position = self.services.journal.forfeit_lease(id, event)?;
             self.services.exchange.audit.durable(position).await?;
         }

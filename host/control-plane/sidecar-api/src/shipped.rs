@@ -6,14 +6,15 @@
 
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Outcome, Record};
-use kgents_exchange::is_call_kind;
 use kgents_peer::messages::{CancelledCalls, StartedTasks, fingerprint};
 use kgents_peer::{identity, receipt};
 use kgents_ports::delegation::ChainEffects;
 use kgents_ports::ownership::{TaskOwner, caller, conversations_with};
-use kgents_ports::principal::{Principal, is_segment};
+use kgents_ports::principal::Principal;
 use kgents_records::journal::Shipped;
 use kgents_types::FailureKind;
+use kgents_types::audit::{ActionType, Reason};
+use kgents_types::caller::{CallerRef, display, display_name, is_segment, is_spiffe_id};
 use kgents_types::validate::ID_BYTES_MAX;
 
 /// The maximum clock skew of a record. A sidecar that is further ahead could not use its SVID.
@@ -30,16 +31,25 @@ const RECORD_BYTES_MAX: usize = kgents_audit::record::RECORD_BYTES_MAX - 64 * 10
 /// The name of a caller without a SPIFFE ID.
 const UNKNOWN: &str = "unknown";
 
-const INVALID: &str = "is invalid";
-const OF_OTHERS: &str = "is about a call between others";
-const FORBIDDEN: &str = "reports a call that policies do not allow";
-const CLAIMS: &str = "claims a task or conversation of another call";
-const TOO_MANY: &str = "exceeds the limit of intents without an outcome";
+/// Why a record is rejected. The message follows "record N" in the rejection event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum Rejection {
+    #[error("is invalid")]
+    Invalid,
+    #[error("is about a call between others")]
+    OfOthers,
+    #[error("reports a call that policies do not allow")]
+    Forbidden,
+    #[error("claims a task or conversation of another call")]
+    FalseClaim,
+    #[error("exceeds the limit of intents without an outcome")]
+    TooManyIntents,
+}
 
 /// A sidecar that ships records.
 pub(crate) struct Sender<'a> {
     pub id: &'a str,
-    pub who: &'a Principal,
+    pub principal: &'a Principal,
     pub cluster: &'a str,
     pub agent: SidecarRelation,
     pub now_ms: u64,
@@ -80,8 +90,12 @@ impl Sender<'_> {
             let fingerprint = fingerprint(&record);
             let chain = self.take_cancellation(&mut record).unwrap_or_default();
             match self.check(&mut record, index, evidence) {
-                Ok(carried) => (owners, run) = (carried, None),
+                Ok(carried) => {
+                    owners = carried;
+                    run = None;
+                }
                 Err(why) => {
+                    tracing::debug!(sidecar = self.id, index, reason = ?why, "rejecting a sidecar's record");
                     if run.is_some() {
                         admitted.pop();
                     }
@@ -94,7 +108,7 @@ impl Sender<'_> {
                 }
             }
             admitted.push(Shipped {
-                sender: self.who.shared_svid(),
+                sender: self.principal.shared_svid(),
                 next: index.saturating_add(1),
                 fingerprint,
                 record,
@@ -117,9 +131,9 @@ impl Sender<'_> {
         cancelled.retain(|name| is_segment(name));
         cancelled.truncate(CANCELLED_MAX);
         (self.agent == SidecarRelation::Own && task.len() <= ID_BYTES_MAX).then(|| ChainEffects {
-            ended_task: Some((self.who.agent_name().to_owned(), task)),
+            ended_task: Some((self.principal.agent_name().to_owned(), task)),
             cancelled,
-            cancelled_by: Some(self.who.svid().to_owned()),
+            cancelled_by: Some(self.principal.svid().to_owned()),
             ..ChainEffects::default()
         })
     }
@@ -129,7 +143,7 @@ impl Sender<'_> {
         record: &mut Record,
         index: u64,
         evidence: &mut impl Evidence,
-    ) -> Result<StartedTasks, &'static str> {
+    ) -> Result<StartedTasks, Rejection> {
         let (svid, kind, target, at_ms) = match &*record {
             Record::Intent(intent) => (
                 &intent.svid,
@@ -145,19 +159,20 @@ impl Sender<'_> {
             }
         };
         if !is_segment(record.event())
-            || !(is_call_kind(kind) || matches!(kind.as_str(), "CONNECT" | "RECOVER"))
+            || !(kind.is_call() || matches!(kind, ActionType::Connect | ActionType::Recover))
             || svid.len().max(target.len()) > NAME_BYTES_MAX
             || at_ms.is_none_or(|at_ms| at_ms > self.now_ms.saturating_add(AHEAD_MS_MAX))
         {
-            return Err(INVALID);
+            return Err(Rejection::Invalid);
         }
-        let is_inbound = self.agent != SidecarRelation::Foreign && target == self.who.agent_name();
-        let is_outbound = svid == self.who.svid();
+        let is_inbound =
+            self.agent != SidecarRelation::Foreign && target == self.principal.agent_name();
+        let is_outbound = svid == self.principal.svid();
         let owners = match record {
-            Record::Intent(_) if !is_inbound && !is_outbound => return Err(OF_OTHERS),
+            Record::Intent(_) if !is_inbound && !is_outbound => return Err(Rejection::OfOthers),
             Record::Intent(intent) => {
                 // Evaluated now, since the policies may change before a stream ends.
-                evidence.denial(&intent.target, intent.action == "INVOKE", None);
+                evidence.denial(&intent.target, intent.action == ActionType::Invoke, None);
                 StartedTasks::new()
             }
             Record::Outcome(Outcome { event, carried }) => {
@@ -171,7 +186,7 @@ impl Sender<'_> {
                     .take()
                     .filter(|_| self.agent == SidecarRelation::Own);
                 let carried = carried.map(|raw| serde_json::from_str(raw.get()));
-                let owners = carried.transpose().map_err(|_| INVALID)?;
+                let owners = carried.transpose().map_err(|_| Rejection::Invalid)?;
                 self.owners(event, owners.unwrap_or_default())?
             }
         };
@@ -179,17 +194,19 @@ impl Sender<'_> {
         let mut bytes = Vec::new();
         let is_encoded = record.encode(&mut bytes).is_ok();
         if !is_encoded || bytes.len() > RECORD_BYTES_MAX {
-            return Err(INVALID);
+            return Err(Rejection::Invalid);
         }
-        evidence.has_room(record).then_some(owners).ok_or(TOO_MANY)
+        evidence
+            .has_room(record)
+            .then_some(owners)
+            .ok_or(Rejection::TooManyIntents)
     }
 
     /// Overwrites the fields that the nucleus knows, and rejects fields that only the nucleus may set.
-    fn stamp(&self, event: &mut AgentAuditEvent) -> Result<(), &'static str> {
+    fn stamp(&self, event: &mut AgentAuditEvent) -> Result<(), Rejection> {
         let metadata = &mut event.metadata;
         let spec = &mut event.spec;
-        let name = spec.agent.svid.rsplit_once('/');
-        if spec.agent.name != name.map_or(UNKNOWN, |(_, name)| name)
+        if !has_name_of(&spec.agent.name, &spec.agent.svid)
             || !metadata.caller_event.as_deref().is_none_or(is_segment)
             || spec.processing.subject.is_some()
             || spec.processing.inference.is_some()
@@ -197,9 +214,10 @@ impl Sender<'_> {
             || spec.action.diff.is_some()
             || metadata.api_key.is_some()
         {
-            return Err(INVALID);
+            return Err(Rejection::Invalid);
         }
-        (metadata.recorded_by, metadata.caller_unverified) = (Some(self.id.to_owned()), false);
+        metadata.recorded_by = Some(self.id.to_owned());
+        metadata.caller_unverified = false;
         spec.agent.cluster = self.cluster.into();
         let usage = &mut spec.processing;
         if usage.tokens > Some(self.claim_tokens_max) {
@@ -212,7 +230,7 @@ impl Sender<'_> {
         let metadata = &mut event.metadata;
         let svid = &event.spec.agent.svid;
         metadata.caller_unverified = !svid.is_empty()
-            && svid != self.who.svid()
+            && svid != self.principal.svid()
             && !evidence.proves_caller(svid, metadata.caller_event.as_deref(), index);
         if let Some(text) = &mut metadata.caller_event {
             text.truncate(receipt::event(text).len());
@@ -223,18 +241,18 @@ impl Sender<'_> {
         &self,
         event: &mut AgentAuditEvent,
         evidence: &mut impl Evidence,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Rejection> {
         let spec = &mut event.spec;
-        let who = self.who;
         let is_refusal = spec.decision.outcome != DecisionOutcome::Allowed
             && spec.decision.reason.is_some()
             && !spec.processing.sent;
         // A request with an invalid header is refused before it has a caller.
         if is_refusal && spec.agent.svid.is_empty() {
-            (spec.agent.name, spec.agent.svid) = (who.name().into(), who.shared_svid());
+            spec.agent.name = self.principal.name().into();
+            spec.agent.svid = self.principal.shared_svid();
         }
-        if spec.agent.svid != who.svid() {
-            return Err(OF_OTHERS);
+        if spec.agent.svid != self.principal.svid() {
+            return Err(Rejection::OfOthers);
         }
         // A permit may depend on the chain, which the record does not prove. The next process has
         // decided with the proof, and recorded the call too.
@@ -243,14 +261,16 @@ impl Sender<'_> {
         if spec.decision.policy == "nucleus" && !spec.processing.sent && chain.is_some() {
             return Ok(());
         }
-        let is_invoke = spec.action.kind == "INVOKE" && !is_refusal && !is_delegated;
+        let is_invoke = spec.action.kind == ActionType::Invoke && !is_refusal && !is_delegated;
         let class = spec.processing.data_class.as_deref();
         match evidence.denial(&spec.action.target, is_invoke, class) {
-            Some(_) if !is_refusal => return Err(FORBIDDEN),
+            Some(_) if !is_refusal => return Err(Rejection::Forbidden),
             // The sidecar cannot tell a hidden agent from a missing one.
-            Some(policy) if spec.decision.reason.as_deref() == Some(unknown_agent()) => {
-                (spec.decision.outcome, spec.decision.policy) =
-                    (DecisionOutcome::Denied, policy.into());
+            Some(policy)
+                if spec.decision.reason == Some(Reason::from(FailureKind::UnknownAgent)) =>
+            {
+                spec.decision.outcome = DecisionOutcome::Denied;
+                spec.decision.policy = policy.into();
                 spec.decision.cause.get_or_insert_default().action = Some("list".to_owned());
             }
             _ => {}
@@ -264,18 +284,25 @@ impl Sender<'_> {
         &self,
         event: &AgentAuditEvent,
         mut owners: StartedTasks,
-    ) -> Result<StartedTasks, &'static str> {
+    ) -> Result<StartedTasks, Rejection> {
         if owners.is_empty() {
             return Ok(owners);
         }
         let spec = &event.spec;
-        let agent = self.who.agent_name();
-        let caller_name = identity::principal(&spec.agent.svid, self.who.trust_domain());
-        let caller_name = caller_name.as_ref().map(caller).ok_or(CLAIMS)?;
-        let home = self.who.trust_domain();
-        let origin = (event.metadata.chain.as_ref()).and_then(|it| it.on_behalf_of.as_ref());
-        let origin = origin.map(|it| {
-            let origin = Principal::parse(&it.svid, home);
+        let agent = self.principal.agent_name();
+        let caller_name = identity::principal(&spec.agent.svid, self.principal.trust_domain());
+        let caller_name = caller_name
+            .as_ref()
+            .map(caller)
+            .ok_or(Rejection::FalseClaim)?;
+        let home = self.principal.trust_domain();
+        let origin = event
+            .metadata
+            .chain
+            .as_ref()
+            .and_then(|chain| chain.on_behalf_of.as_ref());
+        let origin = origin.map(|origin| {
+            let origin = Principal::parse(&origin.svid, home);
             caller(&origin.unwrap_or_else(|_| Principal::anonymous(home)))
         });
         let is_callers = |owner: &TaskOwner| {
@@ -290,7 +317,7 @@ impl Sender<'_> {
             || owners.len() > OWNERS_MAX
             || !owners.iter().all(is_callers)
         {
-            return Err(CLAIMS);
+            return Err(Rejection::FalseClaim);
         }
         if event.metadata.caller_unverified {
             let tasks = owners.iter_mut().filter(|owner| owner.is_task());
@@ -315,8 +342,42 @@ pub(crate) fn is_served_by(owner: &TaskOwner, agent: &str) -> bool {
     }
 }
 
-fn unknown_agent() -> &'static str {
-    kgents_types::Failure::new(FailureKind::UnknownAgent, "")
-        .codes()
-        .reason
+/// Whether a record's caller has the name that belongs to its SPIFFE ID. A refused peer's
+/// certificate can have an ID that is no caller's.
+fn has_name_of(name: &str, svid: &str) -> bool {
+    match CallerRef::of(svid) {
+        Some(caller) => name == caller.name(),
+        None if name == UNKNOWN && !is_spiffe_id(svid) => true,
+        None => svid.contains('/') && display_name(name) == display(svid),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_cannot_give_its_caller_another_name() {
+        for (name, svid, expected) in [
+            (
+                "ada_40example.com",
+                "spiffe://m/users/ada_40example.com",
+                true,
+            ),
+            (
+                "ada@example.com",
+                "spiffe://m/users/ada_40example.com",
+                false,
+            ),
+            ("ada", "spiffe://m/agents/own", false),
+            ("nucleus", "spiffe://m/nucleus", true),
+            ("web", "spiffe://m/ns/a/sa/web", true),
+            ("unknown", "spiffe://m/ns/a/sa/web", false),
+            ("unknown", "", true),
+            ("ada", "", false),
+            ("ada", "ada", false),
+        ] {
+            assert_eq!(has_name_of(name, svid), expected, "{name} {svid}");
+        }
+    }
 }

@@ -21,6 +21,7 @@ use kgents_ports::principal::Principal;
 use kgents_replication::signing::{PublicKey, Scope, Signer};
 use kgents_storage_api::Documents;
 use kgents_svid::Error;
+use kgents_types::audit::{ActionType, Reason};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -191,13 +192,17 @@ impl Sidecars {
     /// Builds the audit event for a sidecar's action. A `reason` marks the action as failed.
     pub(crate) fn event(
         &self,
-        kind: &'static str,
+        kind: ActionType,
         svid: &str,
         id: &str,
         operation: &str,
-        reason: Option<&str>,
+        reason: Option<Reason>,
     ) -> AgentAuditEvent {
-        let outcome = reason.map_or(DecisionOutcome::Allowed, |_| DecisionOutcome::Failed);
+        let outcome = if reason.is_some() {
+            DecisionOutcome::Failed
+        } else {
+            DecisionOutcome::Allowed
+        };
         let target = &format!("sidecar:{id}");
         self.services.exchange.event(Notice {
             kind,
@@ -269,9 +274,9 @@ impl Sidecars {
             .collect::<Vec<_>>()
         {
             let (state, reason) = if member.is_revoked(&revoked) {
-                (State::Revoked, "SIDECAR_REVOKED")
+                (State::Revoked, Reason::SidecarRevoked)
             } else {
-                (State::Lost, "SIDECAR_LOST")
+                (State::Lost, Reason::SidecarLost)
             };
             let written_off = self.services.journal.forfeit_lease(&id, |account| {
                 let shipped = account.shipped;
@@ -282,8 +287,8 @@ impl Sidecars {
                     "records after the first {shipped} are missing, {known} or more; last heard {seen}; \
                      {held} leased tokens count as spent"
                 );
-                tracing::warn!(sidecar = id, gap, reason, "a sidecar is lost");
-                self.event("GAP", &member.svid, &id, &gap, Some(reason))
+                tracing::warn!(sidecar = id, gap, reason = reason.as_str(), "a sidecar is lost");
+                self.event(ActionType::Gap, &member.svid, &id, &gap, Some(reason.clone()))
             });
             if written_off.is_ok() {
                 members.set_state(&id, state);

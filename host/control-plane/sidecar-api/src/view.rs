@@ -5,13 +5,14 @@
 //! identity changes in the agent's namespace. Views share the bytes of reflexes. Cards stay in the
 //! snapshot: a view holds only their names and its recent changes.
 
+use crate::audience::{Audience, decides_listing};
 use crate::model::{Access, Model};
 use crate::pairs::pairs;
 use crate::publish::{AgentEntry, PolicySet, ReflexEntry, Snapshot};
-use crate::statements::Audience;
 use bytes::Bytes;
 use kgents_authorization::{PolicySources, Scope};
 use kgents_codecs::card::declarations::enforces_delegation;
+use kgents_engine::deciders::policy::Source;
 use kgents_peer::items;
 use kgents_peer::server::json;
 use kgents_ports::principal::Principal;
@@ -154,8 +155,9 @@ impl View {
             self.publisher.set(items::PAUSED, Some(paused));
         }
         if is_new || !Arc::ptr_eq(&before.steering, &current.steering) {
-            let own =
-                (current.steering).for_caller(self.principal.svid(), |name| self.has_agent(name));
+            let own = current
+                .steering
+                .for_caller(self.principal.svid(), |name| self.has_agent(name));
             self.publisher.set(items::STEERING, Some(json(&own)));
         }
         if is_new || !Arc::ptr_eq(&before.limits, &current.limits) {
@@ -224,6 +226,11 @@ impl View {
             let store = current.store.as_ref();
             let answers = store.and_then(|store| store.judge(&self.principal, &asks).ok());
             if answers.is_none() {
+                tracing::debug!(
+                    caller = %self.principal.display_name(),
+                    agents = batch.len(),
+                    "hiding agents from a sidecar until their policies can be evaluated"
+                );
                 let names = batch.iter().map(|(name, _)| Arc::clone(name));
                 self.undecided.0.extend(names);
                 self.undecided.1 = Instant::now() + RETRY_AFTER;
@@ -250,7 +257,7 @@ impl View {
             }
             let [old, new] = sets.map(|set| {
                 let statements = set.into_iter().flat_map(|set| &set.statements);
-                statements.filter(|one| one.decides_listing(&self.principal))
+                statements.filter(|policy| decides_listing(policy, &self.principal))
             });
             if old.ne(new) {
                 changed.insert(tenant(set).map(str::to_owned));
@@ -296,7 +303,7 @@ impl View {
                 tenant(set).is_none() || tenant(set) == entry.agent.origin.namespace()
             };
             let audience = Audience {
-                who: &self.principal,
+                principal: &self.principal,
                 served: served
                     .filter(|item| governs(item))
                     .map(|item| &*item.agent.name),
@@ -312,11 +319,22 @@ impl View {
                 names.any(|name| self.has_agent(name))
             });
             let statements = is_relevant.then_some(&set.statements).into_iter().flatten();
-            let applying = statements.filter(|one| one.applies(&audience));
+            let applying = statements.filter(|policy| audience.needs(policy));
+            let sources = applying.map(|policy| Source {
+                name: policy.source.clone(),
+                text: policy.text.clone(),
+            });
             let subset = PolicySources {
                 namespace: set.whole.namespace.clone(),
-                sources: applying.map(|one| one.source.clone()).collect(),
+                sources: sources.collect(),
             };
+            tracing::debug!(
+                caller = %self.principal.display_name(),
+                namespace = name,
+                selected = subset.sources.len(),
+                total = set.statements.len(),
+                "selected the policies for a sidecar"
+            );
             // A sidecar keeps the mesh folder's set until it gets another.
             let item =
                 (subset.namespace.is_none() || !subset.sources.is_empty()).then(|| json(&subset));
@@ -378,7 +396,7 @@ impl View {
     /// Without an agent's endpoint, a sidecar of any release relays its calls through the nucleus.
     fn calls_directly(&self, name: &str) -> bool {
         let settings = self.snapshot.settings.as_ref();
-        let mesh_namespace = settings.and_then(|it| it.mesh_namespace.as_deref());
+        let mesh_namespace = settings.and_then(|settings| settings.mesh_namespace.as_deref());
         let entry = self.snapshot.agents.get(name);
         let namespace = entry.and_then(|entry| entry.agent.origin.namespace());
         self.has_agent(name) && !self.principal.leaves_its_tenant(namespace, mesh_namespace)

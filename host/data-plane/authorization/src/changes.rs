@@ -30,6 +30,12 @@ impl PolicyStore {
 
     /// Puts policies in force. The caller holds `loading`.
     pub(crate) fn activate(&self, generation: Generation) {
+        tracing::debug!(
+            generation = generation.number,
+            folder_policies = generation.folder.ids.len(),
+            namespaces = generation.namespaces.len(),
+            "activating policies"
+        );
         let generation = Arc::new(generation);
         self.current.store(Arc::clone(&generation));
         if let Some(listener) = &*self.listener.lock() {

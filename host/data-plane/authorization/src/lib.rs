@@ -21,7 +21,7 @@ pub use namespace::{NamespacePolicies, PolicySources, Scope};
 
 use arc_swap::ArcSwap;
 use kgents_engine::LoadError;
-use kgents_engine::deciders::policy::{Mesh, Query, Source, Warning};
+use kgents_engine::deciders::policy::{Mesh, Query, Source, Statement, Warning};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Item, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Failure, FailureKind};
@@ -181,6 +181,10 @@ impl PolicyStore {
                 Ok(())
             }
             Err(error) => {
+                tracing::debug!(
+                    code = error.code(),
+                    "keeping the active policies, since the new ones failed to load"
+                );
                 *self.problems.lock() = match &error {
                     LoadError::Problems(problems) => problems.iter().map(describe).collect(),
                     LoadError::Engine(error) => vec![error.to_string()],
@@ -211,6 +215,11 @@ impl PolicyStore {
         mesh: &Mesh,
     ) -> Result<Vec<Warning>, kgents_engine::Error> {
         self.decider.lint(sources, mesh)
+    }
+
+    /// Splits a valid set of files into its policies. Blocks.
+    pub fn split(&self, sources: &[Source]) -> Result<Vec<Statement>, LoadError> {
+        self.decider.split(sources)
     }
 
     /// Returns the number of active policies and the last load's problems.
@@ -262,9 +271,10 @@ impl PolicyStore {
         // A `forbid` with `@approval` has nothing to hold if no set permits the request.
         for decision in decisions
             .iter_mut()
-            .filter(|it| !it.allowed && it.approval.is_some())
+            .filter(|decision| !decision.allowed && decision.approval.is_some())
         {
-            (decision.approval, decision.policy) = (None, PolicyDecision::none().policy);
+            decision.approval = None;
+            decision.policy = PolicyDecision::none().policy;
         }
         self.apply_sources(current, with_shadows, principal, requests, &mut decisions)?;
         Ok(decisions)
@@ -288,7 +298,9 @@ impl PolicyStore {
             set.evaluate(&subject, queries)
         };
         let decisions = verdicts.and_then(|verdicts| {
-            let decisions = verdicts.into_iter().map(|it| loaded.judgement(it));
+            let decisions = verdicts
+                .into_iter()
+                .map(|verdict| loaded.judgement(verdict));
             let mut decisions: Vec<_> = decisions.collect();
             tool_rules::add_arguments_read(set, &subject, queries, &mut decisions)?;
             Ok(decisions)
@@ -339,6 +351,11 @@ impl kgents_ports::Policy for PolicyStore {
                 for (real, shadow) in evaluated.iter_mut().zip(shadows).filter(|(real, shadow)| {
                     (real.allowed, &real.policy) != (shadow.allowed, &shadow.policy)
                 }) {
+                    tracing::debug!(
+                        policy = %shadow.policy,
+                        allowed = shadow.allowed,
+                        "a shadow policy would change the decision"
+                    );
                     real.shadow = Some(Arc::new(kgents_audit::Shadow {
                         allowed: shadow.allowed,
                         policy: shadow.policy.to_string(),
@@ -412,7 +429,7 @@ fn key<'a>(
         annotations,
         generation: generation.number,
         principal: principal.policy_key(),
-        has_namespace: [principal, principal.origin()].map(|it| it.namespace().is_some()),
+        has_namespace: [principal, principal.origin()].map(|caller| caller.namespace().is_some()),
         action: *action,
         resource,
         revision,

@@ -127,6 +127,7 @@ impl PolicyStore {
                     let authority = scope.authority(principal, request);
                     *decision = match answers.next() {
                         Some(answer) if answer.allowed && authority == Authority::ForbidOnly => {
+                            tracing::debug!(policy = %answer.policy, "ignoring a tenant's permit of an action that it may only forbid");
                             continue;
                         }
                         Some(_) if decision.allowed && authority == Authority::PermitOnly => {
@@ -155,10 +156,15 @@ impl PolicyStore {
 fn combine(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
     let no_match = PolicyDecision::none().policy;
     let both = [first, second];
-    let find = |test: &dyn Fn(&PolicyDecision) -> bool| both.into_iter().find(|it| test(it));
-    let forbid = find(&|it| !it.allowed && it.policy != no_match && it.approval.is_none());
-    let permit = find(&|it| it.allowed);
-    let deciding = forbid.or(find(&|it| it.approval.is_some())).or(permit);
+    let find =
+        |test: &dyn Fn(&PolicyDecision) -> bool| both.into_iter().find(|decision| test(decision));
+    let forbid = find(&|decision| {
+        !decision.allowed && decision.policy != no_match && decision.approval.is_none()
+    });
+    let permit = find(&|decision| decision.allowed);
+    let deciding = forbid
+        .or(find(&|decision| decision.approval.is_some()))
+        .or(permit);
     let checked = first.checked.iter().chain(&*second.checked);
     PolicyDecision {
         allowed: forbid.is_none() && permit.is_some(),

@@ -3,8 +3,9 @@
 use super::{Generation, PolicyStore};
 use kgents_directory::Agent;
 use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
-use kgents_ports::principal::{Chain, Principal, PrincipalKind};
+use kgents_ports::principal::{Chain, Principal};
 use kgents_ports::{Action, Item, PolicyRequest, Resource};
+use kgents_types::caller::PrincipalKind;
 
 /// The group of every authenticated local principal except reflexes.
 const EVERYONE: &str = "everyone";

@@ -1,7 +1,8 @@
 //! The allowlist of actions that a tenant's policies decide on the tenant's own resources.
 
 use kgents_ports::Action;
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
+use kgents_types::caller::PrincipalKind;
 
 /// The effect that a tenant's policies can have on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,8 +18,8 @@ mod router_world;
 pub use agents_handle::Agents;
 pub use health_handle::Health;
 pub use pheromone_handle::Pheromones;
-pub use policy_handle::{LoadError, Policy, PolicySet};
-pub use remote::{ERROR_STATUS, Remote};
+pub use policy_handle::{FormatError, LoadError, Policy, PolicySet};
+pub use remote::{Remote, RemoteError};
 pub use router_handle::Router;
 pub use router_model::{LoadModelError, RouterModel};
 
@@ -60,6 +60,9 @@ pub mod policy {
         Attribute, Kind, Problem, Query, Source, Subject, Value, Verdict,
     };
     pub use super::bindings::policy_linter::exports::kgents::policy::linting::{Mesh, Warning};
+    pub use super::bindings::policy_splitter::exports::kgents::policy::splitting::{
+        Constraint, EntityType, Statement,
+    };
     pub use super::bindings::policy_tools::exports::kgents::policy::tooling::ToolRule;
 }
 

@@ -49,8 +49,8 @@ mod store;
 pub use artifact::{Artifact, Origin, Precompiled, Stamp};
 pub use config::{CallLimits, EngineConfig};
 pub use deciders::{
-    Agents, Artifacts, Deciders, Health, LoadError, LoadModelError, Pheromones, Policy, PolicySet,
-    Remote, Router, RouterModel,
+    Agents, Artifacts, Deciders, FormatError, Health, LoadError, LoadModelError, Pheromones,
+    Policy, PolicySet, Remote, RemoteError, Router, RouterModel,
 };
 pub use engine::Engine;
 pub use error::Error;

@@ -52,3 +52,11 @@ pub(crate) mod policy_tools {
 pub(crate) mod policy_linter {
     wasmtime::component::bindgen!({ path: "../../../wit/policy", world: "linter" });
 }
+
+pub(crate) mod policy_splitter {
+    wasmtime::component::bindgen!({
+        path: "../../../wit/policy",
+        world: "splitter",
+        additional_derives: [PartialEq],
+    });
+}

@@ -12,8 +12,9 @@ use wasmtime::{Result as Outcome, Store};
 
 use super::bindings::policy::{Policy as World, PolicyPre as WorldPre};
 use super::bindings::policy_linter::LinterPre;
+use super::bindings::policy_splitter::SplitterPre;
 use super::bindings::policy_tools::{Tools, ToolsPre};
-use super::policy::{Mesh, Problem, Query, Source, Subject, ToolRule, Verdict, Warning};
+use super::policy::{Mesh, Problem, Query, Source, Statement, Subject, ToolRule, Verdict, Warning};
 use super::policy_remote;
 use super::remote::{Remote, RemoteClient};
 use super::{bind_world, instance_error};
@@ -48,6 +49,20 @@ impl LoadError {
             Self::Engine(error) => error.code(),
         }
     }
+}
+
+/// Policy text could not be formatted.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum FormatError {
+    /// The text cannot be parsed, or exceeds a limit.
+    #[error("{message}")]
+    Invalid {
+        /// The decider's description of the problem.
+        message: String,
+    },
+    /// The decider failed.
+    #[error(transparent)]
+    Engine(#[from] Error),
 }
 
 /// The policy decider, which loads policy sets.
@@ -154,9 +169,7 @@ impl Policy {
         .map_err(|error| failure(&factory.decider, &limits, &error))?;
         Ok(text)
     }
-}
 
-impl Policy {
     /// Returns, for each name, the ids of the policies with that annotation.
     pub fn annotated(
         &self,
@@ -181,9 +194,31 @@ impl Policy {
         })
     }
 
-    /// Formats Cedar text, or returns its parse error.
-    pub fn format(&self, text: &str) -> Result<Result<String, String>, Error> {
-        self.with_tools(|tools, store| tools.kgents_policy_tooling().call_format(store, text))
+    /// Formats Cedar text in the standard layout.
+    pub fn format(&self, text: &str) -> Result<String, FormatError> {
+        self.with_tools(|tools, store| tools.kgents_policy_tooling().call_format(store, text))?
+            .map_err(|message| FormatError::Invalid { message })
+    }
+
+    /// Splits a valid set of files into its policies, in the order in which they are written.
+    /// Parses the files, and blocks.
+    pub fn split(&self, sources: &[Source]) -> Result<Vec<Statement>, LoadError> {
+        let statements = self.in_new_instance(|component, store| {
+            let splitter = SplitterPre::new(component)?.instantiate(&mut *store)?;
+            splitter
+                .kgents_policy_splitting()
+                .call_split(store, &pairs(sources))
+        })?;
+        statements.map_err(|problems| {
+            let problems = problems.into_iter().map(|problem| Problem {
+                source: problem.source,
+                policy: None,
+                line: problem.line,
+                message: problem.message,
+                hint: None,
+            });
+            LoadError::Problems(problems.collect())
+        })
     }
 
     /// Finds valid policies that do not do what they seem to say.
@@ -318,7 +353,10 @@ impl PolicySet {
     /// Returns one verdict per query, in order. Callers must treat an error as a denial.
     pub fn evaluate(&self, subject: &Subject, queries: &[Query]) -> Result<Vec<Verdict>, Error> {
         match &self.remote {
-            Some(client) => policy_remote::evaluate(client, self, subject, queries),
+            Some(client) => {
+                let slice = |queries: &[Query]| self.slice(subject, queries);
+                policy_remote::evaluate(client, &self.ids, &slice, subject, queries)
+            }
             None => self.evaluate_locally(subject, queries),
         }
     }
@@ -348,7 +386,7 @@ impl PolicySet {
     }
 
     /// Returns the policies whose scope matches one of the queries.
-    pub(super) fn slice(&self, subject: &Subject, queries: &[Query]) -> Result<Vec<Source>, Error> {
+    fn slice(&self, subject: &Subject, queries: &[Query]) -> Result<Vec<Source>, Error> {
         self.call_with_set((SLICING, "slice"), subject, queries)
     }
 

@@ -5,7 +5,6 @@ use kgents_decide_wire::BODY_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::policy::{Problem, Query, Source, Subject, Verdict};
-use super::policy_handle::PolicySet;
 use super::remote::RemoteClient;
 use crate::error::Error;
 
@@ -32,9 +31,12 @@ struct Evaluation {
 
 /// Returns one verdict per query, in order. Verdicts are independent, so a batch that exceeds the
 /// request size limit is split in half.
+///
+/// `set_ids` are the sorted ids of the whole set, and `slice` selects its policies for some queries.
 pub(super) fn evaluate(
     client: &RemoteClient,
-    set: &PolicySet,
+    set_ids: &[String],
+    slice: &impl Fn(&[Query]) -> Result<Vec<Source>, Error>,
     subject: &Subject,
     queries: &[Query],
 ) -> Result<Vec<Verdict>, Error> {
@@ -42,14 +44,14 @@ pub(super) fn evaluate(
         return Ok(Vec::new());
     }
     let body = client.body(&Request::Evaluate {
-        sources: &set.slice(subject, queries)?,
+        sources: &slice(queries)?,
         subject,
         queries,
     })?;
     if body.len() > BODY_BYTES_MAX && queries.len() > 1 {
         let (first, second) = queries.split_at(queries.len() / 2);
-        let mut verdicts = evaluate(client, set, subject, first)?;
-        verdicts.extend(evaluate(client, set, subject, second)?);
+        let mut verdicts = evaluate(client, set_ids, slice, subject, first)?;
+        verdicts.extend(evaluate(client, set_ids, slice, subject, second)?);
         return Ok(verdicts);
     }
     let Response::Evaluate(evaluation) = client.send(body)?;
@@ -62,7 +64,7 @@ pub(super) fn evaluate(
     // The response counts the policies of the slice, and the caller those of the whole set.
     for index in verdicts.iter_mut().flat_map(|verdict| &mut verdict.checked) {
         let id = ids.get(*index as usize);
-        let in_set = id.and_then(|id| u32::try_from(set.ids().binary_search(id).ok()?).ok());
+        let in_set = id.and_then(|id| u32::try_from(set_ids.binary_search(id).ok()?).ok());
         *index = in_set.ok_or_else(|| mismatch("names an unknown policy"))?;
     }
     Ok(verdicts)
