@@ -14,10 +14,13 @@
 //! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
 //! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply). [`inquiry`]
 //! parses questions to n-gent and t-gent, [`answers`] handles other questions about the mesh,
-//! [`why`] explains a request, and [`risk`] assesses proposals.
+//! [`why`] explains a request, and [`risk`] assesses proposals. `callers` and `codes` read the
+//! names and codes in the host's records.
 
 pub mod answers;
 pub mod bindings;
+mod callers;
+mod codes;
 pub mod command;
 pub mod exact;
 pub mod inquiry;

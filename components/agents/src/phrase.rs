@@ -1,5 +1,8 @@
 //! Formats an outcome as English text and as a JSON object.
 
+use kgents_caller::display_account;
+
+use crate::callers::shown;
 use crate::json::{Object, list, string};
 use crate::operation::{Account, Consumer, Listing, Outcome, Reply};
 
@@ -11,7 +14,7 @@ pub fn phrase(outcome: &Outcome) -> Reply {
             format!(
                 "{} moved to {}. {}",
                 tokens(*moved),
-                account.name,
+                display_account(&account.name),
                 balance(account)
             ),
             figures("allocate", account).number("tokens", *moved),
@@ -20,15 +23,18 @@ pub fn phrase(outcome: &Outcome) -> Reply {
             format!(
                 "{} charged to {}. {}",
                 tokens(*charged),
-                account.name,
+                display_account(&account.name),
                 balance(account)
             ),
             figures("settle", account).number("tokens", *charged),
         ),
         Outcome::TopConsumers(consumers) => top_consumers(consumers),
-        Outcome::Found(listings) => {
-            found(&listings.iter().map(|one| (one, None)).collect::<Vec<_>>())
-        }
+        Outcome::Found(listings) => found(
+            &listings
+                .iter()
+                .map(|listing| (listing, None))
+                .collect::<Vec<_>>(),
+        ),
         Outcome::Agents(listings) => agents(listings),
         Outcome::Described(listing) => (
             described(listing),
@@ -37,7 +43,8 @@ pub fn phrase(outcome: &Outcome) -> Reply {
         Outcome::Echoed(text) => (text.clone(), operation("echo").text("text", text)),
         Outcome::NoAccount(account) => (
             format!(
-                "There is no account `{account}`. Allocate tokens to it first, or ask for the top consumers to see which accounts there are."
+                "There is no account `{}`. Allocate tokens to it first, or ask for the top consumers to see which accounts there are.",
+                display_account(account)
             ),
             Object::new()
                 .text("error", "no-account")
@@ -82,7 +89,10 @@ fn figures(name: &str, account: &Account) -> Object {
 fn balance(account: &Account) -> String {
     let window = window(&account.window);
     if account.allocated == 0 {
-        return format!("{} has no tokens allocated{window}.", account.name);
+        return format!(
+            "{} has no tokens allocated{window}.",
+            display_account(&account.name)
+        );
     }
     let reserved = match account.reserved {
         0 => String::new(),
@@ -90,7 +100,7 @@ fn balance(account: &Account) -> String {
     };
     format!(
         "{} has {} of {} left{window} ({}): {} spent{reserved}.",
-        account.name,
+        display_account(&account.name),
         grouped(account.free),
         tokens(account.allocated),
         percent(account.free, account.allocated),
@@ -108,7 +118,7 @@ fn window(window: &str) -> String {
 }
 
 fn insufficient(account: &str, asked: u64, available: u64) -> String {
-    let asked_for = format!("{} for {account}: ", tokens(asked));
+    let asked_for = format!("{} for {}: ", tokens(asked), display_account(account));
     let advice = match available {
         0 => String::from(
             "none are free. Wait until the budget's window starts anew, or have it raised.",
@@ -142,12 +152,12 @@ fn top_consumers(consumers: &[Consumer]) -> (String, Object) {
         .number("tokens", total);
     let text = match consumers {
         [] => String::from("Nobody has used any tokens in this window."),
-        [only] => format!("{} used most: {}.", only.name, tokens(only.tokens)),
+        [only] => format!("{} used most: {}.", shown(&only.name), tokens(only.tokens)),
         _ => {
             let lines = numbered(consumers.iter().map(|consumer| {
                 format!(
                     "{}: {} ({})",
-                    consumer.name,
+                    shown(&consumer.name),
                     tokens(consumer.tokens),
                     percent(consumer.tokens, total)
                 )
@@ -170,9 +180,9 @@ pub(crate) fn found(listings: &[(&Listing, Option<&str>)]) -> (String, Object) {
         ),
         [(only, cluster)] => format!("{} can do this: {}", named(only, *cluster), about(only)),
         [(best, _), ..] => {
-            let lines = listings
-                .iter()
-                .map(|(one, cluster)| format!("{}: {}", named(one, *cluster), about(one)));
+            let lines = listings.iter().map(|(listing, cluster)| {
+                format!("{}: {}", named(listing, *cluster), about(listing))
+            });
             format!(
                 "{} agents could do this, {} best:{}",
                 listings.len(),

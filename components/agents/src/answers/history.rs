@@ -1,13 +1,15 @@
 //! Lists the audit events of a task or a caller.
 
 use crate::bindings::answering::{Entry, History};
+use crate::callers::shown;
+use crate::codes::ActionType;
 
 /// Formats the counts of events by outcome, and one line for each of the latest.
 pub fn narrate(history: &History) -> String {
     let about = if history.is_task {
         format!("task {}", history.subject)
     } else {
-        format!("calls by {} today (UTC)", history.subject)
+        format!("calls by {} today (UTC)", shown(&history.subject))
     };
     let scope = if history.is_auditor {
         ""
@@ -28,12 +30,16 @@ fn line(entry: &Entry) -> String {
     let details = entry.details.iter();
     let details = details.map(|(field, value)| format!(", {field} {}", value.escape_debug()));
     let details = details.collect::<Vec<_>>().concat();
-    let method = match entry.kind.as_str() {
-        "HOLD_CALL" => "waited for approval to call",
+    let method = match ActionType::from(entry.kind.as_str()) {
+        ActionType::HoldCall => "waited for approval to call",
         _ => entry.method.as_str(),
     };
     format!(
         "\n- {} {} {method} {}{details}: {end}, {} ms, policy {}",
-        entry.timestamp, entry.caller, entry.target, entry.latency_ms, entry.policy
+        entry.timestamp,
+        shown(&entry.caller),
+        entry.target,
+        entry.latency_ms,
+        entry.policy
     )
 }

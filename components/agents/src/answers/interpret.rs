@@ -4,6 +4,7 @@
 use super::text::Words;
 use super::{guides, keywords, matches, state, totals, trail};
 use crate::bindings::answering::{EventOutcome, EventQuery, Evidence, Lookup, Need, Source, Step};
+use crate::codes::ActionType;
 use crate::inquiry::{Inquiry, inquire};
 use crate::operation::{CONSUMERS_DEFAULT, Message, Operation};
 use crate::usage::unclear;
@@ -160,10 +161,14 @@ impl Question<'_> {
             }
             _ => None,
         };
-        let query = |target, outcome, actions: &[&str]| EventQuery {
+        let query = |target, outcome, actions: &[ActionType]| EventQuery {
             target,
             outcome,
-            actions: actions.iter().map(|&action| action.to_owned()).collect(),
+            actions: actions
+                .iter()
+                .filter_map(|action| action.name())
+                .map(str::to_owned)
+                .collect(),
         };
         let events =
             |outcome, actions| Source::Events(vec![query(subject.clone(), outcome, actions)]);
@@ -174,14 +179,20 @@ impl Question<'_> {
             "pending-approvals" => Source::Approvals,
             "list-policies" => Source::Policies,
             "list-budgets" => Source::Budgets,
-            "model-cost" => events(None, &["INFER"]),
-            "call-counts" => events(None, &["INVOKE", "INFER"]),
-            "slowest-agents" => events(Some(Allowed), &["INVOKE"]),
-            "agent-callers" => events(None, &["INVOKE"]),
+            "model-cost" => events(None, &[ActionType::Infer]),
+            "call-counts" => events(None, &[ActionType::Invoke, ActionType::Infer]),
+            "slowest-agents" => events(Some(Allowed), &[ActionType::Invoke]),
+            "agent-callers" => events(None, &[ActionType::Invoke]),
             "recent-activity" => match trail::outcome_asked(&self.words) {
                 None => events(
                     None,
-                    &["INVOKE", "INFER", "HOLD_CALL", "REGISTER", "REMOVE"],
+                    &[
+                        ActionType::Invoke,
+                        ActionType::Infer,
+                        ActionType::HoldCall,
+                        ActionType::Register,
+                        ActionType::Remove,
+                    ],
                 ),
                 outcome => events(outcome, &[]),
             },

@@ -140,6 +140,28 @@ mod tests {
     }
 
     #[test]
+    fn the_denial_of_a_person_is_found_by_her_address() {
+        let Facts::Events(mut events) = events() else {
+            panic!("not events");
+        };
+        let lookup = Lookup {
+            topic: "last-denial".into(),
+            subject: None,
+            source: Source::Nothing,
+        };
+        for (caller, shown) in [
+            ("o_27brien_40example.com", "o'brien@example.com"),
+            ("oauth.O_27Brien_40example.com", "oauth.O'Brien@example.com"),
+        ] {
+            events.all[0].caller = caller.into();
+            let facts = Facts::Events(events.clone());
+            let reply = report("Why was O'Brien@Example.com denied?", &lookup, &facts).unwrap();
+            let expected = format!("T {shown} called parrot");
+            assert!(reply.text.contains(&expected), "{}", reply.text);
+        }
+    }
+
+    #[test]
     fn answers_about_the_state_leave_out_absent_facts() {
         let spending = Spending {
             account: "sales".into(),

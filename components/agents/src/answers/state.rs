@@ -1,9 +1,10 @@
 //! Answers about the mesh's present state: spending, tools, health, approvals and policies.
 
 use super::Answer;
-use super::text::{bullets, counted, plain};
+use super::text::{bullets, counted, plain, plain_caller};
 use crate::bindings::answering::{Approval, Health, Policies, Spending, Toolset};
 use crate::json::{Object, strings};
+use kgents_caller::display_account;
 use std::collections::BTreeMap;
 
 /// With more servers than this, an answer only counts their tools.
@@ -30,7 +31,8 @@ pub(super) fn own_spending(spending: Option<&Spending>) -> Answer {
         _ => "in total",
     };
     let mut lines = vec![format!(
-        "You have spent {spent} tokens {period}, from the account `{account}`."
+        "You have spent {spent} tokens {period}, from the account `{}`.",
+        display_account(account)
     )];
     lines.extend(free.map(|free| format!("It has {free} tokens left.")));
     let data = Object::new()
@@ -132,7 +134,7 @@ fn approval_line(approval: &Approval) -> String {
         .unwrap_or_default();
     let subject = match approval.caller.as_str() {
         "" => "a change to".to_owned(),
-        caller => format!("a call by {} to", plain(caller)),
+        caller => format!("a call by {} to", plain_caller(caller)),
     };
     format!("{}: {subject} {}{tool}", approval.id, approval.agent)
 }

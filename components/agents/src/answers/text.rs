@@ -1,5 +1,7 @@
 //! Splits questions into words, and formats the parts of answers.
 
+use crate::callers::{is_address, shown};
+
 /// Maximum number of bytes read from a question. Bounds the work for a text with few words.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of words read from a question.
@@ -7,19 +9,38 @@ const WORDS_MAX: usize = 64;
 /// Maximum number of items that an answer lists.
 pub(super) const LISTED_MAX: usize = 10;
 const NAME_CHARS_MAX: usize = 80;
+/// The symbols that separate words, except in an email address.
+const ADDRESS_SYMBOLS: [char; 4] = ['@', '+', '\'', '%'];
 
-/// The words of a question in lower case, without "the". A name is one word.
+/// The words of a question in lower case, without "the". A name or an email address is one word.
 pub(super) struct Words(Vec<String>);
 
 pub(super) fn is_in(list: &str, word: &str) -> bool {
     list.split(' ').any(|entry| entry == word)
 }
 
+fn is_name_character(character: char) -> bool {
+    character.is_alphanumeric() || "-_.".contains(character)
+}
+
+/// Splits text at [`ADDRESS_SYMBOLS`]. An email address only loses its quotes and a possessive.
+fn split_unless_address(text: &str) -> Vec<&str> {
+    let trimmed = text.trim_end_matches('.').trim_matches(ADDRESS_SYMBOLS);
+    if !is_address(trimmed) {
+        return text.split(ADDRESS_SYMBOLS).collect();
+    }
+    match trimmed.strip_suffix("'s") {
+        Some(address) => vec![address, "s"],
+        None => vec![trimmed],
+    }
+}
+
 impl Words {
     pub fn of(text: &str) -> Self {
         let (head, _) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
         let words = head
-            .split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c))
+            .split(|c: char| !is_name_character(c) && !ADDRESS_SYMBOLS.contains(&c))
+            .flat_map(split_unless_address)
             .map(|word| word.trim_matches('.').to_lowercase())
             .filter(|word| !word.is_empty() && word != "the");
         Self(words.take(WORDS_MAX).collect())
@@ -83,6 +104,16 @@ pub(super) fn plain(name: &str) -> String {
     clipped.escape_debug().to_string()
 }
 
+/// Like [`plain`], for a caller's Cedar ID. An email address can have an apostrophe.
+pub(super) fn plain_caller(cedar_id: &str) -> String {
+    plain(&shown(cedar_id)).replace("\\'", "'")
+}
+
+/// Like [`plain`], for the name of a budget account.
+pub(super) fn plain_account(account: &str) -> String {
+    plain(&kgents_caller::display_account(account)).replace("\\'", "'")
+}
+
 /// Formats "1 call" or "2 calls".
 pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
@@ -111,6 +142,15 @@ mod tests {
         ] {
             assert_eq!(Words::of(text).marks_as_account(name), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn an_email_address_is_one_word() {
+        let words = Words::of("Was 'O'Brien+ci@example.com' or a@b.c's call to @parrot's denied?");
+        assert_eq!(
+            words.iter().collect::<Vec<_>>().join(" "),
+            "was o'brien+ci@example.com or a@b.c s call to parrot s denied"
+        );
     }
 
     #[test]

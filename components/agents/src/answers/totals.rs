@@ -1,7 +1,7 @@
 //! Answers that add up budgets, calls, latencies and the cost of models.
 
 use super::Answer;
-use super::text::{bullets, counted, plain};
+use super::text::{bullets, counted, plain, plain_account};
 use super::trail::scope;
 use crate::bindings::answering::{Budget, EventOutcome, Events};
 use crate::json::{Object, list, strings};
@@ -51,7 +51,7 @@ fn budget_line(budget: &Budget) -> String {
     let cost = |limit| format!(", cost {} of {}", money(budget.cost_micros), money(limit));
     format!(
         "{} ({}): {} of {} tokens spent ({}%){}",
-        plain(&budget.name),
+        plain_account(&budget.name),
         budget.window,
         budget.spent,
         budget.allocated,

@@ -2,11 +2,14 @@
 
 use super::Answer;
 use super::keywords::{FAILED, REFUSED};
-use super::text::{LISTED_MAX, Words, bullets, counted, plain};
+use super::text::{LISTED_MAX, Words, bullets, counted, plain, plain_caller};
 use crate::bindings::answering::{Event, EventOutcome, Events};
+use crate::callers::cedar_ids;
+use crate::codes::ActionType;
 use crate::json::{Object, list, string, strings};
 use crate::name::is_label;
-use std::collections::BTreeMap;
+use kgents_caller::removal_id;
+use std::collections::{BTreeMap, BTreeSet};
 
 const EXPLAIN: &str = "kgents policy explain --as USER invoke AGENT";
 
@@ -38,7 +41,7 @@ pub(super) fn caller_list(subject: Option<&str>, events: &Events) -> Answer {
     let mut lines = vec![format!("{about} {}: {reached}.", scope(events))];
     lines.extend(bullets(counts.iter().map(|((caller, agent), calls)| {
         let times = counted(*calls, "time");
-        format!("{} called {} {times}", plain(caller), plain(agent))
+        format!("{} called {} {times}", plain_caller(caller), plain(agent))
     })));
     if denied > 0 {
         lines.push(format!("Denied, and not counted: {denied}."));
@@ -96,8 +99,9 @@ pub(super) fn recent_activity(words: &Words, events: &Events) -> Answer {
 pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events) -> Answer {
     let about =
         |event: &&Event| subject.is_none_or(|name| name == event.target || name == event.caller);
+    let named: BTreeSet<String> = words.iter().flat_map(cedar_ids).collect();
     let best = events.all.iter().filter(about).max_by_key(|&event| {
-        let is_named = words.iter().any(|word| word == event.caller);
+        let is_named = named.contains(&*removal_id(&event.caller));
         let is_target = subject == Some(&event.target);
         (is_named, is_target, event.is_own, &event.timestamp)
     });
@@ -133,9 +137,9 @@ pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events)
 }
 
 fn summary(event: &Event) -> String {
-    let verb = match event.kind.as_str() {
-        "INVOKE" | "INFER" => "called".to_owned(),
-        "HOLD_CALL" => "waited for approval to call".to_owned(),
+    let verb = match ActionType::from(event.kind.as_str()) {
+        ActionType::Invoke | ActionType::Infer => "called".to_owned(),
+        ActionType::HoldCall => "waited for approval to call".to_owned(),
         _ => format!("sent {} to", plain(&event.method)),
     };
     let detail = event.detail.as_deref();
@@ -143,7 +147,7 @@ fn summary(event: &Event) -> String {
     format!(
         "{} {} {verb} {}{}: {}",
         plain(&event.timestamp),
-        plain(&event.caller),
+        plain_caller(&event.caller),
         plain(&event.target),
         detail.unwrap_or_default(),
         plain(event.reason.as_deref().unwrap_or("ok")),

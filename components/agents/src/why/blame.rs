@@ -1,6 +1,7 @@
 //! Finds the call that caused a failure, by following failures down the tree.
 
 use crate::bindings::explaining::{Call, Ending, Request};
+use crate::codes::Reason;
 use std::collections::BTreeSet;
 
 /// Returns the index of the call that caused the failure, at or below the call that was asked about
@@ -53,7 +54,7 @@ fn failed_child(calls: &[Call], parent: usize) -> Option<usize> {
         if call.ending == Ending::Ok {
             retried.insert(key);
         }
-        has_failed(call) && call.reason != "CANCELLED" && !retried.contains(&key)
+        has_failed(call) && call.reason() != Reason::Cancelled && !retried.contains(&key)
     });
     found.map(|(index, _)| index)
 }
@@ -69,11 +70,11 @@ fn first_failure(calls: &[Call], parent: usize) -> Option<usize> {
 fn blamed_child(calls: &[Call], index: usize) -> Option<usize> {
     let parent = calls.get(index)?;
     // The mesh itself ended such a call, whatever its agent was doing.
-    let is_mesh = ["UNAVAILABLE", "INTERNAL_ERROR"].contains(&parent.reason.as_str());
+    let is_mesh = matches!(parent.reason(), Reason::Unavailable | Reason::InternalError);
     if parent.ending == Ending::Denied || is_mesh && parent.status.is_none() {
         return None;
     }
-    if !["TIMED_OUT", "CANCELLED"].contains(&parent.reason.as_str()) {
+    if !matches!(parent.reason(), Reason::TimedOut | Reason::Cancelled) {
         return failed_child(calls, index);
     }
     // A child that took most of the time explains a timeout, whether or not it succeeded later.

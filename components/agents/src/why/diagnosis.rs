@@ -1,6 +1,11 @@
 //! Names the step that decided a failed call, and says what happened in it.
 
+use kgents_caller::{ANONYMOUS, CallerRef, PrincipalKind, display, display_account, display_name};
+use std::borrow::Cow;
+
 use crate::bindings::explaining::{Call, Ending};
+use crate::callers::shown;
+use crate::codes::{Cause, PolicyAction, Reason};
 
 /// The step of the request path that decided a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,37 +70,38 @@ const MESH_RULES: [(&str, Step, &str); 7] = [
 
 /// Each code of a cause, with what it says about the target.
 #[rustfmt::skip]
-const CAUSES: [(&str, Step, &str); 22] = [
-    ("NAME_NOT_RESOLVED", Step::Connection, "has a host name that DNS does not know"),
-    ("CONNECTION_REFUSED", Step::Connection, "refused the connection: nothing listens on its port"),
-    ("NO_ROUTE", Step::Connection, "is on a host that does not answer"),
-    ("CONNECTION_CLOSED", Step::Connection, "closed the connection before it had answered"),
-    ("ADDRESS_NOT_ALLOWED", Step::Connection, "has an address that the egress allowlist denies"),
-    ("PROXY_FAILED", Step::Connection, "could not be reached through the proxy"),
-    ("CERTIFICATE_UNTRUSTED", Step::Connection, "presented a certificate that no trusted CA has signed"),
-    ("CERTIFICATE_EXPIRED", Step::Connection, "presented a certificate that has expired or is not valid yet"),
-    ("CERTIFICATE_WRONG_NAME", Step::Connection, "presented a certificate for another host"),
-    ("CA_FILE_UNUSABLE", Step::Connection, "has a `caFile` that cannot be used"),
-    ("TLS_NOT_SERVED", Step::Connection, "serves plain HTTP, but its URL says https"),
-    ("TLS_REQUIRED", Step::Connection, "serves TLS, but its URL says http"),
-    ("TLS_FAILED", Step::Connection, "failed the TLS handshake"),
-    ("WRONG_PATH", Step::Connection, "serves nothing at the path of its URL"),
-    ("WRONG_PROTOCOL", Step::Target, "did not answer in the protocol of its card"),
-    ("CREDENTIALS_REJECTED", Step::Connection, "rejected the mesh's credentials"),
-    ("AUTHORIZATION_SERVER_FAILED", Step::Connection, "needs a token that its authorization server did not give"),
-    ("SECRET_MISSING", Step::Connection, "needs a secret that the mesh does not have"),
-    ("PROGRAM_NOT_STARTED", Step::Connection, "is a program that could not be started"),
-    ("PROGRAM_EXITED", Step::Target, "is a program that exited"),
-    ("PAUSED", Step::Mesh, "was paused by an operator"),
-    ("PANIC", Step::Mesh, "was not served because the mesh panicked"),
+const CAUSES: [(Cause, Step, &str); 22] = [
+    (Cause::NameNotResolved, Step::Connection, "has a host name that DNS does not know"),
+    (Cause::ConnectionRefused, Step::Connection, "refused the connection: nothing listens on its port"),
+    (Cause::NoRoute, Step::Connection, "is on a host that does not answer"),
+    (Cause::ConnectionClosed, Step::Connection, "closed the connection before it had answered"),
+    (Cause::AddressNotAllowed, Step::Connection, "has an address that the egress allowlist denies"),
+    (Cause::ProxyFailed, Step::Connection, "could not be reached through the proxy"),
+    (Cause::CertificateUntrusted, Step::Connection, "presented a certificate that no trusted CA has signed"),
+    (Cause::CertificateExpired, Step::Connection, "presented a certificate that has expired or is not valid yet"),
+    (Cause::CertificateWrongName, Step::Connection, "presented a certificate for another host"),
+    (Cause::CaFileUnusable, Step::Connection, "has a `caFile` that cannot be used"),
+    (Cause::TlsNotServed, Step::Connection, "serves plain HTTP, but its URL says https"),
+    (Cause::TlsRequired, Step::Connection, "serves TLS, but its URL says http"),
+    (Cause::TlsFailed, Step::Connection, "failed the TLS handshake"),
+    (Cause::WrongPath, Step::Connection, "serves nothing at the path of its URL"),
+    (Cause::WrongProtocol, Step::Target, "did not answer in the protocol of its card"),
+    (Cause::CredentialsRejected, Step::Connection, "rejected the mesh's credentials"),
+    (Cause::AuthorizationServerFailed, Step::Connection, "needs a token that its authorization server did not give"),
+    (Cause::SecretMissing, Step::Connection, "needs a secret that the mesh does not have"),
+    (Cause::ProgramNotStarted, Step::Connection, "is a program that could not be started"),
+    (Cause::ProgramExited, Step::Target, "is a program that exited"),
+    (Cause::Paused, Step::Mesh, "was paused by an operator"),
+    (Cause::Panic, Step::Mesh, "was not served because the mesh panicked"),
 ];
 
 pub(super) fn diagnose(call: &Call) -> Diagnosis {
     let (step, name, mut sentences) = match decision(call) {
         Some((step, name, text)) => {
             // The caller of a hidden agent is told that it does not exist.
-            let is_new = step != Step::Policy || call.reason == "DENIED" && !call.item.is_empty();
-            let told = Some(sentence(&call.message)).filter(|it| is_new && !it.is_empty());
+            let is_new =
+                step != Step::Policy || call.reason() == Reason::Denied && !call.item.is_empty();
+            let told = Some(sentence(&call.message)).filter(|told| is_new && !told.is_empty());
             (step, name, [text].into_iter().chain(told).collect())
         }
         None => {
@@ -117,10 +123,28 @@ pub(super) fn diagnose(call: &Call) -> Diagnosis {
     }
 }
 
-/// The last segment of the SPIFFE ID that the policies judged.
-pub(super) fn principal_name(call: &Call) -> &str {
-    let name = call.principal.rsplit('/').next();
-    name.filter(|name| !name.is_empty()).unwrap_or("anonymous")
+/// The display name of the caller that the policies judged.
+pub(super) fn principal_name(call: &Call) -> Cow<'_, str> {
+    if call.principal.is_empty() {
+        ANONYMOUS.into()
+    } else {
+        display(&call.principal)
+    }
+}
+
+/// The kind of the caller that the policies judged; `None` for an anonymous one.
+pub(super) fn principal_kind(call: &Call) -> Option<PrincipalKind> {
+    CallerRef::of(&call.principal).map(CallerRef::kind)
+}
+
+/// A group's display name, with its Cedar ID if that differs: a policy must name the latter.
+fn group_name(cedar_id: &str) -> String {
+    let name = display_name(cedar_id);
+    if name == cedar_id {
+        name.into_owned()
+    } else {
+        format!("{name} (`{cedar_id}` in policies)")
+    }
 }
 
 /// The step, name and sentence for a call that the mesh refused.
@@ -132,8 +156,8 @@ fn decision(call: &Call) -> Option<(Step, String, String)> {
         return None;
     }
     let (step, name, text) = if let Some(reflex) = policy.strip_prefix("reflex:") {
-        let step = match call.reason.as_str() {
-            "RATE_LIMITED" => Step::RateLimit,
+        let step = match call.reason() {
+            Reason::RateLimited => Step::RateLimit,
             _ => Step::Reflex,
         };
         let part = if call.was_sent { "response" } else { "call" };
@@ -154,7 +178,8 @@ fn decision(call: &Call) -> Option<(Step, String, String)> {
     } else if !call.denied_action.is_empty() {
         (Step::Policy, policy.as_str(), policy_denial(call))
     } else if !account.is_empty() {
-        let text = format!("The budget of `{account}` did not cover the call.");
+        let owner = display_account(account);
+        let text = format!("The budget of `{owner}` did not cover the call.");
         (Step::Budget, account.as_str(), text)
     } else if !approval.is_empty() {
         let text = format!("The approval `{approval}` was not granted.");
@@ -167,34 +192,47 @@ fn decision(call: &Call) -> Option<(Step, String, String)> {
 
 fn policy_denial(call: &Call) -> String {
     let name = principal_name(call);
-    let caller = &call.caller;
+    let caller = shown(&call.caller);
     let action = &call.denied_action;
-    let who = if name == caller || call.principal.is_empty() {
+    let subject = if name == caller || name == call.caller || call.principal.is_empty() {
         format!("`{name}`")
     } else {
         format!("`{name}`, on whose behalf `{caller}` called,")
     };
     let target = call.target.strip_prefix("model:").unwrap_or(&call.target);
-    let what = match (action.as_str(), call.item.as_str()) {
-        ("act-alone", _) => format!("use `{target}` without a caller to act for (`act-alone`)"),
-        ("infer", _) if call.target == "mesh" => "use a model that no provider serves".to_owned(),
-        ("infer", _) => format!("use the model `{target}`"),
-        ("invoke", item) if !item.is_empty() => format!("use `{item}` of `{target}`"),
-        ("list" | "invoke" | "route", _) => format!("{action} `{target}`"),
+    let what = match (call.denied_action(), call.item.as_str()) {
+        (PolicyAction::ActAlone, _) => {
+            format!("use `{target}` without a caller to act for (`act-alone`)")
+        }
+        (PolicyAction::Infer, _) if call.target == "mesh" => {
+            "use a model that no provider serves".to_owned()
+        }
+        (PolicyAction::Infer, _) => format!("use the model `{target}`"),
+        (PolicyAction::Invoke, item) if !item.is_empty() => format!("use `{item}` of `{target}`"),
+        (PolicyAction::List | PolicyAction::Invoke | PolicyAction::Route, _) => {
+            format!("{action} `{target}`")
+        }
         _ => format!("perform the action `{action}`"),
     };
     let groups = match call.groups.as_deref() {
-        Some([]) if call.principal.contains("/users/") => format!(" `{name}` was in no group."),
+        Some([]) if principal_kind(call) == Some(PrincipalKind::User) => {
+            format!(" `{name}` was in no group.")
+        }
         Some([]) | None => String::new(),
-        Some(groups) => format!(" The groups of `{name}` were: {}.", groups.join(", ")),
+        Some(groups) => {
+            let groups: Vec<_> = groups.iter().map(|group| group_name(group)).collect();
+            format!(" The groups of `{name}` were: {}.", groups.join(", "))
+        }
     };
     let text = match call.policy.as_str() {
-        "default-deny" => format!("No policy permitted {who} to {what}.{groups}"),
-        "policy-error" => format!("A policy failed to evaluate, so {who} could not {what}."),
-        policy => format!("The policy `{policy}` forbade {who} to {what}."),
+        "default-deny" => format!("No policy permitted {subject} to {what}.{groups}"),
+        "policy-error" => format!("A policy failed to evaluate, so {subject} could not {what}."),
+        policy => format!("The policy `{policy}` forbade {subject} to {what}."),
     };
-    match call.reason.as_str() {
-        "UNKNOWN_AGENT" => format!("{text} The caller was told that the agent does not exist."),
+    match call.reason() {
+        Reason::UnknownAgent => {
+            format!("{text} The caller was told that the agent does not exist.")
+        }
         _ => text,
     }
 }
@@ -204,74 +242,76 @@ fn policy_denial(call: &Call) -> String {
 fn failure(call: &Call) -> (Step, String) {
     let target = format!("`{}`", call.target);
     let status = call.status.filter(|status| *status >= 300);
-    let status = status.map_or_else(String::new, |it| format!(", with the HTTP status {it}"));
-    let cause = CAUSES.iter().find(|(code, ..)| *code == call.cause);
+    let status = status.map_or_else(String::new, |code| format!(", with the HTTP status {code}"));
+    let cause = CAUSES.iter().find(|(code, ..)| *code == call.cause());
     let seconds = super::tree::seconds(call.duration_ms.unwrap_or(0));
-    let (step, recorded) = match (cause, call.reason.as_str()) {
+    let (step, recorded) = match (cause, call.reason()) {
         (Some((_, step, text)), _) => (*step, format!("{target} {text}{status}")),
         _ if !matches!(call.ending, Ending::Denied | Ending::Failed) => (
             Step::Timeout,
             format!("{target} took most of the time that its caller had"),
         ),
-        (_, "UNREACHABLE") => (
+        (_, Reason::Unreachable) => (
             Step::Connection,
             format!("{target} could not be reached{status}"),
         ),
-        (_, "TIMED_OUT") => (
+        (_, Reason::TimedOut) => (
             Step::Timeout,
             format!("{target} did not answer within {seconds}"),
         ),
-        (_, "CANCELLED") if call.depth > 0 => (
+        (_, Reason::Cancelled) if call.depth > 0 => (
             Step::Timeout,
             format!("{target} had not answered after {seconds}, when its caller left"),
         ),
-        (_, "CANCELLED") => (
+        (_, Reason::Cancelled) => (
             Step::Caller,
             format!("the caller disconnected after {seconds}"),
         ),
-        (_, "TASK_FAILED") => (
+        (_, Reason::TaskFailed) => (
             Step::Target,
             format!("{target} reported that its task failed"),
         ),
-        (_, "TOOL_ERROR") => (
+        (_, Reason::ToolError) => (
             Step::Target,
             format!("a tool of {target} returned an error"),
         ),
-        (_, "INVALID_AGENT_RESPONSE") => (
+        (_, Reason::InvalidAgentResponse) => (
             Step::Target,
             format!("{target} sent an invalid response{status}"),
         ),
-        (_, "UNAUTHENTICATED") => (
+        (_, Reason::Unauthenticated) => (
             Step::Authentication,
             "the caller's token or key was missing or invalid".to_owned(),
         ),
-        (_, "UNKNOWN_AGENT") => (
+        (_, Reason::UnknownAgent) => (
             Step::Routing,
             "the caller named an unknown agent".to_owned(),
         ),
-        (_, "NOBODY_FOUND") => (Step::Routing, "no agent matched the message".to_owned()),
-        (_, "BUDGET_EXHAUSTED") => (Step::Budget, "a budget did not cover the call".to_owned()),
-        (_, "UNAVAILABLE" | "INTERNAL_ERROR") if status.is_empty() => {
+        (_, Reason::NobodyFound) => (Step::Routing, "no agent matched the message".to_owned()),
+        (_, Reason::BudgetExhausted) => {
+            (Step::Budget, "a budget did not cover the call".to_owned())
+        }
+        (_, Reason::Unavailable | Reason::InternalError) if status.is_empty() => {
             (Step::Mesh, "the mesh could not serve the call".to_owned())
         }
-        (_, "AGENT_ERROR") if !call.message.is_empty() => {
+        (_, Reason::AgentError) if !call.message.is_empty() => {
             return (
                 Step::Target,
                 format!("{target} returned an error: {}", call.message),
             );
         }
         // The mesh checks a message to an MCP server after it has counted the call as sent.
-        (_, "INVALID_PARAMS" | "TASK_NOT_FOUND" | "UNSUPPORTED_OPERATION") => (
+        (_, Reason::InvalidParams | Reason::TaskNotFound | Reason::UnsupportedOperation) => (
             Step::Request,
             format!("the request was refused with {}", call.reason),
         ),
-        (_, reason) if call.was_sent => (
+        _ if call.was_sent => (
             Step::Target,
-            format!("{target} answered with {reason}{status}"),
+            format!("{target} answered with {}{status}", call.reason),
         ),
-        (_, reason) => (
+        _ => (
             Step::Request,
-            format!("the mesh refused the request with {reason}"),
+            format!("the mesh refused the request with {}", call.reason),
         ),
     };
     let text = match step {

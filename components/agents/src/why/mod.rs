@@ -13,6 +13,8 @@ pub use blame::find_cause;
 use crate::bindings::explaining::{
     Call, Ending, Explanation, Finding, Request, Surroundings, Trend,
 };
+use crate::callers::shown;
+use crate::codes::{ActionType, RoutingMethod};
 use diagnosis::{Diagnosis, Step, diagnose};
 
 const DAY_SECONDS: u64 = 24 * 60 * 60;
@@ -32,9 +34,13 @@ pub fn explain(request: &Request, surroundings: &Surroundings) -> Explanation {
     let index = find_cause(request);
     let cause = index.and_then(|index| Some((index, request.calls.get(index)?)));
     let (rows, drawing) = tree::draw(request, index);
-    let (mut lines, finding, mut next) = match cause {
-        Some((index, call)) => {
-            let diagnosis = diagnose(call);
+    let diagnosed = cause.map(|(index, call)| (index, call, diagnose(call)));
+    // The mesh's own refusal needs no other cause.
+    let may_have_other_cause = diagnosed
+        .as_ref()
+        .is_none_or(|(.., diagnosis)| matches!(diagnosis.step, Step::Target | Step::Timeout));
+    let (mut lines, finding, mut next) = match diagnosed {
+        Some((index, call, diagnosis)) => {
             let next = remedy::after_failure(call, diagnosis.step, request.is_operator);
             let lines = describe_failure(focus, call, &diagnosis, surroundings.trend);
             let finding = Finding {
@@ -50,11 +56,7 @@ pub fn explain(request: &Request, surroundings: &Surroundings) -> Explanation {
             (describe_success(focus), None, next)
         }
     };
-    // The mesh's own refusal needs no other cause.
-    if finding
-        .as_ref()
-        .is_none_or(|it| ["target", "timeout"].contains(&it.step.as_str()))
-    {
+    if may_have_other_cause {
         let call = cause.map_or(focus, |(_, call)| call);
         if let Some((line, advice)) = remedy::from_surroundings(call, surroundings) {
             lines.push(line);
@@ -78,10 +80,12 @@ pub fn explain(request: &Request, surroundings: &Surroundings) -> Explanation {
 }
 
 fn summary(call: &Call, now_ms: u64) -> String {
-    let did = match (call.kind.as_str(), call.target.as_str()) {
-        ("INVOKE" | "HOLD_CALL", "mesh") => "sent a message".to_owned(),
-        ("INFER", "mesh") => "called a model".to_owned(),
-        ("INVOKE" | "HOLD_CALL" | "INFER" | "", _) => format!("called {}", tree::target(call)),
+    let called = || format!("called {}", tree::target(call));
+    let did = match (call.kind(), call.target.as_str()) {
+        (ActionType::Invoke | ActionType::HoldCall, "mesh") => "sent a message".to_owned(),
+        (ActionType::Infer, "mesh") => "called a model".to_owned(),
+        (ActionType::Invoke | ActionType::HoldCall | ActionType::Infer, _) => called(),
+        _ if call.kind.is_empty() => called(),
         (_, "mesh") => format!("sent {}", call.method),
         (_, target) => format!("sent {} to {target}", call.method),
     };
@@ -100,7 +104,8 @@ fn summary(call: &Call, now_ms: u64) -> String {
     };
     format!(
         "{}, {age} ago: {} {did} and {result}",
-        call.event, call.caller
+        call.event,
+        shown(&call.caller)
     )
 }
 
@@ -123,7 +128,7 @@ fn describe_failure(
     lines.extend(
         trend
             .filter(|_| is_down)
-            .and_then(|it| describe_trend(cause, it)),
+            .and_then(|trend| describe_trend(cause, trend)),
     );
     lines
 }
@@ -146,18 +151,24 @@ fn describe_trend(call: &Call, trend: Trend) -> Option<String> {
 fn describe_success(call: &Call) -> Vec<String> {
     let target = &call.target;
     let chosen = call.routing.iter().map(|routing| {
-        let why = match routing.method.as_str() {
-            "exact" => return format!("The request named `{target}`, or a task or skill of it."),
-            "rule" if routing.rule.is_empty() => return format!("A rule chose `{target}`."),
-            "rule" => return format!("The rule `{}` chose `{target}`.", routing.rule),
-            "fallback" => return format!("No agent matched, so the fallback `{target}` answered."),
-            "conversation" => "it last answered in this conversation",
-            "cache" => "it was chosen for the same text before",
-            "similar" => "it was chosen for a similar text before",
-            "classifier" => "the message resembles its examples",
-            "search" => "its card matches the message best",
-            "federated" => "it was the best choice among all clusters",
-            other => other,
+        let why = match routing.method() {
+            RoutingMethod::Exact => {
+                return format!("The request named `{target}`, or a task or skill of it.");
+            }
+            RoutingMethod::Rule if routing.rule.is_empty() => {
+                return format!("A rule chose `{target}`.");
+            }
+            RoutingMethod::Rule => return format!("The rule `{}` chose `{target}`.", routing.rule),
+            RoutingMethod::Fallback => {
+                return format!("No agent matched, so the fallback `{target}` answered.");
+            }
+            RoutingMethod::Conversation => "it last answered in this conversation",
+            RoutingMethod::Cache => "it was chosen for the same text before",
+            RoutingMethod::Similar => "it was chosen for a similar text before",
+            RoutingMethod::Classifier => "the message resembles its examples",
+            RoutingMethod::Search => "its card matches the message best",
+            RoutingMethod::Federated => "it was the best choice among all clusters",
+            RoutingMethod::Other => &routing.method,
         };
         let percent = routing.percent;
         format!("The router chose `{target}`, with a confidence of {percent} %: {why}.")

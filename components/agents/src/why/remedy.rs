@@ -1,38 +1,43 @@
 //! Says what to do after a failure, with the command that mends it or checks the repair.
 
-use super::diagnosis::{Step, principal_name};
+use kgents_caller::{
+    CallerRef, PrincipalKind, USER_ACCOUNT_PREFIX, display_account, is_spiffe_id, shell_word,
+};
+
+use super::diagnosis::{Step, principal_kind, principal_name};
 use crate::bindings::explaining::{Advice, Call, Ending, Request, Surroundings};
+use crate::codes::{Cause, PolicyAction, RoutingMethod};
 
 const CHECK: &str = "kgents check";
 
 /// Each code of a cause, with the operator's repair. `{}` is the target's address, or else its name.
 #[rustfmt::skip]
-const REPAIRS: [(&str, &str); 16] = [
-    ("NAME_NOT_RESOLVED", "correct the host name of {}"),
-    ("CONNECTION_REFUSED", "start {}, or correct the port in its URL"),
-    ("NO_ROUTE", "check the host, firewall and network policies of {}"),
-    ("CONNECTION_CLOSED", "read the log of {}, which may have crashed"),
-    ("CERTIFICATE_EXPIRED", "renew the certificate of {}"),
-    ("CERTIFICATE_WRONG_NAME", "use a host name that the certificate of {} covers, or reissue it"),
-    ("CERTIFICATE_UNTRUSTED", "trust the CA of {} with `caFile` or `SSL_CERT_FILE`"),
-    ("CA_FILE_UNUSABLE", "correct the `caFile` of {}"),
-    ("TLS_NOT_SERVED", "change https to http in the URL of {}"),
-    ("TLS_FAILED", "use http in the URL of {} if its port has no TLS, or else check its TLS settings"),
-    ("TLS_REQUIRED", "change http to https in the URL of {}"),
-    ("WRONG_PATH", "correct the path in the URL of {}"),
-    ("WRONG_PROTOCOL", "correct the URL or the protocol in the card of {}"),
-    ("CREDENTIALS_REJECTED", "set valid `credentials` in the card of {}"),
-    ("SECRET_MISSING", "provide the file or variable in the `credentials` of {}"),
-    ("PROGRAM_NOT_STARTED", "install the program of {} and make it executable, or correct its `command`, `cwd` or `env`"),
+const REPAIRS: [(Cause, &str); 16] = [
+    (Cause::NameNotResolved, "correct the host name of {}"),
+    (Cause::ConnectionRefused, "start {}, or correct the port in its URL"),
+    (Cause::NoRoute, "check the host, firewall and network policies of {}"),
+    (Cause::ConnectionClosed, "read the log of {}, which may have crashed"),
+    (Cause::CertificateExpired, "renew the certificate of {}"),
+    (Cause::CertificateWrongName, "use a host name that the certificate of {} covers, or reissue it"),
+    (Cause::CertificateUntrusted, "trust the CA of {} with `caFile` or `SSL_CERT_FILE`"),
+    (Cause::CaFileUnusable, "correct the `caFile` of {}"),
+    (Cause::TlsNotServed, "change https to http in the URL of {}"),
+    (Cause::TlsFailed, "use http in the URL of {} if its port has no TLS, or else check its TLS settings"),
+    (Cause::TlsRequired, "change http to https in the URL of {}"),
+    (Cause::WrongPath, "correct the path in the URL of {}"),
+    (Cause::WrongProtocol, "correct the URL or the protocol in the card of {}"),
+    (Cause::CredentialsRejected, "set valid `credentials` in the card of {}"),
+    (Cause::SecretMissing, "provide the file or variable in the `credentials` of {}"),
+    (Cause::ProgramNotStarted, "install the program of {} and make it executable, or correct its `command`, `cwd` or `env`"),
 ];
 
 /// The repairs that differ for a provider of models, which has no card.
 #[rustfmt::skip]
-const PROVIDER_REPAIRS: [(&str, &str); 4] = [
-    ("CERTIFICATE_UNTRUSTED", "trust the CA of {} with `SSL_CERT_FILE`"),
-    ("WRONG_PATH", "correct the `url` of {} in mesh.yaml (OpenAI's API ends in `/v1`) and restart the mesh"),
-    ("CREDENTIALS_REJECTED", "put a valid key into the `key_file` of {}"),
-    ("SECRET_MISSING", "put the key into the `key_file` of {}"),
+const PROVIDER_REPAIRS: [(Cause, &str); 4] = [
+    (Cause::CertificateUntrusted, "trust the CA of {} with `SSL_CERT_FILE`"),
+    (Cause::WrongPath, "correct the `url` of {} in mesh.yaml (OpenAI's API ends in `/v1`) and restart the mesh"),
+    (Cause::CredentialsRejected, "put a valid key into the `key_file` of {}"),
+    (Cause::SecretMissing, "put the key into the `key_file` of {}"),
 ];
 
 fn advice(text: impl Into<String>, command: impl Into<Option<String>>) -> Advice {
@@ -42,23 +47,14 @@ fn advice(text: impl Into<String>, command: impl Into<Option<String>>) -> Advice
     }
 }
 
-/// Quotes a name for a POSIX shell. A sidecar or another cluster may have recorded any text.
-fn word(name: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:@/".contains(letter);
-    if !name.is_empty() && name.chars().all(is_plain) {
-        name.to_owned()
-    } else {
-        format!("'{}'", name.replace('\'', "'\\''"))
-    }
-}
-
 /// The advice after the failure of `call` in `step`.
 pub(super) fn after_failure(call: &Call, step: Step, is_operator: bool) -> Advice {
     let ask_operator = || {
-        let command = format!("kgents why {}", word(&call.event));
+        let command = format!("kgents why {}", shell_word(&call.event));
         advice("ask an operator to run", command)
     };
-    let is_operators = matches!(step, Step::Connection | Step::Mesh) && call.cause != "PAUSED";
+    let is_operators =
+        matches!(step, Step::Connection | Step::Mesh) && call.cause() != Cause::Paused;
     if !is_operator && (is_operators || call.depth > 0 && step != Step::Login) {
         return ask_operator();
     }
@@ -90,7 +86,7 @@ fn repair(call: &Call) -> Option<String> {
         None => (&[], format!("`{}`", call.target)),
     };
     let mut repairs = own.iter().chain(&REPAIRS);
-    let (_, repair) = repairs.find(|(code, _)| *code == call.cause)?;
+    let (_, repair) = repairs.find(|(code, _)| *code == call.cause())?;
     Some(repair.replace("{}", &place))
 }
 
@@ -101,7 +97,7 @@ fn larger_budget(call: &Call) -> Advice {
         Some(namespace) => {
             format!("raise the share of `{namespace}` under `budget.shares` in the chart's values")
         }
-        None if account.starts_with("users/") => {
+        None if account.starts_with(USER_ACCOUNT_PREFIX) => {
             "raise `perUser` in the Budget of `mesh`, or give the user a Budget".to_owned()
         }
         None => format!("raise `tokens` or `cost` in the Budget of `{account}`"),
@@ -110,20 +106,24 @@ fn larger_budget(call: &Call) -> Advice {
     let wait = resets.map_or_else(String::new, |resets| format!(", or wait ({resets})"));
     advice(
         format!("{raise}{wait}; for its use, run"),
-        format!("kgents budget show {}", word(account)),
+        format!(
+            "kgents budget show {}",
+            shell_word(&display_account(account))
+        ),
     )
 }
 
 /// Advice that is more exact than the error's own hint.
 fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
-    let target = word(&call.target);
+    let target = shell_word(&call.target);
     let run = if is_operator {
         "run"
     } else {
         "ask an operator to run"
     };
     // The errors of a sidecar's own port name its SPIFFE ID.
-    if call.cause == "CONNECTION_REFUSED" && call.message.starts_with("`spiffe://") {
+    let is_sidecar = call.message.strip_prefix('`').is_some_and(is_spiffe_id);
+    if call.cause() == Cause::ConnectionRefused && is_sidecar {
         let text = format!(
             "start the sidecar of `{}`, or correct its `--advertise`, then run",
             call.target
@@ -133,7 +133,7 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
     if let Some(repair) = repair(call) {
         // A health probe passes at a target that answers, and providers get none.
         let is_probed = call.status.is_none()
-            && call.cause != "WRONG_PROTOCOL"
+            && call.cause() != Cause::WrongProtocol
             && !call.target.starts_with("model:");
         return is_operator.then(|| {
             if is_probed {
@@ -143,12 +143,12 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             }
         });
     }
-    Some(match (step, call.cause.as_str()) {
-        (_, "PAUSED") => advice(
+    Some(match (step, call.cause()) {
+        (_, Cause::Paused) => advice(
             format!("to end the pause, {run}"),
             format!("kgents agents resume {target}"),
         ),
-        (_, "PROGRAM_EXITED") if is_operator => advice(
+        (_, Cause::ProgramExited) if is_operator => advice(
             "correct what the program reports (it gets only the variables in its `env`), then run",
             format!("kgents agents restart {target}"),
         ),
@@ -161,7 +161,7 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             format!("kgents connect {target}"),
         ),
         (Step::Reflex | Step::RateLimit, _) if is_operator => {
-            let rule = word(call.policy.strip_prefix("reflex:")?);
+            let rule = shell_word(call.policy.strip_prefix("reflex:")?);
             let first = if step == Step::Reflex {
                 "change the request"
             } else {
@@ -212,11 +212,11 @@ fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
         Step::Routing => advice("list the agents with", "kgents agents list".to_owned()),
         Step::Approval => advice(
             "repeat the call to ask again; for the decision, run",
-            format!("kgents approvals show {}", word(&call.approval)),
+            format!("kgents approvals show {}", shell_word(&call.approval)),
         ),
         Step::Delegation if is_operator => advice(
             "see all calls of the request with",
-            format!("kgents audit tree {}", word(&call.event)),
+            format!("kgents audit tree {}", shell_word(&call.event)),
         ),
         Step::Reflex | Step::Request => advice("change the request", None),
         Step::RateLimit | Step::Budget => advice("try again later", None),
@@ -255,33 +255,40 @@ fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
             return Some(advice(text, None));
         }
     }
-    let (flag, entity) = match call.principal.rsplit('/').nth(1) {
-        Some("agents") => ("--calling-agent", "Agent"),
-        Some("reflexes") => {
-            let command = format!("kgents access grant --reflex {}", word(name));
+    let (flag, entity) = match principal_kind(call) {
+        Some(PrincipalKind::Agent) => ("--calling-agent", "Agent"),
+        Some(PrincipalKind::Reflex) => {
+            let command = format!("kgents access grant --reflex {}", shell_word(&name));
             return Some(advice(format!("{you}grant the access"), command));
         }
         _ => ("--user", "User"),
     };
-    let what = match (action, call.target.strip_prefix("model:")) {
-        ("act-alone", _) => return None,
-        ("infer", Some(model)) => format!("--model {}", word(model)),
-        ("list" | "invoke", None) if call.is_tool => {
+    let principal = CallerRef::of(&call.principal);
+    let what = match (call.denied_action(), call.target.strip_prefix("model:")) {
+        (PolicyAction::ActAlone, _) => return None,
+        (PolicyAction::Infer, Some(model)) => format!("--model {}", shell_word(model)),
+        (PolicyAction::List | PolicyAction::Invoke, None) if call.is_tool => {
             format!(
                 "--agent {} --tools {}",
-                word(&call.target),
-                word(&call.item)
+                shell_word(&call.target),
+                shell_word(&call.item)
             )
         }
-        ("list" | "invoke" | "route" | "read-task" | "cancel-task", None)
-            if call.target != "mesh" =>
-        {
-            format!("--agent {}", word(&call.target))
+        (
+            PolicyAction::List
+            | PolicyAction::Invoke
+            | PolicyAction::Route
+            | PolicyAction::ReadTask
+            | PolicyAction::CancelTask,
+            None,
+        ) if call.target != "mesh" => {
+            format!("--agent {}", shell_word(&call.target))
         }
         _ => {
+            let cedar_id = principal.map_or(&*name, |principal| principal.name());
             return Some(advice(
                 format!(
-                    "{you}add a policy such as `permit (principal == {entity}::\"{name}\", action == Action::\"{action}\", resource);`"
+                    "{you}add a policy such as `permit (principal == {entity}::\"{cedar_id}\", action == Action::\"{action}\", resource);`"
                 ),
                 None,
             ));
@@ -289,13 +296,15 @@ fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
     };
     // A grant names only a cluster's own callers.
     if !call.decided_in.is_empty() {
-        let text = format!(
-            "{you}add a policy that permits {} to {action} it",
-            call.principal
-        );
+        let cedar_id = &call.principal;
+        let text = if principal.is_some_and(|principal| principal.name() != name) {
+            format!("{you}add a policy that permits {name} ({cedar_id}) to {action} it")
+        } else {
+            format!("{you}add a policy that permits {cedar_id} to {action} it")
+        };
         return Some(advice(text, None));
     }
-    let command = format!("kgents access grant {flag} {} {what}", word(name));
+    let command = format!("kgents access grant {flag} {} {what}", shell_word(&name));
     Some(advice(format!("{you}grant the access"), command))
 }
 
@@ -312,18 +321,21 @@ pub(super) fn without_failure(request: &Request, focus: &Call) -> Option<Advice>
         } else {
             advice(
                 "wait for an approver; for the decision, run",
-                format!("kgents approvals show {}", word(&held.approval)),
+                format!("kgents approvals show {}", shell_word(&held.approval)),
             )
         });
     }
-    let is_fallback = (focus.routing.as_ref()).is_some_and(|it| it.method == "fallback");
+    let is_fallback = focus
+        .routing
+        .as_ref()
+        .is_some_and(|routing| routing.method() == RoutingMethod::Fallback);
     let text =
         "add the question to an agent's examples; `kgents route QUESTION --explain` has the scores";
     is_fallback.then(|| advice(text, None))
 }
 
 fn approval(call: &Call) -> Advice {
-    let id = word(&call.approval);
+    let id = shell_word(&call.approval);
     advice(
         format!("review the call with `kgents approvals show {id}`; to permit it, run"),
         format!("kgents approvals approve {id}"),
@@ -343,5 +355,8 @@ pub(super) fn from_surroundings(call: &Call, around: &Surroundings) -> Option<(S
         "Meanwhile a call of `{target}` to `{callee}` got {reason}. It had no `baggage` header, so it may belong to this request."
     );
     let text = format!("have `{target}` pass on `baggage`; to explain its call, run");
-    Some((line, advice(text, format!("kgents why {}", word(event)))))
+    Some((
+        line,
+        advice(text, format!("kgents why {}", shell_word(event))),
+    ))
 }

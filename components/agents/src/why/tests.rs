@@ -150,6 +150,35 @@ fn a_name_in_a_command_stays_one_word() {
     );
 }
 
+#[test]
+fn people_read_the_display_name_and_cedar_text_has_the_cedar_id() {
+    let mut request = request("0 shop DENIED 0-1");
+    let call = &mut request.calls[0];
+    call.caller = "o_27brien_40example.com".into();
+    call.principal = format!("spiffe://kgents.io/users/{}", call.caller);
+    call.policy = "default-deny".into();
+    call.denied_action = "invoke".into();
+    let text = explain(&request, &around(None)).text;
+    assert!(text.contains("No policy permitted `o'brien@example.com` to invoke"));
+    assert!(text.ends_with(r"grant --user 'o'\''brien@example.com' --agent shop"));
+    assert!(!text.contains("_40"), "{text}");
+
+    request.calls[0].denied_action = "audit".into();
+    let text = explain(&request, &around(None)).text;
+    assert!(
+        text.contains(r#"User::"o_27brien_40example.com""#),
+        "{text}"
+    );
+
+    let call = &mut request.calls[0];
+    call.denied_action.clear();
+    call.account = "users/ada_40example.com".into();
+    let explanation = explain(&request, &around(None));
+    assert!(explanation.text.ends_with("show users/ada@example.com"));
+    assert!(!explanation.text.contains("_40"), "{}", explanation.text);
+    assert_eq!(explanation.cause.unwrap().name, "users/ada_40example.com");
+}
+
 proptest! {
     #[test]
     fn any_tree_is_drawn_within_a_screen_with_its_cause(

@@ -1,6 +1,8 @@
 //! Draws the calls of a request as a tree, one line each.
 
 use crate::bindings::explaining::{Call, Ending, Request, Row};
+use crate::callers;
+use crate::codes::RoutingMethod;
 use crate::phrase::grouped;
 
 /// A screen holds this many. The calls that lead to the cause are shown besides.
@@ -23,7 +25,7 @@ pub(super) fn draw(request: &Request, cause: Option<usize>) -> (Vec<Row>, String
         format!(
             "{}{} → {}",
             branches(&depths, place),
-            call.caller,
+            callers::shown(&call.caller),
             row.target
         )
     });
@@ -102,10 +104,15 @@ pub(super) fn seconds(ms: u64) -> String {
 fn row(index: usize, call: &Call) -> Row {
     let mut notes = Vec::new();
     if let Some(routing) = call.routing.as_ref().filter(|_| call.target != "mesh") {
-        notes.extend(match (routing.method.as_str(), routing.rule.as_str()) {
-            ("exact", _) => None,
-            ("rule" | "fallback", "") => Some(format!("routed by {}", routing.method)),
-            (method, "") => Some(format!("routed by {method}, {} %", routing.percent)),
+        notes.extend(match (routing.method(), routing.rule.as_str()) {
+            (RoutingMethod::Exact, _) => None,
+            (RoutingMethod::Rule | RoutingMethod::Fallback, "") => {
+                Some(format!("routed by {}", routing.method))
+            }
+            (_, "") => Some(format!(
+                "routed by {}, {} %",
+                routing.method, routing.percent
+            )),
             (_, rule) => Some(format!("routed by the rule {rule}")),
         });
     }
