@@ -6,14 +6,15 @@
 //! `const`, `anyOf`, `oneOf`, `minimum`, `maximum`, `exclusiveMinimum`, `minItems`,
 //! `minLength`, `maxLength`, and our own `format`s.
 
+use kgents_types::error_chain;
 use kgents_types::spelling::distance;
 use serde_json::Value as Json;
 
 use crate::node::{Key, Mistake, Node, Value};
 
-/// Validates a string against a named `format`, and returns a short message if it is invalid.
+/// Validates a string against a named `format`. The error's message should be short.
 /// Unknown formats must be accepted.
-pub type Formats = fn(format: &str, text: &str) -> Result<(), String>;
+pub type Formats = fn(format: &str, text: &str) -> Result<(), Box<dyn std::error::Error>>;
 
 /// Validates `node` against `schema` and returns all errors in file order.
 pub fn check(node: &Node, schema: &Json, formats: Formats) -> Vec<Mistake> {
@@ -224,7 +225,9 @@ fn text_mistake(text: &str, schema: &Json, formats: Formats) -> Option<String> {
         return Some(format!("is too long ({length} characters, limit {max})"));
     }
     let format = schema.get("format").and_then(Json::as_str)?;
-    formats(format, text).err()
+    formats(format, text)
+        .err()
+        .map(|error| error_chain(&*error))
 }
 
 fn number_mistake(node: &Node, schema: &Json) -> Option<String> {
@@ -290,9 +293,9 @@ mod tests {
     use serde_json::json;
 
     /// A test format that rejects numbers.
-    fn no_number(_: &str, text: &str) -> Result<(), String> {
+    fn no_number(_: &str, text: &str) -> Result<(), Box<dyn std::error::Error>> {
         match text.parse::<f64>() {
-            Ok(_) => Err(format!("`{text}` is a number")),
+            Ok(_) => Err(format!("`{text}` is a number").into()),
             Err(_) => Ok(()),
         }
     }

@@ -39,6 +39,8 @@ impl RemoteDeciders {
             }
         };
         let names = ["router", "policy", "pheromone", "health"].into_iter();
-        (names.zip(urls)).filter_map(|(name, url)| Some((name, url?.get())))
+        names
+            .zip(urls)
+            .filter_map(|(name, url)| Some((name, url?.get())))
     }
 }

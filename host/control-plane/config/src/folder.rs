@@ -180,12 +180,12 @@ pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileError>> {
 
 /// Reads reflexes/*.yaml and *.wasm. An unreadable file does not affect the others; the call
 /// fails only if the folder cannot be listed.
-pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
-    let files = files(dir, REFLEXES, endings(REFLEXES)).map_err(|mistakes| listed(&mistakes))?;
+pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, Problems> {
+    let files = files(dir, REFLEXES, endings(REFLEXES)).map_err(Problems::Mistakes)?;
     let read = |path: PathBuf| RuleFile {
         is_component: has_extension(&path, &["wasm"]),
         read: bytes_of(dir, &path).map_err(|mistakes| {
-            let messages = mistakes.iter().map(|one| one.mistake.to_string());
+            let messages = mistakes.iter().map(|error| error.mistake.to_string());
             messages.collect::<Vec<_>>().join("; ")
         }),
         path,

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use kgents_config_yaml::Node;
-use kgents_upstream::dial::variables::expand;
+use kgents_config_yaml::{Mistake, Node};
+use kgents_upstream::dial::variables::{UnsetVariable, expand};
 use serde_json::{Map, Value, json};
 
 use crate::read::parse_node;
@@ -23,25 +23,80 @@ const KEYS: [&str; 8] = [
     "description",
 ];
 
+/// Why a settings file cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    /// The file is not JSON.
+    #[error("invalid JSON")]
+    Json(#[source] jsonc_parser::errors::ParseError),
+    /// The list of servers is empty.
+    #[error("no MCP servers found")]
+    NoServers,
+}
+
+/// Why one server cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerError {
+    /// The entry is not a JSON object.
+    #[error("the entry is not an object")]
+    NotAnObject,
+    /// The entry limits the server's tools with this key.
+    #[error(
+        "`{0}` is not supported, so the mesh would offer all tools; remove that key to import the \
+         server"
+    )]
+    ToolFilter(&'static str),
+    /// The entry has an `envFile`.
+    #[error("`envFile` is not supported; list its variables under `env`")]
+    EnvFile,
+    /// The editor would prompt for a value.
+    #[error(
+        "the mesh cannot prompt for `${{input:…}}`; use `${{env:NAME}}` and set NAME for `kgents up`"
+    )]
+    Prompt,
+    /// An environment variable cannot be expanded.
+    #[error("`{key}`")]
+    Variable {
+        /// The key whose value has the variable.
+        key: String,
+        /// The cause.
+        #[source]
+        source: UnsetVariable,
+    },
+    /// The entry exceeds a limit of the configuration parser.
+    #[error("{}", .0.message)]
+    Unparsable(Mistake),
+    /// The entry has invalid fields.
+    #[error("{}", list_fields(.0))]
+    Fields(Vec<Mistake>),
+}
+
+fn list_fields(mistakes: &[Mistake]) -> String {
+    let messages = mistakes
+        .iter()
+        .map(|mistake| format!("`{}`: {}", mistake.path, mistake.message));
+    messages.collect::<Vec<_>>().join("; ")
+}
+
 /// One server of the settings.
 pub struct Entry {
     /// The server's name in the settings.
     pub name: String,
     /// The server, `None` if it is disabled, or why it cannot be imported.
-    pub server: Result<Option<Server>, String>,
+    pub server: Result<Option<Server>, ServerError>,
     /// One warning for each setting that was not imported.
     pub notes: Vec<String>,
 }
 
 /// Parses the servers in `text`, the content of `file`; `None` if it is not a settings file.
-pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, String>> {
+pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, SettingsError>> {
     let settings =
         match jsonc_parser::parse_to_serde_value(text, &jsonc_parser::ParseOptions::default()) {
             Ok(settings) => settings?,
             Err(error) => {
                 return text
                     .contains("\"mcpServers\"")
-                    .then(|| Err(format!("invalid JSON: {error}")));
+                    .then_some(Err(SettingsError::Json(error)));
             }
         };
     let servers = LISTS
@@ -50,7 +105,7 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, String>> {
     if settings.get("skills").is_some() {
         return None;
     } else if servers.is_empty() {
-        return Some(Err("no MCP servers found".to_owned()));
+        return Some(Err(SettingsError::NoServers));
     }
     // The settings of a project are in its `.vscode` or `.cursor`, or in the project itself.
     let folder = file.parent().unwrap_or(file);
@@ -74,10 +129,10 @@ fn server(
     mut raw: Value,
     workspace: &Path,
     notes: &mut Vec<String>,
-) -> Result<Option<Server>, String> {
+) -> Result<Option<Server>, ServerError> {
     substitute(&mut raw, workspace)?;
     let Value::Object(mut entry) = raw else {
-        return Err("the entry is not an object".to_owned());
+        return Err(ServerError::NotAnObject);
     };
     if entry.remove("disabled") == Some(json!(true))
         || entry.remove("enabled") == Some(json!(false))
@@ -95,13 +150,10 @@ fn server(
         .into_iter()
         .find(limits_tools)
     {
-        return Err(format!(
-            "`{key}` is not supported, so the mesh would offer all tools; remove that key to \
-             import the server"
-        ));
+        return Err(ServerError::ToolFilter(key));
     }
     if entry.contains_key("envFile") {
-        return Err("`envFile` is not supported; list its variables under `env`".to_owned());
+        return Err(ServerError::EnvFile);
     }
     if let Some(url) = entry
         .remove("serverUrl")
@@ -127,17 +179,12 @@ fn server(
             .map(|cwd| workspace.join(cwd));
         entry.insert("cwd".to_owned(), json!(cwd.as_deref().unwrap_or(workspace)));
     }
-    let node = Node::parse(&Value::Object(entry).to_string()).map_err(|mistake| mistake.message)?;
-    parse_node(node).map(Some).map_err(|mistakes| {
-        let messages = mistakes
-            .iter()
-            .map(|one| format!("`{}`: {}", one.path, one.message));
-        messages.collect::<Vec<_>>().join("; ")
-    })
+    let node = Node::parse(&Value::Object(entry).to_string()).map_err(ServerError::Unparsable)?;
+    parse_node(node).map(Some).map_err(ServerError::Fields)
 }
 
 /// Expands editor variables such as `${workspaceFolder}`, and converts numbers to strings.
-fn substitute(value: &mut Value, workspace: &Path) -> Result<(), String> {
+fn substitute(value: &mut Value, workspace: &Path) -> Result<(), ServerError> {
     match value {
         Value::Array(items) => items
             .iter_mut()
@@ -147,11 +194,7 @@ fn substitute(value: &mut Value, workspace: &Path) -> Result<(), String> {
             .try_for_each(|member| substitute(member, workspace))?,
         Value::Number(number) => *value = number.to_string().into(),
         Value::String(text) if text.contains("${input:") => {
-            return Err(
-                "the mesh cannot prompt for `${input:…}`; use `${env:NAME}` and set NAME for \
-                 `kgents up`"
-                    .to_owned(),
-            );
+            return Err(ServerError::Prompt);
         }
         Value::String(text) => {
             *text = text
@@ -167,7 +210,7 @@ fn substitute(value: &mut Value, workspace: &Path) -> Result<(), String> {
 
 /// Expands environment variables at import time. At run time the mesh expands them only in
 /// `env` and `headers`.
-fn expand_now(entry: &mut Map<String, Value>) -> Result<(), String> {
+fn expand_now(entry: &mut Map<String, Value>) -> Result<(), ServerError> {
     for (key, value) in entry {
         let texts = match (key.as_str(), value) {
             ("args", Value::Array(items)) => items.as_mut_slice(),
@@ -182,8 +225,12 @@ fn expand_now(entry: &mut Map<String, Value>) -> Result<(), String> {
         };
         for value in texts {
             if let Value::String(text) = value {
-                *text = expand(text, |name| std::env::var(name).ok())
-                    .map_err(|why| format!("`{key}`: {why}"))?;
+                *text = expand(text, |name| std::env::var(name).ok()).map_err(|source| {
+                    ServerError::Variable {
+                        key: key.clone(),
+                        source,
+                    }
+                })?;
             }
         }
     }
@@ -205,7 +252,13 @@ mod tests {
         let enabled = entries
             .into_iter()
             .filter_map(|entry| entry.server.transpose());
-        enabled.map(|server| server.map(spec)).collect()
+        enabled
+            .map(|server| {
+                server
+                    .map(spec)
+                    .map_err(|error| kgents_types::error_chain(&error))
+            })
+            .collect()
     }
 
     #[test]

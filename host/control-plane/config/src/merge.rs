@@ -44,8 +44,10 @@ impl Base {
         let differs = |path: &String| folder.version(path) != stored.version(path);
         self.versions.retain(|path, _| differs(path));
         let agreed = Self::of(folder).versions.into_iter();
-        (self.versions).extend(agreed.filter(|(path, _)| !differs(path)));
-        (self.held).retain(|path, held| differs(path) && folder.version(path) == held.as_ref());
+        self.versions
+            .extend(agreed.filter(|(path, _)| !differs(path)));
+        self.held
+            .retain(|path, held| differs(path) && folder.version(path) == held.as_ref());
     }
 
     /// Whether `snapshot` has the base version of a file.
@@ -106,7 +108,8 @@ impl Base {
             .iter()
             .filter(|path| *path != MESH_FILE)
         {
-            (self.held).insert(path.clone(), sides.folder.version(path).cloned());
+            self.held
+                .insert(path.clone(), sides.folder.version(path).cloned());
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kgents_types::caller::OAUTH_PREFIX_DEFAULT;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +11,6 @@ use crate::values::{HttpUrl, KeySource};
 /// The default claim for user names: it is unique, and users cannot choose it.
 /// Source: RFC 9068 §2.2.
 const SUBJECT: &str = "sub";
-/// Separates OAuth users from users with a token that the mesh issued.
-const PREFIX: &str = "oauth.";
 
 /// An OAuth 2.1 authorization server whose access tokens (JWTs) are accepted in addition to the
 /// mesh's own.
@@ -75,7 +74,10 @@ impl OAuth {
     /// The accepted values of each required claim. Google treats the parameter `hd` only as a hint,
     /// so it requires that claim too.
     pub fn required_values(&self) -> BTreeMap<String, Vec<String>> {
-        let domain = (self.login.as_ref()).and_then(|login| login.parameters.get("hd"));
+        let domain = self
+            .login
+            .as_ref()
+            .and_then(|login| login.parameters.get("hd"));
         let domain = domain.map(|domain| ("hd".to_owned(), vec![domain.to_lowercase()]));
         let required = self.required_claims.iter().map(|(name, required)| {
             let values = match required {
@@ -118,5 +120,5 @@ fn subject() -> String {
 }
 
 fn prefix() -> String {
-    PREFIX.to_owned()
+    OAUTH_PREFIX_DEFAULT.to_owned()
 }

@@ -48,6 +48,11 @@ pub struct Environment {
     pub program: Option<PathBuf>,
 }
 
+/// The default data folder is needed, and the user has no home folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot find a home folder for the data")]
+pub struct NoHomeFolder;
+
 impl Environment {
     /// Reads the environment of this process.
     pub fn read() -> Self {
@@ -89,12 +94,10 @@ impl Environment {
 
     /// Returns the absolute data folder: `given`, else `KGENTS_DATA`, else the user's default.
     /// Fails if the default is needed and there is no home folder.
-    pub fn data_dir(&self, given: Option<&Path>) -> Result<PathBuf, String> {
+    pub fn data_dir(&self, given: Option<&Path>) -> Result<PathBuf, NoHomeFolder> {
         match given.or(self.chosen_data.as_deref()) {
             Some(dir) => Ok(self.current_dir.join(dir)),
-            None => self
-                .default_data_dir()
-                .ok_or_else(|| "cannot find a home folder for the data".to_owned()),
+            None => self.default_data_dir().ok_or(NoHomeFolder),
         }
     }
 

@@ -10,12 +10,16 @@ use crate::values::check_format;
 /// Parses a document as a `T`, or returns all errors in file order. An empty document counts as
 /// an empty mapping.
 pub fn parse<T: JsonSchema + DeserializeOwned>(text: &str) -> Result<T, Vec<Mistake>> {
-    kgents_config_yaml::parse(text, check_format)
+    kgents_config_yaml::parse(text, formats)
 }
 
 /// Like [`parse`], for a document that is already a tree.
 pub fn parse_node<T: JsonSchema + DeserializeOwned>(node: Node) -> Result<T, Vec<Mistake>> {
-    kgents_config_yaml::parse_node(node, check_format)
+    kgents_config_yaml::parse_node(node, formats)
+}
+
+fn formats(format: &str, text: &str) -> Result<(), Box<dyn std::error::Error>> {
+    Ok(check_format(format, text)?)
 }
 
 /// Calls `read` on each resource of a file, or returns all errors in file order. Every resource

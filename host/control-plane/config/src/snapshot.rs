@@ -67,8 +67,10 @@ impl MeshFile {
     #[must_use]
     pub fn with_replica_settings(mut self, replica: &Self) -> Self {
         let replica = replica.clone();
-        (self.listen, self.admin) = (replica.listen, replica.admin);
-        (self.tls.certificate, self.tls.key) = (replica.tls.certificate, replica.tls.key);
+        self.listen = replica.listen;
+        self.admin = replica.admin;
+        self.tls.certificate = replica.tls.certificate;
+        self.tls.key = replica.tls.key;
         self.drain_timeout = replica.drain_timeout;
         self.deciders = replica.deciders;
         self.federation = replica.federation;
@@ -123,7 +125,10 @@ impl Snapshot {
 
     /// A digest of all paths and contents.
     pub fn digest(&self) -> String {
-        let parts = (self.0.iter()).flat_map(|(path, file)| [&**path, &*file.digest]);
+        let parts = self
+            .0
+            .iter()
+            .flat_map(|(path, file)| [&**path, &*file.digest]);
         Digest::of(parts.collect::<Vec<_>>().join("\0").as_bytes()).to_string()
     }
 
@@ -180,7 +185,9 @@ impl Snapshot {
 pub fn part_of(path: &str) -> &'static str {
     let mut parts = KINDS.iter().map(|kind| kind.1).chain([MESH_FILE]);
     // Any other file is a card that mesh.yaml lists.
-    (parts.find(|part| Path::new(path).starts_with(part))).unwrap_or(AGENTS)
+    parts
+        .find(|part| Path::new(path).starts_with(part))
+        .unwrap_or(AGENTS)
 }
 
 /// Excludes what a mesh skips: the crates of reflexes, and other YAML such as policy tests.

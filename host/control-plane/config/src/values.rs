@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::resources::written_as_text;
-pub use crate::resources::{Example, Label};
+pub use crate::resources::{Example, Label, ValueError};
 
 /// A duration like `10s` or `2m 30s`; greater than 0 and at most a day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -105,25 +105,22 @@ impl Span {
 }
 
 impl FromStr for Span {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let hint = "write a duration like `10s` or `2m 30s`";
-        let duration = humantime::parse_duration(text)
-            .map_err(|_| format!("`{text}` is not a duration; {hint}"))?;
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        let duration =
+            humantime::parse_duration(text).map_err(|_| ValueError::Duration(text.to_owned()))?;
         if duration.is_zero() || duration > SPAN_MAX {
-            return Err(format!(
-                "`{text}` must be greater than 0 and at most `1day`"
-            ));
+            return Err(ValueError::DurationOutOfRange(text.to_owned()));
         }
         Ok(Self(duration))
     }
 }
 
 impl FromStr for Age {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         // Data is deleted at this age, and `6m` would be six minutes.
         let is_ambiguous = text
             .split(|letter: char| !letter.is_alphabetic())
@@ -132,9 +129,7 @@ impl FromStr for Age {
             .ok()
             .filter(|age| !age.is_zero() && !is_ambiguous)
             .map(Self)
-            .ok_or_else(|| {
-                format!("`{text}` is not an age; write it like `400d`, `6months` or `7years`")
-            })
+            .ok_or_else(|| ValueError::Age(text.to_owned()))
     }
 }
 
@@ -151,14 +146,12 @@ impl Address {
 }
 
 impl FromStr for Address {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        text.parse().map(Self).map_err(|_| {
-            format!(
-                "`{text}` is not an address; write an IP address and a port like `127.0.0.1:8420`"
-            )
-        })
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        text.parse()
+            .map(Self)
+            .map_err(|_| ValueError::Address(text.to_owned()))
     }
 }
 
@@ -178,12 +171,12 @@ impl Range {
 }
 
 impl FromStr for Range {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         Ok(Self {
             text: text.to_owned(),
-            rule: text.parse()?,
+            rule: text.parse().map_err(ValueError::Range)?,
         })
     }
 }
@@ -208,30 +201,26 @@ impl Default for Currency {
 }
 
 impl FromStr for Currency {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         if text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_uppercase()) {
             return Ok(Self(text.to_owned()));
         }
-        Err(format!(
-            "`{text}` is not a currency; write its code in three capitals, like `EUR`"
-        ))
+        Err(ValueError::Currency(text.to_owned()))
     }
 }
 
 impl FromStr for TrustDomain {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let allowed =
             |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '-' | '_');
         if (1..=255).contains(&text.len()) && text.chars().all(allowed) {
             return Ok(Self(text.to_owned()));
         }
-        Err(format!(
-            "`{text}` is not a trust domain; use a-z, 0-9, `.`, `-` and `_` like `mesh.local`"
-        ))
+        Err(ValueError::TrustDomain(text.to_owned()))
     }
 }
 
@@ -243,18 +232,17 @@ impl HttpUrl {
 }
 
 impl FromStr for HttpUrl {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let invalid =
-            || format!("`{text}` is not a URL; write one like `https://mesh.example.com`");
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        let invalid = || ValueError::Url(text.to_owned());
         let uri: http::Uri = text.parse().map_err(|_| invalid())?;
         if !matches!(uri.scheme_str(), Some("http" | "https")) {
             return Err(invalid());
         }
         let authority = uri.authority().ok_or_else(invalid)?;
         if authority.as_str().contains('@') {
-            return Err("a URL must not contain a password; put it under `credentials`".to_owned());
+            return Err(ValueError::UrlWithPassword);
         }
         Ok(Self(text.to_owned()))
     }
@@ -268,17 +256,17 @@ impl RedisAddress {
 }
 
 impl FromStr for RedisAddress {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        text.parse().map(Self)
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        text.parse().map(Self).map_err(ValueError::Redis)
     }
 }
 
 impl TryFrom<String> for RedisAddress {
-    type Error = String;
+    type Error = ValueError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ValueError> {
         text.parse()
     }
 }
@@ -291,9 +279,9 @@ impl From<RedisAddress> for String {
 }
 
 impl FromStr for CardSource {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         if text.starts_with("http://") || text.starts_with("https://") {
             return text.parse().map(Self::Url);
         }
@@ -310,16 +298,14 @@ impl FromStr for CardSource {
         if inside && known && !text.contains("://") {
             return Ok(Self::File(text.to_owned()));
         }
-        Err(format!(
-            "`{text}` is neither an http(s) URL nor a .json or .yaml file inside the mesh folder"
-        ))
+        Err(ValueError::CardSource(text.to_owned()))
     }
 }
 
 impl FromStr for KeySource {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         if text.contains("://") {
             return text.parse().map(Self::Url);
         }
@@ -346,7 +332,7 @@ written_as_text! {
 }
 
 /// Validates a string against a `kgents-*` schema format. Unknown formats are accepted.
-pub fn check_format(format: &str, text: &str) -> Result<(), String> {
+pub fn check_format(format: &str, text: &str) -> Result<(), ValueError> {
     match format {
         "kgents-duration" => text.parse::<Span>().map(drop),
         "kgents-age" => text.parse::<Age>().map(drop),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_budget::DEPTH_MAX;
 use kgents_config_yaml::Mistake;
-use kgents_ports::principal::removal_id;
+use kgents_types::caller::removal_id;
 
 use crate::files::{FileError, each, placed};
 use crate::layout::{BUDGETS, endings};
@@ -20,11 +20,11 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
         let budget = parse_node::<Budget>(node)?;
         budget
             .check()
-            .map_err(|(field, message)| vec![Mistake::whole(field, message)])?;
+            .map_err(|error| vec![Mistake::whole(error.field(), error.to_string())])?;
         let account = budget.spec.account.get().to_owned();
         if let Some(first) = budget
             .user()
-            .and_then(|it| users.insert(removal_id(&it).into_owned(), account.clone()))
+            .and_then(|user| users.insert(removal_id(&user).into_owned(), account.clone()))
         {
             let message = format!("this user already pays from `{first}`; remove one of the two");
             return Err(vec![Mistake::whole("spec.user", message)]);
@@ -43,10 +43,10 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
     let budgets = files?.concat();
     let parents: BTreeMap<&str, Option<&str>> = budgets
         .iter()
-        .map(|one| {
+        .map(|budget| {
             (
-                one.spec.account.get(),
-                one.spec.parent.as_ref().map(Label::get),
+                budget.spec.account.get(),
+                budget.spec.parent.as_ref().map(Label::get),
             )
         })
         .collect();

@@ -36,8 +36,9 @@ pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     let read: Vec<PathBuf> = listed.chain(main).collect();
     // Ignore listing errors: the code that loads a folder reports them.
     let all = files_below(dir, enter).unwrap_or_default();
-    let (of_crates, all): (Vec<_>, Vec<_>) =
-        (all.into_iter()).partition(|file| is_of_rust_reflex(dir, file));
+    let (of_crates, all): (Vec<_>, Vec<_>) = all
+        .into_iter()
+        .partition(|file| is_of_rust_reflex(dir, file));
     let crates = of_crates
         .iter()
         .filter(|file| file.ends_with(RUST_REFLEX) && top_folder(file) == REFLEXES);

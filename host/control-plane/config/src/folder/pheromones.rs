@@ -27,7 +27,7 @@ pub fn read_pheromones(dir: &Path) -> Result<Vec<Declared>, Vec<FileError>> {
         let modified_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         resources(&text, "Pheromone", |node| {
             let declared = parse_node::<Pheromone>(node)?.declared(modified_ms);
-            declared.map_err(|message| vec![Mistake::whole("", message)])
+            declared.map_err(|error| vec![Mistake::whole("", error.to_string())])
         })
     });
     files.map(|all| all.concat())

@@ -1,11 +1,11 @@
 //! The `Budget` resource.
 
 use kgents_budget::MESH_ACCOUNT;
-use kgents_ports::principal::{is_segment, local_user};
+use kgents_types::caller::{ANONYMOUS, CallerName, PrincipalKind, is_spiffe_id};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Label, Metadata};
+use super::{BudgetError, Label, Metadata};
 
 /// Tokens that an account may use in a window of time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -116,38 +116,33 @@ impl Budget {
     /// Checks the values that the schema cannot.
     ///
     /// # Errors
-    /// The path of the invalid field, and a message.
-    pub fn check(&self) -> Result<(), (&'static str, String)> {
-        let is_mesh = self.spec.account.get() == MESH_ACCOUNT;
-        match &self.spec.time_zone {
-            Some(zone) if !kgents_budget::is_time_zone(zone) => Err((
-                "spec.timeZone",
-                format!("`{zone}` is not a time zone; write it like Europe/Berlin"),
-            )),
-            _ if self.spec.parent.as_ref() == Some(&self.spec.account) => Err((
-                "spec.parent",
-                "an account cannot be its own parent".to_owned(),
-            )),
-            _ if self.spec.per_user.is_some() && !is_mesh => Err((
-                "spec.perUser",
-                "users without a Budget pay from the account `mesh`; move `perUser` to its Budget"
-                    .to_owned(),
-            )),
-            _ if self.spec.user.is_some() && is_mesh => Err((
-                "spec.user",
-                "`mesh` is the account of all callers; give the user another account".to_owned(),
-            )),
-            _ if self.user().is_some_and(|user| !is_segment(&user)) => Err((
-                "spec.user",
-                "expected an email address, or a user's name as policies write it".to_owned(),
-            )),
-            _ => Ok(()),
+    /// The first invalid field.
+    pub fn check(&self) -> Result<(), BudgetError> {
+        let spec = &self.spec;
+        let is_mesh = spec.account.get() == MESH_ACCOUNT;
+        if let Some(zone) = &spec.time_zone
+            && !kgents_budget::is_time_zone(zone)
+        {
+            return Err(BudgetError::TimeZone(zone.clone()));
         }
+        if spec.parent.as_ref() == Some(&spec.account) {
+            return Err(BudgetError::OwnParent);
+        }
+        if spec.per_user.is_some() && !is_mesh {
+            return Err(BudgetError::PerUserOutsideMesh);
+        }
+        if spec.user.is_some() && is_mesh {
+            return Err(BudgetError::UserOfMesh);
+        }
+        if spec.user.is_some() && self.user().is_none() {
+            return Err(BudgetError::UserName);
+        }
+        Ok(())
     }
 
-    /// The name in policies of `spec.user`.
+    /// The Cedar ID of `spec.user`; `None` if that is absent or invalid.
     pub fn user(&self) -> Option<String> {
-        self.spec.user.as_deref().map(local_user)
+        self.spec.user.as_deref().and_then(cedar_id)
     }
 
     /// Converts the budget to the ledger's type.
@@ -189,7 +184,43 @@ impl Window {
     }
 }
 
+/// The Cedar ID of the user with this name. A SPIFFE ID is not accepted: a Budget is read without
+/// the mesh's trust domain, so another cluster's user could be taken for a local one.
+fn cedar_id(user: &str) -> Option<String> {
+    const ANY_TRUST_DOMAIN: &str = "local";
+    if user == ANONYMOUS {
+        return Some(user.to_owned());
+    }
+    let name: CallerName = user.parse().ok()?;
+    let id = name.id(ANY_TRUST_DOMAIN, &[]).ok()?;
+    let is_local_user = id.kind() == PrincipalKind::User && !is_spiffe_id(name.as_str());
+    is_local_user.then(|| id.name().to_owned())
+}
+
 /// Converts an amount of money to millionths.
 pub(crate) fn micros(cost: f64) -> u64 {
     (cost * 1e6).round() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_is_named_as_people_or_policies_know_her() {
+        for (name, expected) in [
+            ("ada", Some("ada")),
+            ("anonymous", Some("anonymous")),
+            ("ada@example.com", Some("ada_40example.com")),
+            ("ada_40example.com", Some("ada_40example.com")),
+            ("o'brien@example.com", Some("o_27brien_40example.com")),
+            ("oauth.ada@example.com", Some("oauth.ada_40example.com")),
+            ("k8s.system:admin", Some("k8s.system_3aadmin")),
+            ("agents/planner", None),
+            ("spiffe://other.example/users/ada", None),
+            ("a b", None),
+        ] {
+            assert_eq!(cedar_id(name).as_deref(), expected, "{name}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 //! JSON schemas. This module uses no other module of the crate.
 
 pub(crate) mod budget;
+mod error;
 mod pheromone;
 mod policy;
 mod routing_examples;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use budget::micros;
 pub use budget::{Budget, BudgetKind, BudgetSpec, BudgetVersion, PerUser, Window};
+pub use error::{BudgetError, PheromoneError, ValueError};
 pub use pheromone::Pheromone;
 pub use policy::Policy;
 pub use routing_examples::{ExamplesKind, ExamplesSpec, ExamplesVersion, RoutingExamples};

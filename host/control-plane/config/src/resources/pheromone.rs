@@ -8,7 +8,7 @@ use kgents_types::{Payload, PheromoneDraft};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Label, Metadata};
+use super::{Label, Metadata, PheromoneError};
 
 /// A signal to agents and reflexes that decays over time, and ends when it is deleted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -80,7 +80,7 @@ impl Pheromone {
     ///
     /// # Errors
     /// When `emittedAt` is not a time.
-    pub fn declared(self, created_ms: u64) -> Result<Declared, String> {
+    pub fn declared(self, created_ms: u64) -> Result<Declared, PheromoneError> {
         let spec = self.spec;
         let parse = |text: &str| {
             let since = humantime::parse_rfc3339(text)
@@ -89,9 +89,7 @@ impl Pheromone {
             u64::try_from(since.ok()?.as_millis()).ok()
         };
         let emitted_at_ms = match &spec.emitted_at {
-            Some(text) => parse(text).ok_or_else(|| {
-                format!("spec.emittedAt: `{text}` is not a UTC time like `2026-01-01T00:00:00Z`")
-            })?,
+            Some(text) => parse(text).ok_or_else(|| PheromoneError::EmittedAt(text.clone()))?,
             None => created_ms,
         };
         Ok(Declared {

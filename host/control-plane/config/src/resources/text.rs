@@ -5,6 +5,8 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::ValueError;
+
 /// An RFC 1123 label: 1 to 63 characters of a–z, 0–9 and `-`, with no `-` at either end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
@@ -37,9 +39,9 @@ impl Example {
 }
 
 impl FromStr for Label {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         let is_valid = (1..=63).contains(&text.len())
             && text.chars().all(allowed)
@@ -48,24 +50,19 @@ impl FromStr for Label {
         if is_valid {
             return Ok(Self(text.to_owned()));
         }
-        Err(format!(
-            "`{text}` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no \
-             `-` at either end (RFC 1123)"
-        ))
+        Err(ValueError::Label(text.to_owned()))
     }
 }
 
 impl FromStr for Example {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        const BYTES_MAX: usize = kgents_routing::examples::TEXT_BYTES_MAX;
-        if text.len() > BYTES_MAX {
-            let bytes = text.len();
-            return Err(format!("is too long ({bytes} bytes, limit {BYTES_MAX})"));
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        if text.len() > kgents_routing::examples::TEXT_BYTES_MAX {
+            return Err(ValueError::ExampleTooLong(text.len()));
         }
         if kgents_routing::examples::normalise_example(text).is_empty() {
-            return Err("contains no words; write a request as a caller would".to_owned());
+            return Err(ValueError::ExampleEmpty);
         }
         Ok(Self(text.to_owned()))
     }
@@ -75,9 +72,9 @@ impl FromStr for Example {
 macro_rules! written_as_text {
     ($($name:ident => $show:expr;)*) => {$(
         impl TryFrom<String> for $name {
-            type Error = String;
+            type Error = ValueError;
 
-            fn try_from(text: String) -> Result<Self, String> {
+            fn try_from(text: String) -> Result<Self, ValueError> {
                 text.parse()
             }
         }
