@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kgents_ports::principal::{escape_name, is_segment};
+use kgents_types::caller::{CallerId, CallerRef, escape_name, is_segment};
 use parking_lot::RwLock;
 
 /// Bounds the memory to about 20 MB. Later users are not remembered.
@@ -15,7 +15,8 @@ pub struct Addresses(RwLock<BTreeMap<String, Vec<String>>>);
 
 impl Addresses {
     /// Remembers a user's addresses, unless it has some already.
-    pub(crate) fn note(&self, svid: &str, addresses: impl FnOnce() -> Vec<String>) {
+    pub(crate) fn note(&self, user: CallerRef<'_>, addresses: impl FnOnce() -> Vec<String>) {
+        let svid = user.as_str();
         let is_needless = |all: &BTreeMap<_, _>| all.len() >= USERS_MAX || all.contains_key(svid);
         if is_needless(&self.0.read()) {
             return;
@@ -27,11 +28,16 @@ impl Addresses {
         }
     }
 
-    /// The SPIFFE IDs of the users who have had this address, in any case.
-    pub fn users(&self, address: &str) -> Vec<String> {
+    /// The users who have had this address, in any case.
+    pub fn users(&self, address: &str) -> Vec<CallerId> {
         let all = self.0.read();
-        let has_it = |own: &Vec<String>| own.iter().any(|it| it.eq_ignore_ascii_case(address));
-        let users = all.iter().filter(|(_, own)| has_it(own));
-        users.map(|(svid, _)| svid.clone()).collect()
+        all.iter()
+            .filter(|(_, known)| {
+                known
+                    .iter()
+                    .any(|known| known.eq_ignore_ascii_case(address))
+            })
+            .filter_map(|(svid, _)| svid.parse().ok())
+            .collect()
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use kgents_ports::Identity;
-use kgents_ports::principal::{Principal, escape_name};
+use kgents_ports::principal::Principal;
+use kgents_types::caller::CallerId;
 use kgents_types::{Failure, Payload};
 
 use crate::key::KEY_PREFIX;
@@ -26,8 +27,10 @@ impl<T> KeyIdentity<T> {
     fn check_removals(&self, principal: &Principal, token: &str) -> Result<(), Failure> {
         let removed = &self.keys.removed_users;
         let issued_ms = || (self.issued_ms)(token);
-        if principal.has_oauth_token() {
-            (self.keys.addresses).note(principal.svid(), || (self.addresses)(token));
+        if principal.has_oauth_token()
+            && let Some(user) = principal.id()
+        {
+            self.keys.addresses.note(user, || (self.addresses)(token));
         }
         removed.check(principal.svid(), issued_ms)?;
         if !principal.has_oauth_token() || removed.is_empty() {
@@ -35,10 +38,11 @@ impl<T> KeyIdentity<T> {
         }
         let domain = principal.trust_domain();
         let prefix = self.keys.prefix_of(principal);
-        (self.addresses)(token).iter().try_for_each(|address| {
-            let svid = format!("spiffe://{domain}/users/{prefix}{}", escape_name(address));
-            removed.check(&svid, issued_ms)
-        })
+        (self.addresses)(token)
+            .iter()
+            // An address that is too long for an ID cannot have been removed.
+            .filter_map(|address| CallerId::external_user(domain, prefix, address).ok())
+            .try_for_each(|user| removed.check(user.as_str(), issued_ms))
     }
 }
 
@@ -54,8 +58,8 @@ impl<T: Identity> Identity for KeyIdentity<T> {
         }
     }
 
-    fn check_user(&self, user: &str) -> Result<(), Failure> {
-        self.keys.removed_users.check(user, || u64::MAX)
+    fn check_user(&self, user: &Principal) -> Result<(), Failure> {
+        self.keys.removed_users.check(user.svid(), || u64::MAX)
     }
 
     fn removed_users(&self, since_ms: u64) -> Vec<(String, u64)> {

@@ -1,7 +1,8 @@
 //! The requests and responses of the key API, and the rules for a new key.
 
-use kgents_ports::principal::{Principal, local_user};
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+use kgents_types::caller::{self, CallerId, CallerName, PrincipalKind};
 use kgents_types::json::{clip, escape_invisible};
 use kgents_types::validate::invalid;
 use schemars::JsonSchema;
@@ -124,31 +125,25 @@ pub struct KeyList {
 impl NewKey {
     /// Returns the caller that the key will authenticate as.
     pub(crate) fn principal(&self, home: &str, reserved: &[String]) -> Result<Principal, Failure> {
-        let path = match (&self.user, &self.agent, &self.gateway) {
-            (Some(user), None, None) => {
-                let is_taken = |prefix: &&String| !prefix.is_empty() && user.starts_with(*prefix);
-                if let Some(prefix) = reserved.iter().find(is_taken) {
-                    let message =
-                        format!("names that start with `{prefix}` belong to an identity provider");
-                    return Err(invalid(message).hint("choose a local user name"));
-                }
-                format!("users/{}", local_user(user))
-            }
+        let id = match (&self.user, &self.agent, &self.gateway) {
+            (Some(user), None, None) => local_user_id(user, home, reserved)?,
             (None, Some(agent), None) if agent.contains('.') => {
                 return Err(invalid("agent names with a `.` belong to pods")
                     .hint("use the pod's ServiceAccount token, or a name without a `.`"));
             }
-            (None, Some(agent), None) => format!("agents/{agent}"),
-            (None, None, Some(gateway)) => format!("gateways/{gateway}"),
+            (None, Some(agent), None) => {
+                CallerId::new(home, PrincipalKind::Agent, agent).map_err(invalid_name)?
+            }
+            (None, None, Some(gateway)) => {
+                CallerId::new(home, PrincipalKind::Gateway, gateway).map_err(invalid_name)?
+            }
             _ => {
                 let message = "a key needs exactly one of `user`, `agent` and `gateway`";
                 return Err(invalid(message));
             }
         };
         check_groups(&self.groups)?;
-        let principal = Principal::parse(&format!("spiffe://{home}/{path}"), home)
-            .map_err(|error| invalid(escape_invisible(&clip(&error.to_string(), 400))))?;
-        Ok(principal.in_groups(self.groups.clone()))
+        Ok(Principal::new(id.parts(), home).in_groups(self.groups.clone()))
     }
 
     pub(crate) fn ttl_ms(&self) -> Result<u64, Failure> {
@@ -169,6 +164,30 @@ impl NewKey {
         }
         Ok(text)
     }
+}
+
+/// Resolves a typed name to a user of this mesh who has none of the `reserved` prefixes.
+fn local_user_id(user: &str, home: &str, reserved: &[String]) -> Result<CallerId, Failure> {
+    let check_prefix = |name: &str| {
+        let is_taken = |prefix: &&String| !prefix.is_empty() && name.starts_with(*prefix);
+        let Some(prefix) = reserved.iter().find(is_taken) else {
+            return Ok(());
+        };
+        let message = format!("names that start with `{prefix}` belong to an identity provider");
+        Err(invalid(message).hint("choose a local user name"))
+    };
+    check_prefix(user)?;
+    let name: CallerName = user.parse().map_err(invalid_name)?;
+    let id = name.id(home, &[]).map_err(invalid_name)?;
+    if id.kind() != PrincipalKind::User || id.parts().trust_domain() != home {
+        return Err(invalid(format!("`{id}` is not a user of this mesh")));
+    }
+    check_prefix(id.name())?;
+    Ok(id)
+}
+
+fn invalid_name(error: caller::Error) -> Failure {
+    invalid(escape_invisible(&clip(&error.to_string(), 400)))
 }
 
 /// Checks the groups of a new key or token.
@@ -204,4 +223,33 @@ pub fn is_key_id(text: &str) -> bool {
     text.strip_prefix(ID_PREFIX).is_some_and(|digits| {
         digits.len() == 2 * ID_BYTES && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_only_for_a_local_user_however_she_is_named() {
+        let reserved = ["oauth.".to_owned()];
+        let resolve = |user| {
+            local_user_id(user, "home", &reserved)
+                .ok()
+                .map(String::from)
+        };
+        let ada = "spiffe://home/users/ada_40example.com";
+        for name in ["ada@example.com", "ada_40example.com", ada] {
+            assert_eq!(resolve(name).as_deref(), Some(ada), "{name}");
+        }
+        for name in [
+            "oauth.ada@example.com",
+            "users/oauth.ada",
+            "spiffe://home/users/oauth.ada",
+            "spiffe://other/users/ada",
+            "agents/planner",
+            "anonymous",
+        ] {
+            assert_eq!(resolve(name), None, "{name}");
+        }
+    }
 }

@@ -172,7 +172,8 @@ impl ApiKeys {
     /// A removal also covers a key that it could not revoke, as after a crash.
     fn check_entry(&self, entry: &Entry, now_ms: u64) -> Result<(), Failure> {
         let key = &entry.row.key;
-        (self.removed_users.check(&key.subject, || key.created_ms))
+        self.removed_users
+            .check(&key.subject, || key.created_ms)
             .map_err(|failure| failure.fact(API_KEY_FACT, key.id.as_str()))?;
         entry.check(now_ms)
     }
@@ -210,7 +211,9 @@ impl ApiKeys {
     ) -> Result<CreatedKey, Failure> {
         let settings = &self.settings;
         let principal = request.principal(&settings.trust_domain, &settings.reserved_prefixes)?;
-        if self.removed_users.removed_ms(principal.svid()).is_some() {
+        if let Some(user) = principal.id()
+            && self.removed_users.removed_ms(user).is_some()
+        {
             let mut failure = removed(principal.svid());
             failure.kind = FailureKind::Refused;
             return Err(failure);

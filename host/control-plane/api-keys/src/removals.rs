@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use kgents_ports::principal::{removal_id, removed};
+use kgents_ports::principal::removed;
 use kgents_storage_api::Documents;
+use kgents_types::caller::{CallerId, CallerRef, PrincipalKind, removal_id};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -40,17 +41,18 @@ impl Removals {
     }
 
     /// Adds a removal from an audit event.
-    pub fn note_removal(&mut self, svid: &str, removed_ms: u64) {
+    pub fn note_removal(&mut self, caller: &CallerId, removed_ms: u64) {
         let removal = Removal {
             removed_ms,
             readmitted_ms: None,
         };
-        self.0.insert(removal_id(svid).into_owned(), removal);
+        self.0
+            .insert(removal_id(caller.as_str()).into_owned(), removal);
     }
 
     /// Ends one of these removals. The credentials from before it stay invalid.
-    pub fn note_readmission(&mut self, svid: &str, readmitted_ms: u64) {
-        if let Some(removal) = self.0.get_mut(&*removal_id(svid)) {
+    pub fn note_readmission(&mut self, caller: &CallerId, readmitted_ms: u64) {
+        if let Some(removal) = self.0.get_mut(&*removal_id(caller.as_str())) {
             removal.readmitted_ms = Some(readmitted_ms);
         }
     }
@@ -76,7 +78,10 @@ impl Removals {
 
     /// The SPIFFE IDs of the users who are not readmitted, each with the time of her removal.
     pub fn in_force(&self) -> impl Iterator<Item = (&str, u64)> {
-        let removed = self.0.iter().filter(|(_, it)| it.readmitted_ms.is_none());
+        let removed = self
+            .0
+            .iter()
+            .filter(|(_, removal)| removal.readmitted_ms.is_none());
         removed.map(|(user, removal)| (user.as_str(), removal.removed_ms))
     }
 
@@ -116,10 +121,13 @@ impl RemovedUsers {
         current.0.get(&*removal_id(svid)).copied()
     }
 
-    /// When the user with this SPIFFE ID was removed, unless she is readmitted.
-    pub fn removed_ms(&self, svid: &str) -> Option<u64> {
-        let removal = self.get(svid)?;
-        (removal.readmitted_ms.is_none()).then_some(removal.removed_ms)
+    /// When the user was removed, unless she is readmitted.
+    pub fn removed_ms(&self, user: CallerRef<'_>) -> Option<u64> {
+        let removal = self.get(user.as_str())?;
+        removal
+            .readmitted_ms
+            .is_none()
+            .then_some(removal.removed_ms)
     }
 
     /// The users who were removed at or after `since_ms`, as in [`Removals::in_force`].
@@ -148,17 +156,17 @@ impl RemovedUsers {
         }
     }
 
-    /// Durably removes the users with these SPIFFE IDs. Blocks.
+    /// Durably removes these users. Blocks.
     ///
     /// # Errors
     /// `Unavailable` if the file cannot be written. The users are then refused until a restart.
-    pub fn remove(&self, svids: &[String], now_ms: u64) -> Result<(), Failure> {
+    pub fn remove(&self, users: &[CallerId], now_ms: u64) -> Result<(), Failure> {
         let _changing = self.changing.lock();
         let mut current = self.current.write();
-        for svid in svids {
-            let user = removal_id(svid).into_owned();
+        for user in users {
+            let user = removal_id(user.as_str()).into_owned();
             // The changes of one user stay in order if the clock is set back.
-            let earliest_ms = (current.0.get(&user)).map_or(0, |it| it.changed_ms() + 1);
+            let earliest_ms = current.0.get(&user).map_or(0, |last| last.changed_ms() + 1);
             let removal = Removal {
                 removed_ms: now_ms.max(earliest_ms),
                 readmitted_ms: None,
@@ -175,31 +183,37 @@ impl RemovedUsers {
     ///
     /// # Errors
     /// `Unavailable` if the file cannot be written. Nothing has changed then.
-    pub fn revoke_agent(&self, svid: &str, now_ms: u64, lifetime_ms: u64) -> Result<(), Failure> {
+    pub fn revoke_agent(
+        &self,
+        agent: &CallerId,
+        now_ms: u64,
+        lifetime_ms: u64,
+    ) -> Result<(), Failure> {
         let _changing = self.changing.lock();
         let mut removals = self.current.read().clone();
-        removals.0.retain(|id, it| {
-            !id.contains("/agents/") || it.removed_ms.saturating_add(lifetime_ms) >= now_ms
+        removals.0.retain(|id, removal| {
+            let is_agent = CallerRef::of(id).is_some_and(|id| id.kind() == PrincipalKind::Agent);
+            !is_agent || removal.removed_ms.saturating_add(lifetime_ms) >= now_ms
         });
         let removal = Removal {
             removed_ms: now_ms,
             readmitted_ms: Some(now_ms),
         };
-        removals.0.insert(svid.to_owned(), removal);
+        removals.0.insert(agent.to_string(), removal);
         removals.write(&self.documents).map_err(not_stored)?;
         *self.current.write() = removals;
         Ok(())
     }
 
-    /// Durably lets the users with these SPIFFE IDs log in again. Blocks.
+    /// Durably lets these users log in again. Blocks.
     ///
     /// # Errors
     /// `Unavailable` if the file cannot be written. Nothing has changed then.
-    pub fn readmit(&self, svids: &[String], now_ms: u64) -> Result<(), Failure> {
+    pub fn readmit(&self, users: &[CallerId], now_ms: u64) -> Result<(), Failure> {
         let _changing = self.changing.lock();
         let mut removals = self.current.read().clone();
-        for svid in svids {
-            if let Some(removal) = removals.0.get_mut(&*removal_id(svid)) {
+        for user in users {
+            if let Some(removal) = removals.0.get_mut(&*removal_id(user.as_str())) {
                 removal.readmitted_ms = Some(now_ms.max(removal.changed_ms() + 1));
             }
         }
@@ -221,6 +235,10 @@ mod tests {
 
     const SAM: &str = "spiffe://home/users/sam";
 
+    fn id(text: &str) -> CallerId {
+        text.parse().unwrap()
+    }
+
     fn open(dir: &std::path::Path) -> RemovedUsers {
         RemovedUsers::open(dir.into()).unwrap()
     }
@@ -228,9 +246,9 @@ mod tests {
     #[test]
     fn a_readmission_revives_no_earlier_credential() {
         let dir = tempfile::tempdir().unwrap();
-        open(dir.path()).remove(&[SAM.into()], 5_000).unwrap();
+        open(dir.path()).remove(&[id(SAM)], 5_000).unwrap();
         assert!(open(dir.path()).check(SAM, || 6_000).is_err());
-        open(dir.path()).readmit(&[SAM.into()], 7_000).unwrap();
+        open(dir.path()).readmit(&[id(SAM)], 7_000).unwrap();
         let users = open(dir.path());
         assert!(users.check(SAM, || 5_000).is_err());
         assert!(users.check(SAM, || 5_001).is_ok());
@@ -242,8 +260,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let users = open(dir.path());
         let address = "spiffe://home/users/oauth.Ada_40acme.example";
-        users.remove(&[SAM.into(), address.into()], 1).unwrap();
-        let is_removed = |name| users.removed_ms(&format!("spiffe://home/users/{name}")) == Some(1);
+        users.remove(&[id(SAM), id(address)], 1).unwrap();
+        let is_removed =
+            |name| users.removed_ms(id(&format!("spiffe://home/users/{name}")).parts()) == Some(1);
         assert!(is_removed("oauth.ada_40ACME.example"));
         assert!(is_removed("sam") && !is_removed("Sam"));
     }
@@ -253,14 +272,14 @@ mod tests {
         let older = tempfile::tempdir().unwrap();
         let newer = tempfile::tempdir().unwrap();
         for dir in [&older, &newer] {
-            open(dir.path()).remove(&[SAM.into()], 5_000).unwrap();
-            open(dir.path()).readmit(&[SAM.into()], 6_000).unwrap();
+            open(dir.path()).remove(&[id(SAM)], 5_000).unwrap();
+            open(dir.path()).readmit(&[id(SAM)], 6_000).unwrap();
         }
-        open(newer.path()).remove(&[SAM.into()], 10).unwrap();
+        open(newer.path()).remove(&[id(SAM)], 10).unwrap();
         for (from, to) in [(&older, &newer), (&newer, &older)] {
             let removals = Removals::read(from.path()).unwrap();
             removals.add_to(to.path()).unwrap();
-            assert_eq!(open(to.path()).removed_ms(SAM), Some(6_001));
+            assert_eq!(open(to.path()).removed_ms(id(SAM).parts()), Some(6_001));
         }
     }
 }

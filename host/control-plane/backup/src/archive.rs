@@ -196,7 +196,11 @@ pub(crate) fn extract(input: impl Read, target: &Path) -> Result<(Contents, Mesh
             };
         }
         let is_file = entry.header().entry_type().is_file();
-        if let Some(file) = (name.strip_prefix(MESH).ok()).filter(|it| is_file && is_plain(it)) {
+        if let Some(file) = name
+            .strip_prefix(MESH)
+            .ok()
+            .filter(|it| is_file && is_plain(it))
+        {
             let mut entry = Hashing::new(entry);
             let bytes = mesh.entry(file.into()).or_default();
             entry.read_to_end(bytes).map_err(damaged)?;

@@ -10,7 +10,11 @@ use std::sync::Arc;
 use kgents_api_keys::Removals;
 use kgents_audit::erased::Tombstone;
 use kgents_audit::event::read_timestamp;
-use kgents_audit::{AgentAuditEvent, DecisionOutcome, FsDisk, Position, Record};
+use kgents_audit::{
+    ActionType, AgentAuditEvent, DecisionOutcome, FsDisk, Method, Position, Record,
+};
+use kgents_types::AdminOperation;
+use kgents_types::caller::{CallerId, CallerRef, PrincipalKind};
 use serde_json::{Value, json};
 
 use crate::error::{Error, cannot};
@@ -41,24 +45,27 @@ impl Changes {
             return;
         }
         let target = action.target.to_string();
-        match (action.kind.as_str(), &action.diff) {
-            ("REMOVE", _) if !target.contains(':') => {
+        match (&action.kind, &action.diff) {
+            (ActionType::Remove, _) if !target.contains(':') => {
                 self.agents_removed.insert(target, at_ms);
             }
-            ("STOP_REQUEST", _) => {
+            (ActionType::StopRequest, _) => {
                 self.requests_stopped.insert(target, at_ms);
             }
-            ("PUSH_CONFIG", _) if action.method == "DeleteTaskPushNotificationConfig" => {
+            (ActionType::PushConfig, _) if action.method == Method::DeletePushConfig => {
                 let task = event.spec.processing.task.iter();
                 self.webhooks_deleted
                     .extend(task.map(|task| (format!("{task}\0{target}"), at_ms)));
             }
-            ("REVOKE_KEY", _) => {
+            (ActionType::RevokeKey, _) => {
                 self.keys_revoked.insert(target, at_ms);
             }
-            ("ERASURE_DONE", Some(diff)) => self.erasures.extend(Tombstone::from_diff(diff, at_ms)),
-            ("ERASURE_DONE", None) => {
-                (self.untraced_erasures).insert(event.metadata.name.to_string());
+            (ActionType::ErasureDone, Some(diff)) => {
+                self.erasures.extend(Tombstone::from_diff(diff, at_ms))
+            }
+            (ActionType::ErasureDone, None) => {
+                self.untraced_erasures
+                    .insert(event.metadata.name.to_string());
             }
             _ => {}
         }
@@ -110,22 +117,22 @@ pub(crate) struct Exported {
 }
 
 /// The types of the events that [`Exported`] reads.
-const KINDS: [&str; 15] = [
-    "PUSH_CONFIG",
-    "REMOVE",
-    "STOP_REQUEST",
-    "REVOKE_KEY",
-    "ERASURE_REQUEST",
-    "ERASURE_DONE",
-    "ERASURE_RECEIPT",
-    "REMOVE_USER",
-    "READMIT_USER",
-    "HOLD",
-    "POLICY_CHANGE",
-    "ROTATE_AUDIT_KEY",
-    "PAUSE_AGENT",
-    "RESUME_AGENT",
-    "FEDERATION",
+static KINDS: [ActionType; 15] = [
+    ActionType::PushConfig,
+    ActionType::Remove,
+    ActionType::StopRequest,
+    ActionType::RevokeKey,
+    ActionType::ErasureRequest,
+    ActionType::ErasureDone,
+    ActionType::ErasureReceipt,
+    ActionType::RemoveUser,
+    ActionType::ReadmitUser,
+    ActionType::Hold,
+    ActionType::PolicyChange,
+    ActionType::RotateAuditKey,
+    ActionType::PauseAgent,
+    ActionType::ResumeAgent,
+    ActionType::Federation,
 ];
 
 impl Exported {
@@ -145,14 +152,14 @@ impl Exported {
         let mut events = Vec::new();
         for file in files {
             let visit = |event: AgentAuditEvent, at_ms| {
-                let kind = &*event.spec.action.kind;
+                let kind = &event.spec.action.kind;
                 let is_own = event.spec.agent.cluster == cluster;
                 if at_ms < since_ms || !is_change(&event) {
                     return;
                 }
                 exported.until_ms = exported.until_ms.max(is_own.then_some(at_ms));
                 // Another cluster's caller may request an erasure. Other names are a cluster's own.
-                if kind == "ERASURE_DONE" || (is_own && KINDS.contains(&kind)) {
+                if *kind == ActionType::ErasureDone || (is_own && KINDS.contains(kind)) {
                     events.push((at_ms, event));
                 }
             };
@@ -171,45 +178,50 @@ impl Exported {
         self.changes.add(event, removed_ms);
         let action = &event.spec.action;
         let target = action.target.as_str();
-        if matches!(action.kind.as_str(), "RESUME_AGENT" | "REMOVE") {
+        if matches!(action.kind, ActionType::ResumeAgent | ActionType::Remove) {
             self.agents_paused.remove(target);
         }
         let operation = action.operation.as_deref().unwrap_or_default();
-        match action.kind.as_str() {
-            "REMOVE" if !target.contains(':') && !operation.starts_with("access kept") => {
-                let mesh: Vec<_> = event.spec.agent.svid.split('/').take(3).collect();
-                let agent = format!("{}/agents/{target}", mesh.join("/"));
-                self.users.note_removal(&agent, at_ms);
-                self.users.note_readmission(&agent, at_ms);
+        match &action.kind {
+            ActionType::Remove
+                if !target.contains(':') && !operation.starts_with("access kept") =>
+            {
+                // The nucleus, whose ID is not a caller's, also removes agents.
+                let home = kgents_svid::trust_domain_of(&event.spec.agent.svid);
+                if let Ok(agent) = CallerId::new(home, PrincipalKind::Agent, target) {
+                    self.users.note_removal(&agent, at_ms);
+                    self.users.note_readmission(&agent, at_ms);
+                }
             }
-            "REMOVE_USER" => {
+            ActionType::RemoveUser => {
                 users(target, operation).for_each(|user| self.users.note_removal(&user, at_ms));
             }
-            "READMIT_USER" => {
+            ActionType::ReadmitUser => {
                 users(target, operation).for_each(|user| self.users.note_readmission(&user, at_ms));
             }
-            "ERASURE_REQUEST" => {
+            ActionType::ErasureRequest => {
                 let request = event.metadata.name.to_string();
                 self.erasures_pending.insert(request);
             }
-            "ERASURE_RECEIPT" => {
+            ActionType::ErasureReceipt => {
                 self.erasures_pending.remove(operation);
             }
-            "HOLD" => self.add_hold(event),
-            "POLICY_CHANGE" => {
+            ActionType::Hold => self.add_hold(event),
+            ActionType::PolicyChange => {
                 self.add_policies(action.diff.as_deref().unwrap_or_default(), removed_ms);
             }
-            "ROTATE_AUDIT_KEY" => self.audit_key = Some(operation.to_owned()),
-            "PAUSE_AGENT" => {
+            ActionType::RotateAuditKey => self.audit_key = Some(operation.to_owned()),
+            ActionType::PauseAgent => {
                 self.agents_paused.insert(target.to_owned());
             }
-            "FEDERATION" => {
+            ActionType::Federation => {
                 let cluster = target.trim_start_matches("cluster:");
                 let evict = format!("federation evict {cluster}");
                 self.to_repeat
                     .extend(operation.contains("evicted").then_some(evict));
                 let is_new_key = operation.contains("rotated") || operation.contains("left");
-                (self.to_repeat).extend(is_new_key.then(|| "federation leave".to_owned()));
+                self.to_repeat
+                    .extend(is_new_key.then(|| "federation leave".to_owned()));
             }
             _ => {}
         }
@@ -220,7 +232,7 @@ impl Exported {
         let Some(name) = spec.action.target.strip_prefix("hold:") else {
             return;
         };
-        if spec.action.method == "ReleaseHold" {
+        if spec.action.method == Method::Admin(AdminOperation::ReleaseHold) {
             self.holds.remove(name);
             return;
         }
@@ -246,11 +258,13 @@ impl Exported {
 }
 
 /// A user can have several SPIFFE IDs. The target is the first, and the operation begins with all names.
-fn users<'a>(target: &'a str, operation: &'a str) -> impl Iterator<Item = String> + 'a {
-    let (parent, _) = target.rsplit_once('/').unwrap_or_default();
+fn users<'a>(target: &'a str, operation: &'a str) -> impl Iterator<Item = CallerId> + 'a {
+    let first = CallerRef::of(target);
     let names = operation.split(';').next().unwrap_or_default();
-    let others = names.split_whitespace();
-    (others.map(move |name| format!("{parent}/{name}"))).chain([target.to_owned()])
+    let others = names
+        .split_whitespace()
+        .filter_map(move |name| CallerId::new(first?.trust_domain(), first?.kind(), name).ok());
+    others.chain(first.map(CallerRef::to_id))
 }
 
 /// The time of the nucleus's last event in a data folder's trail; `None` if it is empty or damaged.
@@ -285,4 +299,17 @@ fn for_each_event(file: &Path, mut visit: impl FnMut(AgentAuditEvent, u64)) -> i
         visit(event, at_ms);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_names_every_id_of_the_user() {
+        let target = "spiffe://home/users/ada_40example.com";
+        let operation = "oauth.ada_40example.com; revoked 2 keys";
+        let ids: Vec<String> = users(target, operation).map(String::from).collect();
+        assert_eq!(ids, ["spiffe://home/users/oauth.ada_40example.com", target]);
+    }
 }

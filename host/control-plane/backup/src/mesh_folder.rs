@@ -104,7 +104,9 @@ impl Collected {
             for path in own.unwrap_or_default().differences(stored) {
                 let bytes = stored.0.get(&path).and_then(|file| file.bytes.clone());
                 if collected.files.remove(Path::new(&path)).is_some() {
-                    (collected.left_out).insert(format!("this replica's version of {path}"));
+                    collected
+                        .left_out
+                        .insert(format!("this replica's version of {path}"));
                 }
                 let file = Some(PathBuf::from(path)).filter(|path| is_plain(path));
                 collected.files.extend(file.zip(bytes));
@@ -130,9 +132,13 @@ impl Collected {
         }
         let real_dir = dir.canonicalize().unwrap_or_default();
         for path in named_files(dir) {
-            let is_inside = (path.canonicalize()).is_ok_and(|real| real.starts_with(&real_dir));
+            let is_inside = path
+                .canonicalize()
+                .is_ok_and(|real| real.starts_with(&real_dir));
             // The archive keeps no modes, so a program would not run.
-            let is_program = (path.metadata()).is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
+            let is_program = path
+                .metadata()
+                .is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
             match path.strip_prefix(dir) {
                 Ok(name) if self.files.contains_key(name) => {}
                 Ok(name) if is_inside && is_plain(name) && !is_program => self.add(dir, name),
@@ -151,7 +157,9 @@ impl Collected {
 
     fn add(&mut self, dir: &Path, name: &Path) {
         let path = dir.join(name);
-        let is_fit = (path.metadata()).is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX);
+        let is_fit = path
+            .metadata()
+            .is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX);
         if let Some(bytes) = is_fit.then(|| fs::read(&path).ok()).flatten() {
             self.files.insert(name.to_owned(), bytes);
         } else if path.symlink_metadata().is_ok() {

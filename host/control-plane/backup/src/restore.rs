@@ -145,7 +145,7 @@ impl Restore {
         }
         let folder = self.plan.mesh_folder.as_ref().filter(|it| it.is_written);
         if let Some(folder) = folder {
-            (folder.begin()).map_err(cannot("write to", &folder.path))?;
+            folder.begin().map_err(cannot("write to", &folder.path))?;
         }
         let marker = self.marker(now_ms)?;
         let confirm = || -> io::Result<()> {
@@ -167,7 +167,10 @@ impl Restore {
         let earlier = Marker::read(&swap::staging(&self.data_dir))?;
         // So may the present folder, if a restore is repeated.
         let pending = Marker::read(&self.data_dir).unwrap_or_default();
-        let kept = (earlier.iter().chain(&pending)).flat_map(|marker| &marker.owners);
+        let kept = earlier
+            .iter()
+            .chain(&pending)
+            .flat_map(|marker| &marker.owners);
         let unrecorded = pending.as_ref().or(earlier.as_ref());
         let before = unrecorded.map(|marker| format!("{}restored again\n", marker.summary));
         let mut erased = self.plan.kept.erased.clone();
@@ -181,7 +184,8 @@ impl Restore {
         Ok(Marker {
             erased,
             expired_before: expired_before.max(self.plan.kept.expired_before),
-            backup_ms: (earlier.as_ref())
+            backup_ms: earlier
+                .as_ref()
                 .map_or(self.plan.backup.header.created_ms, |it| it.backup_ms),
             owners: kept.chain(&self.plan.undone.owners).cloned().collect(),
             restored_ms: now_ms,
@@ -221,7 +225,9 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     let kept = folders.carry_over(&mut undone, exported.as_ref(), Times { backup_ms, now_ms });
     let failed = cannot("apply the later changes to", folders.backup);
     let mut kept = kept.map_err(|why| failed(io::Error::other(why.to_string())))?;
-    let path = (target.mesh_dir.map(Path::to_owned))
+    let path = target
+        .mesh_dir
+        .map(Path::to_owned)
         .or_else(|| mesh_folder::last_used(target.data_dir))
         .or_else(|| backup.header.mesh_dir.clone().map(PathBuf::from))
         .filter(|_| !files.is_empty());

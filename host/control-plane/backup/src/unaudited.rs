@@ -7,7 +7,7 @@
 
 use std::io;
 
-use kgents_audit::Action;
+use kgents_audit::{Action, ActionType, Method};
 use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -65,18 +65,18 @@ impl Command {
     }
 
     /// The `action.type` of its event.
-    pub const fn kind(&self) -> &'static str {
+    pub const fn kind(&self) -> ActionType {
         match self {
-            Self::RevokeIdentity { .. } | Self::RotateCa(_) => "REVOKE_KEY",
-            Self::ForgetQuestions { .. } => "ERASURE_DONE",
+            Self::RevokeIdentity { .. } | Self::RotateCa(_) => ActionType::RevokeKey,
+            Self::ForgetQuestions { .. } => ActionType::ErasureDone,
         }
     }
 
     /// The `action.method` of its event. Reports and replays count no call for these methods.
-    pub const fn method(&self) -> &'static str {
+    pub const fn method(&self) -> Method {
         match self {
-            Self::RevokeIdentity { .. } | Self::RotateCa(_) => "Sidecar",
-            Self::ForgetQuestions { .. } => "Retention",
+            Self::RevokeIdentity { .. } | Self::RotateCa(_) => Method::Sidecar,
+            Self::ForgetQuestions { .. } => Method::Retention,
         }
     }
 
@@ -117,15 +117,25 @@ pub struct Entry {
     pub from_index: Option<u64>,
 }
 
+/// A document in the outbox that is not an [`Entry`].
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("`{place}` is damaged; delete it")]
+pub struct DamagedEntry {
+    /// The document's file, or its place in the database.
+    pub place: String,
+}
+
 impl Entry {
-    /// Reads a mesh's outbox, oldest first. Each damaged entry is an error with its place.
+    /// Reads a mesh's outbox, oldest first. Each damaged entry is an error.
     ///
     /// # Errors
     /// If the documents cannot be read.
-    pub fn read_all(root: &Documents) -> io::Result<Vec<Result<Self, String>>> {
+    pub fn read_all(root: &Documents) -> io::Result<Vec<Result<Self, DamagedEntry>>> {
         let folder = root.folder(FOLDER);
         let parse = |(name, json): (String, Vec<u8>)| {
-            let entry: Self = serde_json::from_slice(&json).map_err(|_| folder.place(&name))?;
+            let entry: Self = serde_json::from_slice(&json).map_err(|_| DamagedEntry {
+                place: folder.place(&name),
+            })?;
             Ok(Self { name, ..entry })
         };
         Ok(folder.read_all()?.into_iter().map(parse).collect())

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kgents_audit::event::read_timestamp;
-use kgents_audit::{FsDisk, Position, Record};
+use kgents_audit::{ActionType, FsDisk, Position, Record};
 use kgents_ports::ownership::TaskOwner;
 use kgents_storage_api::Documents;
 use serde::Serialize;
@@ -166,7 +166,8 @@ impl Folders<'_> {
             let is_same = |(_, other): &(Position, Record)| other.event() == record.event();
             let is_kept = kept.as_ref().is_some_and(is_same);
             if kept.is_some() {
-                (is_shared, kept) = (is_kept, backup.next().transpose()?);
+                is_shared = is_kept;
+                kept = backup.next().transpose()?;
             }
             undone.add(&record, is_kept, backup_ms);
         }
@@ -246,15 +247,17 @@ impl RevertedChanges {
         if (!is_in_backup || at >= backup_ms) && !self.is_other_mesh {
             self.trail.changes.add(event, at.max(backup_ms));
         }
-        match action.kind.as_str() {
+        match &action.kind {
             _ if is_in_backup => false,
-            "REGISTER" if action.operation.as_deref() == Some(kgents_audit::Action::AT_REPLICA) => {
+            ActionType::Register
+                if action.operation.as_deref() == Some(kgents_audit::Action::AT_REPLICA) =>
+            {
                 false
             }
-            "REGISTER" => self.agents_registered.insert(target.into()),
-            "REMOVE" => self.agents_registered.remove(target.as_str()),
-            "CREATE_KEY" => self.keys_created.insert(target.into()),
-            "FEDERATION" => {
+            ActionType::Register => self.agents_registered.insert(target.into()),
+            ActionType::Remove => self.agents_registered.remove(target.as_str()),
+            ActionType::CreateKey => self.keys_created.insert(target.into()),
+            ActionType::Federation => {
                 let cluster = target.trim_start_matches("cluster:");
                 let change = action.operation.as_deref().unwrap_or_default();
                 !change.contains("evicted") && self.clusters.insert(format!("{cluster}: {change}"))

@@ -33,7 +33,9 @@ impl Folders<'_> {
             match tombstone {
                 Ok(tombstone) if known.contains(&tombstone) => {}
                 Ok(tombstone) => tombstone.write(&backup)?,
-                Err(name) => result = Err(format!("`{FOLDER}/{name}` is damaged").into()),
+                Err(damaged) => {
+                    result = Err(format!("`{FOLDER}/{}` is damaged", damaged.name).into())
+                }
             }
         }
         result

@@ -12,6 +12,7 @@ use kgents_card_signing::PrivateKey;
 use kgents_replication::gossip::{Identity, Node};
 use kgents_storage_api::Documents;
 use kgents_svid::{Authorities, KeyRequest, Subject};
+use kgents_types::caller::nucleus_id;
 use serde_json::Value;
 
 use super::{CLUSTERS, KeptChanges, Times};
@@ -256,7 +257,7 @@ fn newest_ms(dir: &Documents, files: &BTreeMap<String, Vec<u8>>, now_ms: u64) ->
 /// When the signing CA began to sign; `None` if it cannot issue a certificate.
 fn signing_since_ms(authorities: &Authorities, now_ms: u64) -> Option<u64> {
     let subject = Subject {
-        id: &kgents_svid::nucleus_id(authorities.trust_domain()),
+        id: &nucleus_id(authorities.trust_domain()),
         hosts: &[],
         ttl: Duration::from_secs(1),
     };

@@ -6,9 +6,10 @@ use std::ops::Range;
 use kgents_audit::timestamp;
 use kgents_config::paths::STATE_FILE;
 use kgents_ports::delegation::OpenCalls;
-use kgents_ports::principal::removal_id;
+
 use kgents_records::store::Store;
 use kgents_storage_api::Documents;
+use kgents_types::caller::{CallerRef, PrincipalKind, removal_id};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -82,7 +83,8 @@ impl Folders<'_> {
             undone.note_unknown(Some(why.to_string()));
             BTreeSet::new()
         });
-        (all.policies).extend(deleted.into_iter().map(|name| (name, now_ms)));
+        all.policies
+            .extend(deleted.into_iter().map(|name| (name, now_ms)));
         if all.unknown_until_ms >= backup_ms {
             let at = timestamp(all.unknown_until_ms);
             undone.note_unknown(Some(format!(
@@ -97,7 +99,8 @@ impl Folders<'_> {
             later.map(|(name, _)| name.clone()).collect()
         };
         kept.policies_deleted = later(&all.policies);
-        (kept.agents_removed, kept.requests_stopped) = (later(&all.agents), later(&all.stops));
+        kept.agents_removed = later(&all.agents);
+        kept.requests_stopped = later(&all.stops);
         Documents::from(self.backup).write(TOMBSTONES, &serde_json::to_vec(&all)?)?;
         self.change_tables(kept, &later(&all.webhooks), now_ms)
     }
@@ -133,11 +136,12 @@ impl Folders<'_> {
             let user = key
                 .split('\0')
                 .next()
-                .and_then(|owner| owner.strip_prefix("user/"));
+                .and_then(PrincipalKind::split_owner)
+                .filter(|(kind, _)| *kind == PrincipalKind::User)
+                .map(|(_, cedar_id)| removal_id(cedar_id));
             let is_hers = |svid: &String| {
-                let own = svid.rsplit_once("/users/").zip(user);
-                own.is_some_and(|((mesh, _), user)| {
-                    removal_id(&format!("{mesh}/users/{user}")) == *svid
+                CallerRef::of(svid).is_some_and(|removed| {
+                    removed.kind() == PrincipalKind::User && user.as_deref() == Some(removed.name())
                 })
             };
             let is_deleted = key
