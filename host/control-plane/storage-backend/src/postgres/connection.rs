@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Row, SimpleQueryMessage};
 
-use super::describe;
+use super::fault::Fault;
 use super::login::Session;
 use super::outage::{OUTAGE_MAX, Outage};
 use super::settings::{Server, Servers};
@@ -26,10 +26,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between logins to a server that refuses them or is stalled.
 const LOGIN_DELAY: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The SQLSTATE classes and codes of a server that is starting, stopping, read-only or busy.
-const TRANSIENT: [&str; 6] = ["08", "25006", "40", "53300", "55P03", "57"];
 const DISK_FULL: &str = "53100";
-const PERMISSION_DENIED: &str = "42501";
 /// The beginnings of this user's statements that the server has run for a while, and what they wait
 /// for. A process id would not find them through PgBouncer. A role that was set cannot see them.
 const STALLED: &str = "set local role none; select query, wait_event from pg_stat_activity \
@@ -37,41 +34,6 @@ const STALLED: &str = "set local role none; select query, wait_event from pg_sta
     and wait_event_type is distinct from 'Client' and query_start < now() - interval '1 second'";
 
 pub(super) type Parameters<'a> = [(&'a (dyn ToSql + Sync), Type)];
-
-/// Why a statement failed.
-#[derive(Clone, Debug)]
-pub(super) struct Fault {
-    /// The server's SQLSTATE, if it answered.
-    pub code: Option<String>,
-    pub message: String,
-    /// Whether the server is up, but this process cannot log in or lacks a right.
-    pub is_refusal: bool,
-}
-
-impl Fault {
-    pub fn of(error: &tokio_postgres::Error) -> Self {
-        let code = error.code().map(|code| code.code());
-        Self {
-            code: code.map(str::to_owned),
-            message: describe(error),
-            is_refusal: code == Some(PERMISSION_DENIED),
-        }
-    }
-
-    pub fn new(message: impl ToString) -> Self {
-        Self {
-            code: None,
-            message: message.to_string(),
-            is_refusal: false,
-        }
-    }
-
-    fn is_transient(&self) -> bool {
-        self.code
-            .as_ref()
-            .is_none_or(|code| TRANSIENT.iter().any(|class| code.starts_with(class)))
-    }
-}
 
 /// One connection, which is opened when it is needed.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use tokio_postgres::Client;
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::connection::Fault;
+use super::fault::Fault;
 use super::settings::{Mode, Server, Servers};
 
 /// How long a dropped session may take to say goodbye, before its socket is closed.

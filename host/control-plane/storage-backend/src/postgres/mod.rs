@@ -1,12 +1,16 @@
 //! A mesh's state in PostgreSQL.
 //!
-//! Reading order: `conninfo`, `settings`, `credentials`, `verifier`, `login`; `cipher`, `outage`,
-//! `connection`, `pool`; then `schema-1.sql`, `grants.sql`, `rows`, `trail`, `replicas` and `lease`.
+//! Reading order: `conninfo`, `settings`, `credentials`, `verifier`, `login`; `cipher`, `fault`,
+//! `outage`, `connection`, `pool`; then `schema-1.sql`, `grants.sql`, `rows`, `trail`, `replicas`,
+//! `lease`, `candidacy` and `election`.
 
+mod candidacy;
 mod cipher;
 mod connection;
 pub mod conninfo;
 mod credentials;
+mod election;
+mod fault;
 mod lease;
 mod login;
 mod outage;
@@ -26,13 +30,15 @@ use kgents_storage_api::{Documents, Rows, Table, Tables};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-pub use lease::{Election, Leader, Lease, POLL_EVERY, Poll};
+pub use election::{Election, POLL_EVERY, Poll};
+pub use lease::{Leader, Lease};
 pub use replicas::{FolderReport, Replica};
 pub use rows::DOCUMENTS;
 pub use settings::Settings;
 
 use crate::Error;
-use connection::{Connection, Fault};
+use connection::Connection;
+use fault::Fault;
 use pool::{Pool, column};
 use rows::RowStore;
 use trail::Trail;
@@ -275,7 +281,7 @@ impl Database {
 
     /// The process that leads, if it renews its lease. Waits for a renewal, or until the lease expires.
     pub fn leader(&self) -> io::Result<Option<Leader>> {
-        lease::live_leader(&self.0)
+        election::live_leader(&self.0)
     }
 
     /// The documents.
@@ -363,13 +369,6 @@ fn describe(error: &tokio_postgres::Error) -> String {
     if let Some(error) = error.as_db_error() {
         return error.message().to_owned();
     }
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
-        error.source()
-    });
-    causes
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(": ")
-        // rustls puts this before the verifier's messages.
-        .replace("unexpected error: ", "")
+    // rustls puts this before the verifier's messages.
+    kgents_types::error_chain(error).replace("unexpected error: ", "")
 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use super::connection::Fault;
+use super::fault::Fault;
 
 /// How long an outage is waited for. After that, each statement fails at its first error.
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(30);

@@ -10,7 +10,8 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::cipher::Cipher;
-use super::connection::{Connection, Fault, Hosts, Parameters};
+use super::connection::{Connection, Hosts, Parameters};
+use super::fault::Fault;
 use super::settings::Settings;
 use crate::Error;
 
