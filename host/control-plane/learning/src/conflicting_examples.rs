@@ -191,7 +191,8 @@ fn against(line: &QuantizedVector, own_index: usize, all: &[AgentProfile]) -> Op
     for (at, agent) in all.iter().enumerate().filter(|(at, _)| *at != own_index) {
         let cosine = nearest(agent);
         if cosine > best_cosine {
-            (found, best_cosine) = (Some(at), cosine);
+            found = Some(at);
+            best_cosine = cosine;
         }
     }
     found
@@ -302,7 +303,8 @@ fn claimant(
         }
         let nearness = cosine_max(line, &other.texts);
         if nearness > best_cosine {
-            (found, best_cosine) = (Some((at, nearness, margin)), nearness);
+            found = Some((at, nearness, margin));
+            best_cosine = nearness;
         }
     }
     found

@@ -49,7 +49,8 @@ impl Debouncer {
         let mut changed_at = Instant::now();
         while !self.is_stopped() {
             if *changes != last {
-                (last, changed_at) = (*changes, Instant::now());
+                last = *changes;
+                changed_at = Instant::now();
             }
             let left = time_left(changed_at.elapsed());
             if left.is_zero() {

@@ -2,7 +2,7 @@
 //! requests, so probabilities are calibrated on the scores that routing will see.
 
 use kgents_classifier_training::tables::{Features, RANKED_MAX, Tables, Vectors};
-use kgents_classifier_training::{Judge, RouterScores};
+use kgents_classifier_training::{Judge, JudgeError, RouterScores};
 use kgents_engine::deciders::router as wit;
 use kgents_engine::{Router, RouterModel};
 use kgents_routing::model::{load, vectors};
@@ -28,7 +28,7 @@ impl<'a> RouterJudge<'a> {
         }
     }
 
-    fn check_not_stopped(&self) -> Result<(), String> {
+    fn check_not_stopped(&self) -> Result<(), JudgeError> {
         if self.is_cancelled() {
             Err("the training was cancelled".into())
         } else {
@@ -42,14 +42,14 @@ impl Judge for RouterJudge<'_> {
         &self,
         tables: &Tables,
         questions: &[Vectors],
-    ) -> Result<Vec<Option<RouterScores>>, String> {
+    ) -> Result<Vec<Option<RouterScores>>, JudgeError> {
         self.check_not_stopped()?;
-        let model = load(self.router, tables).map_err(|error| error.to_string())?;
+        let model = load(self.router, tables)?;
         questions
             .iter()
             .map(|question| {
                 self.check_not_stopped()?;
-                judged(&model, tables, question).map_err(|error| error.to_string())
+                Ok(judged(&model, tables, question)?)
             })
             .collect()
     }

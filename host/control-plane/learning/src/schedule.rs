@@ -38,7 +38,9 @@ impl Burst {
         } else {
             worked.saturating_mul(9).clamp(DELAY.0, DELAY.1)
         };
-        (quiet_period.saturating_sub(quiet)).min(delay.saturating_sub(self.age))
+        quiet_period
+            .saturating_sub(quiet)
+            .min(delay.saturating_sub(self.age))
     }
 
     /// Whether a training that began with `agents_before` agents has become useless: its model would

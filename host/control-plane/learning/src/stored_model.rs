@@ -179,7 +179,7 @@ mod tests {
             &self,
             _: &Tables,
             questions: &[Vectors],
-        ) -> Result<Vec<Option<RouterScores>>, String> {
+        ) -> Result<Vec<Option<RouterScores>>, kgents_classifier_training::JudgeError> {
             Ok(vec![None; questions.len()])
         }
     }

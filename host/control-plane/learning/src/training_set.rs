@@ -330,7 +330,8 @@ impl<'a> AgentRoutes<'a> {
         for (index, of) in known.iter().enumerate() {
             let found = score(of);
             if found > max {
-                (best, max) = (index, found);
+                best = index;
+                max = found;
             }
         }
         best

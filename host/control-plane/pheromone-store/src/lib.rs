@@ -165,7 +165,11 @@ impl Pheromones {
         matches: impl Fn(Option<&Origin>, &str, u64) -> bool,
     ) -> Result<usize, store::Error> {
         let _write_guard = self.emitting.lock();
-        let mut erased: Vec<u64> = (self.rows.read().kinds.values())
+        let mut erased: Vec<u64> = self
+            .rows
+            .read()
+            .kinds
+            .values()
             .flat_map(|kind| &kind.rows)
             .filter(|(_, row)| matches(row.origin.as_ref(), &row.source, row.emitted_at_ms))
             .map(|(number, _)| *number)

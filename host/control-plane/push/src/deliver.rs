@@ -189,7 +189,14 @@ impl Push {
             ) {
                 (Ok(_caller_permit), Ok(_global_permit)) => match may_read() {
                     Ok(true) => self.post(key, target, &body).await,
-                    Ok(false) => return self.metrics.sent("denied"),
+                    Ok(false) => {
+                        tracing::debug!(
+                            agent = key.agent,
+                            task = key.task,
+                            "dropping a push notification: its owner may no longer read the task"
+                        );
+                        return self.metrics.sent("denied");
+                    }
                     Err(_) => Err(DeliveryError::Unreachable),
                 },
                 _ => return,
@@ -198,6 +205,13 @@ impl Push {
                 Ok(()) => return self.metrics.sent("delivered"),
                 Err(DeliveryError::Unreachable) if tries < ATTEMPTS_MAX => {
                     self.metrics.sent("retried");
+                    tracing::debug!(
+                        agent = key.agent,
+                        task = key.task,
+                        tries,
+                        ?wait,
+                        "retrying a push notification"
+                    );
                     // Jitter keeps deliveries that failed together from retrying together.
                     tokio::time::sleep(wait.mul_f64(0.5 + fastrand::f64())).await;
                     wait = retry_max.min(wait * 2);

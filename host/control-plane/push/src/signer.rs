@@ -10,6 +10,7 @@ use kgents_identity::keyring::{Error, Keyring};
 use kgents_ports::clock::Clock;
 use kgents_storage_api::Documents;
 use kgents_types::Payload;
+use kgents_types::caller::trust_domain_id;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ impl Signer {
     ) -> Result<Self, Error> {
         Ok(Self {
             keys: Keyring::open(dir, "notifications", clock.now_ms())?,
-            issuer: format!("spiffe://{trust_domain}"),
+            issuer: trust_domain_id(trust_domain),
             clock,
         })
     }

@@ -75,7 +75,8 @@ impl Chains {
         }
         for (key, svid) in owners {
             let name = key.trim_start_matches(STOPPED_BY);
-            (self.calls).restore_stop_owner(name, &String::from_utf8_lossy(&svid));
+            self.calls
+                .restore_stop_owner(name, &String::from_utf8_lossy(&svid));
         }
         drop(self.calls.take_changes());
         Ok(restorer)
@@ -83,8 +84,11 @@ impl Chains {
 
     fn load_stop(&self, name: &str, row: &[u8]) -> io::Result<()> {
         let at_ms = serde_json::from_slice(row)?;
-        (self.calls).change_stopped(|stopped| stopped.extend([(name.to_owned(), at_ms)]));
-        (self.cancellations.lock()).extend(is_cancellation(name).then(|| name.to_owned()));
+        self.calls
+            .change_stopped(|stopped| stopped.extend([(name.to_owned(), at_ms)]));
+        self.cancellations
+            .lock()
+            .extend(is_cancellation(name).then(|| name.to_owned()));
         Ok(())
     }
 
@@ -186,7 +190,8 @@ impl Chains {
             let written = self.store.change_chains(&rows);
             written.inspect_err(|_| self.calls.restore_changes(tokens.into_iter()))?;
         }
-        (self.calls).change_stopped(|all| all.retain(|name, _| !expired.contains(name)));
+        self.calls
+            .change_stopped(|all| all.retain(|name, _| !expired.contains(name)));
         *cancellations = current.into_keys().collect();
         Ok(())
     }

@@ -260,7 +260,9 @@ impl Health {
             table.ejections.len() != count
         });
         let numbers: HashSet<u64> = directory.agents().map(|agent| agent.number()).collect();
-        (self.failing.lock()).retain(|number, _| numbers.contains(number));
+        self.failing
+            .lock()
+            .retain(|number, _| numbers.contains(number));
         // No probe reviews the calls of another cluster's agents as they age.
         let remote = directory.agents().filter(|agent| agent.is_remote());
         remote.for_each(|agent| self.review(agent));

@@ -138,7 +138,9 @@ impl Registry {
                     );
                     agents.push(Arc::new(Agent::new(name, card, origin, at, &cluster)));
                 }
-                Err(problem) => tracing::warn!(agent = name, problem, "skipping a stored card"),
+                Err(error) => {
+                    tracing::warn!(agent = name, problem = %error, "skipping a stored card")
+                }
             }
         }
         // Cached vectors are keyed by the encoder's name, so fetch the name now. Startup does
@@ -234,6 +236,11 @@ impl Registry {
         let is_same = self.directory().agent(&name).map(|now| now.revision) == Some(agent.revision);
         if is_same {
             self.store_all(vec![Entry { name, card, source }], &changing)?;
+        } else {
+            tracing::debug!(
+                agent = name,
+                "dropping a renewed card: the agent changed meanwhile"
+            );
         }
         Ok(is_same)
     }
@@ -249,7 +256,7 @@ impl Registry {
         let mut created = Vec::new();
         let mut agents: Vec<Arc<Agent>> = Vec::new();
         for entry in entries {
-            self.claim_name(&entry)?;
+            self.claim_name(&entry).inspect_err(|failure| { tracing::debug!(agent = entry.name, kind = ?failure.kind, "refusing a card that cannot claim its name"); })?;
             created.push(old.agent(&entry.name).is_none());
             let stored = StoredCard {
                 card: entry.card.raw().clone(),
@@ -284,7 +291,8 @@ impl Registry {
         self.waiting.changed(names, changed.waiting);
         self.embedder.metrics().count_waiting(self.waiting());
         self.replace(changed.directory);
-        for (name, _) in &rows {
+        for ((name, _), is_new) in rows.iter().zip(&created) {
+            tracing::debug!(agent = name, revision, is_new, "installed an agent's card");
             // A failure is logged. The reservation of a registered name has no effect.
             let _ = self.unreserve(name);
         }
@@ -302,7 +310,10 @@ impl Registry {
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("change it there, or forbid its `import` in a policy here"));
         }
-        if let Some(namespace) = directory.agent(name).and_then(|a| a.origin.namespace()) {
+        if let Some(namespace) = directory
+            .agent(name)
+            .and_then(|agent| agent.origin.namespace())
+        {
             let message =
                 format!("`{name}` is defined in Kubernetes and cannot be changed through the API");
             return Err(Failure::new(FailureKind::Refused, message)
@@ -374,9 +385,18 @@ fn unreadable(error: kgents_search::Error) -> store::Error {
     }
 }
 
-fn read(bytes: &[u8]) -> Result<(Card, String, u64), String> {
-    let stored: StoredCard = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
-    let mut card = Card::parse_stored(stored.card).map_err(|failure| failure.message)?;
+/// Why a stored card cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum StoredCardError {
+    #[error(transparent)]
+    Row(#[from] serde_json::Error),
+    #[error("{}", .0.message)]
+    Card(Failure),
+}
+
+fn read(bytes: &[u8]) -> Result<(Card, String, u64), StoredCardError> {
+    let stored: StoredCard = serde_json::from_slice(bytes)?;
+    let mut card = Card::parse_stored(stored.card).map_err(StoredCardError::Card)?;
     card.endpoint = stored.endpoint;
     Ok((card, stored.source, stored.revision))
 }

@@ -167,7 +167,9 @@ impl Registry {
 
     pub(crate) fn reserve(&self, name: &str, reservation: Reservation) -> Result<(), Failure> {
         let row = Payload::of(&reservation).as_bytes().to_vec();
-        (self.store.change_reserved_name(name, Some(row))).map_err(unavailable)?;
+        self.store
+            .change_reserved_name(name, Some(row))
+            .map_err(unavailable)?;
         let mut reserved = self.names.reserved.lock();
         reserved.insert(name.to_owned(), reservation);
         let oldest = (reserved.len() > RESERVATIONS_MAX).then(|| victim(&reserved));
@@ -181,7 +183,9 @@ impl Registry {
 
     pub(crate) fn unreserve(&self, name: &str) -> Result<(), Failure> {
         if self.names.reserved.lock().contains_key(name) {
-            (self.store.change_reserved_name(name, None)).map_err(unavailable)?;
+            self.store
+                .change_reserved_name(name, None)
+                .map_err(unavailable)?;
             self.names.reserved.lock().remove(name);
         }
         Ok(())

@@ -70,7 +70,8 @@ impl Registry {
         if let Some(current) = directory.agent(&agent.name).filter(|_| !is_paused) {
             current.set_paused(false);
         }
-        (pauses.agents, pauses.changes) = (agents, pauses.changes + 1);
+        pauses.agents = agents;
+        pauses.changes = pauses.changes + 1;
         pauses.apply(&directory);
         drop(pauses);
         self.listeners.lock().iter().for_each(|listener| listener());

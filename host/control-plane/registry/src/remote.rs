@@ -46,6 +46,7 @@ impl Registry {
         self.store
             .change_cards(revision, &[])
             .map_err(unavailable)?;
+        tracing::debug!(revision, removed = ?remove, added = ?add.iter().map(|agent| &agent.name).filter(|name| is_free(name)).collect::<Vec<_>>(), "updating the agents of other clusters");
         self.waiting.changed(remove.into_iter(), changed.waiting);
         self.embedder.metrics().count_waiting(self.waiting());
         self.replace(changed.directory);

@@ -69,6 +69,12 @@ impl Registry {
         self.waiting.changed(std::iter::once(name), changed.waiting);
         self.embedder.metrics().count_waiting(self.waiting());
         self.replace(changed.directory);
+        tracing::debug!(
+            agent = name,
+            revision,
+            has_file,
+            "removed an agent and reserved its name"
+        );
         Ok(revision)
     }
 

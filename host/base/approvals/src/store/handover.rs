@@ -46,27 +46,32 @@ impl Record {
         Version {
             status: self.approval.status,
             key: self.key.clone(),
-            has_call: message.is_some_and(|it| it.call.is_some()),
-            has_result: message.is_some_and(|it| it.result.is_some()),
+            has_call: message.is_some_and(|message| message.call.is_some()),
+            has_result: message.is_some_and(|message| message.result.is_some()),
         }
     }
 
     fn is_running(&self) -> bool {
-        self.message.as_ref().is_some_and(|it| it.is_running)
+        self.message
+            .as_ref()
+            .is_some_and(|message| message.is_running)
     }
 
     /// Whether a call can be waiting for a change of this record.
     fn may_change(&self) -> bool {
         match self.approval.status {
             Status::Pending | Status::Approved => self.approval.kind == Kind::Call,
-            Status::Used => self.message.as_ref().is_some_and(|it| it.result.is_none()),
+            Status::Used => self
+                .message
+                .as_ref()
+                .is_some_and(|message| message.result.is_none()),
             _ => false,
         }
     }
 
     fn for_other_replica(&self, until_ms: u64) -> Self {
         let mut record = self.clone();
-        if let Some(message) = record.message.as_mut().filter(|it| it.is_running) {
+        if let Some(message) = record.message.as_mut().filter(|message| message.is_running) {
             message.runs_elsewhere_until_ms = Some(until_ms);
         }
         record
@@ -78,7 +83,12 @@ impl Approvals {
     /// request to [`Self::answer`]. This process ends its calls by `until_ms`.
     pub fn hand_over(&self, until_ms: u64, ask: Box<Ask>) {
         let _writing = self.writing.lock();
-        for record in self.records.read().values().filter(|it| it.is_running()) {
+        for record in self
+            .records
+            .read()
+            .values()
+            .filter(|record| record.is_running())
+        {
             // A failure is logged. The task then reads as failed until its response is stored.
             let _ = self.write(&record.for_other_replica(until_ms));
         }
@@ -96,7 +106,10 @@ impl Approvals {
     /// If no leader answers.
     pub fn refresh(&self) -> Result<(), Failure> {
         let _writing = self.writing.lock();
-        let known: Vec<_> = (self.records.read().iter())
+        let known: Vec<_> = self
+            .records
+            .read()
+            .iter()
             .filter(|(_, record)| record.may_change())
             .map(|(id, record)| (id.clone(), Some(record.version())))
             .collect();
@@ -119,7 +132,9 @@ impl Approvals {
         }
         let newer = request.known.into_iter().filter_map(|(id, known)| {
             let records = self.records.read();
-            let record = records.get(&id).filter(|it| Some(it.version()) != known)?;
+            let record = records
+                .get(&id)
+                .filter(|record| Some(record.version()) != known)?;
             Some(record.for_other_replica(u64::MAX))
         });
         let newer: Vec<Record> = newer.collect();
@@ -159,7 +174,8 @@ impl Approvals {
     /// Adds what only this process knows to another replica's record.
     fn with_local_state(&self, mut record: Record) -> Record {
         if let Some(own) = self.records.read().get(&record.approval.id) {
-            (record.requests, record.is_announced) = (own.requests, own.is_announced);
+            record.requests = own.requests;
+            record.is_announced = own.is_announced;
             if let Some(message) = &mut record.message {
                 message.is_running = own.is_running();
             }

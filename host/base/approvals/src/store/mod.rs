@@ -129,7 +129,8 @@ impl Record {
     }
 
     fn set_status(&mut self, status: Status, now_ms: u64) {
-        (self.approval.status, self.approval.arguments) = (status, None);
+        self.approval.status = status;
+        self.approval.arguments = None;
         self.updated_ms = now_ms;
         if let Some(message) = self.message.as_mut().filter(|_| status != Status::Approved) {
             message.call = None;
@@ -345,7 +346,8 @@ impl Approvals {
             ((record.is_open(now_ms) || is_denied_tool) && !is_repeated).then(|| {
                 record.set_status(status, now_ms);
                 let approval = &mut record.approval;
-                (approval.decided_by, approval.comment) = (by.map(str::to_owned), comment.clone());
+                approval.decided_by = by.map(str::to_owned);
+                approval.comment = comment.clone();
                 approval.expires_ms = approval
                     .expires_ms
                     .map(|_| now_ms.saturating_add(self.ttl_ms));
@@ -367,7 +369,10 @@ impl Approvals {
             let is_cancelled = record.ancestors.iter().any(|name| has_ended(name));
             is_cancelled.then_some("its task was cancelled")
         };
-        let ended: Vec<_> = (self.records.read().iter())
+        let ended: Vec<_> = self
+            .records
+            .read()
+            .iter()
             .filter(|(_, record)| record.is_open(now_ms))
             .filter_map(|(id, record)| Some((id.clone(), reason(record)?.to_owned())))
             .collect();
@@ -415,7 +420,8 @@ impl Approvals {
             return;
         };
         if let Some(message) = &mut record.message {
-            (message.result, message.is_running) = (Some(result), false);
+            message.result = Some(result);
+            message.is_running = false;
         }
         let _ = self.write(&record);
         self.publish(record);
@@ -513,7 +519,10 @@ impl Approvals {
     fn write(&self, record: &Record) -> Result<(), Failure> {
         match self.leader.get() {
             Some(leader) => self.write_at(leader, record),
-            None => (self.files.write(&record.approval.id, record)).map_err(cannot_store),
+            None => self
+                .files
+                .write(&record.approval.id, record)
+                .map_err(cannot_store),
         }
     }
 

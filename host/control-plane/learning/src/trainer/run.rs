@@ -51,11 +51,14 @@ fn train_until_stopped(shared: &Shared, mut training: Training<'_>) {
             Outcome::Done => {
                 worked = began.elapsed();
                 let is_last = shared.debouncer.changes() == changes;
-                (shared.search_examples).delete_withdrawn(&shared.registry, is_last);
+                shared
+                    .search_examples
+                    .delete_withdrawn(&shared.registry, is_last);
                 shared.changes_seen.store(changes, Ordering::Release);
             }
         }
-        (changes_seen, first_change) = (changes, None);
+        changes_seen = changes;
+        first_change = None;
     }
 }
 
@@ -87,6 +90,7 @@ fn round(shared: &Shared, training: &mut Training<'_>, burst_began: Instant) -> 
     } else {
         Priority::Low
     };
+    tracing::debug!(is_retrain, is_deferred, waited = ?burst_began.elapsed(), "starting a training round");
     let status = shared.status.lock().clone();
     let agents_before = shared.registry.directory().len();
     let supervise = || {

@@ -119,7 +119,8 @@ impl<'a> Training<'a> {
         if let Some(restored) = self.shared.restored.lock().take() {
             self.policy.restored();
             self.traces.clone_from(&restored.sources.feedback);
-            (self.number, self.restored) = (1, Some(restored));
+            self.number = 1;
+            self.restored = Some(restored);
         }
     }
 
@@ -221,7 +222,8 @@ impl<'a> Training<'a> {
     pub(super) fn forget(&mut self) {
         self.take_over_restored();
         self.policy.reset();
-        (self.current, self.restored) = (None, None);
+        self.current = None;
+        self.restored = None;
     }
 
     /// Drops the model because there are no routes.

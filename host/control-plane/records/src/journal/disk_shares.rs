@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use kgents_codecs::reply::RETRY_AFTER_FACT;
-use kgents_ports::principal::{namespace_of, quota_key};
+use kgents_ports::principal::namespace_key;
+use kgents_types::caller::CallerRef;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use smol_str::SmolStr;
@@ -47,7 +48,11 @@ impl DiskShares {
     /// The key of the tenant that this SPIFFE ID belongs to.
     pub(super) fn tenant(&self, svid: &str) -> Option<SmolStr> {
         let mesh_namespace = self.mesh_namespace.as_deref()?;
-        (namespace_of(svid)?.1 != mesh_namespace).then(|| quota_key(svid))
+        let caller = CallerRef::of(svid)?;
+        if caller.namespace()? == mesh_namespace {
+            return None;
+        }
+        namespace_key(caller)
     }
 
     pub(super) fn count(&self, tenant: SmolStr, bytes: u64) {

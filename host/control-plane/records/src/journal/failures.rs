@@ -2,19 +2,16 @@
 
 use kgents_budget::{self as ledger, Ledger};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
+use kgents_types::caller::display_name;
 use kgents_types::{Failure, FailureKind};
 
 pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {
-    let (ledger::Error::Insufficient { account, .. }
-    | ledger::Error::CostLimit { account }
-    | ledger::Error::NoAccount { account }
-    | ledger::Error::TooManyUsers { account }
-    | ledger::Error::OtherWindow { account, .. }) = error;
+    let account = error.account();
     let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string());
     let failure = failure.fact(kgents_types::cause::ACCOUNT, account);
     let found = ledger.account(account, now_ms);
     let hint = match ledger::user_of(account).zip(found.as_ref()) {
-        Some((user, found)) => default_hint(user, found),
+        Some((user, found)) => default_hint(&display_name(user), found),
         None => "ask b-gent for the balance, or raise the budget in budgets/".to_owned(),
     };
     let with_reset = || match found

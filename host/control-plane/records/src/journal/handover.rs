@@ -73,7 +73,11 @@ impl Journal {
             ..StandbyAccount::default()
         };
         state.standbys.accounts.insert(id.to_owned(), account);
-        let caps = (self.handover.caps.lock()).hand_over(self.calls(), &state.caps);
+        let caps = self
+            .handover
+            .caps
+            .lock()
+            .hand_over(self.calls(), &state.caps);
         state.handover = Some(caps);
         self.handover.successor.get_or_init(|| successor);
     }

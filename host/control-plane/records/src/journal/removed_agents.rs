@@ -3,6 +3,7 @@
 use super::{Error, Journal};
 use kgents_ports::interrupted;
 use kgents_ports::ownership::{INFERENCE, TaskOwner};
+use kgents_types::caller::PrincipalKind;
 use std::sync::Arc;
 
 impl Journal {
@@ -15,7 +16,7 @@ impl Journal {
         // Otherwise a replay of the log would bring the latest owners back.
         self.write_checkpoint().await?;
         self.write_owners(None).await?;
-        let as_caller = format!("agent/{agent}");
+        let as_caller = PrincipalKind::Agent.owner(agent);
         let agent = agent.to_owned();
         let is_ended = move |owner: &TaskOwner| match &owner.holder {
             Some(holder) => holder.agent == agent,

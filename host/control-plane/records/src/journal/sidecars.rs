@@ -130,7 +130,8 @@ impl Journal {
             if shipped.next > account.shipped
                 && let Ok(mut positions) = appended.as_mut().map(std::mem::take)
             {
-                (account.shipped, account.fingerprint) = (shipped.next, Some(shipped.fingerprint));
+                account.shipped = shipped.next;
+                account.fingerprint = Some(shipped.fingerprint);
                 appended = self.append_shipped(state, id, shipped).map(|position| {
                     positions.push(position);
                     positions
@@ -150,7 +151,8 @@ impl Journal {
         let sidecars = &mut self.state.lock().sidecars;
         let account = sidecars.entry(id.to_owned()).or_default();
         if result.is_err() {
-            (account.shipped, account.fingerprint) = (before, fingerprint);
+            account.shipped = before;
+            account.fingerprint = fingerprint;
         }
         result.map(|()| account.shipped)
     }

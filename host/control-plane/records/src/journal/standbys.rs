@@ -71,7 +71,8 @@ impl Standbys {
         let account = self.accounts.entry(origin.standby.clone()).or_default();
         let positions = self.positions.entry(origin.standby.clone()).or_default();
         if account.batch != origin.batch {
-            (account.batch, account.appended) = (origin.batch, BTreeSet::new());
+            account.batch = origin.batch;
+            account.appended = BTreeSet::new();
             account.lost.clear();
             positions.clear();
         }
@@ -98,20 +99,20 @@ impl Standbys {
         *latest = origin
             .batch
             .max(*latest)
-            .max(account.map_or(0, |it| it.batch));
+            .max(account.map_or(0, |account| account.batch));
         if origin.batch < *latest {
             return Known::Superseded;
         }
-        if !account
-            .is_some_and(|it| it.batch == origin.batch && it.appended.contains(&origin.index))
-        {
+        if !account.is_some_and(|account| {
+            account.batch == origin.batch && account.appended.contains(&origin.index)
+        }) {
             return Known::New;
         }
-        if account.is_some_and(|it| it.lost.contains(&origin.index)) {
+        if account.is_some_and(|account| account.lost.contains(&origin.index)) {
             return Known::Lost;
         }
         let positions = self.positions.get(&origin.standby);
-        Known::Appended(positions.and_then(|it| it.get(&origin.index).copied()))
+        Known::Appended(positions.and_then(|positions| positions.get(&origin.index).copied()))
     }
 
     /// Counts one check, and takes the calls of the standbys that were silent for `checks_max`.

@@ -52,7 +52,9 @@ impl JournalState {
         if self.handover.is_some() {
             return Err(kgents_ports::stopping());
         }
-        let (place, bytes) = (log.append_measured(record)).map_err(|error| unavailable(&error))?;
+        let (place, bytes) = log
+            .append_measured(record)
+            .map_err(|error| unavailable(&error))?;
         if let Some(tenant) = tenant {
             self.disk_shares.count(tenant, bytes as u64);
         }
@@ -71,7 +73,8 @@ impl JournalState {
             return self.append(log, record);
         };
         let position = self.append(log, record.clone())?;
-        (self.standbys).note(origin, noted(&record, effects), Some(position));
+        self.standbys
+            .note(origin, noted(&record, effects), Some(position));
         Ok(position)
     }
 
@@ -180,7 +183,8 @@ impl JournalState {
         if let Some(change) = carried.sidecar {
             let account = self.sidecars.entry(change.id).or_default();
             if let Some(shipped) = change.shipped {
-                (account.shipped, account.fingerprint) = (shipped, change.fingerprint);
+                account.shipped = shipped;
+                account.fingerprint = change.fingerprint;
             }
             if let Some(grant) = change.grant {
                 account.grant = grant;

@@ -95,7 +95,8 @@ impl CallInput {
             && trigger.reads(Input::Tool)
             && let Some(tool) = content::tool_call(intercepted.call)?
         {
-            (call.tool, call.arguments) = (tool.name, tool.arguments);
+            call.tool = tool.name;
+            call.arguments = tool.arguments;
         }
         if trigger.reads(Input::Budget) {
             call.budget_left = intercepted.budget.share_left(who, now_ms);
@@ -138,9 +139,10 @@ impl CallInput {
                 text.sources
                     .get(part)
                     .into_iter()
-                    .flat_map(|it: &content::Source| &it.names)
+                    .flat_map(|source: &content::Source| &source.names)
             };
-            (self.call).add_names(|part| names(part).flatten().map(|name| &**name));
+            self.call
+                .add_names(|part| names(part).flatten().map(|name| &**name));
         }
     }
 
@@ -197,7 +199,10 @@ fn redact(
     changes: &mut Vec<Change>,
     masks: &mut Option<Arc<Masks>>,
 ) -> Result<Option<Call>, content::Error> {
-    if !changes.iter().any(|it| matches!(it, Change::Redact(_))) {
+    if !changes
+        .iter()
+        .any(|change| matches!(change, Change::Redact(_)))
+    {
         return Ok(None);
     }
     let placeholders = manifest.calls.iter().flat_map(|calls| &calls.placeholders);

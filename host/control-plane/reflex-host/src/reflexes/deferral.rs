@@ -29,7 +29,10 @@ fn chooses_canary(reflex: &Deployed, call: &Call) -> bool {
     call.target != Target::Mesh
         && manifest.may == [ReflexAction::Route]
         && manifest.memory.is_empty()
-        && (manifest.calls.as_ref()).is_some_and(|calls| !calls.reads(Input::Text))
+        && manifest
+            .calls
+            .as_ref()
+            .is_some_and(|calls| !calls.reads(Input::Text))
 }
 
 /// Whether a reflex can do nothing but choose an agent. It does not run for a call that names one.
@@ -61,7 +64,12 @@ fn awaits_target(reflex: &Deployed, call: &Call) -> bool {
     let is_by_target = |calls: &CallTrigger| calls.group_by == Some(CallGroup::Target);
     call.target == Target::Mesh
         && !matches!(call.operation, Operation::Infer(_))
-        && (reflex.current().manifest().calls.as_ref()).is_some_and(is_by_target)
+        && reflex
+            .current()
+            .manifest()
+            .calls
+            .as_ref()
+            .is_some_and(is_by_target)
 }
 
 /// Whether a reflex must wait for routing to choose the skill. A reflex that may route cannot wait.

@@ -13,6 +13,7 @@ use super::views::{self, ForgottenReflex};
 use kgents_engine::reflexes::{self as wit, Cron, Manifest, ReflexAction, Schedule, Trigger};
 use kgents_ports::principal::Principal;
 use kgents_records::store;
+use kgents_types::caller::{CallerId, PrincipalKind};
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,7 +39,7 @@ pub enum Error {
         /// Name of the reflex.
         reflex: String,
         /// The parse error.
-        reason: String,
+        reason: wit::ParseCronError,
     },
     /// [`DEPLOYED_MAX`] is reached.
     #[error("limit of {DEPLOYED_MAX} deployed reflexes reached")]
@@ -85,12 +86,27 @@ impl Reflexes {
         check(manifest)?;
         let _one_at_a_time = self.deploy_lock.lock();
         let existing = self.deployed.read().get(&*manifest.name).cloned();
-        if existing.is_some_and(|reflex| {
+        if existing.as_ref().is_some_and(|reflex| {
             reflex.is_active_or_rolled_back(manifest) && reflex.current().owner == owner
         }) {
+            tracing::debug!(
+                reflex = manifest.name,
+                version = manifest.version,
+                "not deploying a version that is active or was rolled back"
+            );
             return Ok(Deployment::Unchanged);
         }
-        rule::warm(&*rule)?;
+        rule::warm(&*rule).inspect_err(|error| {
+            tracing::debug!(
+                reflex = manifest.name,
+                version = manifest.version,
+                code = error.code(),
+                kept = existing
+                    .as_ref()
+                    .map(|reflex| reflex.version().manifest().version.clone()),
+                "refusing a reflex that failed its trial run"
+            );
+        })?;
         self.install(rule, owner)
     }
 
@@ -149,9 +165,9 @@ impl Reflexes {
             return Err(Error::Full);
         }
         let name: Arc<str> = manifest.name.as_str().into();
-        let svid = format!("spiffe://{}/reflexes/{name}", self.trust_domain);
-        let principal = Principal::parse(&svid, &self.trust_domain)
+        let id = CallerId::new(&self.trust_domain, PrincipalKind::Reflex, &name)
             .map_err(|_| Error::Name(manifest.name.clone()))?;
+        let principal = Principal::new(id.parts(), &self.trust_domain);
         let principal = owner
             .tenant()
             .into_iter()

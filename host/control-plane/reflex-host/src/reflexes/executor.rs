@@ -131,7 +131,8 @@ impl Executor {
         if manifest.mode == Mode::Audit {
             changes.retain(|change| matches!(change, Change::Hold(_) | Change::Redact(_)));
         }
-        (decision.changes, decision.matched) = (changes, matched.clone());
+        decision.changes = changes;
+        decision.matched = matched.clone();
         Ok((decision, Effects { summaries, matched }))
     }
 
@@ -168,7 +169,7 @@ impl Executor {
         let denial = reaction
             .actions
             .iter()
-            .find(|one| matches!(one, Action::Deny(_)));
+            .find(|action| matches!(action, Action::Deny(_)));
         if let (Err(refusal), Some(denial)) = (&result, denial)
             && reaction.actions.len() > 1
         {
@@ -263,9 +264,10 @@ impl Executor {
         let is_irrelevant = |action: &&Action| {
             let agent = match action {
                 Action::Route(agent) => Some(agent.as_str()),
-                Action::Limit(limit) => {
-                    (limit.agent.as_deref()).and_then(|target| LimitTarget::parse(target).agent())
-                }
+                Action::Limit(limit) => limit
+                    .agent
+                    .as_deref()
+                    .and_then(|target| LimitTarget::parse(target).agent()),
                 _ => None,
             };
             self.limits.is_leased() && agent.is_some_and(|name| directory.agent(name).is_none())

@@ -84,7 +84,9 @@ pub(super) fn record_request(
     if config.has_text && who.subject().is_none() {
         let record = record();
         let words = words();
-        return (config.history).note(move |writer| _ = write(writer, record, Some(words)));
+        return config
+            .history
+            .note(move |writer| _ = write(writer, record, Some(words)));
     }
     let key = [
         RequestRecord::KIND,
@@ -93,10 +95,12 @@ pub(super) fn record_request(
         request.target.unwrap_or_default(),
         request.skill.as_deref().unwrap_or_default(),
     ];
-    (config.history).note_or_count::<RequestRecord, _>(&key, event, || {
-        let record = record();
-        move |writer| write(writer, record, None)
-    });
+    config
+        .history
+        .note_or_count::<RequestRecord, _>(&key, event, || {
+            let record = record();
+            move |writer| write(writer, record, None)
+        });
 }
 
 /// Writes a request, or only counts it if an identical one was written recently.

@@ -131,7 +131,12 @@ impl Interceptor for Reflexes {
             .flat_map(|index| index.matching_served(call, agent, who.entity()))
             .any(|reflex| {
                 let reads_tool = |calls: &CallTrigger| calls.reads(Input::Tool);
-                (reflex.current().manifest().calls.as_ref()).is_some_and(reads_tool)
+                reflex
+                    .current()
+                    .manifest()
+                    .calls
+                    .as_ref()
+                    .is_some_and(reads_tool)
             })
     }
 
@@ -149,7 +154,9 @@ impl Interceptor for Reflexes {
             _ if request_filters.responses.is_empty() && !has_placeholders => return None,
             Some(agent) => {
                 let names = self.guarded_names(&request_filters, call, agent);
-                (request_filters.responses).matching_any(names.iter().map(String::as_str), caller)
+                request_filters
+                    .responses
+                    .matching_any(names.iter().map(String::as_str), caller)
             }
             None => request_filters.responses.matching(None, caller),
         };
@@ -159,7 +166,10 @@ impl Interceptor for Reflexes {
         let facts = self.facts(intercepted, agent, None);
         let mut stages = Vec::new();
         let mut unreadable = None;
-        for reflex in matching.into_iter().filter(|it| self.may_see(it, agent)) {
+        for reflex in matching
+            .into_iter()
+            .filter(|reflex| self.may_see(reflex, agent))
+        {
             let version = reflex.version();
             let calls = version.manifest().calls.as_ref();
             let Some(calls) = calls.filter(|_| sees(calls, call, facts.is_server)) else {
@@ -339,7 +349,8 @@ impl Reflexes {
                     seen.call,
                     if may_deny { usize::MAX } else { TEXT_BYTES_MAX },
                 );
-                (request.text, request.headers) = (words.text, words.headers);
+                request.text = words.text;
+                request.headers = words.headers;
             }
             let bytes = request.text.len();
             let stimulus = Stimulus {

@@ -128,7 +128,7 @@ impl Limits {
             }
         };
         let known = active.get_mut(&key);
-        let existing = known.and_then(|all| all.iter_mut().find(|one| one.origin == *origin));
+        let existing = known.and_then(|all| all.iter_mut().find(|limit| limit.origin == *origin));
         match existing {
             Some(existing) if existing.until.max(existing.lent_until) > now => {
                 existing.renew(allowance, until, now)
@@ -205,7 +205,9 @@ impl Limits {
     /// reflex without `calls` apply to everything but models.
     pub fn covers(&self, reflex: &str, kind: CallKind) -> bool {
         let kinds = self.kinds.load();
-        (kinds.get(reflex)).map_or(kind != CallKind::Models, |kinds| kinds.contains(&kind))
+        kinds
+            .get(reflex)
+            .map_or(kind != CallKind::Models, |kinds| kinds.contains(&kind))
     }
 
     /// Returns the active limits on this call.
@@ -283,7 +285,8 @@ impl Limit {
         // A computed factor can change on every run. That must neither refill the bucket nor
         // compound, so the fill level and the original traffic count are kept.
         self.bucket = bucket(allowance, self.recent).with_fill_ratio_of(&self.bucket, now);
-        (self.allowance, self.until) = (allowance, until);
+        self.allowance = allowance;
+        self.until = until;
     }
 
     /// Returns a sidecar's permits. A factor applies to local traffic and needs none.

@@ -35,7 +35,10 @@ impl Matched {
 
     /// Returns each action, with one `redact:CATEGORY` for each category in place of `redact`.
     pub fn labels(&self) -> impl Iterator<Item = String> {
-        let actions = self.actions.iter().filter(|action| **action != "redact");
+        let actions = self
+            .actions
+            .iter()
+            .filter(|action| **action != name(ReflexAction::Redact));
         let categories = self.categories.iter();
         let categories = categories.map(|category| format!("redact:{category}"));
         actions.map(|action| (*action).to_owned()).chain(categories)

@@ -10,6 +10,7 @@ mod deploy;
 mod deployed;
 mod dry_run;
 mod executor;
+mod guarded;
 pub mod history_record;
 mod inbox;
 mod interceptor;

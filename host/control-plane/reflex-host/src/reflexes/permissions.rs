@@ -5,7 +5,7 @@ use super::Reflexes;
 use super::deployed::Deployed;
 use super::missing_guards::{GuardedCalls, MissingGuard};
 use super::owner::Owner;
-use super::version::Version;
+use super::version::{MissingActions, Version};
 use kgents_directory::{Agent, Directory};
 use kgents_engine::deciders::pheromone;
 use kgents_engine::reflexes::{CallKind, Manifest, ReflexAction, Trigger};
@@ -17,14 +17,6 @@ use std::sync::Arc;
 const REPORTED_MAX: usize = 20;
 /// Maximum number of agents to try as the target of `emit`. Those policy decisions are not cached.
 const EMIT_TARGETS_MAX: usize = 32;
-
-/// A cached list of the permissions that a version lacks, and the state it was computed for.
-pub(super) struct MissingActions {
-    policy_generation: u64,
-    /// `None` if the result does not depend on the registered agents.
-    directory_revision: Option<u64>,
-    names: Vec<&'static str>,
-}
 
 impl Reflexes {
     /// Returns one sentence for each reflex that lacks a permission or whose latest reaction was
@@ -49,7 +41,7 @@ impl Reflexes {
     /// Returns the Cedar actions that the named reflex needs but no policy permits.
     pub fn unpermitted_actions(&self, name: &str) -> Vec<&'static str> {
         let reflex = self.deployed.read().get(name).cloned();
-        reflex.map_or_else(Vec::new, |one| self.missing_actions(&one))
+        reflex.map_or_else(Vec::new, |reflex| self.missing_actions(&reflex))
     }
 
     /// Returns the manifest of the named reflex, and every Cedar action that it can need.
@@ -64,7 +56,7 @@ impl Reflexes {
             actions.retain(|action| *action != Action::Lead);
             actions.extend(
                 kinds
-                    .any(|it| *it != CallKind::Models)
+                    .any(|kind| *kind != CallKind::Models)
                     .then_some(Action::Lead),
             );
             actions.extend((version.owner != Owner::Folder).then_some(Action::Screen));

@@ -2,7 +2,7 @@
 
 use super::Reflexes;
 use super::deployed::Deployed;
-use super::placeholders::{self, Guarded};
+use super::guarded::{self, Guarded};
 use foldhash::HashMap;
 use kgents_engine::reflexes::{Phase, Trigger};
 use kgents_types::{Call, Target};
@@ -42,15 +42,21 @@ impl RequestFilters {
             };
             let calls = &version.manifest().calls;
             let is_placeholder = version.rule.is_placeholder();
-            let is_on_responses = calls.as_ref().is_some_and(|it| it.phase == Phase::Response);
+            let is_on_responses = calls
+                .as_ref()
+                .is_some_and(|calls| calls.phase == Phase::Response);
             if !is_on_responses {
-                (request_filters.requests).add(reflex, to.as_ref(), from.as_ref());
+                request_filters
+                    .requests
+                    .add(reflex, to.as_ref(), from.as_ref());
             }
             // A placeholder may stand for a response rule, which also guards push notifications.
             if is_on_responses || (is_placeholder && calls.is_some()) {
-                (request_filters.responses).add(reflex, to.as_ref(), from.as_ref());
+                request_filters
+                    .responses
+                    .add(reflex, to.as_ref(), from.as_ref());
             }
-            for placeholder in placeholders::declared(version.manifest()) {
+            for placeholder in guarded::declared(version.manifest()) {
                 request_filters.placeholders.push(Guarded {
                     reflex: Arc::clone(reflex),
                     placeholder: Arc::new(placeholder),
@@ -68,7 +74,9 @@ impl RequestFilters {
     /// Iterates over all request and response reflexes, in no particular order.
     pub fn each(&self) -> impl Iterator<Item = &Arc<Deployed>> {
         let responses = self.responses.each();
-        (self.requests.each()).chain(responses.filter(|it| !it.current().rule.is_placeholder()))
+        self.requests
+            .each()
+            .chain(responses.filter(|reflex| !reflex.current().rule.is_placeholder()))
     }
 }
 
@@ -135,7 +143,9 @@ impl Index {
         from: &str,
     ) -> impl Iterator<Item = &'a Arc<Deployed>> {
         let is_from = move |reflex: &&Arc<Deployed>| match &reflex.version().manifest().trigger {
-            Trigger::Request { from: filter, .. } => filter.as_deref().is_none_or(|w| w == from),
+            Trigger::Request { from: filter, .. } => {
+                filter.as_deref().is_none_or(|caller| caller == from)
+            }
             _ => false,
         };
         let matching_agent = self.to.get(agent).into_iter().flatten();
@@ -160,7 +170,11 @@ impl Reflexes {
         let sources = sources.filter(|(_, reflex)| self.may_see(reflex, Some(agent)));
         names.extend(sources.map(|(name, _)| name.clone()));
         let directory = (self.executor.directory)();
-        names.extend((directory.agent(agent)).map(|agent| agent.home_name().to_owned()));
+        names.extend(
+            directory
+                .agent(agent)
+                .map(|agent| agent.home_name().to_owned()),
+        );
         names.sort_unstable();
         names.dedup();
         names

@@ -205,7 +205,9 @@ impl StageRule {
         let reflex = &self.reflex;
         let executor = &context.executor;
         let lineage = |_: &str| context.lineage.clone();
-        let activation = (self.input).activation(now, context.subject.as_deref(), &lineage);
+        let activation = self
+            .input
+            .activation(now, context.subject.as_deref(), &lineage);
         let act =
             |manifest: &_, reaction: &_| executor.act(reflex, manifest, &activation, reaction);
         if !has_effects || !reflex.is_active(&self.version.manifest().version) {
@@ -350,7 +352,8 @@ impl ResponseRules for Pipeline {
         let now_ms = self.context.clock.now_ms();
         let matches = self.stages.into_iter().filter_map(|Stage { rule, .. }| {
             if !rule.is_recorded && !rule.matched.is_empty() {
-                (rule.reflex).record_matched(&rule.version, now_ms, &rule.matched);
+                rule.reflex
+                    .record_matched(&rule.version, now_ms, &rule.matched);
             }
             rule.matched.into_audit(rule.version.manifest())
         });

@@ -4,6 +4,7 @@
 use super::matched::Matched;
 use super::rule::status;
 use kgents_engine::reflexes::{Action, Allowance, Fault, Mode};
+use kgents_types::caller::display_name;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -277,7 +278,10 @@ pub(super) fn summary(action: &Action) -> String {
         Action::Deny(_) => "deny".to_owned(),
         Action::Limit(limit) => {
             let agent = limit.agent.as_deref().unwrap_or("any agent");
-            let caller = limit.caller.as_deref().unwrap_or("all callers");
+            let caller = limit
+                .caller
+                .as_deref()
+                .map_or("all callers".into(), display_name);
             let allowance = match &limit.allowance {
                 Allowance::Factor(factor) => format!("{factor} of recent traffic"),
                 Allowance::Rate(rate) => {

@@ -123,7 +123,7 @@ impl SignalSnapshot {
         Group {
             memory_key: String::new(),
             lineages: lineages.collect(),
-            audience: (members.iter()).fold(Audience::Everyone, |all, one| {
+            audience: members.iter().fold(Audience::Everyone, |all, one| {
                 all.and(one.reflexes.audience())
             }),
             seen: members.len(),

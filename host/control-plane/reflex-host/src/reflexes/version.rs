@@ -1,7 +1,7 @@
 //! One version of a reflex: its rule, its probation period, and the fields read on every run.
 
 use super::owner::Owner;
-use super::permissions::MissingActions;
+
 use super::rule::Rule;
 use kgents_engine::reflexes::{Manifest, Pause, SenseThreshold, Trigger};
 use parking_lot::Mutex;
@@ -42,6 +42,14 @@ pub(super) struct Previous {
 pub(super) struct RolledBack {
     pub version: String,
     pub reason: String,
+}
+
+/// A cached list of the permissions that a version lacks, and the state it was computed for.
+pub(super) struct MissingActions {
+    pub policy_generation: u64,
+    /// `None` if the result does not depend on the registered agents.
+    pub directory_revision: Option<u64>,
+    pub names: Vec<&'static str>,
 }
 
 impl Version {

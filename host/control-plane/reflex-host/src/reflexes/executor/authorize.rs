@@ -105,7 +105,8 @@ fn standalone_policy_requests<'a>(
             requests.push(
                 match Operation::decode(&emission.kind, payload.as_bytes()) {
                     Some(operation) => {
-                        let operation = operation.map_err(Refusal::new)?;
+                        let operation = operation
+                            .map_err(|error| Refusal::new(kgents_types::error_chain(&error)))?;
                         kubernetes_request(&operation, agent(target.unwrap_or_default())?)
                     }
                     None => PolicyRequest::emit(&emission.kind, target, emission.intensity),

@@ -63,13 +63,16 @@ impl Permits {
         let demand = f64::from(self.requests_seen) / elapsed.max(PREFETCH / 10).as_secs_f64();
         let ahead = (demand.min(per_second) * PREFETCH.as_secs_f64()) as u32;
         let count = ahead.saturating_sub(self.left).max(self.waiting);
-        (self.requests_seen, self.waiting, self.requested_at) = (0, 0, now);
+        self.requests_seen = 0;
+        self.waiting = 0;
+        self.requested_at = now;
         (count > 0 || self.standby.is_some()).then_some(count)
     }
 
     pub fn lent(&mut self, lent: PermitGrant, now: Duration) {
         self.left = self.left.saturating_add(lent.permits);
-        (self.valid_until, self.empty_until) = (now + VALID_FOR, now.saturating_add(lent.wait));
+        self.valid_until = now + VALID_FOR;
+        self.empty_until = now.saturating_add(lent.wait);
         self.standby = None;
     }
 

@@ -21,7 +21,10 @@ impl Limits {
         let flows = self.flows.lock();
         let fits = |key: &str| {
             let (target, caller) = key.rsplit_once('\0').unwrap_or_default();
-            (scope.agent.as_deref()).map_or_else(|| is_counted(target), |name| name == target)
+            scope
+                .agent
+                .as_deref()
+                .map_or_else(|| is_counted(target), |name| name == target)
                 && scope.caller.as_deref().is_none_or(|name| name == caller)
         };
         let matching_flows = flows.iter().filter(|(key, _)| fits(key));
@@ -62,7 +65,8 @@ impl Flow {
             } else {
                 0
             };
-            (self.window, self.current) = (window, 0);
+            self.window = window;
+            self.current = 0;
         }
         self.current = self.current.saturating_add(1);
     }

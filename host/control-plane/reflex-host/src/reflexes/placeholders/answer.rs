@@ -31,8 +31,9 @@ impl AnswerStage {
         ) {
             return [None, None];
         }
-        let (one_way, masked): (Vec<_>, Vec<_>) =
-            (guarded.into_iter()).partition(|it| it.placeholder.text.is_some());
+        let (one_way, masked): (Vec<_>, Vec<_>) = guarded
+            .into_iter()
+            .partition(|it| it.placeholder.text.is_some());
         let masks = masks.cloned().unwrap_or_default();
         let restores = !masks.is_empty() || !masked.is_empty();
         let stage = |guarded, masks| Self {
