@@ -33,6 +33,7 @@ pub(crate) async fn run(shared: &Shared) {
             changes.wait(RECHECK_EVERY).await;
             continue;
         };
+        tracing::debug!(resource = %item.key, is_retry = retries.contains_key(&item.key), "building a reflex");
         let content = build(shared, &builder, &item).await;
         let content = content.map_err(|problem| with_spec(problem, &item));
         let mut version = item.digest.clone();
@@ -40,8 +41,13 @@ pub(crate) async fn run(shared: &Shared) {
             Err(problem) if problem.reason != Problem::INVALID => {
                 // Use a different digest, so that the next leader retries too.
                 version = format!("{version}-{}", digest(&problem.message));
-                let mut backoff = retries.get(&item.key).map(|one| one.0).unwrap_or_default();
-                let at = Instant::now() + backoff.next();
+                let mut backoff = retries
+                    .get(&item.key)
+                    .map(|(backoff, _)| *backoff)
+                    .unwrap_or_default();
+                let delay = backoff.next();
+                tracing::debug!(resource = %item.key, reason = problem.reason, ?delay, "will build the reflex again");
+                let at = Instant::now() + delay;
                 retries.insert(item.key.clone(), (backoff, at));
             }
             _ => drop(retries.remove(&item.key)),
@@ -72,10 +78,10 @@ fn next(shared: &Shared, retries: &mut Retries) -> Option<Arc<Item>> {
     let missing = cache.current(Kind::Reflex)?.values().filter(is_missing);
     let missing: BTreeMap<&Key, &Arc<Item>> = missing.map(|item| (&item.key, item)).collect();
     let mut built = shared.built.lock();
-    built.retain(|key, one| {
+    built.retain(|key, desired| {
         missing
             .get(key)
-            .is_some_and(|item| one.digest.starts_with(&item.digest))
+            .is_some_and(|item| desired.digest.starts_with(&item.digest))
     });
     retries.retain(|key, _| built.contains_key(key));
     let is_due = |key: &Key| {
@@ -90,7 +96,7 @@ fn next(shared: &Shared, retries: &mut Retries) -> Option<Arc<Item>> {
 
 async fn build(shared: &Shared, builder: &Arc<Builder>, item: &Item) -> Result<Content, Problem> {
     let name = item.key.reflex_name(&shared.settings.namespace);
-    let name = name.map_err(Problem::invalid)?;
+    let name = name.map_err(|error| Problem::invalid(error.to_string()))?;
     let mut document = item.document.clone();
     if let Some(written) = document.pointer_mut("/metadata/name") {
         *written = name.clone().into();
@@ -109,7 +115,10 @@ async fn build(shared: &Shared, builder: &Arc<Builder>, item: &Item) -> Result<C
 fn compile(builder: &Builder, document: &Value) -> Result<Vec<u8>, Problem> {
     let text = format!("{document:#}");
     let checked = kgents_reflex_compiler::check(&text).map_err(|mistakes| {
-        let lines: Vec<String> = mistakes.iter().map(|one| describe(one, &text)).collect();
+        let lines: Vec<String> = mistakes
+            .iter()
+            .map(|mistake| describe(mistake, &text))
+            .collect();
         Problem::invalid(lines.join("; "))
     })?;
     let built = builder.build(&checked.program, &checked.manifest);

@@ -10,7 +10,7 @@ use kgents_client::sync::Kind;
 use kgents_codecs::Card;
 use kgents_kubernetes_api::events::{Report, reference};
 use kgents_kubernetes_api::{kinds, request};
-use kgents_types::{Binding, Payload};
+use kgents_types::{Binding, Failure, Payload, error_chain};
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 use url::Url;
@@ -19,6 +19,7 @@ use crate::cache::{Cache, DISCOVERED, Item, Name, ServiceItem, digest};
 use crate::endpoint;
 use crate::pace::Backoff;
 use crate::shared::{Shared, paced};
+use crate::tenancy::Forbidden;
 use crate::tracking::is_tracking;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(60);
@@ -28,6 +29,50 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const CARD_BYTES_MAX: usize = 1 << 20;
 const CONCURRENCY_MAX: usize = 16;
 const ACTION: &str = "discover";
+
+/// Why a Service gets no card.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("`kgents.io/agent` must be `a2a` or `mcp`")]
+    Annotation,
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Port(#[from] endpoint::PortError),
+    #[error("cannot read the agent card at {url}")]
+    Fetch {
+        url: String,
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    #[error("the agent card at {url} exceeds {CARD_BYTES_MAX} bytes")]
+    TooLarge { url: String },
+    #[error("{url}: {}", .failure.message)]
+    InvalidCard { url: String, failure: Box<Failure> },
+    #[error(
+        "found no `.well-known/agent-card.json` below {url}; set `kgents.io/port` or `kgents.io/path`"
+    )]
+    NoCard { url: String },
+    #[error("the card has only gRPC interfaces; write an AgentCard")]
+    OnlyGrpc,
+    #[error("`{url}`")]
+    InvalidUrl {
+        url: String,
+        #[source]
+        source: url::ParseError,
+    },
+    #[error("{}", .0.message)]
+    ApiServer(kgents_kubernetes_api::Error),
+}
+
+impl Error {
+    fn fetch(url: &str, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Fetch {
+            url: url.to_owned(),
+            source: source.into(),
+        }
+    }
+}
 
 /// The last attempt for a Service.
 struct Attempt {
@@ -52,7 +97,7 @@ pub(crate) async fn run(shared: &Shared) {
             .unwrap_or_default();
         let known = &attempts;
         let results = futures_util::stream::iter(due).map(|(name, service)| async move {
-            let last = known.get(&name).and_then(|it| it.fingerprint.as_ref());
+            let last = known.get(&name).and_then(|last| last.fingerprint.as_ref());
             let result = discover(shared, &name, &service, last).await;
             if result.is_err() {
                 remove_tracking_labels(shared, &name).await;
@@ -89,7 +134,7 @@ fn work(shared: &Shared, attempts: &mut BTreeMap<Name, Attempt>) -> Option<(Due,
     let is_annotated = |name: &Name| {
         let value = services
             .get(name)
-            .and_then(|one| one.annotations.get("agent"));
+            .and_then(|service| service.annotations.get("agent"));
         value.is_some_and(|value| value != "false")
     };
     attempts.retain(|name, _| is_annotated(name));
@@ -125,10 +170,11 @@ fn conclude(
     shared: &Shared,
     (namespace, name): &Name,
     service: Arc<ServiceItem>,
-    result: Result<String, String>,
+    result: Result<String, Error>,
     before: Option<Attempt>,
 ) -> Attempt {
-    let before = before.and_then(|one| Some((one.failure?.0, one.backoff)));
+    let result = result.map_err(|error| error_chain(&error));
+    let before = before.and_then(|last| Some((last.failure?.0, last.backoff)));
     let (known, mut backoff) = before.unwrap_or_default();
     if let Some(message) = result.as_ref().err().filter(|message| **message != known) {
         let services = kinds::named("", "v1", "Service", "services");
@@ -156,12 +202,12 @@ async fn discover(
     key: &Name,
     service: &ServiceItem,
     last: Option<&String>,
-) -> Result<String, String> {
+) -> Result<String, Error> {
     let (namespace, name) = key;
     let is_mcp = match service.annotations.get("agent").map(String::as_str) {
         Some("a2a" | "true") => false,
         Some("mcp") => true,
-        _ => return Err("`kgents.io/agent` must be `a2a` or `mcp`".to_owned()),
+        _ => return Err(Error::Annotation),
     };
     shared.settings.mesh().check_service(key, service)?;
     let url = endpoint::service_url(key, service, is_mcp, &shared.settings.domain)?;
@@ -194,7 +240,7 @@ async fn discover(
         return Ok(unchanged);
     }
     let applied = shared.apply(&cards, namespace, &card).await;
-    let applied = applied.map_err(|error| error.message)?;
+    let applied = applied.map_err(Error::ApiServer)?;
     Ok(fingerprint(&Item::of(Kind::AgentCard, applied)))
 }
 
@@ -224,47 +270,55 @@ async fn remove_tracking_labels(shared: &Shared, key: &Name) {
 }
 
 /// Reads the A2A card below a Service's URL. Redirects are not followed.
-async fn fetch(base: &str) -> Result<Card, String> {
-    let failed = |error: &dyn std::error::Error| {
-        format!(
-            "cannot read the agent card at {base}: {}",
-            kgents_client::chain(error)
-        )
-    };
+async fn fetch(base: &str) -> Result<Card, Error> {
     let http = kgents_http_client::builder(kgents_http_client::Roots::Empty)
-        .map_err(|e| failed(&e))?
+        .map_err(|error| Error::fetch(base, error))?
         .no_proxy()
         .timeout(FETCH_TIMEOUT);
-    let http = http.build().map_err(|error| failed(&error))?;
+    let http = http.build().map_err(|error| Error::fetch(base, error))?;
     for url in kgents_upstream::endpoint::card_urls(base).iter().skip(1) {
-        let mut response = http.get(url).send().await.map_err(|error| failed(&error))?;
+        let mut response = http
+            .get(url)
+            .send()
+            .await
+            .map_err(|error| Error::fetch(base, error))?;
         if !response.status().is_success() {
             continue;
         }
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| failed(&error))? {
+        while let Some(chunk) = response
+            .chunk()
+            .await
+            .map_err(|error| Error::fetch(base, error))?
+        {
             body.extend(chunk);
             if body.len() > CARD_BYTES_MAX {
-                return Err(format!(
-                    "the agent card at {url} exceeds {CARD_BYTES_MAX} bytes"
-                ));
+                return Err(Error::TooLarge { url: url.clone() });
             }
         }
-        let raw = Payload::parse(body.into()).map_err(|error| failed(&error))?;
+        let raw = Payload::parse(body.into()).map_err(|error| Error::fetch(base, error))?;
         let raw = kgents_upstream::endpoint::resolve(raw, Some(url), None);
-        return Card::parse(raw).map_err(|failure| format!("{url}: {}", failure.message));
+        return Card::parse(raw).map_err(|failure| Error::InvalidCard {
+            url: url.clone(),
+            failure: Box::new(failure),
+        });
     }
-    Err(format!(
-        "found no `.well-known/agent-card.json` below {base}; set `kgents.io/port` or `kgents.io/path`"
-    ))
+    Err(Error::NoCard {
+        url: base.to_owned(),
+    })
 }
 
 /// An agent rarely knows its Service's name, so only the path of its endpoint is taken.
-fn spec(card: &Card, service_url: &str) -> Result<Value, String> {
+fn spec(card: &Card, service_url: &str) -> Result<Value, Error> {
     let mut interfaces = card.interfaces.iter();
-    let interface = interfaces.find(|one| one.binding != Binding::Grpc);
-    let interface = interface.ok_or("the card has only gRPC interfaces; write an AgentCard")?;
-    let parse = |url| Url::parse(url).map_err(|error| format!("`{url}`: {error}"));
+    let interface = interfaces.find(|interface| interface.binding != Binding::Grpc);
+    let interface = interface.ok_or(Error::OnlyGrpc)?;
+    let parse = |url: &str| {
+        Url::parse(url).map_err(|source| Error::InvalidUrl {
+            url: url.to_owned(),
+            source,
+        })
+    };
     let mut url = parse(service_url)?;
     url.set_path(parse(&interface.url)?.path());
     Ok(json!({

@@ -6,6 +6,20 @@ use url::Url;
 
 use crate::cache::{Name, ServiceItem};
 
+/// Why a Service has no port for an agent.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PortError {
+    #[error("the Service `{service}` has no port `{port}`; correct `kgents.io/port`")]
+    NotFound { service: String, port: String },
+    #[error("the Service `{service}` has no port, or is an ExternalName")]
+    NoPorts { service: String },
+    #[error(
+        "found no pod of the headless Service `{service}` with a port named `{port}`; start one, \
+         or set `targetPort` to a number"
+    )]
+    UnresolvedTarget { service: String, port: String },
+}
+
 /// The URL of a Service as an agent. The annotations `kgents.io/port` and `kgents.io/path`
 /// choose; else it is the port named after the protocol, `http`, or the first.
 pub(crate) fn service_url(
@@ -13,7 +27,7 @@ pub(crate) fn service_url(
     service: &ServiceItem,
     is_mcp: bool,
     domain: &str,
-) -> Result<String, String> {
+) -> Result<String, PortError> {
     let (protocol, path) = if is_mcp {
         ("mcp", "/mcp")
     } else {
@@ -24,22 +38,26 @@ pub(crate) fn service_url(
         ports.find(|(name, number)| name == wanted || number.to_string() == wanted)
     };
     let port = match service.annotations.get("port") {
-        Some(wanted) => find(wanted).ok_or_else(|| {
-            format!("the Service `{name}` has no port `{wanted}`; correct `kgents.io/port`")
+        Some(wanted) => find(wanted).ok_or_else(|| PortError::NotFound {
+            service: name.clone(),
+            port: wanted.clone(),
         })?,
         None => find(protocol)
             .or_else(|| find("http"))
             .or(service.ports.first())
-            .ok_or_else(|| format!("the Service `{name}` has no port, or is an ExternalName"))?,
+            .ok_or_else(|| PortError::NoPorts {
+                service: name.clone(),
+            })?,
     };
     // DNS returns the pods of a headless Service, and nothing translates the port.
     let port = match service.target_ports.get(&port.0) {
         None => port.1,
         Some(IntOrString::Int(number)) => *number,
         Some(IntOrString::String(target)) => {
-            return Err(format!(
-                "found no pod of the headless Service `{name}` with a port named `{target}`; start one, or set `targetPort` to a number"
-            ));
+            return Err(PortError::UnresolvedTarget {
+                service: name.clone(),
+                port: target.clone(),
+            });
         }
     };
     let path = service.annotations.get("path").map_or(path, String::as_str);
@@ -116,6 +134,11 @@ mod tests {
         service.annotations.insert("path".into(), "@evil".into());
         assert_eq!(url(&service, false).unwrap(), "http://s.t.svc.c:9/@evil");
         service.annotations.insert("port".into(), "grpc".into());
-        assert!(url(&service, false).unwrap_err().contains("no port `grpc`"));
+        assert!(
+            url(&service, false)
+                .unwrap_err()
+                .to_string()
+                .contains("no port `grpc`")
+        );
     }
 }

@@ -37,16 +37,24 @@ pub(crate) async fn run<F: Future<Output = Result<(), Error>>>(
     let (mut is_holder, releasing) = manager.watch().await;
     let leases = Api::<Lease>::namespaced(client.clone(), &settings.namespace);
     let terms = async {
+        let mut is_standing_by = false;
         loop {
             // A standby also reads the Lease, to report why it cannot be acquired.
             let confirmed = confirm(&leases, settings, problems).await;
             if confirmed == Some(true) && *is_holder.borrow_and_update() {
+                is_standing_by = false;
                 tracing::info!(identity = settings.identity, "leading");
                 tokio::select! {
                     ended = lead() => ended?,
                     () = until_unconfirmed(&leases, settings, problems) => {}
                 }
                 tracing::warn!(identity = settings.identity, "no longer leading");
+            } else if confirmed == Some(false) && !is_standing_by {
+                is_standing_by = true;
+                tracing::debug!(
+                    identity = settings.identity,
+                    "standing by: the Lease does not name this replica"
+                );
             }
             let _ = tokio::time::timeout(CONFIRM_EVERY, is_holder.changed()).await;
         }
@@ -56,6 +64,7 @@ pub(crate) async fn run<F: Future<Output = Result<(), Error>>>(
         () = stop => Ok(()),
     };
     // Dropping the receiver releases the Lease, so the next replica need not wait.
+    tracing::debug!(identity = settings.identity, "leaving the election");
     drop(is_holder);
     let _ = tokio::time::timeout(RELEASE_TIMEOUT, releasing).await;
     ended
@@ -106,7 +115,14 @@ async fn until_unconfirmed(leases: &Api<Lease>, settings: &Settings, problems: &
         match tokio::time::timeout_at((confirmed + UNCONFIRMED_MAX).into(), next).await {
             Ok(Some(true)) => confirmed = Instant::now(),
             Ok(None) => {}
-            Ok(Some(false)) | Err(_) => return,
+            Ok(Some(false)) => {
+                tracing::debug!("the Lease no longer names this replica");
+                return;
+            }
+            Err(_) => {
+                tracing::debug!(timeout = ?UNCONFIRMED_MAX, "cannot confirm the Lease in time");
+                return;
+            }
         }
     }
 }

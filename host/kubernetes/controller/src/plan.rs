@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::cache::{Cache, Item, digest};
 use crate::endpoint;
-use crate::tenancy::MeshLocation;
+use crate::tenancy::{Forbidden, MeshLocation};
 
 /// Resources in one request: each is one commit and one rebuild of the directory.
 const BATCH: usize = 500;
@@ -44,7 +44,7 @@ pub(crate) fn wanted<'a>(
         return None;
     } else {
         match check_tenancy(item, observed, cache, mesh) {
-            Err(why) => Some(Err(Problem::new(Problem::FORBIDDEN, why))),
+            Err(error) => Some(Err(Problem::new(Problem::FORBIDDEN, error.to_string()))),
             Ok(()) if has_endpoint => None,
             Ok(()) => Some(own_service(item, cache, mesh)),
         }
@@ -67,8 +67,8 @@ fn check_tenancy(
     observed: Option<&Observed>,
     cache: &Cache,
     mesh: MeshLocation<'_>,
-) -> Result<(), String> {
-    let in_force = observed.into_iter().flat_map(|one| &one.urls);
+) -> Result<(), Forbidden> {
+    let in_force = observed.into_iter().flat_map(|observed| &observed.urls);
     interface_urls(&item.document)
         .chain(in_force.map(String::as_str))
         .try_for_each(|url| mesh.check_url(&item.key.namespace, url, &cache.services.items))
@@ -85,9 +85,10 @@ fn own_service(item: &Item, cache: &Cache, mesh: MeshLocation<'_>) -> Result<Str
         ))
     })?;
     mesh.check_service(&name, &service)
-        .map_err(|why| Problem::new(Problem::FORBIDDEN, why))?;
+        .map_err(|error| Problem::new(Problem::FORBIDDEN, error.to_string()))?;
     let is_mcp = endpoint::is_mcp(item.spec("protocols"));
-    endpoint::service_url(&name, &service, is_mcp, mesh.domain).map_err(not_found)
+    endpoint::service_url(&name, &service, is_mcp, mesh.domain)
+        .map_err(|error| not_found(error.to_string()))
 }
 
 impl DesiredResource<'_> {
@@ -145,7 +146,11 @@ pub(crate) fn next(
             .cloned()
             .collect(),
     };
-    let has = |key: &Key, digest: &str| observed.get(key).is_some_and(|one| one.digest == digest);
+    let has = |key: &Key, digest: &str| {
+        observed
+            .get(key)
+            .is_some_and(|observed| observed.digest == digest)
+    };
     let mut bytes = 0;
     for kind in kinds::ALL {
         let items = cache.current(kind).into_iter().flat_map(BTreeMap::values);
@@ -162,8 +167,8 @@ pub(crate) fn next(
             let desired = match kind {
                 Kind::Reflex => built
                     .get(&wanted.item.key)
-                    .filter(|one| one.digest.starts_with(&*wanted.digest))
-                    .filter(|one| !has(&one.key, &one.digest))
+                    .filter(|built| built.digest.starts_with(&*wanted.digest))
+                    .filter(|built| !has(&built.key, &built.digest))
                     .cloned(),
                 _ => Some(wanted.desired(mesh.domain)),
             };

@@ -46,7 +46,12 @@ pub(crate) async fn run(shared: &Shared) {
                 tokio::time::sleep(RETRY_EVERY).await;
                 continue;
             }
-            (sent, confirm_at, failures) = (cards, Instant::now() + CONFIRM_EVERY, 0);
+            if cards != sent {
+                tracing::debug!(agents = cards.len(), "sent changed pods to the nucleus");
+            }
+            sent = cards;
+            confirm_at = Instant::now() + CONFIRM_EVERY;
+            failures = 0;
         }
         let left = confirm_at.saturating_duration_since(Instant::now());
         tokio::select! {

@@ -127,6 +127,7 @@ impl Shared {
         let name = object.pointer("/metadata/name").and_then(Value::as_str);
         let name = name.unwrap_or_default();
         let what = format!("apply the {} {namespace}/{name}", resource.kind);
+        tracing::debug!(kind = resource.kind, namespace, name, "applying an object");
         let api = self.api(resource, namespace);
         let parameters = PatchParams::apply(CONTROLLER);
         request(
@@ -144,6 +145,7 @@ impl Shared {
         name: &str,
     ) -> Result<(), Error> {
         let what = format!("delete the {} {namespace}/{name}", resource.kind);
+        tracing::debug!(kind = resource.kind, namespace, name, "deleting an object");
         let api = self.api(resource, namespace);
         let parameters = Default::default();
         request(&what, api.delete_opt(name, &parameters))
@@ -158,6 +160,6 @@ pub(crate) const MESH_UNAVAILABLE: &str = "MeshUnavailable";
 pub(crate) fn unavailable(error: &kgents_client::Error) -> Error {
     Error {
         reason: MESH_UNAVAILABLE,
-        message: format!("the nucleus failed: {}", kgents_client::chain(error)),
+        message: format!("the nucleus failed: {}", kgents_types::error_chain(error)),
     }
 }

@@ -370,6 +370,7 @@ mod tests {
         assert!(
             url(&headless(json!("web"), &[]))
                 .unwrap_err()
+                .to_string()
                 .contains("a port named `web`")
         );
         for (port, first, second) in [(80, 81, 82), (81, 81, 82), (82, 81, 82), (7, 7, 7)] {

@@ -79,8 +79,9 @@ pub(crate) async fn publish(
             "`runtime: spinkube` needs the chart's `spinkube.enabled` and `spinkube.registry`";
         Problem::new("SpinKubeDisabled", message)
     };
-    let failed =
-        |error: &dyn std::error::Error| Problem::new("PushFailed", kgents_client::chain(error));
+    let failed = |error: &dyn std::error::Error| {
+        Problem::new("PushFailed", kgents_types::error_chain(error))
+    };
     let settings = &shared.settings;
     let config = config(shared, settings.spinkube.as_ref().ok_or_else(disabled)?).await;
     let registry = config.map_err(|error| failed(&error))?.registry;
@@ -126,7 +127,7 @@ pub(crate) async fn run(shared: &Shared) {
     loop {
         let mesh = shared.mesh.lock().clone();
         let reflexes = mesh.resources.as_ref().map(|all| {
-            let apps = all.values().filter_map(|one| one.app.clone());
+            let apps = all.values().filter_map(|observed| observed.app.clone());
             apps.collect::<Vec<App>>()
         });
         let apps = reflexes.clone().unwrap_or_default();

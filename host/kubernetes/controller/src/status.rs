@@ -72,7 +72,8 @@ fn due(shared: &Shared) -> Vec<(Arc<Item>, Status)> {
     let fresh = |item: &Arc<Item>| {
         let observed = mesh.resources.as_ref().and_then(|all| all.get(&item.key));
         let wanted = plan::wanted(item, observed, &cache, shared.settings.mesh())?;
-        let status = match observed.filter(|one| one.digest.starts_with(&*wanted.digest)) {
+        let status = match observed.filter(|observed| observed.digest.starts_with(&*wanted.digest))
+        {
             Some(observed) => of_observed(item, observed, &now),
             // Keep the status last reported for this generation; nothing newer is known.
             None if item.status.observed_generation == item.generation => return None,
@@ -154,7 +155,7 @@ fn condition(
     now: &str,
 ) -> Condition {
     let mut before = item.status.conditions.iter();
-    let before = before.find(|one| one.kind == kind && one.status == status);
+    let before = before.find(|condition| condition.kind == kind && condition.status == status);
     Condition {
         kind: kind.to_owned(),
         status: status.to_owned(),
@@ -162,7 +163,7 @@ fn condition(
         message,
         observed_generation: item.generation,
         last_transition_time: before
-            .map_or(now, |one| &one.last_transition_time)
+            .map_or(now, |condition| &condition.last_transition_time)
             .to_owned(),
     }
 }
@@ -181,7 +182,10 @@ async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), E
     let parameters = PatchParams::apply(CONTROLLER).force();
     let what = format!("write the status of {key}");
     match request(&what, api.patch_status(&key.name, &parameters, &patch)).await {
-        Ok(_) => warn(shared, &item, &status),
+        Ok(_) => {
+            tracing::debug!(resource = %key, generation = item.generation, reason = status.conditions.iter().find(|condition| condition.kind == IN_FORCE).map(|condition| &condition.reason), "wrote a changed status");
+            warn(shared, &item, &status);
+        }
         // The object was deleted, and the watch will report that.
         Err(error) if error.reason == Error::NOT_FOUND || error.message.contains(&item.uid) => {}
         Err(error) => return Err(error),
@@ -199,9 +203,11 @@ async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), E
 
 /// Records an Event if the resource has just stopped being in effect.
 fn warn(shared: &Shared, item: &Item, status: &Status) {
-    let is_new = |one: &&Condition| !item.status.conditions.contains(one);
+    let is_new = |condition: &&Condition| !item.status.conditions.contains(condition);
     let mut conditions = status.conditions.iter().filter(is_new);
-    let Some(failed) = conditions.find(|one| one.kind == IN_FORCE && one.status == "False") else {
+    let Some(failed) =
+        conditions.find(|condition| condition.kind == IN_FORCE && condition.status == "False")
+    else {
         return;
     };
     let key = &item.key;
@@ -227,7 +233,8 @@ mod tests {
         let item = Item::of(Kind::Policy, serde_json::from_value(object).unwrap());
         let summary = |status: Status| {
             let conditions = status.conditions.iter().skip(2);
-            let conditions = conditions.map(|one| format!("{}={}", one.kind, one.status));
+            let conditions =
+                conditions.map(|condition| format!("{}={}", condition.kind, condition.status));
             conditions.collect::<Vec<_>>().join(" ")
         };
         for (reason, expected) in [

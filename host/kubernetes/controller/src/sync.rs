@@ -36,6 +36,11 @@ pub(crate) async fn run(shared: &Shared) {
                 version.clear();
                 shared.resend_pods();
                 failures += 1;
+                tracing::debug!(
+                    failures,
+                    reason = error.reason,
+                    "cannot synchronize with the nucleus; retrying"
+                );
                 if failures > FAILURES_TOLERATED {
                     shared.problems.report("reach the nucleus", &error);
                     shared.mesh.lock().failure = Some(error.message);
@@ -56,6 +61,10 @@ async fn step(shared: &Shared, version: &mut String) -> Result<bool, Error> {
     let inventory: Inventory = inventory.map_err(|error| unavailable(&error))?;
     // A version begins with the start time of the process.
     if inventory.version.split('-').next() != version.split('-').next() {
+        tracing::debug!(
+            version = inventory.version,
+            "found a new process of the nucleus; sending all pods again"
+        );
         shared.resend_pods();
     }
     *version = inventory.version;
@@ -80,10 +89,21 @@ async fn step(shared: &Shared, version: &mut String) -> Result<bool, Error> {
         let apply = batch.apply.len();
         let delete = batch.delete.len();
         tracing::info!(apply, delete, "sending changes to the nucleus");
+        log_batch(&batch);
         let body = serde_json::to_vec(&batch).unwrap_or_default();
         let sent = nucleus.post::<Value>(RESOURCES_PATH, body).await;
         sent.map_err(|error| unavailable(&error))?;
     }
     shared.mesh.lock().failure = None;
     Ok(has_changes)
+}
+
+/// Logs what the controller decided for each resource of a batch.
+fn log_batch(batch: &Changes) {
+    for desired in &batch.apply {
+        tracing::debug!(resource = %desired.key, digest = desired.digest, problem = desired.content.as_ref().err().map(|problem| &*problem.reason), "the nucleus lacks this version of a resource");
+    }
+    for resource in &batch.delete {
+        tracing::debug!(%resource, "the nucleus has a resource that the cluster lacks");
+    }
 }

@@ -9,6 +9,28 @@ use url::Url;
 use crate::cache::{Name, ServiceItem};
 use crate::endpoint;
 
+/// Why a tenant may not use a Service.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Forbidden {
+    #[error(
+        "the Service `{service}` is an ExternalName or has no selector, so it can lead out of the \
+         namespace; give it a selector, or register the agent in the namespace `{mesh_namespace}`"
+    )]
+    NoSelector {
+        service: String,
+        mesh_namespace: String,
+    },
+    #[error(
+        "spec.interfaces: `{url}` is not a Service of the namespace `{namespace}`; register it in \
+         the namespace `{mesh_namespace}` instead"
+    )]
+    OtherNamespace {
+        url: String,
+        namespace: String,
+        mesh_namespace: String,
+    },
+}
+
 /// The mesh's namespace, and the cluster's DNS domain.
 #[derive(Clone, Copy)]
 pub(crate) struct MeshLocation<'a> {
@@ -27,15 +49,14 @@ impl MeshLocation<'_> {
         self,
         (namespace, name): &Name,
         service: &ServiceItem,
-    ) -> Result<(), String> {
+    ) -> Result<(), Forbidden> {
         if service.has_selector || !self.is_tenant(namespace) {
             return Ok(());
         }
-        Err(format!(
-            "the Service `{name}` is an ExternalName or has no selector, so it can lead out of \
-             the namespace; give it a selector, or register the agent in the namespace `{}`",
-            self.namespace
-        ))
+        Err(Forbidden::NoSelector {
+            service: name.clone(),
+            mesh_namespace: self.namespace.to_owned(),
+        })
     }
 
     /// Checks the Service that `url`, in a card of `namespace`, resolves to in the nucleus's pod.
@@ -45,7 +66,7 @@ impl MeshLocation<'_> {
         namespace: &str,
         url: &str,
         services: &BTreeMap<Name, Arc<ServiceItem>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Forbidden> {
         let qualified = endpoint::qualify(url, namespace, self.domain);
         let parsed = Url::parse(qualified.as_deref().unwrap_or(url)).ok();
         let host = parsed.as_ref().and_then(Url::domain);
@@ -65,11 +86,11 @@ impl MeshLocation<'_> {
         match find(last, second_last).or_else(in_mesh) {
             Some((name, service)) if name.0 == namespace => self.check_service(name, service),
             // The nucleus refuses a full name of another namespace, whether or not it exists.
-            Some(_) if local.is_none() => Err(format!(
-                "spec.interfaces: `{url}` is not a Service of the namespace `{namespace}`; \
-                 register it in the namespace `{}` instead",
-                self.namespace
-            )),
+            Some(_) if local.is_none() => Err(Forbidden::OtherNamespace {
+                url: url.to_owned(),
+                namespace: namespace.to_owned(),
+                mesh_namespace: self.namespace.to_owned(),
+            }),
             _ => Ok(()),
         }
     }

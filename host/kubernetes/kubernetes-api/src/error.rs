@@ -29,7 +29,7 @@ impl Error {
             kube::Error::Api(status) => Self::of_status(what, status),
             other => Self {
                 reason: Self::UNAVAILABLE,
-                message: format!("cannot {what}: {}", kgents_client::chain(other)),
+                message: format!("cannot {what}: {}", kgents_types::error_chain(other)),
             },
         }
     }

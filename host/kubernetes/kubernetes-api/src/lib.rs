@@ -40,7 +40,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 pub async fn connect(context: Option<&str>) -> Result<Client, Error> {
     let unusable = |error: &dyn std::error::Error| Error {
         reason: "Kubeconfig",
-        message: format!("cannot use the kubeconfig: {}", kgents_client::chain(error)),
+        message: format!(
+            "cannot use the kubeconfig: {}",
+            kgents_types::error_chain(error)
+        ),
     };
     let mut config = match context {
         Some(context) => {
