@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use kgents_types::json::members::{Fault, Members};
+use kgents_types::json::members::Fault;
 use kgents_types::json::{self, ReadError};
 use kgents_types::{Dialect, Failure, FailureKind, Operation, Payload, PushVerb};
-use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
 use crate::head::{RequestHead, Version};
 use crate::path::Refusal;
+use crate::raw_members::raw_members;
 use crate::reply::{ReplyBinding, ReplyShape};
 use crate::translate::{self, Object};
 use crate::{message, task};
@@ -204,31 +204,12 @@ fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(FailureKind::InvalidRequest, message)
 }
 
-#[derive(Default)]
-struct Envelope<'de> {
-    jsonrpc: Option<&'de RawValue>,
-    id: Option<&'de RawValue>,
-    method: Option<&'de RawValue>,
-    params: Option<&'de RawValue>,
-}
-
-impl<'de> Members<'de> for Envelope<'de> {
-    const AT: &'static str = "";
-    const NAMES: &'static [&'static str] = &["jsonrpc", "id", "method", "params"];
-
-    fn take<A: MapAccess<'de>>(
-        &mut self,
-        index: usize,
-        map: &mut A,
-        _fault: &mut Option<Fault>,
-    ) -> Result<(), A::Error> {
-        let raw = Some(map.next_value()?);
-        match index {
-            0 => self.jsonrpc = raw,
-            1 => self.id = raw,
-            2 => self.method = raw,
-            _ => self.params = raw,
-        }
-        Ok(())
+raw_members! {
+    struct Envelope {
+        jsonrpc: "jsonrpc",
+        id: "id",
+        method: "method",
+        params: "params",
     }
+    proto_names: false
 }

@@ -53,6 +53,7 @@ pub mod path;
 pub mod protobuf;
 pub mod push;
 pub mod query;
+mod raw_members;
 pub mod reply;
 mod response;
 pub mod rest;

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use http::StatusCode;
-use kgents_types::json::members::{Fault, Members};
+use kgents_types::json::members::Fault;
 use kgents_types::json::{self, ReadError};
 use kgents_types::result_metadata::{self, Shape};
 use kgents_types::{Binding, Dialect, Failure, FailureKind, Payload};
-use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
 use crate::agent_error::{by_status, invalid, old_failure, rpc_failure, status_failure};
+use crate::raw_members::raw_members;
 use crate::sse::Decoder;
 use crate::translate::{self, Object};
 
@@ -166,33 +166,14 @@ fn is_id(raw: &RawValue, rpc_id: u64) -> bool {
     text.strip_suffix(".0").unwrap_or(text).parse() == Ok(rpc_id)
 }
 
-#[derive(Default)]
-struct Response<'de> {
-    jsonrpc: Option<&'de RawValue>,
-    id: Option<&'de RawValue>,
-    result: Option<&'de RawValue>,
-    error: Option<&'de RawValue>,
-}
-
-impl<'de> Members<'de> for Response<'de> {
-    const AT: &'static str = "";
-    const NAMES: &'static [&'static str] = &["jsonrpc", "id", "result", "error"];
-
-    fn take<A: MapAccess<'de>>(
-        &mut self,
-        index: usize,
-        map: &mut A,
-        _fault: &mut Option<Fault>,
-    ) -> Result<(), A::Error> {
-        let raw = Some(map.next_value()?);
-        match index {
-            0 => self.jsonrpc = raw,
-            1 => self.id = raw,
-            2 => self.result = raw,
-            _ => self.error = raw,
-        }
-        Ok(())
+raw_members! {
+    struct Response {
+        jsonrpc: "jsonrpc",
+        id: "id",
+        result: "result",
+        error: "error",
     }
+    proto_names: false
 }
 
 /// Decodes the events of an agent's stream. `next` returns `None` while more bytes are needed. A

@@ -3,16 +3,16 @@
 //! ListTasksRequest, TaskPushNotificationConfig and the requests about it.
 
 use bytes::Bytes;
-use kgents_types::json::members::{Fault, Members};
+use kgents_types::json::members::Members;
 use kgents_types::validate::{invalid, missing};
 use kgents_types::{
     Failure, Payload, PushCall, PushVerb, TASKS_MAX, TaskCall, TaskList, TaskState, json,
 };
-use serde::de::MapAccess;
 use serde_json::value::RawValue;
 
 use crate::message::refuse_tenant;
 use crate::message::{failure, optional_id};
+use crate::raw_members::raw_members;
 
 /// The size limit of a page token. The mesh's own tokens have under 100 bytes.
 const PAGE_TOKEN_BYTES_MAX: usize = 4096;
@@ -128,105 +128,36 @@ pub(crate) fn push_task(text: &str) -> Result<Option<String>, Failure> {
     optional_id("taskId", push.task_id)
 }
 
-/// The fields that the mesh reads from `GetTaskRequest` and similar requests.
-#[derive(Default)]
-struct TaskParams<'de> {
-    id: Option<&'de RawValue>,
-    tenant: Option<&'de RawValue>,
-}
-
-impl<'de> Members<'de> for TaskParams<'de> {
-    const AT: &'static str = "";
-    const NAMES: &'static [&'static str] = &["id", "tenant"];
-
-    fn take<A: MapAccess<'de>>(
-        &mut self,
-        index: usize,
-        map: &mut A,
-        _fault: &mut Option<Fault>,
-    ) -> Result<(), A::Error> {
-        let raw = Some(map.next_value()?);
-        match index {
-            0 => self.id = raw,
-            _ => self.tenant = raw,
-        }
-        Ok(())
+raw_members! {
+    /// The fields that the mesh reads from `GetTaskRequest` and similar requests.
+    struct TaskParams {
+        id: "id",
+        tenant: "tenant",
     }
+    proto_names: false
 }
 
-/// The members of `ListTasksRequest`.
-#[derive(Default)]
-struct ListParams<'de> {
-    context_id: Option<&'de RawValue>,
-    page_size: Option<&'de RawValue>,
-    page_token: Option<&'de RawValue>,
-    tenant: Option<&'de RawValue>,
-    status: Option<&'de RawValue>,
-    since: Option<&'de RawValue>,
-    history_length: Option<&'de RawValue>,
-    artifacts: Option<&'de RawValue>,
-}
-
-impl<'de> Members<'de> for ListParams<'de> {
-    const AT: &'static str = "";
-    const NAMES: &'static [&'static str] = &[
-        "contextId",
-        "pageSize",
-        "pageToken",
-        "tenant",
-        "status",
-        "statusTimestampAfter",
-        "historyLength",
-        "includeArtifacts",
-    ];
-    const PROTO_NAMES: bool = true;
-
-    fn take<A: MapAccess<'de>>(
-        &mut self,
-        index: usize,
-        map: &mut A,
-        _fault: &mut Option<Fault>,
-    ) -> Result<(), A::Error> {
-        let raw = Some(map.next_value()?);
-        match index {
-            0 => self.context_id = raw,
-            1 => self.page_size = raw,
-            2 => self.page_token = raw,
-            3 => self.tenant = raw,
-            4 => self.status = raw,
-            5 => self.since = raw,
-            6 => self.history_length = raw,
-            _ => self.artifacts = raw,
-        }
-        Ok(())
+raw_members! {
+    /// The members of `ListTasksRequest`.
+    struct ListParams {
+        context_id: "contextId",
+        page_size: "pageSize",
+        page_token: "pageToken",
+        tenant: "tenant",
+        status: "status",
+        since: "statusTimestampAfter",
+        history_length: "historyLength",
+        artifacts: "includeArtifacts",
     }
+    proto_names: true
 }
 
-/// The fields that the mesh reads from a `TaskPushNotificationConfig`, or a request about one.
-#[derive(Default)]
-struct PushParams<'de> {
-    task_id: Option<&'de RawValue>,
-    id: Option<&'de RawValue>,
-    tenant: Option<&'de RawValue>,
-}
-
-impl<'de> Members<'de> for PushParams<'de> {
-    const AT: &'static str = "";
-    const NAMES: &'static [&'static str] = &["taskId", "id", "tenant"];
-    const PROTO_NAMES: bool = true;
-
-    fn take<A: MapAccess<'de>>(
-        &mut self,
-        index: usize,
-        map: &mut A,
-        _fault: &mut Option<Fault>,
-    ) -> Result<(), A::Error> {
-        let raw = Some(map.next_value()?);
-        match index {
-            0 => self.task_id = raw,
-            1 => self.id = raw,
-            _ => self.tenant = raw,
-        }
-        Ok(())
+raw_members! {
+    /// The fields that the mesh reads from a `TaskPushNotificationConfig`, or a request about one.
+    struct PushParams {
+        task_id: "taskId",
+        id: "id",
+        tenant: "tenant",
     }
+    proto_names: true
 }
