@@ -14,7 +14,7 @@ pub mod sync;
 
 pub use a2a::{Answer, Stream};
 pub use client::Client;
-pub use error::{Error, Origin, Refusal, chain};
+pub use error::{Error, Origin, Refusal};
 pub use events::{EventTooLarge, Events};
 pub use headers::Head;
 pub use mcp::MCP_PATH;

@@ -164,7 +164,7 @@ pub fn interface_urls(document: &Value) -> impl Iterator<Item = &str> {
     interfaces
         .into_iter()
         .flatten()
-        .filter_map(|one| one.get("url")?.as_str())
+        .filter_map(|interface| interface.get("url")?.as_str())
 }
 
 /// A batch of changes. It is durable when the nucleus has answered.
