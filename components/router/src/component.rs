@@ -218,7 +218,7 @@ impl From<wit::Decision> for pure::Decision {
         ];
         let method = methods
             .into_iter()
-            .find(|one| wit::Method::from(*one) == decision.method);
+            .find(|method| wit::Method::from(*method) == decision.method);
         Self {
             agent: decision.agent,
             cluster: decision.cluster,

@@ -126,8 +126,8 @@ impl Conversation<'_> {
         let searched = found
             .candidates
             .iter()
-            .map(|one| (&one.agent, &one.cluster));
-        let listed = searched.chain(misses.iter().map(|one| (&one.agent, &one.cluster)));
+            .map(|candidate| (&candidate.agent, &candidate.cluster));
+        let listed = searched.chain(misses.iter().map(|miss| (&miss.agent, &miss.cluster)));
         let rivals = listed.filter(|(agent, cluster)| {
             **cluster == turn.cluster
                 && scores.current != Some(agent.as_str())

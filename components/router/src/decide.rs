@@ -100,7 +100,11 @@ fn conclude(
         StageOutcome::Missed(near) => match conversation.after_miss(&near) {
             Some(decision) => Step::Decided(decision).into(),
             None => Outcome {
-                ambiguous: near.ambiguous.iter().map(|one| one.agent.clone()).collect(),
+                ambiguous: near
+                    .ambiguous
+                    .iter()
+                    .map(|close| close.agent.clone())
+                    .collect(),
                 step: fall_back(stages, near),
             },
         },

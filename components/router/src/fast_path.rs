@@ -62,7 +62,7 @@ impl Model {
                     (self.judged(&ranking.question, best), routes)
                 }),
                 Among::These(these) => {
-                    let routes = these.iter().map(|one| one.route);
+                    let routes = these.iter().map(|ranked| ranked.route);
                     (self.judge(vectors, these), routes.collect())
                 }
             };

@@ -71,7 +71,12 @@ impl Judgement {
 #[must_use]
 pub fn judge(found: &Found, context: &Context) -> Option<Judgement> {
     let is_encoded = |one: &&Candidate| one.vector.is_some();
-    if !has_vectors(found) || found.candidates.iter().all(|one| is_encoded(&one)) {
+    if !has_vectors(found)
+        || found
+            .candidates
+            .iter()
+            .all(|candidate| is_encoded(&candidate))
+    {
         return judge_with_one_tier(found, context);
     }
     let encoded = found.candidates.iter().filter(is_encoded).cloned();
@@ -91,7 +96,9 @@ pub fn judge(found: &Found, context: &Context) -> Option<Judgement> {
     );
     let is_new = |agent: &str, cluster: &str| {
         let mut same = found.candidates.iter();
-        same.any(|one| one.agent == agent && one.cluster == cluster && one.vector.is_none())
+        same.any(|candidate| {
+            candidate.agent == agent && candidate.cluster == cluster && candidate.vector.is_none()
+        })
     };
     let (Some(mut best), Some(lexical)) = (semantic.clone(), lexical_only.clone()) else {
         return semantic.or(lexical_only);
@@ -103,10 +110,10 @@ pub fn judge(found: &Found, context: &Context) -> Option<Judgement> {
     let new = lexical
         .misses()
         .into_iter()
-        .filter(|one| one.agent != best.agent && is_new(&one.agent, &one.cluster));
-    let new = new.map(|one| Alternative {
-        confidence: one.confidence.min(remaining),
-        ..one
+        .filter(|other| other.agent != best.agent && is_new(&other.agent, &other.cluster));
+    let new = new.map(|other| Alternative {
+        confidence: other.confidence.min(remaining),
+        ..other
     });
     let all = best.alternatives.into_iter().chain(new);
     best.alternatives = alternatives(all.collect(), None);
@@ -256,7 +263,7 @@ pub fn judge_among(namesakes: &[&Named], found: Found, context: &Context) -> Opt
     let mut all = alternatives(all.collect(), None);
     // An equivalent agent has the confidence of the best, and may sort before it.
     let best = judged.as_ref().map(|judged| &judged.agent);
-    let place = all.iter().position(|one| Some(&one.agent) == best);
+    let place = all.iter().position(|entry| Some(&entry.agent) == best);
     let first = (!all.is_empty()).then(|| all.remove(place.unwrap_or(0)))?;
     let judged = judged.filter(|j| j.agent == first.agent);
     Some(Judgement {

@@ -336,7 +336,7 @@ impl Stages<'_> {
             .classified()
             .map_or_else(Vec::new, |all| self.classes(all));
         let is_best_trained = classes.first().is_some_and(|best| best.is_taught);
-        let best_of_users = classes.iter().find(|one| !is_builtin(&one.agent));
+        let best_of_users = classes.iter().find(|class| !is_builtin(&class.agent));
         if best_of_users.is_some_and(|best| best.agent == agent) && self.is_distorted(&classes) {
             return false;
         }

@@ -102,7 +102,8 @@ fn descend(rows: &[Standard]) -> Model {
         {
             *at = w + push * (w - old);
         }
-        (now, momentum) = (next, next_momentum);
+        now = next;
+        momentum = next_momentum;
     }
     now
 }

@@ -86,7 +86,8 @@ pub fn fit(training: &[Line], kind: TierKind) -> Tier {
         let first = right.map(weight).sum::<f64>();
         // Ties keep the simplest ranking.
         if best_top1.is_none_or(|most| first > most) {
-            (ranking, best_top1) = (one, Some(first));
+            ranking = one;
+            best_top1 = Some(first);
         }
     }
     let mut best = Vec::new();

@@ -61,8 +61,11 @@ impl Turn {
     pub(super) fn remembered(&self, agent: &str, current: Option<&str>, has_cosines: bool) -> f32 {
         match &self.memory {
             Some(memory) => {
-                let known = memory.agents.iter().find(|one| one.agent == agent);
-                known.map_or(0.0, |one| probability(one.score))
+                let known = memory
+                    .agents
+                    .iter()
+                    .find(|affinity| affinity.agent == agent);
+                known.map_or(0.0, |affinity| probability(affinity.score))
             }
             None if current != Some(agent) => 0.0,
             None if has_cosines => ASSUMED_SCORE,
@@ -77,15 +80,21 @@ impl Turn {
         let before = self.memory.as_ref().map_or(assumed, |memory| memory.weight);
         let kept = self.continues() * before.max(0.0);
         let earlier = self.memory.iter().flat_map(|memory| &memory.agents);
-        let names = found.candidates.iter().map(|one| one.agent.as_str());
-        let names = names.chain(earlier.map(|one| one.agent.as_str()));
+        let names = found
+            .candidates
+            .iter()
+            .map(|candidate| candidate.agent.as_str());
+        let names = names.chain(earlier.map(|affinity| affinity.agent.as_str()));
         let mut names = ordered(names.chain(current), Ord::cmp);
         names.dedup();
         let has_cosines = has_calibrated_cosines(found);
         let mean = |agent: &str| {
-            let listed = found.candidates.iter().filter(|one| one.agent == agent);
+            let listed = found
+                .candidates
+                .iter()
+                .filter(|candidate| candidate.agent == agent);
             let now = listed
-                .map(|one| score(one, has_cosines))
+                .map(|candidate| score(candidate, has_cosines))
                 .fold(0.0, f32::max);
             Affinity {
                 agent: agent.to_owned(),

@@ -84,8 +84,8 @@ impl Scores<'_> {
             .found
             .candidates
             .iter()
-            .filter(|one| one.agent == agent);
-        let searched = listed.map(|one| score(one, has_cosines));
+            .filter(|candidate| candidate.agent == agent);
+        let searched = listed.map(|candidate| score(candidate, has_cosines));
         let confidence = confidence_in(agent, self.confidences);
         let remembered = self.turn.remembered(agent, self.current, has_cosines);
         weights.score * request_share * searched.fold(0.0, f32::max)
@@ -105,7 +105,7 @@ impl Scores<'_> {
 
 /// Returns an agent's highest confidence; 0.0 if it is not listed.
 pub(super) fn confidence_in(agent: &str, all: &[Alternative]) -> f32 {
-    let own = all.iter().filter(|one| one.agent == agent);
-    own.map(|one| probability(one.confidence))
+    let own = all.iter().filter(|class| class.agent == agent);
+    own.map(|class| probability(class.confidence))
         .fold(0.0, f32::max)
 }

@@ -65,9 +65,9 @@ impl Stages<'_> {
     /// Whether built-in agents have a share of the classifier's result for a request that does not
     /// say that it is about the mesh.
     pub(super) fn is_distorted(&self, classes: &[&Classed]) -> bool {
-        let builtins = classes.iter().filter(|one| is_builtin(&one.agent));
+        let builtins = classes.iter().filter(|class| is_builtin(&class.agent));
         let has_no_claim = |one: &&&Classed| !self.is_explicit() || self.is_off_topic(&one.agent);
-        let shares = builtins.filter(has_no_claim).map(|one| one.confidence);
+        let shares = builtins.filter(has_no_claim).map(|class| class.confidence);
         shares.sum::<f32>() >= DISTORTION_MIN
     }
 
@@ -77,7 +77,8 @@ impl Stages<'_> {
         let is_match = |one: &Candidate| !is_builtin(&one.agent) && one.coverage >= COVERAGE_MIN;
         let mut kept = found.clone();
         if has_vectors(found) || found.candidates.iter().any(is_match) {
-            kept.candidates.retain(|one| !self.is_off_topic(&one.agent));
+            kept.candidates
+                .retain(|candidate| !self.is_off_topic(&candidate.agent));
         }
         kept
     }

@@ -37,8 +37,10 @@ impl Stages<'_> {
         all.extend(to_alternatives(&classes));
         // The classifier gives the best agent's equivalents its confidence.
         let best = classes.first().copied();
-        classes.retain(|one| {
-            best.is_some_and(|best| one.agent == best.agent || one.confidence != best.confidence)
+        classes.retain(|class| {
+            best.is_some_and(|best| {
+                class.agent == best.agent || class.confidence != best.confidence
+            })
         });
         distinct.extend(to_alternatives(&classes));
         let misses = alternatives(all, None);
@@ -55,9 +57,9 @@ impl Stages<'_> {
 fn close_agents(distinct: Vec<Alternative>) -> Vec<Alternative> {
     let mut close = alternatives(distinct, None);
     let best = close.first().map_or(0.0, |best| best.confidence);
-    close.retain(|one| one.confidence >= CLOSE_RATIO * best && !is_builtin(&one.agent));
+    close.retain(|class| class.confidence >= CLOSE_RATIO * best && !is_builtin(&class.agent));
     close.dedup_by(|later, earlier| later.agent == earlier.agent);
-    let together: f32 = close.iter().map(|one| one.confidence).sum();
+    let together: f32 = close.iter().map(|class| class.confidence).sum();
     if close.len() < 2 || together < TOGETHER_MIN {
         close.clear();
     }

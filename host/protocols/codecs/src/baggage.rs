@@ -37,7 +37,9 @@ pub fn join<'a>(lists: impl IntoIterator<Item = &'a str>) -> String {
 #[must_use]
 pub fn merge(preferred: &str, other: &str) -> String {
     let taken: std::collections::BTreeSet<&str> = preferred.split(',').map(key).collect();
-    let added = other.split(',').filter(|one| !taken.contains(key(one)));
+    let added = other
+        .split(',')
+        .filter(|member| !taken.contains(key(member)));
     join([preferred].into_iter().chain(added))
 }
 

@@ -124,7 +124,7 @@ impl Serialize for Details<'_> {
                 FailureKind::Agent.codes(),
                 agent_details
                     .iter()
-                    .take_while(|it| !names_event(it))
+                    .take_while(|detail| !names_event(detail))
                     .count(),
             )
         } else {

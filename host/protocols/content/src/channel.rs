@@ -263,7 +263,10 @@ impl Steps {
     fn artifact(&mut self, artifact: Node<'_>, head: &Arc<str>) {
         let key = artifact_key(artifact);
         let id = members(artifact, &["artifactId"]);
-        let texts: Vec<_> = artifact.list("parts").map(|it| it.get("text")).collect();
+        let texts: Vec<_> = artifact
+            .list("parts")
+            .map(|part| part.get("text"))
+            .collect();
         let frame = || Frame::new(head, format!(r#"{id}"parts":[{{"text":"#), "}]}}}");
         let mut groups = texts.split(Option::is_none).peekable();
         while let Some(group) = groups.next() {

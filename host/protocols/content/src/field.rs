@@ -131,7 +131,7 @@ impl Fields {
                 self.at.message += 1;
             }
             // As in `["--password", …]` and `["Authorization", …]`.
-            let label = previous.filter(|it| is_pair || it.raw().starts_with("\"-"));
+            let label = previous.filter(|node| is_pair || node.raw().starts_with("\"-"));
             let [_, own] = &mut self.at.names;
             let [_, inherited] = &outer;
             *own = source::name(label).or_else(|| inherited.clone());
@@ -163,7 +163,8 @@ impl Fields {
             let (inner, inner_author) = object.member(name, value);
             self.at.turn = outer.turn;
             if place == Place::Model && matches!(name, "messages" | "input" | "prompt") {
-                (self.at.turn, name) = (1, TURNS);
+                self.at.turn = 1;
+                name = TURNS;
             }
             let is_named = matches!(inner, Place::Other | Place::Metadata);
             self.at.names = [source::name(is_named.then_some(key)), None];
@@ -229,7 +230,11 @@ impl Fields {
             .to_ascii_lowercase();
         let is_json = media_type.contains("json");
         let is_text = is_json || media_type.starts_with("text/") || media_type.ends_with("xml");
-        if !is_text && BINARY_TYPES.iter().any(|it| media_type.starts_with(it)) {
+        if !is_text
+            && BINARY_TYPES
+                .iter()
+                .any(|prefix| media_type.starts_with(prefix))
+        {
             return;
         }
         let Some(bytes) = decode_base64(digits) else {

@@ -135,7 +135,9 @@ fn lines(text: &str, range: Range<usize>) -> impl Iterator<Item = Range<usize>> 
     // An invalid range is reported where it is located.
     let invalid = value.is_none().then(|| range.clone());
     let mut end = range.start;
-    let lines = value.into_iter().flat_map(|it| it.split_inclusive('\n'));
+    let lines = value
+        .into_iter()
+        .flat_map(|text| text.split_inclusive('\n'));
     let ranges = lines.map(move |line| {
         let is_first = end == range.start;
         end += line.len();
@@ -241,10 +243,16 @@ fn stands_alone(text: &Text, range: Range<usize>) -> bool {
 
 /// Cuts the placeholders of an earlier rule out of sorted matches, so that no value contains one.
 fn without_placeholders(text: &str, matches: Vec<Match>) -> Vec<Match> {
-    let mut taken = placeholder::find(text, false).map(|it| it.range).peekable();
+    let mut taken = placeholder::find(text, false)
+        .map(|found| found.range)
+        .peekable();
     let mut pieces = Vec::with_capacity(matches.len());
     for (mut range, masking) in matches {
-        while let Some(next) = taken.peek().filter(|it| it.start < range.end).cloned() {
+        while let Some(next) = taken
+            .peek()
+            .filter(|other| other.start < range.end)
+            .cloned()
+        {
             pieces.push((range.start..next.start, Arc::clone(&masking)));
             range.start = range.start.max(next.end);
             if next.end > range.end {

@@ -62,7 +62,7 @@ pub fn cap_output(call: &Call, tokens: u32, is_default: bool) -> Option<Call> {
     if splices.is_empty() {
         return None;
     }
-    if let Some(budget) = thinking.filter(|it| count(*it) >= Some(f64::from(cap))) {
+    if let Some(budget) = thinking.filter(|node| count(*node) >= Some(f64::from(cap))) {
         // The other half is left for the answer.
         let tokens = (cap / 2).max(THINKING_TOKENS_MIN);
         splices.push(Splice::new(budget.span(), tokens.to_string()));

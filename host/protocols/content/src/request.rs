@@ -117,7 +117,9 @@ fn without_signed_blocks(root: Node<'_>, splices: Vec<Splice>) -> Vec<Splice> {
     for message in root.list("messages") {
         for name in ["content", "thinking_blocks", "reasoning_details"] {
             let blocks = message.list(name);
-            let blocks: Vec<_> = blocks.map(|it| (it.span(), is_broken(it))).collect();
+            let blocks: Vec<_> = blocks
+                .map(|block| (block.span(), is_broken(block)))
+                .collect();
             let mut removed = splice::removals(&blocks);
             let is_emptied = name == "content" && removed.len() == blocks.len();
             if let Some(first) = removed.first_mut().filter(|_| is_emptied) {
@@ -142,7 +144,8 @@ pub(crate) fn changed(call: &Call, splices: Vec<Splice>) -> Result<Call, Error> 
         }
         Operation::Mcp(mcp) => {
             mcp.params = splice::payload(&mcp.params, splices);
-            (mcp.mirrored, mcp.is_changed) = (Vec::new(), true);
+            mcp.mirrored = Vec::new();
+            mcp.is_changed = true;
         }
         Operation::Infer(infer) => infer.body = splice::payload(&infer.body, splices),
         _ => {}

@@ -135,13 +135,24 @@ impl ResponseFilter {
     /// The scan's failure, or an invalid edit.
     pub fn fail(&mut self, mut failure: Failure, scan: Scan<'_>) -> Result<Failure, Failure> {
         *self = Self::new(self.protocol, self.delivery);
-        let payload = failure.agent_error.as_mut().and_then(|it| it.data.as_mut());
+        let payload = failure
+            .agent_error
+            .as_mut()
+            .and_then(|error| error.data.as_mut());
         let data = payload.as_deref().map(json::source).transpose();
         let mut data = data.map_err(unreadable)?.map(str::to_owned);
         let mut texts = vec![(&mut failure.message, Rank::Prose, false)];
-        texts.extend(failure.hint.iter_mut().map(|it| (it, Rank::Prose, false)));
-        let body = failure.provider_error.iter_mut().map(|it| &mut it.body);
-        texts.extend(body.chain(&mut data).map(|it| (it, Rank::Data, true)));
+        texts.extend(
+            failure
+                .hint
+                .iter_mut()
+                .map(|hint| (hint, Rank::Prose, false)),
+        );
+        let body = failure
+            .provider_error
+            .iter_mut()
+            .map(|error| &mut error.body);
+        texts.extend(body.chain(&mut data).map(|text| (text, Rank::Data, true)));
         for (_, value) in &mut failure.metadata {
             let is_json = value.starts_with('{');
             texts.push((value, Rank::Metadata, is_json));
@@ -178,7 +189,11 @@ impl ResponseFilter {
         self.name_tool_calls(document.root(), &mut fields);
         self.field_count += fields.all.len();
         field::check_count(self.field_count)?;
-        self.text_bytes += fields.all.iter().map(|it| it.text.len()).sum::<usize>();
+        self.text_bytes += fields
+            .all
+            .iter()
+            .map(|field| field.text.len())
+            .sum::<usize>();
         self.state_bytes += event.as_bytes().len();
         let mut must_release = false;
         for step in channel::steps(self.protocol, document.root(), is_last) {
@@ -203,7 +218,9 @@ impl ResponseFilter {
     /// Gives the fields of a tool call the name from its first event, or drops them.
     fn name_tool_calls(&mut self, event: json::Node<'_>, fields: &mut Fields) {
         if self.skips_tool_calls {
-            return (fields.all).retain(|it| !matches!(it.source.section, Section::ToolCall(_)));
+            return fields
+                .all
+                .retain(|field| !matches!(field.source.section, Section::ToolCall(_)));
         }
         let calls = self.tool_names.read(event);
         for field in &mut fields.all {
@@ -218,8 +235,15 @@ impl ResponseFilter {
     }
 
     fn append(&mut self, channel: Channel, offsets: &[usize], fields: &mut Fields) {
-        let find = |offset: &usize| fields.all.binary_search_by_key(offset, |it| it.span.start);
-        let indexes: Vec<_> = offsets.iter().filter_map(|it| find(it).ok()).collect();
+        let find = |offset: &usize| {
+            fields
+                .all
+                .binary_search_by_key(offset, |field| field.span.start)
+        };
+        let indexes: Vec<_> = offsets
+            .iter()
+            .filter_map(|offset| find(offset).ok())
+            .collect();
         let Some(first) = indexes.first().and_then(|index| fields.all.get(*index)) else {
             return;
         };
@@ -280,12 +304,14 @@ impl ResponseFilter {
         if is_last {
             self.close("");
         }
-        let mut strands: Vec<_> = self.ended.drain(..).map(|it| (it, false)).collect();
+        let mut strands: Vec<_> = self.ended.drain(..).map(|strand| (strand, false)).collect();
         for key in std::mem::take(&mut self.touched) {
             strands.extend(self.take(&key).map(|strand| (strand, true)));
         }
         strands.sort_by_key(|(strand, _)| strand.pieces.first().map(|(id, _)| *id));
-        let runs = strands.iter_mut().filter_map(|(it, _)| it.for_scan());
+        let runs = strands
+            .iter_mut()
+            .filter_map(|(strand, _)| strand.for_scan());
         run_scan(runs, is_last, scan)?;
         let mut queue = std::mem::take(&mut self.queue);
         let mut events = Vec::new();
@@ -295,7 +321,10 @@ impl ResponseFilter {
             self.text_bytes -= strand.held_bytes();
             let rest = strand.release(|(event, field), edits| {
                 is_edited |= !edits.is_empty();
-                if let Some(field) = queue.get_mut(event).and_then(|it| it.1.all.get_mut(field)) {
+                if let Some(field) = queue
+                    .get_mut(event)
+                    .and_then(|queued| queued.1.all.get_mut(field))
+                {
                     field.edits.extend(edits);
                 }
             });

@@ -76,7 +76,7 @@ impl Run {
     fn is_media(&self, text: &str) -> bool {
         let url = text
             .strip_prefix("data:")
-            .and_then(|it| it.split_once(";base64,"));
+            .and_then(|rest| rest.split_once(";base64,"));
         let digits = url.map_or(text, |(_, digits)| digits);
         let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=-_\r\n".contains(&byte);
         !self.is_open
@@ -167,7 +167,10 @@ impl<'a> Layout<'a> {
         for (_, index, run, inner, own) in texts {
             let field = inner.and_then(|at| run.inner.as_ref()?.all.get(at));
             sources.push(Source {
-                names: field.map_or(&run.source, |it| &it.source).names.clone(),
+                names: field
+                    .map_or(&run.source, |field| &field.source)
+                    .names
+                    .clone(),
                 ..run.source.clone()
             });
             if !text.is_empty() {

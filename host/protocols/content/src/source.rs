@@ -69,7 +69,9 @@ impl Section {
 
 /// Returns a string that is short enough to be a name.
 pub(crate) fn name(node: Option<Node<'_>>) -> Option<Arc<str>> {
-    let text = node.filter(|it| it.raw().len() <= NAME_BYTES_MAX)?.string();
+    let text = node
+        .filter(|node| node.raw().len() <= NAME_BYTES_MAX)?
+        .string();
     text.filter(|text| !text.is_empty()).map(Arc::from)
 }
 
@@ -87,7 +89,9 @@ pub(crate) fn is_pair_value(key: &str) -> bool {
 
 fn ends_with_any(key: &str, endings: &[&str]) -> bool {
     let tail = |length| key.get(key.len().saturating_sub(length)..);
-    (endings.iter()).any(|it| tail(it.len()).is_some_and(|tail| tail.eq_ignore_ascii_case(it)))
+    endings
+        .iter()
+        .any(|ending| tail(ending.len()).is_some_and(|tail| tail.eq_ignore_ascii_case(ending)))
 }
 
 /// Returns the turn of a message or item that follows one of turn `previous`.

@@ -79,11 +79,14 @@ pub(crate) fn escaped(literal: &str, offset: usize, splices: &[Splice]) -> Vec<S
             let rest = literal.as_bytes().get(raw..).unwrap_or_default();
             let window = rest.get(..target - decoded).unwrap_or(rest);
             let (text_bytes, raw_bytes) = match memchr::memchr(b'\\', window) {
-                Some(0) => json::escape(rest).map_or((1, 1), |it| (it.0.len_utf8(), it.1)),
+                Some(0) => {
+                    json::escape(rest).map_or((1, 1), |escape| (escape.0.len_utf8(), escape.1))
+                }
                 Some(plain) => (plain, plain),
                 None => (target - decoded, target - decoded),
             };
-            (decoded, raw) = (decoded + text_bytes, raw + raw_bytes);
+            decoded += text_bytes;
+            raw += raw_bytes;
         }
         offset + raw
     };

@@ -36,7 +36,8 @@ impl Strand {
         let mut run = Run::new(String::new(), field.role, field.rank, is_json);
         run.is_open = matches!(kind, Some(Kind::Prose | Kind::Json));
         if kind == Some(Kind::Messages) {
-            (run.rank, run.syntax) = (Rank::Metadata, None);
+            run.rank = Rank::Metadata;
+            run.syntax = None;
         }
         run.source = field.source.clone();
         Self {
@@ -49,7 +50,9 @@ impl Strand {
     }
 
     fn is(&self, kind: Kind) -> bool {
-        self.channel.as_ref().is_some_and(|it| it.kind == kind)
+        self.channel
+            .as_ref()
+            .is_some_and(|channel| channel.kind == kind)
     }
 
     pub fn append(&mut self, id: FieldId, field: &mut Field) {
@@ -156,7 +159,9 @@ impl Strand {
             (&mut self.run, CONTEXT_BYTES)
         };
         let sent = run.text.as_bytes().get(run.released..cut);
-        run.syntax = run.syntax.map(|it| it.after(sent.unwrap_or_default()));
+        run.syntax = run
+            .syntax
+            .map(|syntax| syntax.after(sent.unwrap_or_default()));
         let start = (cut.saturating_sub(kept)..cut).find(|at| run.text.is_char_boundary(*at));
         let start = start.unwrap_or(cut);
         if start > 0 {

@@ -93,7 +93,8 @@ impl Syntax {
             (Value | Key | Scalar | Comma, b'}' | b']')
                 if is_open && in_object == (byte == b'}') =>
             {
-                (self.objects, self.depth) = (self.objects >> 1, self.depth - 1);
+                self.objects >>= 1;
+                self.depth -= 1;
                 if self.depth == 0 { End } else { Comma }
             }
             _ => Prose,
@@ -150,7 +151,8 @@ impl Syntax {
                 }
                 _ => before.replace_tokens(bytes(start, end), start, &splice.text, &mut fitted),
             }
-            (self, from) = (after, end);
+            self = after;
+            from = end;
         }
         fitted
     }

@@ -122,7 +122,10 @@ fn document(call: &Call) -> Result<Option<Document<'_>>, Error> {
 fn locate<'a>(call: &Call, root: Node<'a>) -> Result<Option<Located<'a>>, Error> {
     let (holder, name_key) = match call.operation {
         Operation::Mcp(_) => (Some(root), "name"),
-        _ => (request::parts(root).find_map(|it| it.get("data")), "tool"),
+        _ => (
+            request::parts(root).find_map(|part| part.get("data")),
+            "tool",
+        ),
     };
     let has_name = |holder: &Node<'_>| holder.members().any(|(key, _)| key.text() == name_key);
     let Some(holder) = holder.filter(|holder| name_key == "name" || has_name(holder)) else {

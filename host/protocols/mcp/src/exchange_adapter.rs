@@ -170,7 +170,9 @@ pub fn failure(fault: Fault) -> Failure {
     if fault.status == Some(StatusCode::TOO_MANY_REQUESTS) {
         let mut failure = Failure::new(FailureKind::RateLimited, fault.message);
         let seconds = fault.data.map(|data| data.get().to_owned());
-        (failure.metadata).extend(seconds.map(|it| (RETRY_AFTER_FACT.to_owned(), it)));
+        failure
+            .metadata
+            .extend(seconds.map(|seconds| (RETRY_AFTER_FACT.to_owned(), seconds)));
         return failure.fact(AGENT_STATUS, "429");
     }
     let data = fault.data.map(|data| {

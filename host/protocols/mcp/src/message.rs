@@ -7,6 +7,9 @@ use serde_json::value::RawValue;
 use crate::fault::{self, Fault};
 use crate::object::{Object, Raw};
 
+/// The notification method for a changed resource.
+pub(crate) const UPDATED: &str = "notifications/resources/updated";
+
 /// The maximum batch size; each message may be a separate call.
 const BATCH_MAX: usize = 64;
 

@@ -115,7 +115,7 @@ impl SessionState {
     pub fn clear_suspicion(&self) -> bool {
         let mut state = self.0.lock();
         let opening = state.record.opening.as_mut();
-        let was_set = opening.is_some_and(|it| std::mem::take(&mut it.is_suspect));
+        let was_set = opening.is_some_and(|opening| std::mem::take(&mut opening.is_suspect));
         if was_set {
             state.save();
         }

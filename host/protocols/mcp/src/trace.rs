@@ -12,11 +12,11 @@ const NAMES: [&str; 3] = ["traceparent", "tracestate", "baggage"];
 /// Copies the trace context from `meta` to a call.
 pub(crate) fn extract(meta: &Object, call: &mut Call) {
     let [parent, state, list] = NAMES;
-    let state_text = header(meta, state).and_then(|it| Some(it.to_str().ok()?.to_owned()));
+    let state_text = header(meta, state).and_then(|value| Some(value.to_str().ok()?.to_owned()));
     // A chain in anything but a string counts as damaged, and not as absent.
     let has_chain = meta.get(list).is_some_and(|raw| raw.get().contains(CHAIN));
     let members = meta.text(list).or(has_chain.then(|| CHAIN.to_owned()));
-    let members = Some(baggage::join(members.as_deref())).filter(|it| !it.is_empty());
+    let members = Some(baggage::join(members.as_deref())).filter(|joined| !joined.is_empty());
     call.traceparent = meta.text(parent);
     call.propagated = [(state, state_text), (list, members)]
         .into_iter()

@@ -162,8 +162,8 @@ impl AuthorizationServer {
         };
         let path = issuer
             .strip_prefix(before)
-            .and_then(|it| it.strip_prefix('/'));
-        path.and_then(|it| it.split_once('/'))
+            .and_then(|rest| rest.strip_prefix('/'));
+        path.and_then(|path| path.split_once('/'))
             .is_some_and(|(_, rest)| rest == after)
     }
 
@@ -217,7 +217,7 @@ impl AuthorizationServer {
         self.scopes_supported
             .iter()
             .flatten()
-            .any(|one| one == scope)
+            .any(|listed| listed == scope)
     }
 
     /// Whether the metadata lists PKCE with SHA-256.
@@ -229,7 +229,7 @@ impl AuthorizationServer {
     /// Whether clients may authenticate by this method. Source of the default: RFC 8414 §2.
     pub(crate) fn has_auth_method(&self, method: &str) -> bool {
         match &self.token_endpoint_auth_methods_supported {
-            Some(methods) => methods.iter().any(|one| one == method),
+            Some(methods) => methods.iter().any(|listed| listed == method),
             None => method == "client_secret_basic",
         }
     }

@@ -23,7 +23,7 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// The authorization server returned an error.
-    #[error("the authorization server refused the request ({code}){}", .reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default())]
+    #[error("the authorization server refused the request ({code}){}", .reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default())]
     Refused {
         /// Its error code.
         code: String,

@@ -22,7 +22,7 @@ impl AuthorizationServer {
         let is_offline = scopes.iter().any(|scope| scope == "offline_access")
             || parameters
                 .get(ACCESS_TYPE)
-                .is_some_and(|it| it == "offline");
+                .is_some_and(|value| value == "offline");
         if is_offline && !self.is_entra(scopes) && self.has_prompt("consent") {
             let prompt = parameters.entry(PROMPT.to_owned());
             prompt.or_insert_with(|| "consent".to_owned());
@@ -34,10 +34,10 @@ impl AuthorizationServer {
     /// Changes `parameters` so that the issuer asks who logs in, even if the browser has a session.
     pub fn ask_for_account(&self, scopes: &[String], parameters: &mut Parameters) {
         let prompt = self.parameters(scopes, parameters).remove(PROMPT);
-        let mut values = Vec::from_iter(prompt.iter().flat_map(|it| it.split_whitespace()));
+        let mut values = Vec::from_iter(prompt.iter().flat_map(|text| text.split_whitespace()));
         if values
             .iter()
-            .any(|it| ["login", "select_account"].contains(it))
+            .any(|value| ["login", "select_account"].contains(value))
         {
             return;
         }
@@ -54,12 +54,14 @@ impl AuthorizationServer {
     /// Whether it is Keycloak, which gives a refresh token for the user's session without
     /// `offline_access`.
     pub fn refreshes_sessions(&self) -> bool {
-        (self.token_endpoint.path()).ends_with("/protocol/openid-connect/token")
+        self.token_endpoint
+            .path()
+            .ends_with("/protocol/openid-connect/token")
     }
 
     fn has_prompt(&self, value: &str) -> bool {
         let listed = self.prompt_values_supported.as_ref();
-        listed.is_none_or(|values| values.iter().any(|one| one == value))
+        listed.is_none_or(|values| values.iter().any(|listed| listed == value))
     }
 
     /// Whether it is Google, or is configured with Google's parameters.
@@ -74,7 +76,9 @@ impl AuthorizationServer {
     fn is_entra(&self, scopes: &[String]) -> bool {
         self.cloud_instance_name.is_some()
             || self.issuer.trim_end_matches('/').ends_with("/v2.0")
-            || (scopes.iter()).any(|it| it.starts_with("api://") || it.ends_with("/.default"))
+            || scopes
+                .iter()
+                .any(|scope| scope.starts_with("api://") || scope.ends_with("/.default"))
     }
 }
 

@@ -72,7 +72,8 @@ fn implies(program: &Program, fact: Assumption<'_>, assumption: Assumption<'_>) 
         return fact == assumption;
     };
     let storing = |cell| program.then.iter().filter(move |step| stores(step, cell));
-    storing(set).all(|step| storing(read).any(|it| it.when.is_none() || it.when == step.when))
+    storing(set)
+        .all(|step| storing(read).any(|other| other.when.is_none() || other.when == step.when))
 }
 
 /// Whether an action stores the memory cell with this index.
@@ -114,10 +115,12 @@ fn visit<'a>(
             }
         }
         _ => {
-            (expr.parts().into_iter()).for_each(|part| visit(part, known, report));
+            expr.parts()
+                .into_iter()
+                .for_each(|part| visit(part, known, report));
             assumption(expr)
                 .into_iter()
-                .for_each(|it| report(it, known));
+                .for_each(|assumption| report(assumption, known));
         }
     }
 }

@@ -141,7 +141,7 @@ pub fn split(file: &[u8]) -> Option<Vec<String>> {
     let text = kgents_config_yaml::decode(file).ok();
     let text = text.filter(|text| text.len() <= TEXT_BYTES_MAX)?;
     let documents = kgents_config_yaml::stream::documents(&text).ok()?;
-    let texts: Vec<String> = documents.iter().map(|one| one.padded()).collect();
+    let texts: Vec<String> = documents.iter().map(|document| document.padded()).collect();
     (!texts.is_empty()).then_some(texts)
 }
 

@@ -89,7 +89,9 @@ fn with_inputs(mut calls: CallTrigger, program: &Program, may: &[ReflexAction]) 
     for step in &program.then {
         match &step.action {
             Action::Redact(redact) => {
-                (calls.categories).extend(redact.categories().map(String::from));
+                calls
+                    .categories
+                    .extend(redact.categories().map(String::from));
                 calls.placeholders.extend(redact.placeholders());
                 truncates |= redact.chars_max.is_some();
                 reads_names |= redact.detectors.contains(&Detector::Secret);

@@ -29,7 +29,9 @@ impl Packed {
             let variables = component.variables.values();
             variables.chain(&component.allowed_outbound_hosts)
         });
-        let variables: BTreeSet<&str> = templates.flat_map(|one| one.variables()).collect();
+        let variables: BTreeSet<&str> = templates
+            .flat_map(|template| template.variables())
+            .collect();
         let Packed {
             mut lock,
             mut blobs,
@@ -50,7 +52,9 @@ impl Packed {
             let files = component.files.iter().map(|file| &file.content);
             files.chain([&component.source.content])
         });
-        let digests: BTreeSet<&String> = contents.filter_map(|one| one.digest.as_ref()).collect();
+        let digests: BTreeSet<&String> = contents
+            .filter_map(|content| content.digest.as_ref())
+            .collect();
         blobs.retain(|digest, _| digests.contains(&digest.to_string()));
         Ok(Packed { lock, blobs })
     }

@@ -36,7 +36,12 @@ impl CallSettings {
             return Err(refused("`spec.forwardHeaders`", &problem));
         }
         let is_https = |url: &str| url.starts_with("https://");
-        if spec.ca_file.is_some() && !spec.interfaces.iter().any(|one| is_https(&one.url)) {
+        if spec.ca_file.is_some()
+            && !spec
+                .interfaces
+                .iter()
+                .any(|interface| is_https(&interface.url))
+        {
             return Err(refused("`spec.caFile`", "needs an https URL"));
         }
         if spec.program.is_some() && !spec.forward_headers.is_empty() {

@@ -39,7 +39,7 @@ pub fn enforces_delegation(labels: &BTreeMap<String, String>) -> bool {
 pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<(), Failure> {
     if labels
         .get(DELEGATION_LABEL)
-        .is_some_and(|it| it != "enforce")
+        .is_some_and(|value| value != "enforce")
     {
         let label = format!("the label `{DELEGATION_LABEL}`");
         return Err(refused(&label, "must be `enforce`").hint("or remove it"));

@@ -37,13 +37,14 @@ pub(crate) fn read(capabilities: &Fields<'_>) -> Result<InputSchemas, Failure> {
 /// Adds the schemas of a resource's capabilities to its card, which has no extensions.
 pub(crate) fn add(card: Payload, spec: &Spec) -> Payload {
     let schemas: BTreeMap<_, _> = (spec.capabilities.iter())
-        .filter_map(|one| Some((&one.name, one.input_schema.as_ref()?)))
+        .filter_map(|capability| Some((&capability.name, capability.input_schema.as_ref()?)))
         .collect();
     if schemas.is_empty() {
         return card;
     }
     let extensions = Payload::of(&serde_json::json!([{ "uri": URI, "params": schemas }]));
     let capabilities = card.member("capabilities");
-    let capabilities = capabilities.map(|it| it.amended(&[("extensions", Some(extensions))]));
+    let capabilities =
+        capabilities.map(|object| object.amended(&[("extensions", Some(extensions))]));
     card.amended(&[("capabilities", capabilities)])
 }

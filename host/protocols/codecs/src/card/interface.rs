@@ -9,6 +9,7 @@ use kgents_types::{A2A_VERSION, A2A_VERSION_OLD, Binding, Dialect, Failure};
 use serde::Serialize;
 
 use crate::card::address::Address;
+use crate::card::declared_interface::DeclaredInterface;
 use crate::card::fields::{Fields, ONE_LINE, refused};
 use crate::card::legacy;
 use crate::card::{INTERFACES_MAX, NAME_CHARS_MAX};
@@ -218,16 +219,6 @@ fn none_usable(top_level: Option<(&str, String)>, unusable: &[String]) -> Failur
         "the mesh supports JSONRPC, HTTP+JSON and GRPC for A2A 1.x, and the first two for 0.2 \
          and 0.3",
     )
-}
-
-/// An interface as the card declares it, whether supported or not.
-pub(crate) struct DeclaredInterface {
-    /// Its path in the card; empty for the top level.
-    pub at: String,
-    pub binding: String,
-    pub version: String,
-    pub tenant: String,
-    pub url: String,
 }
 
 /// Whether the mesh supports a version. Any 1.x is accepted; an agent without 1.0 support returns

@@ -7,8 +7,8 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::card::NAME_CHARS_MAX;
+use crate::card::declared_interface::DeclaredInterface;
 use crate::card::fields::{Fields, ONE_LINE, refused};
-use crate::card::interface::DeclaredInterface;
 
 /// The version string that 0.3 clients expect.
 const FULL_VERSION: &str = "0.3.0";
@@ -116,7 +116,7 @@ pub fn without_legacy(card: &Payload) -> Payload {
     let old = Some(Payload::of(&A2A_VERSION_OLD));
     let interfaces = card.member("supportedInterfaces");
     let mut interfaces = interfaces.map(|all| all.elements()).unwrap_or_default();
-    interfaces.retain(|one| one.member("protocolVersion") != old);
+    interfaces.retain(|interface| interface.member("protocolVersion") != old);
     card.amended(&[
         ("supportedInterfaces", Some(Payload::of(&interfaces))),
         (

@@ -6,6 +6,7 @@ pub mod builtin;
 mod call_settings;
 mod credentials;
 pub mod declarations;
+mod declared_interface;
 pub mod deprecation;
 mod fields;
 mod input_schemas;
@@ -278,10 +279,12 @@ impl Card {
     /// The settings of users' own logins, if this MCP server needs them.
     #[must_use]
     pub fn user_login(&self) -> Option<&AuthorizationCode> {
-        self.credentials.iter().find_map(|one| match one {
-            Credentials::AuthorizationCode(login) => Some(&**login),
-            _ => None,
-        })
+        self.credentials
+            .iter()
+            .find_map(|credential| match credential {
+                Credentials::AuthorizationCode(login) => Some(&**login),
+                _ => None,
+            })
     }
 
     /// Chooses the interface for a request in `dialect`: the first one of that dialect, which needs

@@ -55,7 +55,7 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
     });
     // A server's tools have their own schemas, which a policy may hide.
     let first = resource.spec.interfaces.first();
-    let card = if first.is_some_and(|it| it.binding != Binding::Mcp) {
+    let card = if first.is_some_and(|interface| interface.binding != Binding::Mcp) {
         input_schemas::add(card, &resource.spec)
     } else {
         card
@@ -89,12 +89,16 @@ fn with_resource_names(mut failure: Failure) -> Failure {
 /// `spec.skills`, then the capabilities that are not among them.
 fn skills(spec: &Spec) -> Vec<Skill> {
     let is_new = |one: &&Capability| spec.skills.iter().all(|skill| skill.id != one.name);
-    let short = spec.capabilities.iter().filter(is_new).map(|one| Skill {
-        id: one.name.clone(),
-        name: one.name.replace('_', " "),
-        description: one.description.clone(),
-        ..Skill::default()
-    });
+    let short = spec
+        .capabilities
+        .iter()
+        .filter(is_new)
+        .map(|capability| Skill {
+            id: capability.name.clone(),
+            name: capability.name.replace('_', " "),
+            description: capability.description.clone(),
+            ..Skill::default()
+        });
     spec.skills.iter().map(skill).chain(short).collect()
 }
 

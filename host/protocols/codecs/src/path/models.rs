@@ -28,7 +28,7 @@ pub(super) fn unserved(path: &str) -> Option<&'static str> {
     let rest = below_base(path)?;
     let deployment = rest
         .strip_prefix("deployments/")
-        .and_then(|it| it.split_once('/'));
+        .and_then(|rest| rest.split_once('/'));
     let rest = deployment.map_or(rest, |(_, rest)| rest);
     if rest.starts_with("responses/") && rest.ends_with("/cancel") {
         return Some("background Responses");

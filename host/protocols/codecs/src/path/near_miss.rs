@@ -24,8 +24,10 @@ pub(super) fn explain(method: &Method, path: &str, refusal: Refusal) -> Refusal 
         return refusal;
     }
     let added = (format!("/v1{path}"), "add `/v1` to the client's base URL");
-    let surplus = path.strip_prefix("/v1").filter(|it| it.starts_with('/'));
-    let removed = surplus.map(|it| (it.to_owned(), "remove `/v1` from the client's base URL"));
+    let surplus = path
+        .strip_prefix("/v1")
+        .filter(|rest| rest.starts_with('/'));
+    let removed = surplus.map(|rest| (rest.to_owned(), "remove `/v1` from the client's base URL"));
     for (right, hint) in removed.into_iter().chain([added]) {
         let reply = match match_path(method, &right) {
             Ok(route) => route.reply(),

@@ -262,11 +262,14 @@ fn field(statement: &'static str, group: Option<usize>) -> Option<(Field, &'stat
     let mut shape = Shape::One;
     let mut presence = group.is_some();
     if let Some(rest) = kind.strip_prefix("repeated ") {
-        (kind, shape) = (rest, Shape::Many);
+        kind = rest;
+        shape = Shape::Many;
     } else if let Some(rest) = kind.strip_prefix("optional ") {
-        (kind, presence) = (rest, true);
+        kind = rest;
+        presence = true;
     } else if let Some(rest) = kind.strip_prefix("map<string,") {
-        (kind, shape) = (rest.strip_suffix('>')?, Shape::Map);
+        kind = rest.strip_suffix('>')?;
+        shape = Shape::Map;
     }
     let field = Field {
         number,

@@ -73,7 +73,12 @@ impl Sessions {
 
     /// On a former leader: passes a taken message to its request.
     pub fn deliver(&self, awaited: &Awaited, message: &str) {
-        for session in self.0.all().iter().filter(|it| it.id == awaited.session) {
+        for session in self
+            .0
+            .all()
+            .iter()
+            .filter(|session| session.id == awaited.session)
+        {
             if awaited.is_cancellation {
                 session.cancel(&awaited.request);
             } else if let Ok(Message::Response {

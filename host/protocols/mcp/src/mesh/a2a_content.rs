@@ -8,7 +8,6 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::tools::CallAgent;
 use super::{Answered, CallResponse, refusal};
 use crate::ask::META;
 use crate::exchange_adapter::failed_tool;
@@ -32,18 +31,6 @@ pub(crate) struct AgentMessage {
     pub context_id: Option<String>,
     /// The requested skill.
     pub skill: Option<String>,
-}
-
-impl From<CallAgent> for AgentMessage {
-    fn from(args: CallAgent) -> Self {
-        Self {
-            text: args.message,
-            data: args.data,
-            task_id: args.task_id,
-            context_id: args.context_id,
-            skill: None,
-        }
-    }
 }
 
 /// Builds an A2A `SendMessage` operation.

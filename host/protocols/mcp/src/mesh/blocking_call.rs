@@ -62,7 +62,9 @@ impl Mesh {
             return true;
         };
         let agents = self.exchange.agents(agent_part(name));
-        agents.iter().any(|one| one.name == *name && one.streams)
+        agents
+            .iter()
+            .any(|agent| agent.name == *name && agent.streams)
     }
 }
 

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use futures_util::stream::{self, StreamExt};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::resource_watch::POLL_INTERVAL;
 use super::resources::Resource;
 use super::rights::{Agent, Rights};
 use super::{Exchange, Mesh, Passthrough, Revision, resource_watch, servers, tasks};
@@ -18,8 +18,6 @@ use crate::fault::Fault;
 use crate::modern::ACKNOWLEDGED;
 use crate::object::Object;
 
-/// The polling interval. A poll reads a few counters, so writers need not track subscribers.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of resources per subscription.
 const RESOURCES_MAX: usize = 1024;
 

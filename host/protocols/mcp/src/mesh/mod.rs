@@ -8,6 +8,7 @@
 
 mod a2a_content;
 mod blocking_call;
+mod input_schema;
 mod instructions;
 mod listen;
 mod passthrough;

@@ -7,16 +7,16 @@ use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::listen::POLL_INTERVAL;
 use super::{Passthrough, servers};
 use crate::ask::{Ask, Client, Event, Events, Service};
 use crate::backoff::Backoff;
 use crate::fault::{self, Fault};
+use crate::message::UPDATED;
 use crate::modern::{self, ACKNOWLEDGED, LISTEN};
 use crate::object::Object;
 
-/// The notification method for a changed resource.
-pub(super) const UPDATED: &str = "notifications/resources/updated";
+/// The polling interval. A poll reads a few counters, so writers need not track subscribers.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The acknowledgement timeout, so that a silent server does not delay the others.
 const ACK_TIMEOUT: Duration = Duration::from_secs(4);

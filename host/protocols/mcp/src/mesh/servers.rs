@@ -8,7 +8,6 @@ use futures_util::stream::{self, StreamExt};
 use kgents_types::{Failure, FailureKind, Payload};
 
 use super::a2a_content::with_reply_meta;
-use super::resource_watch::UPDATED;
 use super::rights::Rights;
 use super::skills::{agent_part, is_name, long_name, may_be_digest, name, split};
 use super::{AgentToolInfo, CallResponse, Exchange, Passthrough};
@@ -16,6 +15,7 @@ use crate::ask::{Ask, Event, Events, META};
 use crate::catalog::Offer;
 use crate::exchange_adapter;
 use crate::fault;
+use crate::message::UPDATED;
 use crate::object::Object;
 
 /// The URI prefix of upstream resources.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::a2a_content::AgentMessage;
 use super::rights::{Agent, Rights, Skill};
-use super::{Exchange, skill_schema};
+use super::{Exchange, input_schema, skill_schema};
 use crate::object::{Object, Raw};
 
 /// Separates the agent name from the skill id.
@@ -51,7 +51,7 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
             "name": name(&agent.name, &skill.id),
             "title": skill.name,
             "description": description,
-            "inputSchema": super::tools::schema::<SkillArguments>(),
+            "inputSchema": input_schema::schema::<SkillArguments>(),
             "annotations": { "openWorldHint": true },
         });
         let typed = skill.input_schema.as_ref().and_then(|schema| {

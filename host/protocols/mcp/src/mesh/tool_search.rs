@@ -12,9 +12,10 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::a2a_content::tool_error;
+use super::input_schema::schema;
 use super::rights::Rights;
 use super::tool_words::{named_in, parameter_words};
-use super::tools::{arguments, schema};
+use super::tools::arguments;
 use super::{Mesh, all_tools, listed, servers, skills};
 use crate::ask::{self, Ask, Event, Events, Service};
 use crate::catalog::Offer;

@@ -3,12 +3,13 @@
 use kgents_types::{
     AdminCall, AdminOperation, FailureKind, Operation, Payload, PheromoneDraft, RouteCall, Target,
 };
-use schemars::{JsonSchema, generate::SchemaSettings};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::a2a_content::{self, AgentMessage};
+use super::input_schema::schema;
 use super::rights::Rights;
 use super::{Answered, Mesh, call, skills, tasks};
 use crate::ask::Ask;
@@ -59,7 +60,7 @@ struct EmitPheromone {
 /// Ask an agent, or whoever fits.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CallAgent {
+struct CallAgent {
     /// What you want, in plain words.
     pub message: String,
     /// Name of the agent; the mesh finds the one that fits where it is left out.
@@ -71,6 +72,18 @@ pub(super) struct CallAgent {
     pub task_id: Option<String>,
     /// To go on with a conversation.
     pub context_id: Option<String>,
+}
+
+impl From<CallAgent> for AgentMessage {
+    fn from(args: CallAgent) -> Self {
+        Self {
+            text: args.message,
+            data: args.data,
+            task_id: args.task_id,
+            context_id: args.context_id,
+            skill: None,
+        }
+    }
 }
 
 /// Who would answer?
@@ -181,41 +194,6 @@ const TOOLS: [Tool; 7] = [
 
 /// The built-in agent that manages budgets.
 const BUDGET: &str = "b-gent";
-
-/// Generates a tool's input schema.
-pub(super) fn schema<T: JsonSchema>() -> Value {
-    let mut settings = SchemaSettings::draft2020_12();
-    // Keep it short: a model reads it on every turn.
-    settings.inline_subschemas = true;
-    settings.meta_schema = None;
-    let schema = settings.into_generator().into_root_schema_for::<T>();
-    let mut schema = serde_json::to_value(schema).unwrap_or_default();
-    if let Some(members) = schema.as_object_mut() {
-        members.remove("title");
-        members.remove("description");
-    }
-    let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
-    properties
-        .into_iter()
-        .flat_map(Map::values_mut)
-        .for_each(make_portable);
-    schema
-}
-
-/// Removes from an argument's schema what some model APIs reject, along with the whole request.
-fn make_portable(argument: &mut Value) {
-    let Some(keywords) = argument.as_object_mut() else {
-        return;
-    };
-    keywords.retain(|name, _| name != "format" && name != "default");
-    // An optional argument can be left out instead of null, so one type is enough.
-    if let Some(first) = keywords.get("type").and_then(|kinds| kinds.get(0)).cloned() {
-        keywords.insert("type".to_owned(), first);
-    }
-    if keywords.get("type").is_some_and(|kind| kind == "object") {
-        keywords.entry("properties").or_insert_with(|| json!({}));
-    }
-}
 
 /// The types of a free-form value. Some providers reject a schema that names no type, and an array
 /// without `items`.

@@ -20,6 +20,7 @@ use super::session::Session;
 use super::{Outgoing, Received, Server, Wire, send_detached};
 use crate::ask::Client;
 use crate::fault::Fault;
+use crate::message::UPDATED;
 use crate::message::{self, Message};
 use crate::object::Object;
 
@@ -31,9 +32,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) const LOG_GRACE: Duration = Duration::from_millis(10);
 /// Messages buffered for a slow client before backpressure applies.
 const BUFFER: usize = 16;
-
-/// The notification method for a changed resource.
-const UPDATED: &str = "notifications/resources/updated";
 
 pub(super) type Messages = BoxStream<'static, Result<Message, Fault>>;
 type Sending = BoxFuture<'static, Result<Received, Fault>>;

@@ -11,6 +11,7 @@ use super::session::{INPUT_TIMEOUT, Session};
 use super::{Outgoing, Server, Wire, ended_early, send_detached};
 use crate::ask::{Client, Event, Events, INPUT_REQUIRED, RESULT_TYPE, name_member};
 use crate::fault::{self, Fault};
+use crate::message::UPDATED;
 use crate::message::{self, Id, Message};
 use crate::object::{Object, Raw};
 
@@ -116,11 +117,11 @@ impl WorkKind {
                 client.wants_log(params.text("level").as_deref())
             }
             // Since 2026-07-28, updates arrive only on the subscription stream.
-            (Self::Answer(_), "notifications/resources/updated") => client.is_legacy,
+            (Self::Answer(_), UPDATED) => client.is_legacy,
             (Self::Answer(_), _) => client.is_legacy || flag(method).is_none(),
             (Self::Changes(filter), _) => match flag(method) {
                 Some(flag) => filter.read(flag) == Some(true),
-                None if method == "notifications/resources/updated" => {
+                None if method == UPDATED => {
                     let watched: Vec<String> = filter.read("resourceSubscriptions")?;
                     let uri = params.text("uri")?;
                     // The URI may be a sub-resource of a subscribed one.

@@ -224,7 +224,8 @@ impl Sessions {
     pub fn has_used(&self, client: &str, shared: &Arc<Session>) -> bool {
         let is_same = |key: &str| delegated::id(session_of(key)) == delegated::id(client);
         let open = self.open.lock();
-        (open.iter()).any(|(key, (known, _))| Arc::ptr_eq(known, shared) && is_same(key))
+        open.iter()
+            .any(|(key, (known, _))| Arc::ptr_eq(known, shared) && is_same(key))
     }
 
     pub fn get(&self, key: &str) -> Option<Arc<Session>> {

@@ -22,7 +22,9 @@ impl Checker<'_> {
             let hint = r#"write a raw string, such as r"\bword\b""#;
             self.warnings.push(problem(message).hint(hint));
         }
-        let doubt = (text.as_ref()).and_then(|text| super::doubtful::pattern(text, source));
+        let doubt = text
+            .as_ref()
+            .and_then(|text| super::doubtful::pattern(text, source));
         self.warn(&pattern.at, doubt);
         let kind = match pattern::automaton(source) {
             Ok(automaton) => Kind::Matches(text?, automaton),

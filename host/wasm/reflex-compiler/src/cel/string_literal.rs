@@ -11,10 +11,12 @@ pub fn read(text: &str, offset: usize) -> Option<Result<(Kind, usize), Problem>>
     let mut start = offset;
     let letter = |at: usize| text.as_bytes().get(at).copied();
     if matches!(letter(start), Some(b'b' | b'B')) {
-        (bytes, start) = (true, start + 1);
+        bytes = true;
+        start += 1;
     }
     if matches!(letter(start), Some(b'r' | b'R')) {
-        (raw, start) = (true, start + 1);
+        raw = true;
+        start += 1;
     }
     let rest = text.get(start..)?;
     let quote = ["\"\"\"", "'''", "\"", "'"]

@@ -167,13 +167,15 @@ fn number(rest: &str, offset: usize) -> Result<(Kind, usize), Problem> {
                 .len();
     } else {
         if begins(end, &['.']) && digits(end + 1) > end + 1 {
-            (end, real) = (digits(end + 1), true);
+            end = digits(end + 1);
+            real = true;
         }
         if begins(end, &['e', 'E']) {
             let sign = usize::from(begins(end + 1, &['+', '-']));
             let exponent = digits(end + 1 + sign);
             if exponent > end + 1 + sign {
-                (end, real) = (exponent, true);
+                end = exponent;
+                real = true;
             }
         }
     }

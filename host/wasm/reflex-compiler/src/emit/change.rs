@@ -4,8 +4,8 @@ use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 
 use super::action::{Constraint, StepWriter};
+use super::literal::detector;
 use crate::program::{Change, Redact, Type};
-use crate::spec::Detector;
 
 impl StepWriter<'_, '_> {
     /// Generates a value of the runtime's `CallChange`.
@@ -63,7 +63,9 @@ impl StepWriter<'_, '_> {
         let pattern = redact.pattern.as_ref().map(|nfa| self.writer.nfa(nfa));
         let pattern = pattern.iter();
         let except = redact.except.iter().map(|nfa| self.writer.nfa(nfa));
-        let chars_max = (redact.chars_max).map_or_else(|| quote!(None), |max| quote!(Some(#max)));
+        let chars_max = redact
+            .chars_max
+            .map_or_else(|| quote!(None), |max| quote!(Some(#max)));
         let labels = redact.categories().map(|category| {
             let replacement = redact.replacement(category);
             quote!((#category, #replacement))
@@ -82,10 +84,4 @@ impl StepWriter<'_, '_> {
             }
         }
     }
-}
-
-/// Generates the runtime's `Detector`, whose variants have the same names.
-pub(super) fn detector(detector: Detector) -> TokenStream {
-    let name = format_ident!("{}", format!("{detector:?}"));
-    quote!(Detector::#name)
 }

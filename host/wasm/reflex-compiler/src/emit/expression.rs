@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use proc_macro2::{Ident, Literal as Token, TokenStream};
 use quote::{format_ident, quote};
 
-use super::change::detector;
 use super::code::{Code, Level};
-use super::literal::literal;
+use super::literal::{detector, literal};
 use super::{context_type, function, names};
 use crate::pattern::nfa::Nfa;
 use crate::program::{Automaton, Expr, Kind, Literal, Program, Type};

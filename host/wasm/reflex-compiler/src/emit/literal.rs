@@ -5,6 +5,7 @@ use quote::{format_ident, quote};
 
 use super::code::{Code, Level};
 use crate::program::Literal;
+use crate::spec::Detector;
 
 /// Generates a literal with a type suffix, which generic functions need.
 pub(super) fn literal(value: &Literal) -> Code {
@@ -57,6 +58,12 @@ pub(super) fn double(value: f64) -> Code {
     } else {
         Code::tight(quote!(#token))
     }
+}
+
+/// Generates the runtime's `Detector`, whose variants have the same names.
+pub(super) fn detector(detector: Detector) -> TokenStream {
+    let name = format_ident!("{}", format!("{detector:?}"));
+    quote!(Detector::#name)
 }
 
 fn moment(seconds: i64, nanoseconds: u32) -> Code {

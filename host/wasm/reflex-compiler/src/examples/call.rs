@@ -213,9 +213,13 @@ fn add_strings<'a>(
             names.insert(call.parts.len(), name);
             add_text(call, Role::Tool, text);
         }
-        Json::Array(items) => (items.iter()).for_each(|it| add_strings(call, (name, it), names)),
+        Json::Array(items) => items
+            .iter()
+            .for_each(|item| add_strings(call, (name, item), names)),
         Json::Object(fields) => {
-            (fields.iter()).for_each(|(key, it)| add_strings(call, (key, it), names));
+            fields
+                .iter()
+                .for_each(|(key, value)| add_strings(call, (key, value), names));
         }
         _ => {}
     }

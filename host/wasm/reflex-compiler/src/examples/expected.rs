@@ -51,8 +51,11 @@ impl Example {
 
     /// Describes an expected action that is missing or occurs too few times.
     fn missing(&self, wanted: &ActionView, actual: &[ActionView]) -> String {
-        let count =
-            |all: &[ActionView]| all.iter().filter(|one| one.action == wanted.action).count();
+        let count = |all: &[ActionView]| {
+            all.iter()
+                .filter(|view| view.action == wanted.action)
+                .count()
+        };
         let expected = count(&self.wanted);
         let actual_count = count(actual);
         let listed = listed(actual);

@@ -206,7 +206,9 @@ impl Redact {
     pub fn categories(&self) -> impl Iterator<Item = &'static str> {
         let detectors = self.detectors.iter().map(|detector| detector.name());
         let pattern = self.pattern.as_ref().map(|_| "pattern");
-        (detectors.chain(pattern)).chain(self.chars_max.map(|_| "length"))
+        detectors
+            .chain(pattern)
+            .chain(self.chars_max.map(|_| "length"))
     }
 
     /// Returns the replacement that the component gives for a category.

@@ -25,7 +25,7 @@ pub(super) fn conflict(earlier: &[Step], action: &Action) -> Option<String> {
     others.find_map(|other| {
         let differs = (other.restores, &other.restore_in) != (redact.restores, &redact.restore_in);
         let mut categories = redact.categories().filter(|_| differs);
-        let shared = categories.find(|category| other.categories().any(|it| it == *category))?;
+        let shared = categories.find(|category| other.categories().any(|own| own == *category))?;
         Some(format!(
             "an earlier action redacts `{shared}` with another `restore` or `restore_in`; move one \
              of them to a rule of its own"
@@ -56,7 +56,9 @@ impl Values<'_, '_> {
         let except = except.filter_map(|pattern| self.pattern("except", pattern));
         let except = except.collect();
         let named = redact.detect.unwrap_or_default();
-        let detectors = Detector::ALL.into_iter().filter(|one| named.contains(one));
+        let detectors = Detector::ALL
+            .into_iter()
+            .filter(|detector| named.contains(detector));
         Some(Redact {
             detectors: detectors.collect(),
             pattern: redact
@@ -95,7 +97,10 @@ impl Values<'_, '_> {
     }
 
     pub(super) fn truncate(&mut self) -> Option<Redact> {
-        let is_on_tools = (self.scope.calls).is_some_and(|it| it.kinds == [CallKind::Tools]);
+        let is_on_tools = self
+            .scope
+            .calls
+            .is_some_and(|calls| calls.kinds == [CallKind::Tools]);
         if !(self.scope.is_response() && is_on_tools) {
             let message = "`truncate` cuts a tool's result, so it needs \
                            `trigger: { response: { calls: [tools] } }`";

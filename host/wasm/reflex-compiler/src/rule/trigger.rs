@@ -98,7 +98,9 @@ impl Reader<'_> {
             _ => None,
         };
         if let Some((name, skipped)) = skips {
-            let Some(calls) = (calls.as_mut()).filter(|it| it.kinds.contains(&CallKind::Models))
+            let Some(calls) = calls
+                .as_mut()
+                .filter(|calls| calls.kinds.contains(&CallKind::Models))
             else {
                 let at = of.get(name).unwrap_or(of);
                 let message = format!("`{name}` is about model calls; add `models` to `calls`");
@@ -108,7 +110,10 @@ impl Reader<'_> {
             calls.skips = Some(skipped);
         }
         let calls = calls.map(|mut calls| {
-            let skips = (trigger.response.as_ref()).is_some_and(|it| it.skip_caller_errors);
+            let skips = trigger
+                .response
+                .as_ref()
+                .is_some_and(|response| response.skip_caller_errors);
             calls.reads.extend(skips.then_some(Input::ErrorCause));
             calls
         });

@@ -71,7 +71,10 @@ impl Reader<'_> {
     /// Warns if the mesh must hold streams back for this rule.
     pub fn warn_of_waiting(&mut self, spec: &Part<'_>, manifest: &Manifest) {
         // A tool's result is one event.
-        let has_streams = (manifest.calls.as_ref()).is_some_and(|it| it.kinds != [CallKind::Tools]);
+        let has_streams = manifest
+            .calls
+            .as_ref()
+            .is_some_and(|calls| calls.kinds != [CallKind::Tools]);
         if has_streams && manifest.is_guard() && manifest.needs_whole_response() {
             self.warn(
                 &spec.get("trigger").unwrap_or_else(|| spec.clone()),

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use super::dependencies::dependencies;
-use super::schema::{
-    Application, ComponentTable, Document, HttpTable, SourceTable, TextOr, VariableTable,
-};
-use super::{Manifest, ManifestComponent, ManifestTrigger, Source};
+use super::schema::{Application, ComponentTable, Document, HttpTable, TextOr, VariableTable};
+use super::source::source;
+use super::{Manifest, ManifestComponent, ManifestTrigger};
 use crate::error::AppError;
 use crate::files::Mount;
 use crate::hosts::AllowedHosts;
@@ -355,49 +354,4 @@ fn refuse_unsupported(table: &ComponentTable, location: &str) -> Result<(), AppE
             hint,
         )),
     }
-}
-
-pub(super) fn source(
-    source: Option<&TextOr<SourceTable>>,
-    location: &str,
-) -> Result<Source, AppError> {
-    let Some(source) = source else {
-        return Err(AppError::invalid(
-            location,
-            "is missing; set it to the path of a WebAssembly file",
-        ));
-    };
-    match source {
-        TextOr::Text(path) if path.is_empty() => Err(AppError::invalid(
-            location,
-            "is empty; set it to the path of a WebAssembly file",
-        )),
-        TextOr::Text(path) => Ok(Source(path.clone())),
-        TextOr::Table(SourceTable {
-            url: Some(_),
-            digest: Some(_),
-            ..
-        }) => Err(remote_source_error(location, "WebAssembly from a URL")),
-        TextOr::Table(SourceTable {
-            package: Some(_),
-            version: Some(_),
-            ..
-        }) => Err(remote_source_error(
-            location,
-            "WebAssembly from a package registry",
-        )),
-        TextOr::Table(_) => Err(AppError::invalid(
-            location,
-            "is not a valid source; set it to the path of a WebAssembly file",
-        )),
-    }
-}
-
-/// Rejects a remote source. Packing reads only local files, so that it is reproducible.
-pub(super) fn remote_source_error(location: &str, feature: &str) -> AppError {
-    AppError::unsupported(
-        location,
-        feature,
-        "download it first (for example with `wkg get`) and use the path of the file",
-    )
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::checks::{remote_source_error, source};
 use super::schema::{ComponentTable, DependencyTable, InheritValue, TextOr};
+use super::source::{remote_source_error, source};
 use super::{ManifestDependency, Source};
 use crate::error::AppError;
 use crate::lock::Inherit;

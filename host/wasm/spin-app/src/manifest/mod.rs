@@ -6,6 +6,7 @@
 mod checks;
 mod dependencies;
 mod schema;
+mod source;
 
 use std::collections::BTreeMap;
 
