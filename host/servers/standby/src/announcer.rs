@@ -26,7 +26,8 @@ enum Sent {
 
 impl Announcer {
     pub fn open(&mut self, call: Arc<OpenCall>) {
-        (self.call, self.sent) = (Some(call), Sent::Nothing);
+        self.call = Some(call);
+        self.sent = Sent::Nothing;
     }
 
     /// Whether the end of the call has been taken, or there was nothing to announce.

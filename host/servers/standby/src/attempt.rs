@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
+use tracing::debug;
 
 use crate::announcer::Announcer;
 use crate::link::Link;
@@ -79,9 +80,27 @@ impl Attempt {
         }
     }
 
-    /// Drops the attempt, and returns a failure that ends it. The caller does not see that.
-    pub fn drop_as(&self, stage: Stage) -> Failure {
-        self.tracker.progress.send_modify(|it| it.drop_as(stage));
+    /// Drops the attempt, so that the leader gets the request. Returns a failure that ends the
+    /// attempt, which the caller does not see. `reason` is for the log.
+    pub fn leave_to_leader(&self, reason: &'static str) -> Failure {
+        self.drop_as(Stage::ForLeader, reason)
+    }
+
+    /// Like [`Self::leave_to_leader`], but the request is tried again here with a newer view.
+    pub fn retry(&self, reason: &'static str) -> Failure {
+        self.drop_as(Stage::Stale, reason)
+    }
+
+    fn drop_as(&self, stage: Stage, reason: &'static str) -> Failure {
+        let mut has_changed = false;
+        self.tracker.progress.send_modify(|progress| {
+            let before = progress.stage;
+            progress.drop_as(stage);
+            has_changed = progress.stage != before;
+        });
+        if has_changed {
+            debug!(?stage, reason, "not serving the call in this attempt");
+        }
         Failure::new(
             FailureKind::Unavailable,
             "only the mesh's leader serves this call",
@@ -92,7 +111,7 @@ impl Attempt {
     /// response names. Then drops the attempt unless it has a record, and returns its stage.
     pub async fn finish(&self) -> Stage {
         let _ = self.wait_for(Progress::is_settled).await;
-        self.drop_as(Stage::ForLeader);
+        self.leave_to_leader("the attempt has no audit record");
         self.tracker.progress.borrow().stage
     }
 
@@ -145,6 +164,10 @@ impl Attempt {
             return Ok(());
         }
         self.has_timed_out.store(true, Ordering::Relaxed);
+        debug!(
+            ?patience,
+            "timed out waiting for a leader to store the call's record"
+        );
         let failure = Failure::new(FailureKind::Unavailable, "cannot write to the audit log");
         Err(failure.hint(
             "this replica cannot reach the mesh's leader; check the database and the replicas' logs",
@@ -171,9 +194,10 @@ impl Audit for Attempt {
             .read()
             .contains(intent.target.as_str())
         {
-            return Err(self.drop_as(Stage::ForLeader));
+            return Err(self.leave_to_leader("only the leader calls this agent"));
         }
-        let reserve = reserve.map(|it| (self.tracker.basis.principal.clone(), it));
+        debug!(agent = %intent.target, "serving the call on this standby");
+        let reserve = reserve.map(|wanted| (self.tracker.basis.principal.clone(), wanted));
         self.record(Record::Intent(intent, reserve))
     }
 
@@ -184,7 +208,8 @@ impl Audit for Attempt {
     fn durable(&self, position: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {
         let index = usize::try_from(position.index()).unwrap_or(usize::MAX);
         Box::pin(async move {
-            self.wait_for(|it| it.results.len() > index).await?;
+            self.wait_for(|progress| progress.results.len() > index)
+                .await?;
             let result = self.tracker.progress.borrow().results.get(index).cloned();
             result.unwrap_or_else(|| Err(stopping()))
         })

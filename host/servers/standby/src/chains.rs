@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_ports::delegation::{CallGuard, OpenCalls, UserToken};
+use tracing::debug;
 
 use crate::messages::ChainChange;
 
@@ -93,7 +94,8 @@ impl Chains {
                     user,
                     token,
                 } => {
-                    (self.calls).renew_task(&agent, &task, &user, &UserToken(token.into()));
+                    self.calls
+                        .renew_task(&agent, &task, &user, &UserToken(token.into()));
                 }
                 ChainChange::Complete => {
                     self.awaited.remove(id);
@@ -105,13 +107,16 @@ impl Chains {
 
     /// The part of a call's usage that its agent's model calls have not been charged for.
     pub fn beyond_model_tokens(&self, id: &str, event: &str, used: u64) -> u64 {
-        let guard = self.standbys.get(id).and_then(|it| it.guards.get(event));
+        let guard = self
+            .standbys
+            .get(id)
+            .and_then(|standby| standby.guards.get(event));
         // A call can end before it is announced again, while its task keeps it open.
         let of_task = || {
             let calls = self.awaited.contains(id).then(|| self.calls.all())?;
             calls.into_iter().find(|call| call.hop.event == event)
         };
-        let call = guard.map(|it| Arc::clone(&it.call)).or_else(of_task);
+        let call = guard.map(|guard| Arc::clone(&guard.call)).or_else(of_task);
         call.map_or(used, |call| call.beyond_model_tokens(used))
     }
 
@@ -119,19 +124,27 @@ impl Chains {
     pub fn contains(&self, event: &str) -> bool {
         self.standbys
             .values()
-            .any(|it| it.guards.contains_key(event))
+            .any(|standby| standby.guards.contains_key(event))
     }
 
     /// Ends the calls of silent standbys, and the wait for standbys that announce nothing.
     pub fn check(&mut self) {
         self.checks = self.checks.saturating_add(1);
         if self.checks == SILENT_CHECKS_MAX {
+            if !self.awaited.is_empty() {
+                debug!(standbys = ?self.awaited, "no longer waiting for standbys to announce their calls");
+            }
             self.awaited.clear();
             self.calls.set_complete(true);
         }
-        for standby in self.standbys.values_mut() {
+        for (id, standby) in &mut self.standbys {
             standby.silent_checks = standby.silent_checks.saturating_add(1);
             if standby.silent_checks == SILENT_CHECKS_MAX {
+                debug!(
+                    standby = id,
+                    calls = standby.guards.len(),
+                    "ending the calls of a silent standby"
+                );
                 standby.guards = HashMap::new();
             }
         }

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tracing::debug;
 
 use crate::key::Key;
 use crate::messages::{HandoverRequest, KEY_ID, Request};
@@ -65,13 +66,22 @@ impl Link {
         let next = address.map(|address| Target { address, key });
         let replace = |known: &mut _| std::mem::replace(known, next) != next;
         if self.leader.send_if_modified(replace) {
+            match address {
+                Some(leader) => {
+                    debug!(%leader, takes_records = key.is_some(), "following a new leader")
+                }
+                None => debug!("there is no leader; holding requests"),
+            }
             *self.heard.lock() = Instant::now();
         }
     }
 
     /// Whether there seems to be a leader, but it has long not answered. An election does not count.
     pub(crate) fn is_cut_off(&self) -> bool {
-        let is_expected = self.leader.borrow().is_some_and(|it| it.key.is_some());
+        let is_expected = self
+            .leader
+            .borrow()
+            .is_some_and(|target| target.key.is_some());
         is_expected && self.silence() > CUT_OFF_AFTER
     }
 
@@ -136,7 +146,7 @@ impl Link {
             _ = leader.wait_for(|next| next.is_some_and(|next| next != target)) => return None,
         };
         let response = response
-            .inspect_err(|error| tracing::debug!(%error, "the leader has not answered"))
+            .inspect_err(|error| debug!(%error, "the leader has not answered"))
             .ok()?;
         let response = key.open(&response, Some(&sealed))?;
         *self.heard.lock() = Instant::now();

@@ -15,6 +15,7 @@ use kgents_ports::successor::Subscription;
 use kgents_ports::{Effects, Reservation, Route};
 use kgents_replication::Cursor;
 use kgents_types::Failure;
+use kgents_types::audit::RoutingMethod;
 use kgents_types::resources::Credentials;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -41,8 +42,8 @@ pub const SVID: &str = "reaches/svid";
 /// Absent while no request is stopped.
 pub const STOPPED: &str = "reaches/stopped";
 
-/// A request. The response to `Sync` is an `Update` and then the digest of the leader's settings,
-/// which earlier releases neither send nor read. The other responses are a `Result` in JSON.
+/// A request. The response to `Sync` is an `Update`, then the digest of the leader's settings and its
+/// `LogLevel`, which earlier releases neither send nor read. The other responses are a `Result` in JSON.
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Waits for changes of the view, for up to a second.
@@ -201,7 +202,7 @@ pub struct Question {
 #[derive(Serialize, Deserialize)]
 pub struct Routed {
     agent: Option<String>,
-    method: String,
+    method: RoutingMethod,
     confidence: f32,
     is_pinned: bool,
     fallback: bool,
@@ -221,7 +222,7 @@ impl Routed {
     pub fn of(route: Route) -> Self {
         Self {
             agent: route.agent.map(|agent| agent.name.clone()),
-            method: route.method.to_owned(),
+            method: route.method,
             confidence: route.confidence,
             is_pinned: route.is_pinned,
             fallback: route.fallback,
@@ -244,7 +245,7 @@ impl Routed {
         };
         Some(Route {
             agent,
-            method: constant(self.method),
+            method: self.method,
             confidence: self.confidence,
             is_pinned: self.is_pinned,
             fallback: self.fallback,

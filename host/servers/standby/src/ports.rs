@@ -16,11 +16,11 @@ use kgents_ports::{
     Budget, Catalog, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
     ResponseRules, Route, RouteRequest, Router, RuleDenial, Throttled, Verdict,
 };
+use kgents_types::audit::RoutingMethod;
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 
 use crate::attempt::Attempt;
 use crate::messages::{ChainChange, Note, Question, Request, Routed};
-use crate::queue::Stage;
 
 /// How often the token of an open stream is checked. Revocation is promised within five seconds.
 const VERIFY_EVERY: Duration = Duration::from_secs(2);
@@ -28,8 +28,11 @@ const VERIFY_EVERY: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Attempt {
-    fn for_leader<'a, T: Send + 'a>(&self) -> BoxFuture<'a, Result<T, Failure>> {
-        Box::pin(ready(Err(self.drop_as(Stage::ForLeader))))
+    fn for_leader<'a, T: Send + 'a>(
+        &self,
+        reason: &'static str,
+    ) -> BoxFuture<'a, Result<T, Failure>> {
+        Box::pin(ready(Err(self.leave_to_leader(reason))))
     }
 
     /// Returns the last known state of the token, and has it checked again if that is due.
@@ -62,7 +65,9 @@ impl Attempt {
         };
         applies.then(|| RuleDenial {
             reflex: "leader".into(),
-            reason: self.drop_as(Stage::ForLeader).message,
+            reason: self
+                .leave_to_leader("a reflex or a rate limit runs only at the leader")
+                .message,
         })
     }
 }
@@ -71,7 +76,7 @@ impl Identity for Attempt {
     fn identify(&self, token: Option<&str>, at_ms: u64) -> Result<Principal, Failure> {
         let basis = &self.tracker.basis;
         if token != basis.token.as_deref() {
-            return Err(self.drop_as(Stage::ForLeader));
+            return Err(self.leave_to_leader("the call has a second token"));
         }
         self.check_token(Some(at_ms))?;
         Ok(basis.principal.clone())
@@ -97,7 +102,7 @@ impl Catalog for Attempt {
     }
 
     fn question(&self, _text: &str) -> QueryEmbedding {
-        self.drop_as(Stage::ForLeader);
+        self.leave_to_leader("only the leader has the encoder");
         QueryEmbedding::default()
     }
 
@@ -131,13 +136,14 @@ impl Catalog for Attempt {
             };
             tokio::task::block_in_place(|| shared.runtime.block_on(asking)).ok()?
         });
-        let owners: Vec<TaskOwner> = answered.ok_or_else(|| self.drop_as(Stage::Stale))??;
+        let owners: Vec<TaskOwner> = answered
+            .ok_or_else(|| self.retry("the leader has not named the owners of a task"))??;
         self.owners.lock().insert(key, owners.clone());
         Ok(owners)
     }
 
     fn owned(&self, _caller: &str) -> Result<Owned, Failure> {
-        Err(self.drop_as(Stage::ForLeader))
+        Err(self.leave_to_leader("only the leader lists tasks"))
     }
 
     fn own(&self, owner: &TaskOwner) -> bool {
@@ -147,9 +153,13 @@ impl Catalog for Attempt {
 }
 
 impl Router for Attempt {
-    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, &'static str, f32), Failure> {
+    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, RoutingMethod, f32), Failure> {
         let agent = self.directory().agent(name).cloned();
-        Ok((agent.ok_or_else(|| unknown(name))?, "exact", 1.0))
+        Ok((
+            agent.ok_or_else(|| unknown(name))?,
+            RoutingMethod::Exact,
+            1.0,
+        ))
     }
 
     fn route<'a>(
@@ -161,15 +171,18 @@ impl Router for Attempt {
             principal: principal.clone(),
             text: request.text.to_owned(),
             context: request.context.map(str::to_owned),
-            rule: (request.rule).map(|rule| (rule.name.to_owned(), rule.agent.to_owned())),
+            rule: request
+                .rule
+                .map(|rule| (rule.name.to_owned(), rule.agent.to_owned())),
             event: request.event.to_owned(),
             without: request.without.map(str::to_owned),
         });
         Box::pin(async move {
             let routed: Option<Routed> = self.shared.link.ask(&question).await?;
-            let routed = routed.ok_or_else(|| self.drop_as(Stage::ForLeader))?;
+            let routed = routed
+                .ok_or_else(|| self.leave_to_leader("the mesh has agents of other clusters"))?;
             let route = routed.route(&self.directory());
-            route.ok_or_else(|| self.drop_as(Stage::Stale))
+            route.ok_or_else(|| self.retry("the view lacks the agent that the leader chose"))
         })
     }
 }
@@ -232,7 +245,7 @@ impl ControlPlane for Attempt {
     }
 
     fn webhook_owner(&self, _secret: &str) -> Option<Principal> {
-        self.drop_as(Stage::ForLeader);
+        self.leave_to_leader("only the leader has the webhooks");
         None
     }
 
@@ -241,10 +254,11 @@ impl ControlPlane for Attempt {
         let hop = context.trace.hop.as_ref();
         let continues_task = matches!(
             &call.operation,
-            Operation::SendMessage(it) | Operation::StreamMessage(it) if it.task_id.is_some()
+            Operation::SendMessage(message) | Operation::StreamMessage(message)
+                if message.task_id.is_some()
         );
         continues_task
-            || context.presented.token.is_some()
+            || context.caller.presented.token.is_some()
             || hop.is_some_and(|hop| hop.account.is_some())
     }
 
@@ -254,7 +268,7 @@ impl ControlPlane for Attempt {
         _exchange: &'a Exchange,
         _token: Token,
     ) -> BoxFuture<'a, Option<Arc<OpenCall>>> {
-        self.drop_as(Stage::ForLeader);
+        self.leave_to_leader("the call continues a chain");
         Box::pin(ready(None))
     }
 
@@ -280,12 +294,12 @@ impl ControlPlane for Attempt {
     }
 
     fn subjects(&self) -> Option<&kgents_audit::subjects::Subjects> {
-        self.drop_as(Stage::ForLeader);
+        self.leave_to_leader("only the leader has the keys of data subjects");
         None
     }
 
     fn approvals(&self) -> Option<Arc<kgents_approvals::Approvals>> {
-        self.drop_as(Stage::ForLeader);
+        self.leave_to_leader("only the leader has the approvals");
         None
     }
 
@@ -295,7 +309,7 @@ impl ControlPlane for Attempt {
         _interaction: &'a mut Interaction,
         _call: &'a Call,
     ) -> Option<BoxFuture<'a, Result<Done, Failure>>> {
-        Some(self.for_leader())
+        Some(self.for_leader("the call has a task, a chain or a cap"))
     }
 
     fn inference(&self) -> Option<Arc<dyn Inference>> {
@@ -310,7 +324,7 @@ impl ControlPlane for Attempt {
         _call: &'a Call,
         _base_url: &'a Address,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
-        self.for_leader()
+        self.for_leader("the call is an operation of the mesh")
     }
 
     fn builtin<'a>(
@@ -322,7 +336,7 @@ impl ControlPlane for Attempt {
         _message: &'a Message,
         _call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
-        self.for_leader()
+        self.for_leader("the call is for a built-in agent")
     }
 
     fn notify<'a>(
@@ -331,7 +345,7 @@ impl ControlPlane for Attempt {
         _request: PushRequest<'a>,
         _answer: &'a Payload,
     ) -> BoxFuture<'a, Result<(), Failure>> {
-        self.for_leader()
+        self.for_leader("the call asks for push notifications")
     }
 
     /// The leader has remembered the decision that it made.

@@ -139,7 +139,10 @@ impl Publisher {
             self.sidecars = sidecars;
         }
         if let Some(svid) = sources.sidecars.credentials()
-            && !self.svid.as_ref().is_some_and(|it| Arc::ptr_eq(it, &svid))
+            && !self
+                .svid
+                .as_ref()
+                .is_some_and(|known| Arc::ptr_eq(known, &svid))
         {
             let item = Svid {
                 chain: svid.chain.clone(),
@@ -168,7 +171,9 @@ impl Publisher {
         // A standby of a release without delegation can serve calls only while nothing enforces it.
         let settings = sources.exchange.delegation.settings;
         let is_used = settings != Settings::default()
-            || (directory.agents()).any(|agent| enforces_delegation(&agent.card.labels));
+            || directory
+                .agents()
+                .any(|agent| enforces_delegation(&agent.card.labels));
         let item = is_used.then(|| json(&settings));
         self.items.set(messages::DELEGATION, item);
         self.agents

@@ -9,6 +9,7 @@ use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::{mpsc, watch};
+use tracing::debug;
 
 use crate::link::{Link, RETRY_DELAY};
 use crate::messages::{BATCH_BYTES, Basis, ChainChange, Entry, Note, Record, Request, Verdict};
@@ -132,6 +133,10 @@ impl Queue {
     /// Announces all calls in flight, to a leader that may not know them.
     pub fn announce_again(&self) {
         let announced = self.announced.lock();
+        debug!(
+            calls = announced.len(),
+            "announcing the calls in flight to the leader"
+        );
         for change in announced.values().cloned().chain([ChainChange::Complete]) {
             self.send((None, vec![change]));
         }
@@ -184,7 +189,9 @@ impl Queue {
             for (tracker, own) in trackers {
                 let verdict = own.or_else(|| verdicts.next());
                 let verdict = verdict.unwrap_or_else(|| Verdict::Failed(bug()));
-                tracker.progress.send_modify(|it| it.note(verdict));
+                tracker
+                    .progress
+                    .send_modify(|progress| progress.note(verdict));
             }
         }
     }
@@ -204,7 +211,7 @@ impl Queued {
         };
         let encoded = to_raw_value(&entry).ok();
         encoded
-            .filter(|it| it.get().len() <= BATCH_BYTES)
+            .filter(|json| json.get().len() <= BATCH_BYTES)
             .ok_or_else(|| {
                 tracing::error!("a record is too large for the audit log");
                 Verdict::Failed(bug())
@@ -214,7 +221,7 @@ impl Queued {
 
 fn encode_change(change: &ChainChange) -> Option<Box<RawValue>> {
     let encoded = to_raw_value(change).ok();
-    let encoded = encoded.filter(|it| it.get().len() <= CHAIN_BYTES_MAX);
+    let encoded = encoded.filter(|json| json.get().len() <= CHAIN_BYTES_MAX);
     if encoded.is_none() {
         tracing::error!("a chain or the id of its task is too large to send to the leader");
     }
@@ -238,12 +245,26 @@ async fn append(
         chains,
     };
     let _appending = Arc::clone(&link.batches);
+    let mut is_repeated = false;
     loop {
-        // A leader that is stopping may have appended only some.
-        match link.insist(&request).await {
-            Ok(verdicts) => return verdicts,
-            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+        let failure = match link.ask_once(&request).await {
+            Some(Ok(verdicts)) => {
+                if is_repeated {
+                    debug!(batch, "a leader has taken the repeated batch");
+                }
+                return verdicts;
+            }
+            // A leader that is stopping may have appended only some.
+            Some(Err(failure)) => Some(failure.kind.code()),
+            None => None,
+        };
+        if !is_repeated {
+            debug!(batch, code = failure, "repeating a batch of records");
+            is_repeated = true;
         }
+        tokio::time::sleep(RETRY_DELAY).await;
+        // Waits until there is a leader.
+        link.key().await;
     }
 }
 
@@ -268,7 +289,9 @@ mod tests {
                 queued: 1,
                 ..Progress::default()
             };
-            verdict.into_iter().for_each(|it| progress.note(it));
+            verdict
+                .into_iter()
+                .for_each(|verdict| progress.note(verdict));
             progress.drop_as(Stage::ForLeader);
             assert_eq!(progress.stage, stage);
         }

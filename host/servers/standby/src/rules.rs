@@ -10,6 +10,7 @@ use kgents_ports::principal::Principal;
 use kgents_reflex_host::reflexes::{Owner, Reflexes};
 use kgents_view::install::ReflexInstaller;
 use parking_lot::RwLock;
+use tracing::debug;
 
 pub struct Rules {
     pub reflexes: Arc<Reflexes>,
@@ -55,16 +56,21 @@ impl Rules {
         limit_applies: impl Fn(&Option<String>) -> bool,
     ) -> bool {
         let is_from =
-            |from: &Option<String>| from.as_deref().is_none_or(|it| it == caller.entity());
+            |from: &Option<String>| from.as_deref().is_none_or(|from| from == caller.entity());
         let reflexes = self.at_leader.read();
         let limits = self.limits.read();
-        (reflexes.values()).any(|(item, kinds)| is_from(&item.from) && reflex_applies(item, kinds))
-            || (limits.iter()).any(|(to, from)| is_from(from) && limit_applies(to))
+        reflexes
+            .values()
+            .any(|(item, kinds)| is_from(&item.from) && reflex_applies(item, kinds))
+            || limits
+                .iter()
+                .any(|(to, from)| is_from(from) && limit_applies(to))
     }
 
     /// Replaces or removes a reflex. Fails if its item cannot be read.
     pub fn set(&self, name: &str, item: Option<&[u8]>) -> postcard::Result<()> {
         let Some(item) = item else {
+            debug!(reflex = name, "removing a reflex");
             self.at_leader.write().remove(name);
             self.reflexes.withdraw(name);
             return Ok(());
@@ -78,6 +84,7 @@ impl Rules {
         let deploy = |code| self.installer.deploy(&self.reflexes, &code, owner);
         match item.code.take().map(deploy) {
             Some(Ok(())) => {
+                debug!(reflex = name, "installed a reflex");
                 self.at_leader.write().remove(name);
                 return Ok(());
             }
@@ -86,7 +93,7 @@ impl Rules {
                 error = format!("{error:#}"),
                 "cannot run a reflex here, so its calls go to the leader"
             ),
-            None => {}
+            None => debug!(reflex = name, "a reflex runs only at the leader"),
         }
         self.at_leader
             .write()

@@ -34,6 +34,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tracing::debug;
 
 use crate::attempt::{Attempt, Shared};
 use crate::link::Link;
@@ -198,6 +199,7 @@ impl Server {
 
     /// Takes no more calls, since this replica leads. The earlier ones go on.
     pub fn retire(&self) {
+        debug!("this replica leads, so it takes no more calls as a standby");
         self.is_retired.store(true, Ordering::Relaxed);
     }
 
@@ -221,7 +223,10 @@ impl Server {
         let bytes_max = ingress::path_bytes(self.handler.body_max, head.uri.path());
         let bytes_max = bytes_max.saturating_add(FRAMING_BYTES);
         let is_too_long = body.size_hint().lower() > bytes_max as u64;
-        if is_too_long || !may_serve(&head) || self.is_retired.load(Ordering::Relaxed) {
+        let is_supported = may_serve(&head);
+        let is_retired = self.is_retired.load(Ordering::Relaxed);
+        if is_too_long || !is_supported || is_retired {
+            debug!(method = %head.method, is_too_long, is_supported, is_retired, "relaying a request to the leader");
             return Err(with_body(Either::Left(body)));
         }
         let token = ingress::token(&head.headers, head.uri.path());
@@ -237,16 +242,20 @@ impl Server {
             Err(failure) => return Ok(refused(&failure)),
         };
         let buffered = || Either::Right(Full::new(bytes.clone()));
-        for _ in 0..ATTEMPTS_MAX {
+        for attempt in 1..=ATTEMPTS_MAX {
             match self.attempt(basis, with_body(buffered())).await {
                 (Stage::ForLeader, _) => break,
-                (Stage::Stale, _) => self.callers.remove(&token),
+                (Stage::Stale, _) => {
+                    debug!(attempt, "waiting for a newer view");
+                    self.callers.remove(&token);
+                }
                 (Stage::Open | Stage::Recorded, response) => return Ok(response),
-            };
+            }
             if timeout(self.shared.link.hold_max, synced.changed())
                 .await
                 .is_err()
             {
+                debug!("refusing a request: no newer view has arrived");
                 return Ok(refused(&no_leader()));
             }
             basis = match self.basis(&token, &mut synced).await {
@@ -255,6 +264,7 @@ impl Server {
                 Err(failure) => return Ok(refused(&failure)),
             };
         }
+        debug!(method = %head.method, "relaying a request to the leader after trying it here");
         Err(with_body(buffered()))
     }
 
@@ -267,6 +277,7 @@ impl Server {
     ) -> Result<Option<Basis>, Failure> {
         let link = &self.shared.link;
         if self.shared.queue.is_full() {
+            debug!("refusing a request: too many records wait for the leader");
             return Err(no_leader());
         }
         let finding = async {
@@ -278,7 +289,16 @@ impl Server {
                         token: token.clone(),
                         at_ms: None,
                     };
-                    let principal: Principal = link.insist(&request).await.ok()?;
+                    let principal = link
+                        .insist::<Principal>(&request)
+                        .await
+                        .inspect_err(|failure| {
+                            debug!(
+                                code = failure.kind.code(),
+                                "relaying a request whose caller is not authenticated"
+                            );
+                        })
+                        .ok()?;
                     self.callers.insert(token.clone(), principal.clone());
                     principal
                 }
@@ -287,8 +307,16 @@ impl Server {
                 let key = link.key().await?;
                 let last = *synced.borrow_and_update();
                 if let Some(last) = last.filter(|last| last.key == key) {
+                    if last.cursor.is_none() || !last.has_same_settings {
+                        debug!(
+                            has_view = last.cursor.is_some(),
+                            has_same_settings = last.has_same_settings,
+                            "relaying a request, since the view is unusable"
+                        );
+                        return None;
+                    }
                     return Some(Basis {
-                        cursor: last.cursor.filter(|_| last.has_same_settings)?,
+                        cursor: last.cursor?,
                         token: token.clone(),
                         principal,
                     });
@@ -299,6 +327,7 @@ impl Server {
         };
         timeout(link.hold_max, finding)
             .await
+            .inspect_err(|_| debug!("refusing a request: timed out waiting for a leader"))
             .map_err(|_| no_leader())
     }
 
@@ -311,9 +340,12 @@ impl Server {
         let attempt = Arc::new(Attempt::new(shared, basis, self.busy.subscribe()));
         let mut handler = self.handler.clone();
         handler.exchange = handler.exchange.with_ports(|ports| {
-            (ports.identity, ports.catalog) = (attempt.clone(), attempt.clone());
-            (ports.router, ports.interceptor) = (attempt.clone(), attempt.clone());
-            (ports.control, ports.budget) = (attempt.clone(), attempt.clone());
+            ports.identity = attempt.clone();
+            ports.catalog = attempt.clone();
+            ports.router = attempt.clone();
+            ports.interceptor = attempt.clone();
+            ports.control = attempt.clone();
+            ports.budget = attempt.clone();
             ports.audit = attempt.clone();
             ports.delegation.settings = *self.shared.view.delegation.read();
         });
@@ -352,7 +384,7 @@ fn may_serve(head: &http::request::Parts) -> bool {
         ) && head.method == Method::POST
             && headers
                 .get("mcp-method")
-                .is_some_and(|it| it == "tools/call")
+                .is_some_and(|method| method == "tools/call")
             && !headers.contains_key(kgents_mcp::legacy::SESSION);
     }
     // Below `/v1/` are the mesh's own API, models, and the REST binding of A2A 0.3.
@@ -383,9 +415,10 @@ async fn read(body: &mut Incoming, max: usize) -> Result<Bytes, Failure> {
 
 /// Ends a stream whose rights this replica can no longer check.
 fn check_age(synced: Option<Synced>, age_max: Duration) -> Result<(), Failure> {
-    if synced.is_some_and(|it| it.cursor.is_some() && it.at.elapsed() <= age_max) {
+    if synced.is_some_and(|last| last.cursor.is_some() && last.at.elapsed() <= age_max) {
         return Ok(());
     }
+    debug!(?age_max, "ending a stream: the view is too old");
     let message = "this replica has lost contact with the mesh's leader";
     Err(Failure::new(FailureKind::Unavailable, message).hint("subscribe to the task again"))
 }

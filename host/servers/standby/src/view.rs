@@ -15,6 +15,7 @@ use kgents_svid::Credentials;
 use kgents_view::install::{Changes, Follower, Installed, parse};
 use parking_lot::RwLock;
 use tokio::sync::watch;
+use tracing::debug;
 
 use crate::key::Key;
 use crate::link::{Link, RETRY_DELAY};
@@ -80,6 +81,10 @@ pub async fn sync(
         };
         let before = answered.replace((key, Instant::now()));
         if before.is_none_or(|(leader, at)| leader != key || at.elapsed() > PAUSE_MAX) {
+            debug!(
+                is_new = before.is_none_or(|(leader, _)| leader != key),
+                "joined the leader"
+            );
             rejoined();
         }
         let installed = tokio::task::block_in_place(|| install(key, &update));
@@ -102,12 +107,17 @@ impl View {
         let mut held = Installed::default();
         let install = |key, update: &[u8]| {
             let applied = self.apply(update, &mut held);
-            self.synced.send_replace(Some(Synced {
+            let cursor = applied.as_ref().ok().map(|applied| applied.0);
+            let has_same_settings = applied.as_ref().is_ok_and(|applied| applied.1);
+            let before = self.synced.send_replace(Some(Synced {
                 key,
-                cursor: applied.as_ref().ok().map(|applied| applied.0),
-                has_same_settings: applied.as_ref().is_ok_and(|applied| applied.1),
+                cursor,
+                has_same_settings,
                 at: Instant::now(),
             }));
+            if cursor.is_some() && before.is_none_or(|before| before.cursor != cursor) {
+                debug!(?cursor, has_same_settings, "installed the leader's view");
+            }
             applied.map(|applied| applied.0)
         };
         sync(link, standby, rejoined, install).await;
@@ -116,8 +126,14 @@ impl View {
     /// Returns the new cursor, and whether the leader has this replica's settings.
     fn apply(&self, response: &[u8], held: &mut Installed) -> anyhow::Result<(Cursor, bool)> {
         let (update, rest): (Update<'_>, _) = postcard::take_from_bytes(response)?;
-        let has_same_settings =
-            rest.is_empty() || postcard::from_bytes::<&str>(rest)? == self.settings_digest;
+        let mut has_same_settings = true;
+        if !rest.is_empty() {
+            let (digest, rest): (&str, _) = postcard::take_from_bytes(rest)?;
+            has_same_settings = digest == self.settings_digest;
+            if !rest.is_empty() {
+                kgents_logging::set_level(postcard::from_bytes(rest)?);
+            }
+        }
         held.apply(&update, self, &self.policies)?;
         Ok((update.cursor, has_same_settings))
     }
@@ -133,7 +149,7 @@ impl View {
         } else if let Some(agent) = key.strip_prefix(messages::SIDECARS) {
             let mut sidecars = transport.sidecars.write();
             sidecars.remove(agent);
-            sidecars.extend(parse(value)?.map(|it| (agent.to_owned(), Arc::new(it))));
+            sidecars.extend(parse(value)?.map(|endpoint| (agent.to_owned(), Arc::new(endpoint))));
         } else if key == messages::LIMITS {
             *self.rules.limits.write() = parse(value)?.unwrap_or_default();
         } else if key == messages::DELEGATION {
@@ -170,7 +186,8 @@ impl Follower for View {
 
     fn set_rules(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
         changes.0.iter().try_for_each(|(key, value)| {
-            (self.set(key, *value)).with_context(|| format!("cannot read `{key}`"))
+            self.set(key, *value)
+                .with_context(|| format!("cannot read `{key}`"))
         })
     }
 
@@ -193,7 +210,8 @@ impl Follower for View {
                 continue;
             };
             let mut agent: Agent = whole.item.agent(name, revision, &self.cluster)?;
-            (agent.card.interfaces, agent.card.credentials) = (whole.interfaces, whole.credentials);
+            agent.card.interfaces = whole.interfaces;
+            agent.card.credentials = whole.credentials;
             agent.card.call_settings.ca_file = whole.ca_file.map(Arc::from);
             added.push(Arc::new(agent));
             let mut offers = self.transport.offers.write();
@@ -205,7 +223,8 @@ impl Follower for View {
         }
         let after = before.changed(revision, &removed, added, &KeywordsOnly)?;
         self.directory.store(Arc::new(after.directory));
-        let is_kept = |it: &&Arc<Agent>| it.card.is_server() && !changed.contains(it.name.as_str());
+        let is_kept =
+            |agent: &&Arc<Agent>| agent.card.is_server() && !changed.contains(agent.name.as_str());
         let kept: Vec<_> = before.agents().filter(is_kept).cloned().collect();
         self.transport.servers.keep_servers(&kept);
         Ok(())

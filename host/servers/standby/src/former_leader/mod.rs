@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use kgents_exchange::Exchange;
 use kgents_mcp::legacy::{Awaited, Sessions};
-use kgents_ports::principal::{Principal, PrincipalKind, removal_id, removed};
+use kgents_ports::principal::{Principal, removed};
 use kgents_ports::{blocking, stopping};
 use kgents_replication::Update;
 use kgents_svid::Revocations;
 use kgents_types::Failure;
+use kgents_types::caller::{PrincipalKind, removal_id};
 use kgents_view::install::{Changes, Follower, Installed};
 use parking_lot::Mutex;
 use tokio::task::{JoinSet, block_in_place};
@@ -56,6 +57,11 @@ impl FormerLeader {
         if let Err(error) = sources.journal.hand_over(&id, outbox.clone()).await {
             tracing::error!(code = error.code(), %error, "cannot store the calls in flight; their reservations count as spent");
         }
+        tracing::debug!(
+            standby = id,
+            ?drain,
+            "sending all further records to the next leader"
+        );
         outbox.announce();
         block_in_place(|| hand_over_approvals(&sources.exchange, &link, drain));
         let rules = Rules {
@@ -67,7 +73,9 @@ impl FormerLeader {
             }),
         };
         let revoked = Arc::clone(&rules.revoked);
-        (sources.exchange).add_stream_check(move |principal, _| revoked.check(principal));
+        sources
+            .exchange
+            .add_stream_check(move |principal, _| revoked.check(principal));
 
         let mut background = JoinSet::new();
         let shared = Arc::clone(&outbox);

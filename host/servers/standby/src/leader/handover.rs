@@ -13,6 +13,7 @@ use kgents_ports::trace::TraceContext;
 use kgents_ports::{blocking, bug};
 use kgents_types::Failure;
 use parking_lot::Mutex;
+use tracing::debug;
 
 use super::{Leader, encode};
 use crate::messages::{ChainChange, HandoverRequest};
@@ -33,12 +34,18 @@ pub struct Neighbours {
 impl Leader {
     /// Whether a replica has just offered to lead next.
     pub fn has_candidate(&self) -> bool {
-        (self.neighbours.last_offer.lock()).is_some_and(|at| at.elapsed() < OFFER_TTL)
+        self.neighbours
+            .last_offer
+            .lock()
+            .is_some_and(|at| at.elapsed() < OFFER_TTL)
     }
 
     /// Whether a stopping replica still needs a leader for its calls.
     pub fn has_stopping_replica(&self) -> bool {
-        (self.neighbours.last_stopping.lock()).is_some_and(|at| at.elapsed() < STOPPING_TTL)
+        self.neighbours
+            .last_stopping
+            .lock()
+            .is_some_and(|at| at.elapsed() < STOPPING_TTL)
     }
 
     /// The connections that its listeners should close.
@@ -54,10 +61,16 @@ impl Leader {
         let exchange = &self.sources.exchange;
         match request {
             HandoverRequest::Candidate => {
+                if !self.has_candidate() {
+                    debug!("a replica offers to lead next");
+                }
                 *self.neighbours.last_offer.lock() = Some(Instant::now());
                 encode(&Ok(()))
             }
             HandoverRequest::Stopping(copied) => {
+                if !self.has_stopping_replica() {
+                    debug!(connections = copied.len(), "a replica is stopping");
+                }
                 *self.neighbours.last_stopping.lock() = Some(Instant::now());
                 self.neighbours.dismissed.extend(copied);
                 encode(&Ok(()))
@@ -91,7 +104,8 @@ impl Leader {
             config: &subscription.config,
             trace: &TraceContext::resume(&subscription.traceparent, &[]),
         };
-        (exchange.control)
+        exchange
+            .control
             .notify(exchange, request, &subscription.response)
             .await
     }
@@ -127,8 +141,10 @@ impl Leader {
         let name = metadata
             .caller_event
             .as_deref()
-            .and_then(|it| it.split('.').next());
+            .and_then(|event| event.split('.').next());
         let name = name.unwrap_or(&metadata.name);
-        (self.chains.lock()).beyond_model_tokens(standby, name, used.saturating_sub(earlier))
+        self.chains
+            .lock()
+            .beyond_model_tokens(standby, name, used.saturating_sub(earlier))
     }
 }

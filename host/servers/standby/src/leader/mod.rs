@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::task::JoinSet;
+use tracing::debug;
 
 use crate::chains::{CHECK_INTERVAL, Chains};
 use crate::key::{Key, random};
@@ -108,6 +109,10 @@ impl Leader {
             None => (self.sources.is_deposed)(),
         };
         if is_stopped || has_ended {
+            debug!(
+                is_stopped,
+                has_ended, "leaving a standby's request to the next leader"
+            );
             return None;
         }
         self.key.seal(response, Some(&sealed)).ok()
@@ -159,7 +164,8 @@ impl Leader {
                 publisher.refresh_stopped(&leader.sources);
                 let update = publisher.since(cursor);
                 let is_due = update.cursor != cursor || started.elapsed() >= SYNC_WAIT;
-                let response = (update, &leader.sources.settings_digest);
+                let digest = &leader.sources.settings_digest;
+                let response = (update, digest, kgents_logging::level());
                 let encoded = is_due.then(|| postcard::to_allocvec(&response));
                 encoded.transpose().map_err(|_| bug())
             });
@@ -185,7 +191,10 @@ impl Leader {
         let request = RouteRequest {
             text,
             context: question.context.as_deref(),
-            rule: (question.rule.as_ref()).map(|(name, agent)| Rule { name, agent }),
+            rule: question
+                .rule
+                .as_ref()
+                .map(|(name, agent)| Rule { name, agent }),
             explain: false,
             event,
             without: question.without.as_deref(),
@@ -227,7 +236,9 @@ impl Leader {
                     .inspect_err(|error| tracing::error!(%error, "cannot read a standby's chain"))
                     .ok()
             });
-            let changes = changes.filter_map(|it| leader.with_cap(it)).collect();
+            let changes = changes
+                .filter_map(|change| leader.with_cap(change))
+                .collect();
             leader.chains.lock().apply(&standby, batch, changes);
             Ok(applied)
         });
@@ -250,11 +261,26 @@ impl Leader {
         let journal = &self.sources.journal;
         let catalog = &self.sources.exchange.catalog;
         let known = journal.known(&origin);
+        let event = entry.record.as_ref().map(Record::event);
         // An earlier entry of this batch may have begun the call.
         let has_begun = |record: &Record| journal.is_open_at_standby(record.event());
         match (known, &entry.basis) {
-            (Known::Superseded, _) => return Err(Verdict::Stale),
+            (Known::Superseded, _) => {
+                debug!(
+                    event,
+                    standby = origin.standby,
+                    batch = origin.batch,
+                    "refusing a record of a superseded batch"
+                );
+                return Err(Verdict::Stale);
+            }
             (Known::Lost, _) => {
+                debug!(
+                    event,
+                    standby = origin.standby,
+                    batch = origin.batch,
+                    "refusing a repeated record whose write has failed"
+                );
                 let message = "cannot write to the audit log";
                 return Err(Verdict::Failed(Failure::new(
                     FailureKind::Unavailable,
@@ -262,9 +288,17 @@ impl Leader {
                 )));
             }
             (Known::New, Some(basis)) if !entry.record.as_ref().is_some_and(has_begun) => {
-                self.verify(basis, &entry.notes, oldest)?;
+                self.verify(event, basis, &entry.notes, oldest)?;
             }
-            _ => {}
+            (Known::Appended(_), _) => {
+                debug!(
+                    event,
+                    standby = origin.standby,
+                    batch = origin.batch,
+                    "skipping a repeated record"
+                );
+            }
+            (Known::New, _) => {}
         }
         // Also for a known record, whose notes an earlier leader may have had only in memory.
         let mut pending = Pending::Nothing;
@@ -324,7 +358,13 @@ impl Leader {
     }
 
     /// Fails unless the leader would decide a call as the standby has.
-    fn verify(&self, basis: &Basis, notes: &[Note], oldest: Cursor) -> Result<(), Verdict> {
+    fn verify(
+        &self,
+        event: Option<&str>,
+        basis: &Basis,
+        notes: &[Note],
+        oldest: Cursor,
+    ) -> Result<(), Verdict> {
         let exchange = &self.sources.exchange;
         let is_current =
             basis.cursor.epoch == oldest.epoch && basis.cursor.sequence >= oldest.sequence;
@@ -335,6 +375,12 @@ impl Leader {
         // The standby passes such a call on in the end, and the leader refuses it without a record.
         let has_room = exchange.control.check_caller(&basis.principal).is_ok();
         if !is_current || !has_room || !is_caller() {
+            debug!(
+                event,
+                is_current,
+                has_room,
+                "refusing a standby's call: its view or its caller is outdated"
+            );
             return Err(Verdict::Stale);
         }
         // Another caller may have claimed the conversation through another replica.
@@ -343,6 +389,10 @@ impl Leader {
                 let owners = exchange.catalog.records(&claim.caller, &claim.task);
                 let owners: Vec<TaskOwner> = owners.map_err(Verdict::Failed)?;
                 if !owners.is_empty() && !owners.iter().any(|owner| owner.is_same(claim)) {
+                    debug!(
+                        event,
+                        "refusing a standby's call: another caller owns its conversation"
+                    );
                     return Err(Verdict::Stale);
                 }
             }
