@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use kgents_audit::DecisionOutcome;
 use kgents_exchange::Notice;
 use kgents_ports::Effects;
+use kgents_types::audit::ActionType;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ async fn retry_failing_log(wiring: &Wiring, handlers: &ArcSwap<Handlers>) {
         }
         let exchange = handlers.load().inbound.exchange.clone();
         let event = exchange.event(Notice {
-            kind: "CONNECT",
+            kind: ActionType::Connect,
             svid: wiring.inbound.link.who.svid(),
             target: shipper.agent(),
             operation: "the sidecar can write its audit log again",

@@ -41,7 +41,8 @@ impl ChainFiles {
             match serde_json::from_slice::<Stored>(&fs::read(&path)?) {
                 Ok(mut stored) => {
                     let hop = &mut stored.record.hop;
-                    (hop.proof, hop.proven_ms) = (stored.proof, stored.proven_ms);
+                    hop.proof = stored.proof;
+                    hop.proven_ms = stored.proven_ms;
                     drop(calls.restore(stored.record));
                 }
                 Err(error) => {

@@ -11,40 +11,55 @@ use kgents_ports::clock::{Clock as _, SystemClock};
 use kgents_ports::delegation::{CallGuard, Callee, End, Flags, Hop, PROOF_TTL_MS, Token};
 use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::trace::TraceContext;
+use kgents_types::audit::ActionType;
 use kgents_types::{Call, Operation, Target};
 use std::sync::Arc;
 
 use crate::inbound::Inbound;
+use crate::relay_reason::RelayReason;
 
 /// A proof must still be valid when it arrives, also by a clock that is a minute ahead.
 const PROOF_MARGIN_MS: u64 = 2 * 60 * 1000;
 
-/// Whether an outbound call must go through the nucleus because of its chain or cap. `is_up` says
+/// Why an outbound call's chain or cap sends it through the nucleus, if it does. `is_up` says
 /// whether the nucleus can be reached; if not, the sidecar does what it safely can.
 pub fn needs_nucleus(
     exchange: &Exchange,
     context: &AuditContext,
     call: &Call,
     is_up: bool,
-) -> bool {
-    let (Some(hop), delegation) = (&context.trace.hop, &exchange.delegation) else {
-        return false;
-    };
+) -> Option<RelayReason> {
+    let hop = context.trace.hop.as_ref()?;
+    let delegation = &exchange.delegation;
     // Only the nucleus knows the tasks of the earlier callers.
     let refers_to_others = !hop.has_own_references
-        && matches!(&call.operation, Operation::SendMessage(it) | Operation::StreamMessage(it)
-            if !it.reference_task_ids.is_empty());
-    if hop.account.is_some() || context.presented.needs_nucleus || (is_up && refers_to_others) {
-        return true;
+        && matches!(&call.operation, Operation::SendMessage(message) | Operation::StreamMessage(message)
+            if !message.reference_task_ids.is_empty());
+    if hop.account.is_some() {
+        return Some(RelayReason::Capped);
     }
-    if context.presented.parent.is_none() {
-        let flags = context.presented.token.map(|token| token.flags());
+    if context.caller.presented.needs_nucleus {
+        return Some(RelayReason::ChainAtNucleus);
+    }
+    if is_up && refers_to_others {
+        return Some(RelayReason::OtherCallersTasks);
+    }
+    if context.caller.presented.parent.is_none() {
+        let flags = context.caller.presented.token.map(|token| token.flags());
         // A later message may have given a revoked chain a cap that its token does not show.
-        let is_revoked =
-            (context.presented.ended.as_ref()).is_some_and(|it| it.end == End::Revoked);
-        return flags.is_some_and(|it| it.is_from_nucleus && (is_up || it.is_strict || is_revoked));
+        let is_revoked = context
+            .caller
+            .presented
+            .ended
+            .as_ref()
+            .is_some_and(|ended| ended.end == End::Revoked);
+        return flags
+            .is_some_and(|flags| flags.is_from_nucleus && (is_up || flags.is_strict || is_revoked))
+            .then_some(RelayReason::ChainAtNucleus);
     }
-    let age_ms = hop.proven_ms.map(|ms| context.began_ms.saturating_sub(ms));
+    let age_ms = hop
+        .proven_ms
+        .map(|ms| context.timing.began_ms.saturating_sub(ms));
     let is_old = age_ms.is_some_and(|age_ms| age_ms > PROOF_TTL_MS - PROOF_MARGIN_MS);
     // The callee's sidecar has the original caller's policies only if the whole mesh enforces them.
     let is_unchecked = hop.is_enforced && !delegation.settings.is_enforced;
@@ -53,7 +68,15 @@ pub fn needs_nucleus(
         Target::Mesh => delegation.settings.is_enforced,
         Target::Agent(name) => exchange.catalog.directory().agent(name).is_none(),
     };
-    delegation.settings.charges_origin || is_old || is_unchecked || (is_up && is_better_there)
+    if delegation.settings.charges_origin {
+        Some(RelayReason::ChargesOrigin)
+    } else if is_old {
+        Some(RelayReason::OldProof)
+    } else if is_unchecked {
+        Some(RelayReason::OriginPolicies)
+    } else {
+        (is_up && is_better_there).then_some(RelayReason::ChainVisibility)
+    }
 }
 
 impl Inbound {
@@ -70,7 +93,7 @@ impl Inbound {
             return;
         }
         let mut event = exchange.event(Notice {
-            kind: "CONNECT",
+            kind: ActionType::Connect,
             svid: agent.svid(),
             target: name,
             operation: "the nucleus has cancelled a task that a sidecar began",
@@ -134,8 +157,13 @@ impl Inbound {
         let is_labelled = |own: Arc<Agent>| enforces_delegation(&own.card.labels);
         caller
             .chain()
-            .is_some_and(|it| it.check == OriginCheck::Always)
-            && !(self.replica.settings.load().as_ref()).is_some_and(|it| it.delegation.is_enforced)
+            .is_some_and(|chain| chain.check == OriginCheck::Always)
+            && !self
+                .replica
+                .settings
+                .load()
+                .as_ref()
+                .is_some_and(|settings| settings.delegation.is_enforced)
             && !self.replica.agents.own().is_some_and(is_labelled)
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::chains::needs_nucleus;
 use crate::outbound::Outbound;
+use crate::relay_reason::RelayReason;
 use crate::replica::Replica;
 use futures_util::future::{BoxFuture, ready};
 use kgents_codecs::Address;
@@ -17,6 +18,7 @@ use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Targ
 use kgents_upstream::dial::UpstreamClient;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
+use tracing::debug;
 
 pub struct Control {
     /// The sidecar's identity.
@@ -33,7 +35,7 @@ impl Control {
         let settings = self.replica.settings.load();
         let mesh_namespace = settings
             .as_ref()
-            .and_then(|it| it.mesh_namespace.as_deref());
+            .and_then(|settings| settings.mesh_namespace.as_deref());
         caller.leaves_its_tenant(callee_namespace, mesh_namespace)
     }
 
@@ -63,6 +65,32 @@ impl Control {
                 .any(is_outside)
     }
 
+    /// Why the nucleus must admit and route an outbound call, if it must.
+    fn relay_reason(
+        &self,
+        exchange: &Exchange,
+        context: &AuditContext,
+        call: &Call,
+    ) -> Option<RelayReason> {
+        let link = &self.outbound.as_ref()?.link;
+        if context
+            .caller
+            .principal
+            .as_ref()
+            .is_some_and(|caller| caller.subject().is_some())
+        {
+            return Some(RelayReason::DataSubject);
+        }
+        if let Some(reason) = needs_nucleus(exchange, context, call, link.is_up()) {
+            return Some(reason);
+        }
+        if self.may_edit_twice(call) && link.is_up() {
+            return Some(RelayReason::LeavesTenant);
+        }
+        let reflex = self.replica.rules.at_nucleus(None, &link.who)?;
+        Some(RelayReason::Reflex(reflex))
+    }
+
     async fn relay_call(
         &self,
         exchange: &Exchange,
@@ -76,6 +104,7 @@ impl Control {
             ..PolicyDecision::none()
         });
         exchange.intend(interaction).await?;
+        debug!("relaying the operation to the nucleus");
         let reply_headers = OnceLock::new();
         let about = CallContext {
             trace: &interaction.context().trace,
@@ -83,7 +112,7 @@ impl Control {
             activated: None,
             who: None,
             deadline: exchange.deadline(interaction),
-            activity: interaction.context().activity.as_ref(),
+            activity: interaction.context().timing.activity.as_ref(),
             is_routed: false,
             origin: Some(CallOrigin {
                 reply_headers: Some(&reply_headers),
@@ -140,24 +169,19 @@ impl ControlPlane for Control {
         if self.outbound.is_some() || !self.leaves_its_tenant(caller, self.who.namespace()) {
             return Ok(());
         }
+        debug!(
+            namespace = caller.namespace(),
+            "refusing a direct call from another tenant"
+        );
         let message = "this port takes no calls from the pods of another tenant";
         Err(Failure::new(FailureKind::Denied, message)
             .hint("send the call to your own sidecar, or to the nucleus"))
     }
 
-    /// Only the nucleus has the keys of data subjects.
     fn performs_all(&self, exchange: &Exchange, context: &AuditContext, call: &Call) -> bool {
-        let outbound = self.outbound.as_ref();
-        outbound.is_some_and(|outbound| {
-            (context.who.as_ref()).is_some_and(|who| who.subject().is_some())
-                || needs_nucleus(exchange, context, call, outbound.link.is_up())
-                || (self.may_edit_twice(call) && outbound.link.is_up())
-                || self
-                    .replica
-                    .rules
-                    .at_nucleus(None, &outbound.link.who)
-                    .is_some()
-        })
+        self.relay_reason(exchange, context, call)
+            .inspect(|reason| debug!(%reason, "leaving the whole call to the nucleus"))
+            .is_some()
     }
 
     fn served(&self) -> Option<(Arc<dyn Upstream>, Arc<Agent>)> {

@@ -2,6 +2,7 @@
 
 use kgents_types::{Failure, FailureKind, Operation};
 use tokio::sync::watch;
+use tracing::debug;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
@@ -52,8 +53,16 @@ impl Drain {
 
     /// Phases only advance.
     pub fn enter(&self, phase: Phase) {
-        self.0
-            .send_modify(|state| state.phase = state.phase.max(phase));
+        self.0.send_modify(|state| {
+            if phase > state.phase {
+                debug!(
+                    ?phase,
+                    calls = state.earlier + state.later,
+                    "entering a phase of the drain"
+                );
+                state.phase = phase;
+            }
+        });
     }
 
     pub fn is_busy(&self) -> bool {
@@ -76,7 +85,10 @@ impl Drain {
             }
             false
         });
-        admitted.ok_or_else(|| shutting_down().undelivered())
+        admitted.ok_or_else(|| {
+            debug!(phase = ?self.phase(), is_follow_up, "refusing a call during the drain");
+            shutting_down().undelivered()
+        })
     }
 
     /// Resolves when the last call has ended. None is admitted afterwards.

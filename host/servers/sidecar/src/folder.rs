@@ -9,6 +9,7 @@ use kgents_ports::clock::{Clock as _, SystemClock};
 use kgents_ports::principal::Principal;
 use kgents_replication::signing::PublicKey;
 use kgents_svid::files;
+use kgents_types::caller::is_segment;
 use serde::{Deserialize, Serialize};
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -158,12 +159,12 @@ impl Folder {
             None => {
                 let id = format!("{}-{}", principal.name(), random_hex::<4>()?);
                 ensure!(
-                    kgents_ports::principal::is_segment(&id),
+                    is_segment(&id),
                     "`{}` is too long for a sidecar; use an agent name, or a ServiceAccount and namespace, of at most 119 characters",
                     principal.name()
                 );
-                (self.state.svid, self.state.id) =
-                    (Some(principal.svid().to_owned()), Some(id.clone()));
+                self.state.svid = Some(principal.svid().to_owned());
+                self.state.id = Some(id.clone());
                 files::write_json(&self.path.join(SHIPPED), &0)?;
                 files::write_json(&self.path.join(STATE), &self.state)?;
                 id

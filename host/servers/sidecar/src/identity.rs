@@ -10,7 +10,8 @@ use kgents_peer::server::json;
 use kgents_peer::{Peers, read_body};
 use kgents_ports::clock::{Clock as _, StepDetector, SystemClock};
 use kgents_replication::signing::PublicKey;
-use kgents_svid::{Credentials, KeyRequest, nucleus_id};
+use kgents_svid::{Credentials, KeyRequest};
+use kgents_types::caller::{nucleus_id, trust_domain_id};
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::MtlsClient;
 use parking_lot::Mutex;
@@ -298,13 +299,14 @@ impl Identity {
             let context = context?;
             let svid = self.choose(context.svids(), trust_domain).ok_or_else(|| {
                 Refused(format!(
-                    "`{socket}` has no SVID like spiffe://{trust_domain}/agents/NAME; one like \
-                     /ns/NAMESPACE/sa/ACCOUNT needs `sidecars.accept_pod_ids: true` in mesh.yaml"
+                    "`{socket}` has no SVID like {}/agents/NAME; one like \
+                     /ns/NAMESPACE/sa/ACCOUNT needs `sidecars.accept_pod_ids: true` in mesh.yaml",
+                    trust_domain_id(trust_domain)
                 ))
             })?;
             let der = |all: &[spiffe::cert::Certificate]| {
                 all.iter()
-                    .map(|one| one.as_bytes().to_vec())
+                    .map(|certificate| certificate.as_bytes().to_vec())
                     .collect::<Vec<_>>()
             };
             let bundle = context.bundle_set().get(svid.spiffe_id().trust_domain());
@@ -381,7 +383,7 @@ impl Identity {
         let foreign = parts
             .foreign
             .iter()
-            .filter(|one| !trust.bundle.contains(one));
+            .filter(|authority| !trust.bundle.contains(authority));
         let bundle: Vec<Vec<u8>> = trust.bundle.iter().chain(foreign).cloned().collect();
         let before = self.peers.credentials();
         if before.as_ref().is_some_and(|before| {

@@ -29,12 +29,14 @@ use kgents_ports::{
     Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
     ResponseRules, Route, RouteRequest, Router, RuleDenial, Throttled, Upstream as _, Verdict,
 };
+use kgents_types::audit::{Reason, RoutingMethod};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, ResultMetadata};
 use kgents_upstream::Probe as _;
 use kgents_upstream::balancer::choose_only;
 use kgents_upstream::dial::{AgentTransport, UpstreamClient};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tracing::debug;
 
 /// An upper bound only: the nucleus applies its own timeouts, of at most an hour.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -59,6 +61,7 @@ impl Inbound {
         if name == self.name() {
             return Ok(());
         }
+        debug!(agent = name, "refusing a call for another agent");
         Err(Failure::new(
             FailureKind::Denied,
             format!("this sidecar takes calls only for `{}`", self.name()),
@@ -156,7 +159,7 @@ impl Inbound {
             Principal::parse(&svid, home).unwrap_or_else(|_| Principal::anonymous(home))
         };
         let origin = on_behalf_of.map(parse);
-        let who = caller.map(|it| parse(it).acting_for(origin.as_slice(), OriginCheck::Elsewhere));
+        let who = caller.map(|id| parse(id).acting_for(origin.as_slice(), OriginCheck::Elsewhere));
         let trace = TraceContext::resume(&context.traceparent, &context.propagated);
         let activated = OnceLock::new();
         let about = CallContext {
@@ -175,6 +178,10 @@ impl Inbound {
             affinity: Affinity::default(),
         };
         let calling = async {
+            debug!(
+                event = context.hop.as_ref().map(|hop| hop.event.as_str()),
+                "forwarding a call that the nucleus has admitted"
+            );
             self.check_name(&agent)?;
             let local = self.wait_for_local().await?;
             let open = self.open_delivered(context.hop, &trace);
@@ -249,10 +256,12 @@ impl Inbound {
         let reflex = if self.lacks_policies_of(caller) {
             "delegation".into()
         } else {
-            (self.replica.rules)
+            self.replica
+                .rules
                 .at_nucleus(Some(self.name()), caller)?
                 .into()
         };
+        debug!(%reflex, "refusing a direct call: a rule runs only in the nucleus");
         Some(RuleDenial {
             reflex,
             reason: "it runs only in the nucleus, so the call must go there".to_owned(),
@@ -293,11 +302,15 @@ impl Routes for Inbound {
                 _ => None,
             };
             let svid = who.as_ref().map_or("", Principal::svid);
+            debug!(
+                peer = svid,
+                "refusing a request that only the nucleus may send"
+            );
             handler.exchange.refuse_peer(
                 svid,
                 self.name(),
                 "a request of the nucleus",
-                "WRONG_IDENTITY",
+                Reason::WrongIdentity,
             );
             respond(Err(Failure::new(
                 FailureKind::Denied,
@@ -319,7 +332,7 @@ impl Routes for Inbound {
 }
 
 impl Identity for Inbound {
-    fn check_user(&self, user: &str) -> Result<(), Failure> {
+    fn check_user(&self, user: &Principal) -> Result<(), Failure> {
         self.link.check_user(user)
     }
 
@@ -332,7 +345,7 @@ impl Identity for Inbound {
 }
 
 impl Router for Inbound {
-    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, &'static str, f32), Failure> {
+    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, RoutingMethod, f32), Failure> {
         self.check_name(name)?;
         self.replica
             .policies
@@ -343,7 +356,7 @@ impl Router for Inbound {
                 .agents
                 .own()
                 .ok_or_else(|| self.unregistered())?,
-            "exact",
+            RoutingMethod::Exact,
             1.0,
         ))
     }

@@ -13,6 +13,7 @@ use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_peer::messages::{self, LeaseAnswer, LeaseRequest, PermitsAnswer};
 use kgents_ports::{LogPosition, Throttled};
 use kgents_reflex_host::reflexes::Reflexes;
+use kgents_types::caller::display_account;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use smol_str::SmolStr;
@@ -114,7 +115,7 @@ impl Leases {
             return Ok(place);
         }
         let available = state.wallet.available();
-        let account = &state.account;
+        let account = display_account(&state.account);
         let (message, hint, seconds) = if self.link.is_up() {
             (
                 format!(
@@ -255,8 +256,8 @@ impl Leases {
         state.wallet.set_allowance(answered.allowance_tokens);
         state.is_exhausted =
             matches!(answered.answer, Answer::Open { keep, .. } if keep < report.needed);
-        (state.account, state.retry_after_seconds) =
-            (answered.account, answered.retry_after_seconds);
+        state.account = answered.account;
+        state.retry_after_seconds = answered.retry_after_seconds;
         state.reported = Some(Instant::now());
         Ok(())
     }

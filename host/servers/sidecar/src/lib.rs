@@ -35,6 +35,7 @@ mod outbound;
 mod probes;
 mod reachability;
 mod readiness;
+mod relay_reason;
 mod replica;
 mod rounds;
 mod run;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use kgents_peer::server::json;
 use kgents_peer::{Endpoint, Peers, read_body};
 use kgents_ports::principal::Principal;
+use kgents_types::caller::removal_id;
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::MtlsResponse;
 use serde::Serialize;
@@ -36,9 +37,10 @@ pub struct Link {
 
 impl Link {
     /// Fails if the nucleus has announced that this user is removed.
-    pub fn check_user(&self, user: &str) -> Result<(), Failure> {
-        match self.peers.revoked().revoked_ms(user) {
-            Some(_) => Err(kgents_ports::principal::removed(user)),
+    pub fn check_user(&self, user: &Principal) -> Result<(), Failure> {
+        let user = removal_id(user.svid());
+        match self.peers.revoked().revoked_ms(&user) {
+            Some(_) => Err(kgents_ports::principal::removed(&user)),
             None => Ok(()),
         }
     }

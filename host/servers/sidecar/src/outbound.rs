@@ -5,8 +5,10 @@
 
 use crate::leases::Leases;
 use crate::link::Link;
+use crate::relay_reason::RelayReason;
 use crate::replica::Replica;
 use futures_util::future::BoxFuture;
+use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_directory::Agent;
 use kgents_peer::call::{self, PeerCall};
 use kgents_peer::items::EndpointItem;
@@ -19,6 +21,7 @@ use kgents_ports::{
 use kgents_types::{Call, Failure, Operation, Payload, Target};
 use kgents_upstream::dial::AgentTransport;
 use std::sync::Arc;
+use tracing::debug;
 
 pub struct Outbound {
     pub link: Arc<Link>,
@@ -39,7 +42,7 @@ impl Outbound {
             .trace
             .hop
             .as_ref()
-            .is_some_and(|it| it.parent.is_some());
+            .is_some_and(|hop| hop.parent.is_some());
         if !has_parent && about.trace.token.is_none() {
             link.reachability.wait_through_drain().await;
         }
@@ -49,29 +52,34 @@ impl Outbound {
         call::receive(&link.peers, &link.nucleus, posting, about).await
     }
 
+    /// The sidecars of an agent, or why its calls go through the nucleus.
+    fn sidecars(&self, agent: &str) -> Result<Arc<EndpointItem>, RelayReason> {
+        let agents = &self.replica.agents;
+        let sidecars = agents.endpoints.read().get(agent).cloned();
+        let sidecars = sidecars.ok_or(RelayReason::NoSidecar)?;
+        let has_subject = |agent: &Arc<Agent>| agent.card.labels.contains_key(SUBJECT_LABEL);
+        if agents
+            .directory
+            .load()
+            .agent(agent)
+            .is_some_and(has_subject)
+        {
+            return Err(RelayReason::DataSubject);
+        }
+        match self.replica.rules.at_nucleus(Some(agent), &self.link.who) {
+            Some(reflex) => Err(RelayReason::Reflex(reflex)),
+            None => Ok(sidecars),
+        }
+    }
+
     /// The sidecars of an agent, if it can be called directly.
     fn direct(&self, agent: &str) -> Option<Arc<EndpointItem>> {
-        let item = self.replica.agents.endpoints.read().get(agent).cloned();
-        let directory = self.replica.agents.directory.load();
-        let has_subject = directory.agent(agent).is_some_and(|agent| {
-            agent
-                .card
-                .labels
-                .contains_key(kgents_codecs::card::declarations::SUBJECT_LABEL)
-        });
-        item.filter(|_| {
-            !has_subject
-                && self
-                    .replica
-                    .rules
-                    .at_nucleus(Some(agent), &self.link.who)
-                    .is_none()
-        })
+        self.sidecars(agent).ok()
     }
 }
 
 impl Identity for Outbound {
-    fn check_user(&self, user: &str) -> Result<(), Failure> {
+    fn check_user(&self, user: &Principal) -> Result<(), Failure> {
         self.link.check_user(user)
     }
 
@@ -175,8 +183,14 @@ impl AgentTransport for Outbound {
                 .origin
                 .is_some_and(|origin| self.leases.is_reserved(origin.event));
         let target = Target::Agent(agent.name.clone());
-        match self.direct(&agent.name).filter(|_| is_paid) {
-            Some(item) => Box::pin(async move {
+        let sidecars = match self.sidecars(&agent.name) {
+            Ok(_) if !is_paid => Err(RelayReason::NotReserved),
+            sidecars => sidecars,
+        };
+        let event = about.origin.map(|origin| origin.event);
+        match sidecars {
+            Ok(item) => Box::pin(async move {
+                debug!(event, agent = %agent.name, "calling the agent's sidecar directly");
                 let key = self.replica.receipt_key.load_full();
                 let call = PeerCall::new(target, operation, about)
                     .with_receipt(key.as_deref(), &agent.name);
@@ -185,7 +199,10 @@ impl AgentTransport for Outbound {
                 let call = call.with_chain(peers, to, about)?;
                 call::send_to_agent(peers, to, call::CALL, &call, operation, about).await
             }),
-            None => Box::pin(self.relay(target, operation, about)),
+            Err(reason) => {
+                debug!(event, agent = %agent.name, %reason, "relaying the call through the nucleus");
+                Box::pin(self.relay(target, operation, about))
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
+use kgents_types::caller::is_segment;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -35,7 +36,7 @@ impl std::str::FromStr for Probe {
             let url: Uri = url.parse().ok()?;
             let ip: IpAddr = url.host()?.trim_matches(['[', ']']).parse().ok()?;
             let address = SocketAddr::new(ip, url.port_u16()?);
-            let is_valid = kgents_ports::principal::is_segment(name)
+            let is_valid = is_segment(name)
                 && ip.is_loopback()
                 && matches!(url.scheme_str()?, "http" | "https" | "tcp");
             is_valid.then(|| Self {

@@ -41,6 +41,12 @@ impl Reachability {
     pub fn note(&self, is_answered: bool, sent: Instant) {
         self.is_held
             .store(sent.elapsed() > HELD_AFTER, Ordering::Relaxed);
+        if self.is_up() != is_answered {
+            tracing::debug!(
+                is_up = is_answered,
+                "the nucleus's reachability has changed"
+            );
+        }
         track(&self.down_since, !is_answered);
         if !is_answered {
             self.note_closing(false);
@@ -56,7 +62,8 @@ impl Reachability {
     /// it aborts them.
     pub async fn wait_through_drain(&self) {
         let since = *self.closing_since.borrow();
-        if let Some(since) = since.filter(|it| it.elapsed() >= DRAINING_AFTER) {
+        if let Some(since) = since.filter(|since| since.elapsed() >= DRAINING_AFTER) {
+            tracing::debug!("holding a call while the leader drains");
             let mut changes = self.closing_since.subscribe();
             let _ = tokio::time::timeout_at(since + DRAIN_TIME, changes.wait_for(Option::is_none))
                 .await;
@@ -85,6 +92,7 @@ impl Reachability {
         let Some(since) = *self.down_since.borrow() else {
             return true;
         };
+        tracing::debug!(down_for = ?since.elapsed(), "waiting for the nucleus");
         let mut changes = self.down_since.subscribe();
         for limit in [FAILOVER_TIME, HELD_TIME] {
             let answered = changes.wait_for(Option::is_none);

@@ -32,6 +32,7 @@ use kgents_ports::affinity::ReplicaId;
 use kgents_ports::metrics::Metrics;
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_signal::Signals;
+use kgents_types::caller::nucleus_id;
 use prometheus_client::registry::Registry;
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -156,8 +157,7 @@ impl Sidecar {
             &format!("{}-sidecar", link.who.name()),
             &settings.cluster,
             &mut registry,
-        )
-        .map_err(anyhow::Error::msg)?;
+        )?;
         let wiring = Wiring {
             listening: bound.listening(&link, follower.address.clone()),
             outbound: Arc::new(Outbound {
@@ -342,7 +342,7 @@ async fn connect(
     }
     let (id, log) = folder.open_log(&who)?;
     let nucleus = Endpoint {
-        id: kgents_svid::nucleus_id(&trust_domain),
+        id: nucleus_id(&trust_domain),
         addresses: vec![address(&args.server)],
         not_ready: Vec::new(),
     };

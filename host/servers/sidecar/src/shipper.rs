@@ -268,7 +268,10 @@ impl Shipper {
                 "the nucleus has lost records that are no longer here"
             );
         }
-        let end = (self.log.records()).min(start.saturating_add(BATCH_RECORDS_MAX as u64));
+        let end = self
+            .log
+            .records()
+            .min(start.saturating_add(BATCH_RECORDS_MAX as u64));
         let mut following = self.log.follow(start..end, *self.bookmark.lock());
         let mut records = Vec::with_capacity(end.saturating_sub(start) as usize);
         let mut ended = HashSet::with_capacity(records.capacity());

@@ -101,6 +101,9 @@ impl Follower {
             self.identity.accept_pod_ids(settings.accepts_pod_ids)?;
         }
         let applied = tokio::task::block_in_place(|| apply(&update, requested_at))?;
+        if update.cursor != status.cursor {
+            tracing::debug!(cursor = ?update.cursor, items = update.items.len(), "installed an update from the nucleus");
+        }
         self.cursor = update.cursor;
         Ok(applied)
     }

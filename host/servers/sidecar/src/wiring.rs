@@ -19,6 +19,7 @@ use kgents_ports::delegation::{Delegation, Role};
 use kgents_ports::metrics::Metrics;
 use kgents_ports::{self as ports, FastRandom, SvidIssuer};
 use kgents_routing::pipeline::{self, Routing};
+use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::{AgentTransport, Allow, Rule, Timeouts, UpstreamClient};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -228,8 +229,11 @@ impl SvidIssuer for NoIssuer {
         _callers: &[String],
         _ttl: Duration,
         _now_ms: u64,
-    ) -> Result<String, String> {
-        Err("a sidecar cannot issue a JWT-SVID".to_owned())
+    ) -> Result<String, Failure> {
+        Err(Failure::new(
+            FailureKind::Unsupported,
+            "a sidecar cannot issue a JWT-SVID",
+        ))
     }
 }
 
@@ -248,6 +252,7 @@ impl Tls for MutualTls {
     fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection> {
         let admitted = mutual(handshake, &self.trust_domain, &self.peers);
         if let Err(Some((refusal, id))) = &admitted {
+            tracing::debug!(%from, peer = ?id, code = %refusal.code(), "refusing a connection");
             let handler = &self.handlers.load().inbound;
             let agent = handler.agent.as_deref().unwrap_or_default();
             handler

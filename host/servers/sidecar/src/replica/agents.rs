@@ -212,7 +212,9 @@ impl Agents {
             return Ok(false);
         }
         let changed = before.changed(before.revision + 1, &removed, added, &vectors)?;
-        let taught = (changed.directory).teach(before.revision + 1, taught, &vectors)?;
+        let taught = changed
+            .directory
+            .teach(before.revision + 1, taught, &vectors)?;
         self.directory
             .store(Arc::new(taught.unwrap_or(changed).directory));
         Ok(true)

@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tracing::debug;
 
 /// The policies, which allow nothing once the replica is too old.
 pub struct Policies {
@@ -45,6 +46,7 @@ impl Policies {
         if self.is_fresh() {
             return Ok(());
         }
+        debug!(age = ?self.age(), "refusing a call: the policies have expired");
         let message = format!(
             "the sidecar's policies are {} s old, so it allows nothing",
             self.age().as_secs()
@@ -147,7 +149,10 @@ impl Replica {
     /// Applies an update requested at `requested_at`. Blocks. After a failure the replica allows
     /// nothing until a snapshot is applied.
     pub fn apply(&self, update: &Update<'_>, requested_at: Instant) -> anyhow::Result<()> {
-        let applied = (self.installed.lock()).apply(update, self, &self.policies.store);
+        let applied = self
+            .installed
+            .lock()
+            .apply(update, self, &self.policies.store);
         let requested_ms = millis(requested_at.saturating_duration_since(self.policies.began));
         let settings = self.settings.load();
         let settings = settings.as_ref().filter(|_| applied.is_ok());
@@ -176,10 +181,14 @@ impl Follower for Replica {
                 settings.cluster == self.cluster,
                 "the mesh's `cluster` has changed; restart the sidecar"
             );
+            debug!("installing the mesh's settings");
             self.settings.store(Some(Arc::new(settings)));
         }
         if let Some(processes) = changes.json(items::PROCESSES)? {
             self.processes.store(processes, Ordering::Relaxed);
+        }
+        if let Some(level) = changes.json(items::LOG_LEVEL)? {
+            kgents_logging::set_level(level);
         }
         if let Some(stopped) = changes.json(items::STOPPED)? {
             self.calls.change_stopped(|known| *known = stopped);

@@ -15,6 +15,7 @@ use kgents_view::install::ReflexInstaller;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tracing::debug;
 
 pub struct Rules {
     pub outbound: Arc<Reflexes>,
@@ -90,6 +91,7 @@ impl Rules {
                     .is_none_or(|caller| caller == self.who.entity())
             });
             let limits = own.collect::<Vec<_>>();
+            debug!(count = limits.len(), "installing the rate limits");
             let mut before = self.limits.lock();
             self.outbound.adopt_limits(&before, &limits);
             *before = limits;
@@ -118,6 +120,18 @@ impl Rules {
                 "cannot run a reflex here"
             );
             runs_in_sidecars = false;
+        }
+        match (&item, host) {
+            (None, _) => debug!(reflex = name, "removing a reflex"),
+            (Some(_), _) if !runs_in_sidecars => {
+                debug!(reflex = name, "a reflex runs only in the nucleus")
+            }
+            (Some(item), Some(_)) => debug!(
+                reflex = name,
+                is_inbound = item.to.is_some(),
+                "installed a reflex"
+            ),
+            (Some(_), None) => debug!(reflex = name, "skipping a reflex for other agents"),
         }
         match item.filter(|_| !runs_in_sidecars) {
             Some(item) => {
