@@ -3,7 +3,7 @@
 //! decision.
 
 use super::eligibility::SkippedAgent;
-use super::routed::method_name;
+use super::method::method_name;
 use super::state::STAGES;
 use super::{Routing, RoutingState, router_failed, undecided};
 use kgents_engine::deciders::router::{

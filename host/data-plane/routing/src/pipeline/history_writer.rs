@@ -7,7 +7,7 @@
 use super::history_record::{
     EvidenceWithoutAgent, IneligibleReason, Revisions, RouteOutcome, RouteRecord, agents, policies,
 };
-use super::routed::method_name;
+use super::method::method_name;
 use super::state::STAGES;
 use super::{Routed, Routing, RoutingState};
 use kgents_directory::{Agent, Status};

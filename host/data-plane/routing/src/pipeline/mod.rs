@@ -20,6 +20,7 @@ mod language;
 mod locality;
 mod lookup;
 mod memories;
+mod method;
 mod name_words;
 mod outage;
 mod overlaps;
@@ -37,8 +38,9 @@ pub use explain::Explanation;
 pub use history_writer::HistoryConfig;
 pub use locality::Locality;
 pub use lookup::Scored;
+pub use method::method_name;
 pub use redaction::NamedSkill;
-pub use routed::{Routed, ShownDecision, method_name};
+pub use routed::{Routed, ShownDecision};
 pub use state::RoutingState;
 
 use crate::model::{ModelSource, TrainedModel};

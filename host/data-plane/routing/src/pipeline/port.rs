@@ -1,6 +1,6 @@
 //! Routing as the router port of the exchange.
 
-use super::routed::routing_method;
+use super::method::routing_method;
 use super::steering::Purpose;
 use super::{Routed, Routing, RoutingState};
 use futures_util::future::BoxFuture;

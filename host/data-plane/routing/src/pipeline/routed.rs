@@ -4,6 +4,7 @@ use super::eligibility::SkippedAgent;
 use super::excerpt::EXCERPT;
 use super::history_record::is_named;
 use super::language::UNREADABLE;
+use super::method::routing_method;
 use super::{Explanation, Routing, RoutingState};
 use crate::route_cache::{Basis, Decided, Flight};
 use kgents_directory::Agent;
@@ -363,24 +364,5 @@ impl Routed {
             denied: self.denied.as_deref(),
             explanation: self.explanation.as_ref(),
         }
-    }
-}
-
-/// Returns the API name of the stage that decided.
-pub fn method_name(decision: &Decision) -> &'static str {
-    routing_method(decision).label()
-}
-
-/// The stage that decided, as audit events record it.
-pub(super) fn routing_method(decision: &Decision) -> RoutingMethod {
-    match decision.method {
-        Method::Exact => RoutingMethod::Exact,
-        Method::Rule => RoutingMethod::Rule,
-        Method::Conversation => RoutingMethod::Conversation,
-        Method::Cache => RoutingMethod::Cache,
-        Method::Similar => RoutingMethod::Similar,
-        Method::Classifier => RoutingMethod::Classifier,
-        Method::Search => RoutingMethod::Search,
-        Method::Fallback => RoutingMethod::Fallback,
     }
 }

@@ -10,6 +10,7 @@
 use super::entry::Entry;
 use super::quantized::{Encode, QuantizedVector};
 use super::registry_digest::RegistryDigest;
+use super::size::Size;
 use super::texts::{self, Texts};
 use kgents_directory::{Agent, Directory, Status};
 use std::cmp::Ordering;
@@ -28,16 +29,6 @@ const TEXTS_MAX: usize = 8_192;
 /// misses 0.2 % of new agents that would take the query (2 % with five examples each), and flags 15
 /// to 20 % of the others. An absolute bound with as few misses flags over half of the others.
 const COSINE_SLACK: f32 = 0.25;
-/// The allowed change in registry size, as a log ratio, per unit of the decision's margin. A term's
-/// IDF is a logarithm of the number of texts, so it moves by no more than that ratio.
-const SIZE_BY_MARGIN: f32 = 0.5;
-
-/// The registry totals that term weights depend on.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Size {
-    skills: u64,
-    bytes: u64,
-}
 
 /// An agent before and after a change; `None` if it was added or removed.
 pub(super) type Pair = (Option<Arc<Agent>>, Option<Arc<Agent>>);
@@ -234,28 +225,6 @@ impl Step {
         let direction = entry.direction(nearest);
         let direction = direction.map(|(vector, nearest)| (vector, nearest - COSINE_SLACK));
         self.texts.are_near(direction)
-    }
-}
-
-impl Size {
-    fn add(&mut self, agent: &Agent) {
-        self.skills = self.skills.saturating_add(agent.card.skills.len() as u64);
-        self.bytes = self.bytes.saturating_add(texts::bytes(agent) as u64);
-    }
-
-    fn remove(&mut self, agent: &Agent) {
-        self.skills = self.skills.saturating_sub(agent.card.skills.len() as u64);
-        self.bytes = self.bytes.saturating_sub(texts::bytes(agent) as u64);
-    }
-
-    /// Whether the size is close enough to `other` for a decision with this margin to stay valid.
-    fn is_near(&self, other: &Self, margin: f32) -> bool {
-        let log_ratio = |now: u64, then: u64| ((now + 1) as f32 / (then + 1) as f32).ln().abs();
-        let limit = margin * SIZE_BY_MARGIN;
-        // BM25 depends on both the number of texts and their mean length.
-        self == other
-            || (log_ratio(self.skills, other.skills) <= limit
-                && log_ratio(self.bytes, other.bytes) <= limit)
     }
 }
 

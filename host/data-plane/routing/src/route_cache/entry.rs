@@ -1,8 +1,8 @@
 //! A route cache entry, as stored and as served.
 
-use super::changes::Size;
 use super::key::Key;
 use super::quantized::QuantizedVector;
+use super::size::Size;
 use super::texts::Words;
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::Alternative;

@@ -23,6 +23,7 @@ mod scan;
 pub mod shared;
 mod similar;
 mod singleflight;
+mod size;
 #[cfg(test)]
 mod tests;
 mod texts;

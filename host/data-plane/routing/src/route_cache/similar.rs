@@ -168,11 +168,11 @@ fn row(number: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::super::changes::Size;
     use super::super::entry::{Basis, Decided};
     use super::super::key::Key;
     use super::super::key::tests::scope;
     use super::super::quantized::DIMENSIONS;
+    use super::super::size::Size;
     use super::*;
 
     fn entry(scope: Scope, text: &str) -> Arc<Entry> {

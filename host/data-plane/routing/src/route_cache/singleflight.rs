@@ -2,11 +2,11 @@
 //! identical ones wait for it.
 
 use super::RouteCache;
-use super::changes::Size;
 use super::entry::{Decided, Entry};
 use super::key::{Key, KeyDigest};
 use super::quantized::QuantizedVector;
 use super::shared;
+use super::size::Size;
 use quick_cache::sync::{Cache, DefaultLifecycle, PlaceholderGuard};
 use quick_cache::{DefaultHashBuilder, UnitWeighter};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 
 use super::Allow;
 use super::egress_allowlist::{EgressError, port_of};
-use super::pool::Error;
+use super::error::Error;
 use super::proxy::proxy_for;
 use http::Uri;
 use hyper_rustls::MaybeHttpsStream;

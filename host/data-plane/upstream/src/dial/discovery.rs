@@ -1,8 +1,9 @@
 //! Fetches agent cards and key sets, and finds a card from its agent's base URL.
 
+use super::body::read_body;
+use super::error::Error;
 use super::failures::{request_failed, timed_out};
-use super::json::read_body;
-use super::pool::{Error, Reply};
+use super::pool::Reply;
 use super::{UpstreamClient, get, redirect};
 use crate::endpoint::{card_urls, is_card};
 use http::StatusCode;

@@ -2,7 +2,7 @@
 //! and keeps the last one for operators.
 
 use super::UpstreamClient;
-use super::credentials::stored;
+use super::secrets::stored;
 use crate::log_failure;
 use futures_util::StreamExt as _;
 use kgents_codecs::card::interface::STDIO_SCHEME;

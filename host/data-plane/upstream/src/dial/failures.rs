@@ -2,7 +2,8 @@
 
 use super::connect::HandshakeTimeout;
 use super::egress_allowlist::EgressError;
-use super::pool::{Error, Reply};
+use super::error::Error;
+use super::pool::Reply;
 use super::webhook::is_forbidden;
 use kgents_directory::Agent;
 use kgents_http_client::{Diagnosis, source_chain};

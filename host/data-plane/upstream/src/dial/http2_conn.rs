@@ -2,7 +2,7 @@
 
 use super::connect::Connector;
 use super::egress_allowlist::Allow;
-use super::pool::Error;
+use super::error::Error;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, Uri, Version};
 use http_body_util::Full;

@@ -2,7 +2,8 @@
 //! apply: it restricts the URLs in untrusted agent cards. For other URLs, pass an allowlist.
 
 use super::connect::HttpVersion;
-use super::pool::{Error, Outgoing, Pool, PoolLimits};
+use super::error::Error;
+use super::pool::{Outgoing, Pool, PoolLimits};
 use super::webhook::is_forbidden;
 use super::{Allow, Rule, connect, default_headers};
 use bytes::{Bytes, BytesMut};

@@ -1,12 +1,13 @@
 //! Calls agents over JSON-RPC and HTTP+JSON.
 
 use super::backends::Backend;
+use super::body::{invalid_response, read_body};
 use super::credentials::Callee;
 use super::failures::{request_failed, timed_out, user_rejected};
 use super::pool::{Outgoing, Reply};
 use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, redirect};
 use crate::retry_after::retry_after_seconds;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
@@ -281,51 +282,6 @@ fn events(
     .boxed()
 }
 
-/// Why a response's body was not read. The message completes "the server returned".
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BodyError {
-    /// The connection ended before the body did.
-    #[error("an incomplete response")]
-    Incomplete,
-    /// The body is longer than this many bytes.
-    #[error("more than {0} bytes")]
-    TooLarge(usize),
-}
-
-impl BodyError {
-    /// The failure of a call whose response came from `agent`.
-    pub(super) fn failure(self, agent: &str) -> Failure {
-        let failure = invalid_response(agent, &self.to_string());
-        match self {
-            Self::Incomplete => failure.caused_by(Cause::ConnectionClosed),
-            Self::TooLarge(_) => failure,
-        }
-    }
-}
-
-/// Reads a body of at most `max` bytes.
-pub(super) async fn read_body(mut reply: Reply, max: usize) -> Result<Bytes, BodyError> {
-    let mut single: Option<Bytes> = None;
-    let mut buffer = BytesMut::new();
-    while let Some(data) = reply.data().await {
-        let data = data.map_err(|_| BodyError::Incomplete)?;
-        if single.as_ref().map_or(0, Bytes::len) + buffer.len() + data.len() > max {
-            return Err(BodyError::TooLarge(max));
-        }
-        // Most responses are one frame, which is not copied.
-        match (&single, buffer.is_empty()) {
-            (None, true) => single = Some(data),
-            (Some(first), true) => {
-                buffer.extend_from_slice(first);
-                buffer.extend_from_slice(&data);
-                single = None;
-            }
-            _ => buffer.extend_from_slice(&data),
-        }
-    }
-    Ok(single.unwrap_or_else(|| buffer.freeze()))
-}
-
 fn is_stream(content_type: &str) -> bool {
     content_type
         .get(..EVENT_STREAM.len())
@@ -340,9 +296,4 @@ fn use_legacy_headers(headers: &mut HeaderMap) {
         let name = HeaderName::from_static(head::EXTENSIONS_HEADER_OLD);
         headers.insert(name, extensions);
     }
-}
-
-pub(super) fn invalid_response(agent: &str, problem: &str) -> Failure {
-    let message = format!("`{agent}` returned {problem}");
-    Failure::new(FailureKind::InvalidAgentResponse, message)
 }

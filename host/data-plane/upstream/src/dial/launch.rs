@@ -129,7 +129,7 @@ fn resolve(name: &str, value: &EnvValue) -> Result<String, ProgramError> {
         EnvValue::Text(text) => from_environment(text).map_err(unset),
         EnvValue::Env { env } => from_environment(&format!("${{{env}}}")).map_err(unset),
         EnvValue::File { file } => {
-            super::credentials::secret_file(file).map_err(|source| ProgramError::File {
+            super::secrets::secret_file(file).map_err(|source| ProgramError::File {
                 name: name.to_owned(),
                 file: file.clone(),
                 source,

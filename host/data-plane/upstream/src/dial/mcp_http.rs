@@ -1,10 +1,12 @@
 //! Sends HTTP requests to a remote MCP server, with the credentials configured for it.
 
 use super::chain_clients::LatestHop;
-use super::credentials::{Callee, CredentialProvider, Purpose, bearer};
+use super::credentials::{Callee, CredentialProvider, Purpose};
+use super::error::Error;
 use super::failures::{request_failed, user_rejected};
-use super::pool::{Error, Outgoing, Pool, Reply};
+use super::pool::{Outgoing, Pool, Reply};
 use super::redirect;
+use super::secrets::bearer;
 use super::token_mask::masked;
 use super::user_login::{LoginServer, UserTokens};
 use crate::retry_after::retry_after_seconds;

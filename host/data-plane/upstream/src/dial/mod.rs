@@ -3,6 +3,7 @@
 //! services that the operator configured.
 
 mod backends;
+mod body;
 mod chain_clients;
 mod child;
 mod connect;
@@ -11,6 +12,7 @@ mod detour;
 mod discovery;
 mod egress_allowlist;
 mod elicitation_routing;
+mod error;
 mod exit_report;
 mod explanation;
 mod failures;
@@ -32,6 +34,7 @@ mod probing;
 mod process_group;
 mod proxy;
 mod redirect;
+mod secrets;
 mod servers;
 mod service_endpoints;
 mod token_mask;
@@ -40,16 +43,16 @@ mod user_login;
 pub mod variables;
 mod webhook;
 
+pub use body::BodyError;
 pub use connect::{TLS_TEST_TIMEOUT, trusting_ca_file};
-pub use credentials::{check_credentials, secret, secret_file, stored_header};
 pub use detour::AgentTransport;
 pub use egress_allowlist::{Allow, InvalidRule, Rule};
 pub use internal_http::{InternalHttpClient, PostError};
-pub use json::BodyError;
 pub use launch::{ProgramError, check_program};
 pub use mcp_http::{NEEDS_CREDENTIALS, USER_AGENT};
 pub use mtls::{MtlsClient, MtlsError, MtlsResponse, SERVER_NAME};
 pub use proxy::has_proxy;
+pub use secrets::{check_credentials, secret, secret_file, stored_header};
 pub use service_endpoints::{ServiceEndpoints, ServicePods};
 pub use user_login::{LoginServer, UserTokens};
 pub use webhook::WebhookClient;

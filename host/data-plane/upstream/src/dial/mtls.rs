@@ -1,9 +1,10 @@
 //! Posts to one sidecar or nucleus over mutual TLS.
 
+use super::body::{BodyError, read_body};
 use super::connect::{self, HttpVersion};
+use super::error::Error;
 use super::failures::request_failed;
-use super::json::{BodyError, read_body};
-use super::pool::{Error, Outgoing, Pool, PoolLimits, Reply};
+use super::pool::{Outgoing, Pool, PoolLimits, Reply};
 use super::{Allow, Rule};
 use bytes::Bytes;
 use http::{Method, StatusCode};

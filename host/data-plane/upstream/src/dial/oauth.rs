@@ -2,9 +2,9 @@
 //! each user's token. The egress allowlist also applies to authorization servers, and their
 //! redirects are not followed.
 
-use super::credentials::{bearer, read_secret, sensitive, unusable};
-use super::json::read_body;
+use super::body::read_body;
 use super::pool::{Outgoing, Pool};
+use super::secrets::{bearer, read_secret, sensitive, unusable};
 use super::token_request::TokenRequest;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};

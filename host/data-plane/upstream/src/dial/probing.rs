@@ -1,9 +1,10 @@
 //! Probes whether an agent, or one of its replicas, answers.
 
 use super::backends::Backend;
+use super::error::Error;
 use super::explanation::{Explainer, Source};
 use super::failures::request_failed;
-use super::pool::{Error, Outgoing};
+use super::pool::Outgoing;
 use super::{UpstreamClient, get};
 use crate::probe::Probe;
 use futures_util::future::BoxFuture;

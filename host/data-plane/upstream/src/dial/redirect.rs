@@ -2,7 +2,8 @@
 //! slash. Credentials therefore never reach another origin, and the egress allowlist applies to
 //! each request as to the first.
 
-use super::pool::{Error, Outgoing, Pool, Reply};
+use super::error::Error;
+use super::pool::{Outgoing, Pool, Reply};
 use http::{Method, StatusCode, header};
 use tracing::debug;
 use url::Url;

@@ -2,7 +2,8 @@
 //! own allowlist, checked after DNS resolution, and redirects are not followed.
 
 use super::connect::HttpVersion;
-use super::pool::{Error, Outgoing, Pool, PoolLimits, Reply};
+use super::error::Error;
+use super::pool::{Outgoing, Pool, PoolLimits, Reply};
 use super::{Allow, connect};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
