@@ -30,7 +30,7 @@ pub use kgents_ports::Available;
 pub use models::{ModelRows, ModelUsage};
 pub use shares::{SHARE_NAME, Share, Shares};
 pub use today::OTHERS;
-pub use users::{PerUser, USER_PREFIX, USERS_MAX, user_of};
+pub use users::{PerUser, USERS_MAX, user_of};
 pub use window::{Window, is_time_zone};
 
 use kgents_ports::Reservation;

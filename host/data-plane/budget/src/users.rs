@@ -14,8 +14,6 @@ use smol_str::SmolStr;
 use crate::hierarchy::Role;
 use crate::{Account, Error, Ledger, MESH_ACCOUNT, Terms};
 
-/// The start of the name of a default account. No other account has a `/` in its name.
-pub const USER_PREFIX: &str = USER_ACCOUNT_PREFIX;
 /// The most users with a default budget in one window: about 3 MB of memory. Further ones are refused.
 pub const USERS_MAX: usize = 50_000;
 

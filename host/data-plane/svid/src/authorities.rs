@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use kgents_storage_api::Documents;
+use kgents_types::caller::trust_domain_id;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _,
@@ -255,7 +256,7 @@ impl Authority {
     fn generate(trust_domain: &str, signs_from_ms: u64, now_ms: u64) -> Result<Self, Error> {
         let key = generate_key()?;
         let expires_ms = signs_from_ms.saturating_add(LIFETIME_MS);
-        let mut params = params(&format!("spiffe://{trust_domain}"), &[], now_ms, expires_ms)?;
+        let mut params = params(&trust_domain_id(trust_domain), &[], now_ms, expires_ms)?;
         // Verifiers find an issuer by its name, so each CA has its own.
         let name = format!(
             "kgents CA {:.8}",

@@ -29,11 +29,6 @@ pub use federated::{Bundles, trust_domain_of};
 pub use revocations::Revocations;
 pub use verify::{Certificate, Refusal, provider};
 
-/// The SPIFFE ID of a mesh's nucleus. It is not a valid principal ID, so no token can claim it.
-pub fn nucleus_id(trust_domain: &str) -> String {
-    format!("spiffe://{trust_domain}/nucleus")
-}
-
 /// Maps SPIRE's usual ID of a pod, `/ns/NAMESPACE/sa/ACCOUNT`, to `/agents/ACCOUNT.NAMESPACE` in the
 /// same trust domain. `None` for any other ID.
 pub fn agent_id_of_pod(id: &str) -> Option<String> {

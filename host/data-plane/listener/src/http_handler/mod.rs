@@ -263,7 +263,7 @@ impl HttpHandler {
             return Ok(());
         }
         let checked = self.mcp.guard.check(headers, authority);
-        checked.map_err(|why| Failure::new(FailureKind::Denied, why))
+        checked.map_err(|error| Failure::new(FailureKind::Denied, error.to_string()))
     }
 
     /// Returns the body size limit, which is lower unless the request has valid credentials or a
