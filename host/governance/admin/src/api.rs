@@ -36,6 +36,14 @@ use crate::review::{PolicyList, ProposalComment, ReplayRequest, Replayed};
 #[schemars(extend("properties" = {}))]
 pub struct Empty {}
 
+/// How much the mesh logs.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LogSettings {
+    /// The level of kgents's own log lines.
+    pub level: kgents_logging::LogLevel,
+}
+
 /// An agent after an operator's action.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AgentState {
@@ -79,7 +87,7 @@ macro_rules! describe {
         #[doc = $summary:literal]
         $name:ident: $method:literal $path:literal $(($parameter:literal))?
         $(query $query:ident)? $(body $body:ident)? -> $response:ty,
-        $kind:literal $(needs $action:literal)? $(fails $failures:tt)?;
+        $kind:ident $(needs $action:literal)? $(fails $failures:tt)?;
     )*) => {
         vec![$((
             $enum::$name.route(),
@@ -101,7 +109,7 @@ macro_rules! types {
         #[doc = $summary:literal]
         $name:ident: $method:literal $path:literal $(($parameter:literal))?
         $(query $query:ident)? $(body $body:ident)? -> $response:ty,
-        $kind:literal $(needs $action:literal)? $(fails $failures:tt)?;
+        $kind:ident $(needs $action:literal)? $(fails $failures:tt)?;
     )*) => {$(
         #[doc = $summary]
         pub struct $name;
@@ -124,7 +132,12 @@ kgents_types::admin_operations!(types);
 
 /// Returns the action on the mesh that an operation needs, or `None` if its handler authorizes it.
 pub fn required_action(route: &AdminRoute) -> Result<Option<Action>, Failure> {
-    let find = |name| Action::ALL.iter().copied().find(|one| one.name() == name);
+    let find = |name| {
+        Action::ALL
+            .iter()
+            .copied()
+            .find(|action| action.name() == name)
+    };
     let action = route.action.map(|name| find(name).ok_or_else(|| bug()));
     action.transpose()
 }

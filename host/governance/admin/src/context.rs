@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kgents_audit::DecisionOutcome;
+use kgents_compliance::CallerFilter;
+use kgents_config::MeshFile;
 use kgents_directory::Agent;
 use kgents_exchange::{Exchange, Interaction, Notice};
 use kgents_ports::affinity::Affinity;
 use kgents_ports::bug;
 use kgents_ports::clock::Clock;
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Answer, CallContext, Effects, PolicyDecision, PolicyRequest, Resource};
 use kgents_storage_backend::State;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::{KUBERNETES_PREFIX, PrincipalKind, nucleus_id};
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
 use kgents_upstream::dial::LoginServer;
 
@@ -39,9 +43,9 @@ pub trait Peers: Send + Sync {
 /// An audit event that is not the outcome of a request, such as the expiry of records.
 pub struct AdminEvent<'a> {
     /// `action.method` of the event.
-    pub method: &'a str,
+    pub method: Method,
     /// `action.type` of the event.
-    pub kind: &'static str,
+    pub kind: ActionType,
     /// The SPIFFE ID of the caller that caused it; `None` for the nucleus.
     pub actor: Option<&'a str>,
     /// `action.target` of the event.
@@ -58,6 +62,7 @@ pub struct AdminContext {
     /// The audit trail and the documents.
     pub state: State,
     trust_domain: Arc<str>,
+    pub(crate) user_prefixes: Arc<[String]>,
     federation: Option<Arc<dyn Peers>>,
 }
 
@@ -67,12 +72,14 @@ impl AdminContext {
         exchange: Exchange,
         state: State,
         trust_domain: &str,
+        user_prefixes: Vec<String>,
         federation: Option<Arc<dyn Peers>>,
     ) -> Self {
         Self {
             exchange,
             state,
             trust_domain: trust_domain.into(),
+            user_prefixes: user_prefixes.into(),
             federation,
         }
     }
@@ -95,6 +102,16 @@ impl AdminContext {
     /// Returns the mesh's SPIFFE trust domain.
     pub fn trust_domain(&self) -> &str {
         &self.trust_domain
+    }
+
+    /// Returns the mesh's [`user_prefixes`].
+    pub(crate) fn user_prefixes(&self) -> Vec<&str> {
+        self.user_prefixes.iter().map(String::as_str).collect()
+    }
+
+    /// Returns the filter for the caller that a query names.
+    pub(crate) fn caller_filter(&self, name: &str) -> CallerFilter {
+        CallerFilter::new(name, &self.user_prefixes())
     }
 
     /// Returns the agent of this name, if it is an MCP server that needs each user's own login.
@@ -168,6 +185,13 @@ impl AdminContext {
         Ok(deciding.cloned().unwrap_or_else(PolicyDecision::none))
     }
 
+    /// Waits until the audit trail has the operation's intent, whatever the durability setting.
+    pub(crate) async fn record_intent(&self, interaction: &Interaction) -> Result<(), Failure> {
+        let audit = &self.exchange.audit;
+        let position = audit.intend(interaction.context().intent(), None)?;
+        audit.durable(position).await
+    }
+
     /// Records an event durably, and returns its name.
     pub async fn record(&self, admin_event: AdminEvent<'_>) -> Result<String, Failure> {
         self.record_with_diff(admin_event, None).await
@@ -180,7 +204,7 @@ impl AdminContext {
         diff: Option<String>,
     ) -> Result<String, Failure> {
         let exchange = &self.exchange;
-        let nucleus = format!("spiffe://{}/nucleus", self.trust_domain);
+        let nucleus = nucleus_id(&self.trust_domain);
         let mut event = exchange.event(Notice {
             kind: admin_event.kind,
             svid: admin_event.actor.unwrap_or(&nucleus),
@@ -189,7 +213,7 @@ impl AdminContext {
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        event.spec.action.method = admin_event.method.into();
+        event.spec.action.method = admin_event.method;
         event.spec.action.diff = diff;
         let name = event.metadata.name.to_string();
         exchange
@@ -244,6 +268,13 @@ impl AdminContext {
             Answer::Events(_) => Err(bug()),
         }
     }
+}
+
+/// The prefixes that a mesh's OAuth issuer and Kubernetes put before the names of users and groups.
+pub fn user_prefixes(mesh: &MeshFile) -> Vec<String> {
+    let oauth = mesh.oauth.iter().map(|oauth| oauth.prefix.clone());
+    let kubernetes = mesh.kubernetes.iter().map(|_| KUBERNETES_PREFIX.to_owned());
+    oauth.chain(kubernetes).collect()
 }
 
 /// The decision of a rule of the mesh itself, as opposed to a policy.

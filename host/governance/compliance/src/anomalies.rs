@@ -6,6 +6,9 @@ use std::hash::BuildHasher;
 use jiff::ToSpan as _;
 use jiff::civil::Date;
 use kgents_audit::{Action, DecisionOutcome};
+use kgents_types::NucleusOperation;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::CallerRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -24,35 +27,36 @@ const ADMINISTRATION_MIN: u64 = 100;
 /// The one target of all administration. Its events name ids, which are new each time.
 const ADMINISTRATION: &str = "mesh:administration";
 /// The action types of administration.
-const ADMINISTRATION_KINDS: [&str; 21] = [
-    "APPROVE",
-    "CONNECT_ACCOUNT",
-    "CREATE_KEY",
-    "DISCONNECT_ACCOUNT",
-    "ERASE",
-    "EXPLAIN",
-    "GRANT",
-    "HOLD",
-    "PAUSE_AGENT",
-    "PROPOSE",
-    "READMIT_USER",
-    "REGISTER",
-    "REMOVE",
-    "REMOVE_USER",
-    "RESTART_AGENT",
-    "RESUME_ACCESS",
-    "RESUME_AGENT",
-    "REVOKE_GRANT",
-    "REVOKE_KEY",
-    "STOP_REQUEST",
-    "TEACH",
+const ADMINISTRATION_KINDS: [ActionType; 22] = [
+    ActionType::Approve,
+    ActionType::ConnectAccount,
+    ActionType::CreateKey,
+    ActionType::DisconnectAccount,
+    ActionType::Erase,
+    ActionType::Explain,
+    ActionType::Grant,
+    ActionType::Hold,
+    ActionType::PauseAgent,
+    ActionType::Propose,
+    ActionType::ReadmitUser,
+    ActionType::Register,
+    ActionType::Remove,
+    ActionType::RemoveUser,
+    ActionType::RestartAgent,
+    ActionType::ResumeAccess,
+    ActionType::ResumeAgent,
+    ActionType::RevokeGrant,
+    ActionType::RevokeKey,
+    ActionType::SetLogLevel,
+    ActionType::StopRequest,
+    ActionType::Teach,
 ];
 /// The methods of administration that share their action type with calls, or have several.
-const ADMINISTRATION_METHODS: [&str; 4] = [
-    "Compliance",
-    "DescribeAgent",
-    "ListAgents",
-    "GetOriginalCard",
+const ADMINISTRATION_METHODS: [Method; 4] = [
+    Method::Compliance,
+    Method::Nucleus(NucleusOperation::DescribeAgent),
+    Method::Nucleus(NucleusOperation::ListAgents),
+    Method::Nucleus(NucleusOperation::GetOriginalCard),
 ];
 /// The first report version that tells administration from access.
 const ADMINISTRATION_SINCE: u32 = 5;
@@ -79,6 +83,16 @@ pub struct Anomaly {
     /// For `loop`: the event of the request's first call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
+}
+
+impl Anomaly {
+    /// The description for people. `text` keeps the escaped name, since signed reports have it.
+    pub(crate) fn display_text(&self) -> String {
+        match CallerRef::of(&self.caller) {
+            Some(caller) => self.text.replacen(caller.name(), &caller.display_name(), 1),
+            None => self.text.clone(),
+        }
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -121,13 +135,13 @@ impl Detector {
     pub fn reads(row: &Row<'_>) -> bool {
         let spec = &row.event.spec;
         // Waiting for an approval, polling it and deciding it are not access to the agent.
-        let is_review = (spec.action.kind == "HOLD_CALL"
+        let is_review = (spec.action.kind == ActionType::HoldCall
             && row.event.metadata.recorded_by.is_none())
             || (spec.action.approval.is_some()
-                && spec.action.kind != "INVOKE"
+                && spec.action.kind != ActionType::Invoke
                 && spec.decision.outcome == DecisionOutcome::Allowed);
         (row.is_interaction && !is_review)
-            || (spec.action.kind == "LEASE" && spec.processing.claimed_tokens.is_some())
+            || (spec.action.kind == ActionType::Lease && spec.processing.claimed_tokens.is_some())
     }
 
     /// Adds an event that `reads` accepts, from the period or before it, by the rules of a report
@@ -148,7 +162,7 @@ impl Detector {
         if spec.decision.outcome == DecisionOutcome::Allowed || spec.processing.sent {
             let mut target = spec.action.target.as_str();
             if version >= ADMINISTRATION_SINCE && is_administration(&spec.action) {
-                if spec.action.kind == "REGISTER" {
+                if spec.action.kind == ActionType::Register {
                     let first = caller.registered.entry(target.to_owned()).or_insert(day);
                     *first = day.min(*first);
                 }
@@ -313,8 +327,7 @@ impl Detector {
 }
 
 fn is_administration(action: &Action) -> bool {
-    ADMINISTRATION_KINDS.contains(&action.kind.as_str())
-        || ADMINISTRATION_METHODS.contains(&action.method.as_str())
+    ADMINISTRATION_KINDS.contains(&action.kind) || ADMINISTRATION_METHODS.contains(&action.method)
 }
 
 fn baseline_start(day: Date) -> Date {
@@ -336,4 +349,25 @@ pub(crate) fn entry<'a, V>(
         map.insert(key.to_owned(), new());
     }
     map.get_mut(key).expect("it was inserted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn people_read_the_address_of_an_unusual_caller() {
+        let anomaly = Anomaly {
+            date: "2025-12-01".into(),
+            kind: "blocked_caller".into(),
+            caller: "spiffe://m/users/ada_40example.com".into(),
+            target: None,
+            count: 1,
+            text: "ada_40example.com attempted access (blocked)".into(),
+            events: Vec::new(),
+            request: None,
+        };
+        let expected = "ada@example.com attempted access (blocked)";
+        assert_eq!(anomaly.display_text(), expected);
+    }
 }

@@ -1,19 +1,12 @@
 //! Counts erasure requests, and matches them with their receipts.
 
+use kgents_types::audit::ActionType;
 use std::collections::HashSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::trails::Row;
-
-/// The action type of a request. It is durable before anything is destroyed.
-pub const REQUEST: &str = "ERASURE_REQUEST";
-/// The action type of one cluster's completion. Its `operation` is the request's name.
-pub const DONE: &str = "ERASURE_DONE";
-/// The action type of the receipt, written once all clusters are done. Its `operation` is also the
-/// request's name.
-pub const RECEIPT: &str = "ERASURE_RECEIPT";
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ErasureCounts")]
@@ -35,11 +28,14 @@ impl Tracker {
     pub fn add(&mut self, row: &Row<'_>, is_in_period: bool) {
         let metadata = &row.event.metadata;
         let action = &row.event.spec.action;
-        match action.kind.as_str() {
+        match action.kind {
             // A sidecar writes its own events, and could forge these.
             _ if metadata.recorded_by.is_some() => {}
-            REQUEST if is_in_period => self.requests.push(metadata.name.to_string()),
-            RECEIPT => self.receipts.extend(action.operation.clone()),
+            ActionType::ErasureRequest if is_in_period => {
+                self.requests.push(metadata.name.to_string())
+            }
+            // A receipt's `operation` is the name of its request's event.
+            ActionType::ErasureReceipt => self.receipts.extend(action.operation.clone()),
             _ => {}
         }
     }

@@ -1,17 +1,54 @@
 //! Selects events.
 
 use kgents_audit::DecisionOutcome;
+use kgents_types::caller::{CallerName, CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT};
 
 use crate::period::Period;
 use crate::trails::Row;
+
+/// Selects the records of one caller, by any name that a person may give for it.
+#[derive(Clone, Debug)]
+pub struct CallerFilter {
+    /// Records also have texts that are not a caller's name, such as the nucleus's ID.
+    text: String,
+    name: Option<CallerName>,
+    prefixes: Vec<String>,
+}
+
+impl CallerFilter {
+    /// Creates a filter. `prefixes` are those of the mesh's issuers. The usual ones are added,
+    /// since a record can be older than the mesh's settings.
+    pub fn new(text: &str, prefixes: &[&str]) -> Self {
+        let usual = [KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT];
+        let missing = usual.into_iter().filter(|usual| !prefixes.contains(usual));
+        let prefixes = prefixes.iter().copied().chain(missing);
+        Self {
+            text: text.to_owned(),
+            name: text.parse().ok(),
+            prefixes: prefixes.map(str::to_owned).collect(),
+        }
+    }
+
+    /// Whether it selects the caller with this SPIFFE ID, or with this name if it has no ID.
+    pub fn matches(&self, id: &str) -> bool {
+        if id == self.text {
+            return true;
+        }
+        let (Some(name), Some(caller)) = (&self.name, CallerRef::of(id)) else {
+            return false;
+        };
+        let prefixes: Vec<&str> = self.prefixes.iter().map(String::as_str).collect();
+        name.matches(caller, &prefixes)
+    }
+}
 
 /// An event filter. An event must match every field that is set.
 #[derive(Clone, Debug)]
 pub struct Filter {
     /// The period in which the event began.
     pub period: Period,
-    /// The caller's name or SPIFFE ID.
-    pub caller: Option<String>,
+    /// Its caller.
+    pub caller: Option<CallerFilter>,
     /// The id of the API key that it used, created or revoked.
     pub key: Option<String>,
     /// Its target.
@@ -52,7 +89,7 @@ impl Filter {
         let spec = &row.event.spec;
         self.caller
             .as_ref()
-            .is_none_or(|caller| *caller == spec.agent.name || *caller == spec.agent.svid)
+            .is_none_or(|caller| caller.text == spec.agent.name || caller.matches(&spec.agent.svid))
             && self
                 .target
                 .as_ref()
@@ -68,7 +105,7 @@ impl Filter {
                 || self
                     .actions
                     .iter()
-                    .any(|kind| kind.eq_ignore_ascii_case(&spec.action.kind)))
+                    .any(|kind| kind.eq_ignore_ascii_case(spec.action.kind.as_str())))
             && (self.tool.is_none() || self.tool == spec.action.tool)
             && (self.task.is_none() || self.task == spec.processing.task)
             && self
@@ -76,5 +113,29 @@ impl Filter {
                 .as_ref()
                 .is_none_or(|trace| trace.eq_ignore_ascii_case(&spec.trace.trace_id))
             && self.period.has(self.period.day_of(row.time))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_is_found_by_the_name_that_people_know() {
+        for (typed, path, is_match) in [
+            ("ada@example.com", "users/ada_40example.com", true),
+            ("Ada@Example.com", "users/ada_40example.com", true),
+            ("ada@example.com", "users/corp.ada_40example.com", true),
+            ("ada@example.com", "users/k8s.ada_40example.com", true),
+            ("corp.ada@example.com", "users/ada_40example.com", false),
+            ("ada_40example.com", "users/ada_40example.com", true),
+            ("ada", "users/corp.ada", false),
+            ("planner", "agents/planner", true),
+            ("spiffe://m/nucleus", "nucleus", true),
+        ] {
+            let filter = CallerFilter::new(typed, &["corp."]);
+            let id = format!("spiffe://m/{path}");
+            assert_eq!(filter.matches(&id), is_match, "{typed} {path}");
+        }
     }
 }

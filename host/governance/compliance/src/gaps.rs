@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use jiff::Timestamp;
 use kgents_audit::{AgentAuditEvent, Intent, restores};
+use kgents_types::audit::{ActionType, Reason};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -40,15 +41,15 @@ pub(crate) enum Cause {
 impl Cause {
     /// The cause of a `GAP` that no sidecar can close.
     fn permanent(event: &AgentAuditEvent) -> Option<Self> {
-        if event.spec.action.kind != "GAP" || event.metadata.recorded_by.is_some() {
+        if event.spec.action.kind != ActionType::Gap || event.metadata.recorded_by.is_some() {
             return None;
         }
-        match event.spec.decision.reason.as_deref()? {
-            restores::REASON if restores::is_restore(event) => Some(Self::Restore),
-            restores::REASON => Some(Self::Rollback),
-            "DATABASE_LOST_WRITES" => Some(Self::DatabaseLostWrites),
-            "SIDECAR_RESTORED" => Some(Self::SidecarRestored),
-            "RECORDS_DISCARDED" => Some(Self::RecordsDiscarded),
+        match event.spec.decision.reason.as_ref()? {
+            Reason::NucleusRestored if restores::is_restore(event) => Some(Self::Restore),
+            Reason::NucleusRestored => Some(Self::Rollback),
+            Reason::DatabaseLostWrites => Some(Self::DatabaseLostWrites),
+            Reason::SidecarRestored => Some(Self::SidecarRestored),
+            Reason::RecordsDiscarded => Some(Self::RecordsDiscarded),
             _ => None,
         }
     }
@@ -113,13 +114,15 @@ impl Tracker {
             self.permanent.push((cause, time));
             return;
         }
-        match (action.kind.as_str(), about) {
-            ("RECOVER", _) => self.interrupted.extend(
+        match (&action.kind, about) {
+            (ActionType::Recover, _) => self.interrupted.extend(
                 self.open
                     .extract_if(|_, intent| sidecar(intent) == *recorder),
             ),
-            ("GAP", Some(id)) => self.lost.push((id.to_owned(), time)),
-            ("SIDECAR", Some(id)) if has_returned() => self.lost.retain(|(lost, _)| lost != id),
+            (ActionType::Gap, Some(id)) => self.lost.push((id.to_owned(), time)),
+            (ActionType::Sidecar, Some(id)) if has_returned() => {
+                self.lost.retain(|(lost, _)| lost != id)
+            }
             _ => {}
         }
     }

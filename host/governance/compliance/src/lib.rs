@@ -12,7 +12,7 @@
 //! - An unknown figure is absent, and never zero.
 
 mod anomalies;
-pub mod erasures;
+mod erasures;
 mod error;
 pub mod export;
 mod filter;
@@ -30,7 +30,7 @@ pub mod tree;
 
 pub use anomalies::Anomaly;
 pub use error::Error;
-pub use filter::Filter;
+pub use filter::{CallerFilter, Filter};
 pub use gaps::Missing;
 pub use live::LiveDetector;
 pub use period::Period;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use jiff::civil::Date;
+use kgents_types::audit::Reason;
 use kgents_types::{FailureKind, is_label};
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ pub(crate) struct Loops(HashMap<String, Anomaly>);
 impl Loops {
     /// Adds an event. Returns the anomaly if the event is its request's first such refusal.
     pub fn add(&mut self, row: &Row<'_>, day: Date) -> Option<&Anomaly> {
-        if !row.is_interaction || row.reason()? != FailureKind::LoopDetected.code() {
+        if !row.is_interaction || row.reason()? != Reason::Failure(FailureKind::LoopDetected) {
             return None;
         }
         let event = &row.event.metadata.name;

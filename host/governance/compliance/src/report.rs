@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use jiff::civil::Date;
+use kgents_types::audit::{ActionType, Reason};
 use kgents_types::{is_label, slug};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -187,7 +188,7 @@ impl Counts {
         let spec = &row.event.spec;
         self.audit.events += 1;
         self.audit.with_trace += u64::from(row.has_trace());
-        self.audit.gaps += u64::from(spec.action.kind == "GAP");
+        self.audit.gaps += u64::from(spec.action.kind == ActionType::Gap);
         if !row.is_interaction {
             return;
         }
@@ -257,17 +258,22 @@ impl Counts {
             .inference
             .as_ref()
             .is_some_and(|call| call.provider.is_some());
-        let has_answered = matches!(row.reason(), None | Some("TOOL_ERROR" | "TASK_FAILED"));
+        let has_answered = matches!(
+            row.reason(),
+            None | Some(Reason::ToolError | Reason::TaskFailed)
+        );
         let was_sent = processing.sent
-            || (spec.action.kind == "INVOKE" && has_answered)
+            || (spec.action.kind == ActionType::Invoke && has_answered)
             || (is_current && has_provider);
         // After a failover the worst region counts: one outside the area, or else an unknown one.
         let earlier = processing.earlier_regions.iter();
         let region = earlier
-            .map(|it| Some(it).filter(|it| *it != kgents_audit::Processing::UNKNOWN_REGION))
+            .map(|region| {
+                Some(region).filter(|region| *region != kgents_audit::Processing::UNKNOWN_REGION)
+            })
             .fold(processing.to_region.as_ref(), |worst, next| {
-                std::cmp::min_by_key(worst, next, |it| {
-                    it.map_or(1, |it| 2 * u8::from(is_in_area(it)))
+                std::cmp::min_by_key(worst, next, |region| {
+                    region.map_or(1, |region| 2 * u8::from(is_in_area(region)))
                 })
             });
         match (&processing.data_class, region) {
@@ -358,8 +364,11 @@ impl Counts {
                 format!("{unsigned} records of `{origin}` are not signed yet, and are left out."),
             );
         }
-        let is_absent =
-            |cluster: &&String| !checkpoints.iter().any(|one| one.cluster() == *cluster);
+        let is_absent = |cluster: &&String| {
+            !checkpoints
+                .iter()
+                .any(|checkpoint| checkpoint.cluster() == *cluster)
+        };
         let absent: Vec<&str> = self
             .clusters
             .iter()

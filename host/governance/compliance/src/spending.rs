@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use kgents_audit::DecisionOutcome;
+use kgents_types::audit::ActionType;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -52,14 +53,14 @@ impl Usage {
         let is_refused = spec.decision.outcome == DecisionOutcome::Denied && !processing.sent;
         let is_call = row.is_interaction
             && !is_refused
-            && matches!(spec.action.kind.as_str(), "INVOKE" | "INFER");
+            && matches!(spec.action.kind, ActionType::Invoke | ActionType::Infer);
         let is_first = row.chain().is_none_or(|chain| chain.on_behalf_of.is_none());
         let tokens = |counts: bool| processing.tokens.filter(|_| counts).unwrap_or(0);
         let inference = processing.inference.as_ref();
         Self {
             requests: u64::from(is_call && is_first),
             calls: u64::from(is_call),
-            agent_tokens: tokens(is_call && spec.action.kind == "INVOKE"),
+            agent_tokens: tokens(is_call && spec.action.kind == ActionType::Invoke),
             model_tokens: tokens(inference.is_some()),
             cost_micros: inference.and_then(|call| call.cost_micros).unwrap_or(0),
         }
@@ -100,8 +101,13 @@ impl SpendingCounter {
     /// Returns `None` if there was no call.
     pub fn finish(self) -> Option<Spending> {
         let mut all: Vec<_> = self.0.into_iter().collect();
-        all.sort_by_cached_key(|(caller, it)| {
-            let size = (it.cost_micros, it.model_tokens, it.agent_tokens, it.calls);
+        all.sort_by_cached_key(|(caller, usage)| {
+            let size = (
+                usage.cost_micros,
+                usage.model_tokens,
+                usage.agent_tokens,
+                usage.calls,
+            );
             (Reverse(size), caller.clone())
         });
         let rest = all.split_off(all.len().min(CALLERS_MAX));
@@ -110,7 +116,7 @@ impl SpendingCounter {
             .map(|(caller, usage)| CallerUsage { caller, usage });
         let spending = Spending {
             by_original_caller: listed.collect(),
-            unlisted: rest.into_iter().map(|(_, it)| it).reduce(Usage::plus),
+            unlisted: rest.into_iter().map(|(_, usage)| usage).reduce(Usage::plus),
         };
         (!spending.by_original_caller.is_empty()).then_some(spending)
     }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use jiff::civil::Date;
 use kgents_audit::DecisionOutcome;
+use kgents_types::AdminOperation;
+use kgents_types::audit::{ActionType, Method};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +63,7 @@ impl ToolCounter {
     /// Counts an event of the period, if it is a tool call.
     pub fn add(&mut self, row: &Row<'_>) {
         let action = &row.event.spec.action;
-        let is_call = row.is_interaction && action.kind == "INVOKE";
+        let is_call = row.is_interaction && action.kind == ActionType::Invoke;
         let Some(tool) = action.tool.as_ref().filter(|_| is_call) else {
             return;
         };
@@ -125,21 +127,21 @@ impl ApprovalTracker {
         let (Some(id), None) = (&spec.action.approval, &row.event.metadata.recorded_by) else {
             return;
         };
-        match spec.action.kind.as_str() {
+        match spec.action.kind {
             // A call that cannot wait requests its approval in a denied `INVOKE`.
-            "HOLD_CALL" | "INVOKE" => {
+            ActionType::HoldCall | ActionType::Invoke => {
                 let (first, _) = self
                     .requests
                     .entry(id.clone())
                     .or_insert_with(|| (day, [row.caller(), row.origin()].map(str::to_owned)));
                 *first = day.min(*first);
             }
-            "APPROVE" if spec.decision.outcome == DecisionOutcome::Allowed => {
+            ActionType::Approve if spec.decision.outcome == DecisionOutcome::Allowed => {
                 self.decisions.push(Decision {
                     approval: id.clone(),
                     day,
                     by: row.caller().to_owned(),
-                    is_approved: spec.action.method == "GrantApproval",
+                    is_approved: spec.action.method == Method::Admin(AdminOperation::GrantApproval),
                 });
             }
             _ => {}
@@ -153,7 +155,11 @@ impl ApprovalTracker {
             requested: requested.count() as u64,
             ..ApprovalCounts::default()
         };
-        for decision in self.decisions.iter().filter(|one| period.has(one.day)) {
+        for decision in self
+            .decisions
+            .iter()
+            .filter(|decision| period.has(decision.day))
+        {
             if let Some((_, callers)) = self.requests.get(&decision.approval) {
                 counts.approved += u64::from(decision.is_approved);
                 counts.denied +=

@@ -11,6 +11,8 @@ use kgents_audit::{
     AgentAuditEvent, Chain, DecisionOutcome, Head, Keyring, Position, Trail, VerifierKey,
     consistency, last_head, note_at, verify_from,
 };
+use kgents_types::FailureKind;
+use kgents_types::audit::{ActionType, Method, Reason};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,20 +21,23 @@ use crate::error::Error;
 pub(crate) use scan::Scanner;
 
 /// The methods of events that the mesh records about itself.
-const NOTICES: [&str; 10] = [
-    "AgentRemoval",
-    "GatewayKey",
-    "Sidecar",
-    "Federation",
-    "Retention",
-    "Proposal",
-    "Recovery",
-    "ToolChange",
-    "PolicyChange",
-    "ExpireApproval",
+const NOTICES: [Method; 10] = [
+    Method::AgentRemoval,
+    Method::GatewayKey,
+    Method::Sidecar,
+    Method::Federation,
+    Method::Retention,
+    Method::Proposal,
+    Method::Recovery,
+    Method::ToolChange,
+    Method::PolicyChange,
+    Method::ExpireApproval,
 ];
 /// Refusal reasons that are not authorization denials.
-const THROTTLED: [&str; 2] = ["BUDGET_EXHAUSTED", "RATE_LIMITED"];
+const THROTTLED: [Reason; 2] = [
+    Reason::Failure(FailureKind::BudgetExhausted),
+    Reason::Failure(FailureKind::RateLimited),
+];
 
 /// The checkpoint up to which a trail is read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -93,13 +98,14 @@ impl<'a> Row<'a> {
         has_trail: impl Fn(&str) -> bool,
     ) -> Option<Self> {
         let spec = &event.spec;
-        let is_interaction = if matches!(spec.action.kind.as_str(), "OBSERVE" | "AUDIT") {
+        let is_interaction = if matches!(spec.action.kind, ActionType::Observe | ActionType::Audit)
+        {
             // Skip permitted reads, or dashboards and reports would count their own requests.
             spec.decision.outcome == DecisionOutcome::Denied
         } else if spec.agent.cluster != trail {
             // The originating cluster's erasure event does not say how each cluster decided.
-            spec.action.kind == "ERASE" || !has_trail(&spec.agent.cluster)
-        } else if NOTICES.contains(&spec.action.method.as_str()) {
+            spec.action.kind == ActionType::Erase || !has_trail(&spec.agent.cluster)
+        } else if NOTICES.contains(&spec.action.method) {
             // A refused connection is a denial like any other.
             spec.decision.outcome == DecisionOutcome::Denied
         } else {
@@ -107,7 +113,8 @@ impl<'a> Row<'a> {
         };
         // An approved call has an event of its own. The wait was still paired above, because it
         // stands for the `INVOKE` of the sidecar that relayed the call. Only a nucleus holds calls.
-        let is_wait = spec.action.kind == "HOLD_CALL" && event.metadata.recorded_by.is_none();
+        let is_wait =
+            spec.action.kind == ActionType::HoldCall && event.metadata.recorded_by.is_none();
         Some(Self {
             event,
             time: parse_timestamp(&spec.timestamp)?,
@@ -151,15 +158,18 @@ impl<'a> Row<'a> {
         self.chain().map_or(own, |chain| &chain.request)
     }
 
-    /// The code of its denial or failure.
-    pub fn reason(&self) -> Option<&str> {
-        self.event
-            .spec
-            .decision
-            .reason
-            .as_deref()?
-            .split(' ')
-            .next()
+    /// The reason of its denial or failure, without any text after the code.
+    pub fn reason(&self) -> Option<Reason> {
+        match self.event.spec.decision.reason.as_ref()? {
+            Reason::Other(_) => self.reason_code().map(Reason::from),
+            known => Some(known.clone()),
+        }
+    }
+
+    /// [`Self::reason`] as text.
+    pub fn reason_code(&self) -> Option<&str> {
+        let reason = self.event.spec.decision.reason.as_ref()?;
+        reason.as_str().split(' ').next()
     }
 
     pub(crate) fn is_throttled(&self) -> bool {

@@ -26,5 +26,5 @@ pub use proposal::{
     Author, Check, Draft, Phase, Proposal, ProposalList, ProposalSummary, Risk, Step, Term,
 };
 
-pub use target::{Kind, Target};
-pub use world::{Effect, Review, World, WriteError};
+pub use target::{InvalidTarget, Kind, Target};
+pub use world::{Effect, Review, World, WorldError, WriteError};

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 
 use kgents_storage_api::Documents;
 use kgents_types::validate::invalid;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind, error_chain};
 use tokio::sync::Mutex;
 
 use crate::proposal::{Author, Draft, Phase, Proposal, Step};
@@ -55,7 +55,7 @@ impl Proposals {
     /// Lists all proposals, newest first.
     pub fn list(&self) -> Vec<Arc<Proposal>> {
         let mut all: Vec<_> = self.store.all().values().cloned().collect();
-        all.sort_by_key(|one| std::cmp::Reverse(one.created_ms));
+        all.sort_by_key(|proposal| std::cmp::Reverse(proposal.created_ms));
         all
     }
 
@@ -97,8 +97,10 @@ impl Proposals {
             .store
             .all()
             .values()
-            .filter(|one| {
-                one.proposer == proposer && one.tenant == tenant && !one.phase.is_terminal()
+            .filter(|proposal| {
+                proposal.proposer == proposer
+                    && proposal.tenant == tenant
+                    && !proposal.phase.is_terminal()
             })
             .count()
             >= OPEN_OF_ONE_MAX
@@ -206,7 +208,7 @@ impl Proposals {
         let (ended, open): (Vec<_>, Vec<_>) = self
             .list()
             .into_iter()
-            .partition(|one| one.phase.is_terminal());
+            .partition(|proposal| proposal.phase.is_terminal());
         let mut counts = HashMap::<_, usize>::new();
         for proposal in &ended {
             let count = counts.entry(&proposal.tenant).or_default();
@@ -280,10 +282,10 @@ impl Proposals {
             Phase::Approved => Some(confirm(&**world, current, &self.list()).await),
             Phase::Merging => match world.write(target, before, after).await {
                 Err(WriteError::Changed) => to(Phase::Superseded, SUPERSEDED),
-                Err(WriteError::Failed(why)) => to(Phase::RollingBack, &why),
+                Err(WriteError::Failed(error)) => to(Phase::RollingBack, &error_chain(&*error)),
                 Ok(()) => match world.verify(current).await {
                     Ok(()) => to(Phase::Merged, "in force"),
-                    Err(why) => to(Phase::RollingBack, &why),
+                    Err(error) => to(Phase::RollingBack, &error_chain(&*error)),
                 },
             },
             Phase::RollingBack => {
@@ -297,9 +299,12 @@ impl Proposals {
                         Phase::Failed,
                         &format!("not rolled back, since the target has changed again: {cause}"),
                     ),
-                    Err(WriteError::Failed(why)) if gives_up => to(
+                    Err(WriteError::Failed(error)) if gives_up => to(
                         Phase::Failed,
-                        &format!("the rollback failed, so restore the target yourself: {why}"),
+                        &format!(
+                            "the rollback failed, so restore the target yourself: {}",
+                            error_chain(&*error)
+                        ),
                     ),
                     Err(WriteError::Failed(_)) => None,
                 }
@@ -315,6 +320,7 @@ impl Proposals {
         message: String,
     ) -> Result<Arc<Proposal>, Failure> {
         let event = self.world.record(&proposal, by).await?;
+        tracing::debug!(proposal = proposal.id, target = %proposal.target, phase = ?proposal.phase, event, "proposal took a step");
         proposal.steps.push(Step {
             at_ms: self.world.now_ms(),
             phase: proposal.phase,

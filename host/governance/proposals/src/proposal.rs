@@ -1,5 +1,6 @@
 //! A proposal, as it is stored and served.
 
+use kgents_types::caller::{CallerRef, PrincipalKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -223,7 +224,8 @@ impl Proposal {
         let has_person = self
             .approvers
             .iter()
-            .any(|id| id.rsplit('/').nth(1) == Some("users"));
+            .filter_map(|id| CallerRef::of(id))
+            .any(|approver| approver.kind() == PrincipalKind::User);
         self.risk.as_ref().is_some_and(|risk| {
             self.approvers.len() >= risk.approvals.into() && (has_person || !risk.needs_person)
         })

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kgents_types::error_chain;
+
 use crate::proposal::{Phase, Proposal, Risk};
 use crate::world::{Review, World};
 
@@ -38,7 +40,12 @@ pub(crate) async fn review(
         .filter(|other| other.id != proposal.id && other.tenant == proposal.tenant)
         .filter_map(|other| proposal.created_ms.checked_sub(other.created_ms))
         .collect();
-    let assessed = failed.map_or_else(|| world.assess(&reviewed, effect, lines, others_ms), Err);
+    let assessed = match failed {
+        Some(check) => Err(check),
+        None => world
+            .assess(&reviewed, effect, lines, others_ms)
+            .map_err(|error| error_chain(&*error)),
+    };
     let (phase, message) = match &assessed {
         Err(why) => (Phase::Failed, why.clone()),
         Ok(risk) if risk.approvals == 0 => (
@@ -47,7 +54,8 @@ pub(crate) async fn review(
         ),
         Ok(risk) => (Phase::Reviewing, needed(risk)),
     };
-    (reviewed.phase, reviewed.risk) = (phase, assessed.ok());
+    reviewed.phase = phase;
+    reviewed.risk = assessed.ok();
     (reviewed, message)
 }
 

@@ -43,10 +43,17 @@ pub struct Target {
     pub name: String,
 }
 
-impl TryFrom<String> for Target {
-    type Error = String;
+/// A text is not a [`Target`].
+#[derive(Debug, thiserror::Error)]
+#[error("`{text}` is not KIND/NAME, with a name in lower case and a kind of {KINDS:?}")]
+pub struct InvalidTarget {
+    text: String,
+}
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for Target {
+    type Error = InvalidTarget;
+
+    fn try_from(text: String) -> Result<Self, InvalidTarget> {
         let parse = || {
             let (kind, rest) = text.split_once('/')?;
             let kind = KINDS
@@ -65,11 +72,8 @@ impl TryFrom<String> for Target {
                     name: name.to_owned(),
                 })
         };
-        parse().ok_or_else(|| {
-            format!(
-                "`{}` is not KIND/NAME, with a name in lower case and a kind of {KINDS:?}",
-                kgents_types::json::clip(&text, 200)
-            )
+        parse().ok_or_else(|| InvalidTarget {
+            text: kgents_types::json::clip(&text, 200),
         })
     }
 }

@@ -49,7 +49,13 @@ impl World for Memory {
         })
     }
 
-    fn assess(&self, _: &Proposal, _: Effect, _: u32, others_ms: Vec<u64>) -> Result<Risk, String> {
+    fn assess(
+        &self,
+        _: &Proposal,
+        _: Effect,
+        _: u32,
+        others_ms: Vec<u64>,
+    ) -> Result<Risk, WorldError> {
         let approvals = self.0.lock().unwrap().approvals;
         Ok(Risk {
             score: others_ms.len() as f64,
@@ -77,7 +83,7 @@ impl World for Memory {
         })
     }
 
-    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), String>> {
+    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), WorldError>> {
         if proposal.target.name == "stuck" {
             self.1.notify_one();
             return Box::pin(pending());

@@ -27,13 +27,19 @@ pub struct Effect {
     pub tests: i32,
 }
 
+/// A failure of a [`World`], whose implementation defines the type. The proposal's history gets its
+/// message and those of its sources.
+pub type WorldError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Why a target was not written.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// The target has neither the expected text nor the new text.
+    #[error("the target has changed")]
     Changed,
     /// It could not be written, or the result is unknown.
-    Failed(String),
+    #[error(transparent)]
+    Failed(WorldError),
 }
 
 /// The targets, the decider, the audit trail and the clock.
@@ -52,7 +58,7 @@ pub trait World: Send + Sync {
         effect: Effect,
         lines: u32,
         others_ms: Vec<u64>,
-    ) -> Result<Risk, String>;
+    ) -> Result<Risk, WorldError>;
 
     /// Replaces the text `from` by `to`. Succeeds if the target has `to` already.
     fn write<'a>(
@@ -63,7 +69,7 @@ pub trait World: Send + Sync {
     ) -> BoxFuture<'a, Result<(), WriteError>>;
 
     /// Waits until a written change is in force, or has failed.
-    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), String>>;
+    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), WorldError>>;
 
     /// Waits until a restored target is in force again, where that can be known.
     fn restored(&self) -> BoxFuture<'_, ()> {

@@ -3,6 +3,8 @@
 use kgents_audit::DecisionOutcome;
 use kgents_audit::event::GENERATED;
 use kgents_compliance::Row;
+use kgents_types::FailureKind;
+use kgents_types::audit::{ActionType, Reason};
 use serde::{Deserialize, Serialize};
 
 use crate::totals::Totals;
@@ -32,7 +34,8 @@ impl<Name> Key<Name> {
     pub fn try_map<T>(self, mut convert: impl FnMut(Name) -> Option<T>) -> Option<Key<T>> {
         let caller = convert(self.caller)?;
         let user = convert(self.user)?;
-        let mut optional = |name: Option<Name>| name.map_or(Some(None), |it| convert(it).map(Some));
+        let mut optional =
+            |name: Option<Name>| name.map_or(Some(None), |name| convert(name).map(Some));
         Some(Key {
             caller,
             user,
@@ -52,11 +55,19 @@ impl<'a> Key<&'a str> {
         let processing = &row.event.spec.processing;
         // The target of a message is `mesh` until the router has chosen an agent.
         let is_unrouted = action.target.is_empty() || (action.target == "mesh" && !processing.sent);
-        let (agent, model) = match action.kind.as_str() {
-            "INVOKE" if is_unrouted || row.reason() == Some("UNKNOWN_AGENT") => (Some(NONE), None),
-            "INVOKE" => (Some(action.target.as_str()), None),
-            "INFER" => {
-                let used = processing.inference.as_ref().map(|it| it.model.as_str());
+        let (agent, model) = match action.kind {
+            ActionType::Invoke
+                if is_unrouted
+                    || row.reason() == Some(Reason::Failure(FailureKind::UnknownAgent)) =>
+            {
+                (Some(NONE), None)
+            }
+            ActionType::Invoke => (Some(action.target.as_str()), None),
+            ActionType::Infer => {
+                let used = processing
+                    .inference
+                    .as_ref()
+                    .map(|call| call.model.as_str());
                 let asked = action.target.strip_prefix("model:");
                 (None, used.or(asked).or(Some(NONE)))
             }
@@ -68,7 +79,9 @@ impl<'a> Key<&'a str> {
             agent,
             tool: action.tool.as_deref(),
             model,
-            is_delegated: row.chain().is_some_and(|it| it.on_behalf_of.is_some()),
+            is_delegated: row
+                .chain()
+                .is_some_and(|chain| chain.on_behalf_of.is_some()),
             is_generated: action.input_hash == GENERATED,
         };
         key.try_map(|name| name.get(..name.floor_char_boundary(NAME_BYTES_MAX)))

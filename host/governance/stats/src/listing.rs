@@ -56,7 +56,9 @@ impl Counter {
         let older = loop {
             let newest = search.newest(snapshot.first_kept..before);
             if let Some(&(end, number)) = days.peek()
-                && newest.as_ref().is_none_or(|it| it.end < end.min(before))
+                && newest
+                    .as_ref()
+                    .is_none_or(|records| records.end < end.min(before))
             {
                 days.pop();
                 if let Some(day) = snapshot.day(number)? {
@@ -94,7 +96,7 @@ impl Counter {
         let bookmark = search.bookmarks.range(..=records.start).next_back();
         let replay = self.log.replay(Position::at(records.start));
         let mut found = Vec::new();
-        for item in replay.resuming(bookmark.map(|(_, it)| *it)) {
+        for item in replay.resuming(bookmark.map(|(_, bookmark)| *bookmark)) {
             let (position, record) = item?;
             if let (true, Record::Outcome(outcome)) = (position.index() < records.end, record) {
                 let call = search.call_of(&outcome.event, &self.cluster);
@@ -114,10 +116,10 @@ type Found = (String, ListedCall);
 /// Adds a call, unless it is a sidecar's record of one that the nucleus has recorded too.
 fn add_once(calls: &mut Vec<Found>, (name, call): Found) {
     let is_relayed = name != call.event;
-    let is_same = |(other, it): &&mut Found| {
+    let is_same = |(other, known): &&mut Found| {
         *other == name
-            && it.labels.caller_id == call.labels.caller_id
-            && is_relayed == (*other == it.event)
+            && known.labels.caller_id == call.labels.caller_id
+            && is_relayed == (*other == known.event)
     };
     match calls.iter_mut().find(is_same) {
         Some((_, known)) if is_relayed => *known = call,
@@ -195,10 +197,15 @@ impl<'a> Search<'a> {
             let end_ms = start_ms + day.width_at(minute) * MINUTE_MS;
             let overlaps = start_ms < self.range.until_ms && end_ms > self.range.since_ms;
             if overlaps && bucket.entries().any(is_candidate) {
-                (self.candidates).push((bucket.records.end, bucket.records.start));
+                self.candidates
+                    .push((bucket.records.end, bucket.records.start));
             }
         }
-        (self.bookmarks).extend(day.bookmarks().iter().map(|it| (it.index(), *it)));
+        self.bookmarks.extend(
+            day.bookmarks()
+                .iter()
+                .map(|bookmark| (bookmark.index(), *bookmark)),
+        );
     }
 
     fn call_of(&self, event: &AgentAuditEvent, cluster: &str) -> Option<Found> {
@@ -212,22 +219,27 @@ impl<'a> Search<'a> {
             && !metadata.caller_unverified
             && (metadata.caller_event.is_some() || key.model.is_some());
         let is_match = (self.range.since_ms..self.range.until_ms).contains(&start_ms)
-            && self.outcome.is_none_or(|it| it == spec.decision.outcome)
+            && self
+                .outcome
+                .is_none_or(|outcome| outcome == spec.decision.outcome)
             && !(self.is_first_only && key.is_delegated)
             && self
                 .selection
                 .group
-                .is_none_or(|it| self.is_member(&row, it));
+                .is_none_or(|group| self.is_member(&row, group));
         let call = (is_match && !is_repeated).then(|| ListedCall {
             event: metadata.name.to_string(),
             request: row.request().to_owned(),
             start_ms,
             labels: self.selection.labels(key),
             outcome: spec.decision.outcome,
-            reason: row.reason().map(str::to_owned),
+            reason: row.reason_code().map(str::to_owned),
             latency_ms: spec.decision.latency_ms,
             tokens: spec.processing.tokens.unwrap_or(0),
-            cost: row.spending().last().map_or(0.0, |it| *it as f64 / 1e6),
+            cost: row
+                .spending()
+                .last()
+                .map_or(0.0, |micros| *micros as f64 / 1e6),
             generated: key.is_generated,
         })?;
         let at_caller = metadata.caller_event.as_ref().unwrap_or(&call.event);
@@ -236,14 +248,14 @@ impl<'a> Search<'a> {
 
     fn is_member(&self, row: &Row<'_>, group: &str) -> bool {
         let metadata = &row.event.metadata;
-        let (groups, digest) = match row.chain().filter(|it| it.on_behalf_of.is_some()) {
+        let (groups, digest) = match row.chain().filter(|chain| chain.on_behalf_of.is_some()) {
             Some(chain) => (&chain.origin_groups, &chain.origin_groups_digest),
             None => (&metadata.groups, &metadata.groups_digest),
         };
         if digest.is_some() || metadata.group_count.is_none() || metadata.caller_unverified {
             self.members.contains(row.origin())
         } else {
-            groups.iter().any(|it| it == group) || (groups.is_empty() && group == NONE)
+            groups.iter().any(|own| own == group) || (groups.is_empty() && group == NONE)
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Selects the calls that a question is about and that its viewer may see, and names them. Pure.
 
-use kgents_ports::principal::{escape_name, removal_id};
+use kgents_compliance::CallerFilter;
+use kgents_types::caller::{CallerRef, is_spiffe_id};
 
 use crate::call::{Key, NONE};
 use crate::model::Labels;
@@ -15,6 +16,8 @@ pub struct Viewer {
     pub own_only: Option<String>,
     /// The mesh's trust domain. Its callers are named without it.
     pub trust_domain: String,
+    /// The prefixes that the mesh's issuers put before their users' names.
+    pub user_prefixes: Vec<String>,
     /// The currency of the prices.
     pub currency: String,
 }
@@ -22,8 +25,8 @@ pub struct Viewer {
 /// The filters of a question.
 pub(crate) struct Selection<'a> {
     pub viewer: &'a Viewer,
-    /// For the caller and the user: the given name, and its form in a SPIFFE ID.
-    callers: [Option<(&'a str, String)>; 2],
+    /// The caller and the user.
+    callers: [Option<CallerFilter>; 2],
     pub group: Option<&'a str>,
     /// The agent, the tool and the model.
     targets: [Option<&'a str>; 3],
@@ -33,9 +36,10 @@ impl<'a> Selection<'a> {
     /// Takes the filters `caller`, `user`, `group`, `agent`, `tool` and `model`.
     pub fn new(viewer: &'a Viewer, filters: [&'a Option<String>; 6]) -> Self {
         let [caller, user, group, agent, tool, model] = filters.map(Option::as_deref);
+        let prefixes: Vec<&str> = viewer.user_prefixes.iter().map(String::as_str).collect();
         Self {
             viewer,
-            callers: [caller, user].map(|name| name.map(|name| (name, escape_name(name)))),
+            callers: [caller, user].map(|name| name.map(|name| CallerFilter::new(name, &prefixes))),
             group,
             targets: [agent, tool, model],
         }
@@ -53,16 +57,10 @@ impl<'a> Selection<'a> {
             },
             _ => key,
         };
-        let is_named = |(wanted, id): (&Option<(&str, String)>, &str)| {
-            wanted.as_ref().is_none_or(|(given, escaped)| {
-                let name = id.rsplit('/').next().unwrap_or(id);
-                id == *given || name == *given || removal_id(name) == removal_id(escaped)
-            })
-        };
         let mut callers = self.callers.iter().zip([key.caller, key.user]);
         let mut targets = self.targets.iter().zip([key.agent, key.tool, key.model]);
-        let is_match =
-            callers.all(is_named) && targets.all(|(it, name)| it.is_none() || *it == name);
+        let is_match = targets.all(|(wanted, name)| wanted.is_none() || *wanted == name)
+            && callers.all(|(wanted, id)| wanted.as_ref().is_none_or(|wanted| wanted.matches(id)));
         is_match.then_some(key)
     }
 
@@ -78,12 +76,11 @@ impl<'a> Selection<'a> {
     /// The labels of a key in a response. An empty caller or user is left out.
     pub fn labels(&self, key: Key<&str>) -> Labels {
         let name = |id: &str| {
-            let path = id.strip_prefix("spiffe://");
-            let path = path.and_then(|it| it.strip_prefix(self.viewer.trust_domain.as_str()));
-            let name = path.and_then(|it| it.strip_prefix('/')?.split_once('/'));
-            (!id.is_empty()).then(|| name.map_or(id, |(_, name)| name).to_owned())
+            let home = &self.viewer.trust_domain;
+            let name = CallerRef::of(id).map_or(id, |caller| caller.cedar_id(home));
+            (!id.is_empty()).then(|| name.to_owned())
         };
-        let id = |id: &str| id.starts_with("spiffe://").then(|| id.to_owned());
+        let id = |id: &str| is_spiffe_id(id).then(|| id.to_owned());
         Labels {
             caller: name(key.caller),
             caller_id: id(key.caller),

@@ -175,7 +175,9 @@ impl Question<'_> {
                 && bucket.records.end > snapshot.first_kept
             {
                 let step = self.steps_ms.partition_point(|start| *start <= at_ms) - 1;
-                (bucket.entries()).for_each(|(key, totals)| visit(step, key, &totals));
+                bucket
+                    .entries()
+                    .for_each(|(key, totals)| visit(step, key, &totals));
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_types::audit::{ActionType, RoutingMethod};
 use smol_str::SmolStr;
 
 use crate::model::{BUCKETS_PER_OCTAVE, Edge, Routing, Status, Traffic};
@@ -56,8 +57,8 @@ impl Activity {
         {
             let sum = &mut slot.routing;
             sum.decisions += 1;
-            sum.cache_hits += u64::from(routing.method == "cache");
-            sum.fallbacks += u64::from(routing.method == "fallback");
+            sum.cache_hits += u64::from(routing.method == RoutingMethod::Cache);
+            sum.fallbacks += u64::from(routing.method == RoutingMethod::Fallback);
             let bucket = ((took_us.max(1) as f64).log2() * BUCKETS_PER_OCTAVE).ceil() as usize;
             sum.latency_buckets
                 .resize(sum.latency_buckets.len().max(bucket + 1), 0);
@@ -66,7 +67,7 @@ impl Activity {
                 .into_iter()
                 .for_each(|count| *count += 1);
         }
-        if !matches!(spec.action.kind.as_str(), "INVOKE" | "INFER") {
+        if !matches!(spec.action.kind, ActionType::Invoke | ActionType::Infer) {
             return;
         }
         // Each call counts only in its caller's cluster, so that cluster totals can be summed.

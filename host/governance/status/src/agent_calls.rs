@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use kgents_audit::AgentAuditEvent;
+use kgents_types::audit::Reason;
 use smol_str::SmolStr;
 
 use crate::activity::WINDOW_MS;
@@ -11,13 +12,12 @@ use crate::model::{AgentCalls, BUCKETS_PER_OCTAVE, FailedCall};
 /// The window moves in these steps. Each agent has its own slots, so they are few.
 const SLOT_MS: u64 = 30_000;
 /// The one failure that is an agent's own, but has no `fault`.
-const TASK_FAILED: &str = "TASK_FAILED";
 
 impl AgentCalls {
     /// Whether at least five calls, and four in five, have failed, the latest as a failed task. Such a
     /// task is no fault and ejects no agent, but some agents report each of their errors that way.
     pub fn are_failed_tasks(&self) -> bool {
-        let is_task = |failure: &FailedCall| failure.reason == TASK_FAILED;
+        let is_task = |failure: &FailedCall| failure.reason == Reason::TaskFailed.as_str();
         self.failed >= 5
             && self.failed * 5 >= self.count * 4
             && self.last_failure.as_ref().is_some_and(is_task)
@@ -54,7 +54,11 @@ impl CallCounter {
             .agents
             .entry(event.spec.action.target.clone())
             .or_default();
-        let failed_task = decision.reason.as_deref().filter(|it| *it == TASK_FAILED);
+        let failed_task = decision
+            .reason
+            .as_ref()
+            .filter(|reason| **reason == Reason::TaskFailed)
+            .map(Reason::as_str);
         let reason = decision.fault.as_deref().or(failed_task);
         if let Some(reason) = reason {
             counts.last_failure = Some(FailedCall {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_types::audit::{ActionType, Method};
 
 /// Bounds memory. The trail also names agents that were removed long ago.
 const AGENTS_MAX: usize = 100_000;
@@ -18,10 +19,10 @@ impl Metering {
     pub fn add(&mut self, event: &AgentAuditEvent) {
         let spec = &event.spec;
         let action = &event.spec.action;
-        let is_message = action.kind == "INVOKE"
+        let is_message = action.kind == ActionType::Invoke
             && matches!(
-                action.method.as_str(),
-                "SendMessage" | "SendStreamingMessage"
+                action.method,
+                Method::SendMessage | Method::SendStreamingMessage
             );
         let has_tokens = spec.processing.tokens.is_some();
         let has_answered =

@@ -5,7 +5,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::model::{ALERTS, AgentCalls, ListedAgent, Status};
+use crate::model::{AgentCalls, ListedAgent, Status};
+use crate::names::AlertName;
 
 /// The most agents that have series of their own: about 0.6 MB in a scrape.
 pub const AGENT_LABELS_MAX: usize = 1000;
@@ -72,7 +73,7 @@ fn named_gauges<'a>(status: &'a Status) -> [(&'static str, &'static str, Series<
         (
             "kgents_status_agent_state",
             "1 for the current state of an agent: healthy, degraded, failed, unknown or paused",
-            by_agent(&|agent| Some((Some(("state", &agent.state)), 1.0))),
+            by_agent(&|agent| Some((Some(("state", agent.state.as_str())), 1.0))),
         ),
         (
             "kgents_status_agent_calls_failing",
@@ -126,7 +127,7 @@ fn gauges(status: &Status) -> [(&'static str, &'static str, Series<'_>); 15] {
     let proposals = &status.proposals;
     let top =
         tokens.and_then(|it| Some(it.top_consumers.first()?.1 as f64 / it.used.max(1) as f64));
-    let fires = |name: &str| f64::from(status.alerts.iter().any(|alert| alert.name == name));
+    let fires = |name: &AlertName| f64::from(status.alerts.iter().any(|alert| alert.name == *name));
     [
         (
             "kgents_status_agents",
@@ -222,9 +223,10 @@ fn gauges(status: &Status) -> [(&'static str, &'static str, Series<'_>); 15] {
         (
             "kgents_status_alert",
             "1 while the alert fires, otherwise 0",
-            ALERTS
-                .map(|name| (vec![("alert", name)], fires(name)))
-                .into(),
+            AlertName::known()
+                .iter()
+                .map(|name| (vec![("alert", name.label())], fires(name)))
+                .collect(),
         ),
         (
             "kgents_status_requests",

@@ -3,36 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::names::{AgentState, AlertName};
+
 use crate::approvals::WaitingApprovals;
 
 /// Latency buckets for each doubling, so that a percentile is at most 19 % too high.
 pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
-
-/// The names of all alerts. Each has a Prometheus rule and a runbook entry.
-pub const ALERTS: [&str; 22] = [
-    "AgentCallsFailing",
-    "AgentsFailed",
-    "Anomalies",
-    "AuditFailing",
-    "BudgetExceeded",
-    "BudgetNearLimit",
-    "BudgetProjectedOver",
-    "ClusterUnreachable",
-    "ConfigurationDiffers",
-    "CredentialsExpiring",
-    "DatabaseNotDurable",
-    "DatabaseUnreachable",
-    "DecidersUnreachable",
-    "DiskFilling",
-    "LoopDetected",
-    "NoStandby",
-    "PoliciesInvalid",
-    "ProposalBacklog",
-    "ReflexesNotInForce",
-    "RetentionFailing",
-    "SidecarNotJoined",
-    "StatusStale",
-];
 
 /// The status of one or more clusters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -161,12 +137,13 @@ pub struct Agents {
 }
 
 /// One agent's health and calls.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ListedAgent {
     /// Its name.
     pub name: String,
     /// `healthy`, `degraded`, `failed`, `unknown` or `paused`.
-    pub state: String,
+    #[schemars(with = "String")]
+    pub state: AgentState,
     /// Whether the alert `AgentCallsFailing` is about this agent.
     pub has_failing_calls: bool,
     /// Absent if it has had none.
@@ -284,10 +261,11 @@ pub struct Traffic {
 }
 
 /// A condition that needs an operator.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Alert {
-    /// One of [`ALERTS`].
-    pub name: String,
+    /// Its name, such as `BudgetExceeded`.
+    #[schemars(with = "String")]
+    pub name: AlertName,
     /// The cluster in which it fires.
     pub cluster: String,
     /// The cause.
@@ -359,8 +337,9 @@ impl Tokens {
     pub fn add(&mut self, other: Self) {
         self.budget = self.budget.saturating_add(other.budget);
         self.used = self.used.saturating_add(other.used);
-        self.used_of_other_budgets =
-            (self.used_of_other_budgets).saturating_add(other.used_of_other_budgets);
+        self.used_of_other_budgets = self
+            .used_of_other_budgets
+            .saturating_add(other.used_of_other_budgets);
         self.burn_per_minute = self
             .burn_per_minute
             .zip(other.burn_per_minute)

@@ -1,6 +1,9 @@
 //! The status as rows of text.
 
+use kgents_types::caller::{display_account, display_path};
+
 use crate::model::{AgentCalls, Status, Tokens};
+use crate::names::AgentState;
 
 impl Status {
     /// The six panels as labels and values, which every text view shows.
@@ -12,19 +15,21 @@ impl Status {
             )
         };
         let count = |label: &str, value: u64| row(label, Some(number(value)));
-        let percent = |share: f64| format!("{:.1}%", share * 100.0);
-        let share = |part: u64, total: u64| percent(part as f64 / total.max(1) as f64);
+
         let agents = &self.agents;
         let routing = self.routing.as_ref();
         let tokens = self.tokens.as_ref();
         let proposals = &self.proposals;
         let ailing = |label: &str, value: u64| {
-            let paused = agents.listed.iter().filter(|it| it.state == "paused");
+            let paused = agents
+                .listed
+                .iter()
+                .filter(|agent| agent.state == AgentState::Paused);
             let names: Vec<&str> = agents
                 .ailing
                 .iter()
-                .map(|(name, health)| (name, health))
-                .chain(paused.map(|it| (&it.name, &it.state)))
+                .map(|(name, health)| (name, health.as_str()))
+                .chain(paused.map(|agent| (&agent.name, agent.state.as_str())))
                 .filter(|(_, health)| label.eq_ignore_ascii_case(health))
                 .map(|(name, _)| name.as_str())
                 .take(3)
@@ -59,7 +64,7 @@ impl Status {
             .iter()
             .map(|alert| {
                 (
-                    alert.name.clone(),
+                    alert.name.to_string(),
                     if self.clusters.len() > 1 {
                         format!("{}: {}", alert.cluster, alert.message)
                     } else {
@@ -70,10 +75,10 @@ impl Status {
             .collect();
         alerts.splice(
             0..0,
-            self.missing.iter().map(|one| {
+            self.missing.iter().map(|missing| {
                 (
-                    format!("No status from {}", one.cluster),
-                    one.reason.clone(),
+                    format!("No status from {}", missing.cluster),
+                    missing.reason.clone(),
                 )
             }),
         );
@@ -83,7 +88,7 @@ impl Status {
         let other_budgets = self.other_budgets.iter().take(3).map(|budget| {
             let used = number(budget.used);
             let limit = number(budget.limit);
-            let label = format!("{} ({})", budget.account, budget.window);
+            let label = format!("{} ({})", display_account(&budget.account), budget.window);
             row(&label, Some(format!("{used} of {limit}")))
         });
         let unlisted = self.other_budgets.len().saturating_sub(3);
@@ -128,30 +133,32 @@ impl Status {
                 vec![
                     row(
                         "Cache hit rate",
-                        routing.map(|it| percent(it.cache_hit_rate)),
+                        routing.map(|routing| percent(routing.cache_hit_rate)),
                     ),
                     row(
                         "P99 latency",
-                        routing.map(|it| format!("{:.2} ms", it.p99_ms)),
+                        routing.map(|routing| format!("{:.2} ms", routing.p99_ms)),
                     ),
-                    row("Fallback rate", routing.map(|it| percent(it.fallback_rate))),
-                    row("Decisions", routing.map(|it| number(it.decisions))),
+                    row(
+                        "Fallback rate",
+                        routing.map(|routing| percent(routing.fallback_rate)),
+                    ),
+                    row(
+                        "Decisions",
+                        routing.map(|routing| number(routing.decisions)),
+                    ),
                 ],
             ),
             (
                 "Token economy",
                 [
-                    row("Daily budget", tokens.map(|it| number(it.budget))),
+                    row("Daily budget", tokens.map(|tokens| number(tokens.budget))),
                     row("Used", tokens.map(used_today)),
-                    row("Projected", tokens.and_then(|it| it.projected).map(number)),
                     row(
-                        "Top consumer",
-                        tokens.and_then(|it| {
-                            it.top_consumers
-                                .first()
-                                .map(|(name, used)| format!("{name} ({})", share(*used, it.used)))
-                        }),
+                        "Projected",
+                        tokens.and_then(|tokens| tokens.projected).map(number),
                     ),
+                    row("Top consumer", tokens.and_then(top_consumer)),
                 ]
                 .into_iter()
                 .chain(other_budgets)
@@ -166,7 +173,10 @@ impl Status {
                     count("Auto-merged today", proposals.auto_merged_today),
                     count("Rejected today", proposals.rejected_today),
                     count("Review queue", proposals.human_queue),
-                    row("Waiting approvals", self.approvals.map(|it| it.text())),
+                    row(
+                        "Waiting approvals",
+                        self.approvals.map(|approvals| approvals.text()),
+                    ),
                 ],
             ),
             ("Cross-cluster traffic", traffic),
@@ -228,6 +238,23 @@ impl AgentCalls {
 }
 
 /// Today's tokens, and how full the daily budgets are.
+fn percent(share: f64) -> String {
+    format!("{:.1}%", share * 100.0)
+}
+
+fn share(part: u64, total: u64) -> String {
+    percent(part as f64 / total.max(1) as f64)
+}
+
+fn top_consumer(tokens: &Tokens) -> Option<String> {
+    let (name, used) = tokens.top_consumers.first()?;
+    Some(format!(
+        "{} ({})",
+        display_path(name),
+        share(*used, tokens.used)
+    ))
+}
+
 fn used_today(tokens: &Tokens) -> String {
     let of_daily = tokens.used.saturating_sub(tokens.used_of_other_budgets);
     let percent = of_daily as f64 / tokens.budget.max(1) as f64 * 100.0;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderValue, header};
 use kgents_approvals::{Approval, Kind};
 use kgents_ports::blocking;
+use kgents_types::caller::{PrincipalKind, display_path};
 use kgents_upstream::dial::InternalHttpClient;
 use serde_json::json;
 
@@ -15,6 +16,18 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
+/// Why a notification was not delivered. It has no source, since that would have the URL, which is
+/// often the secret.
+#[derive(Debug, thiserror::Error)]
+enum PostError {
+    #[error("it answered {0}")]
+    Status(http::StatusCode),
+    #[error("it cannot be reached")]
+    Unreachable,
+    #[error("it timed out")]
+    Timeout,
+}
+
 /// The operator's URL for notifications.
 pub(crate) struct Webhook {
     url: String,
@@ -22,9 +35,8 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
-    pub fn new(url: String) -> Result<Self, String> {
-        let client = InternalHttpClient::new(TIMEOUT)
-            .map_err(|error| format!("cannot set up TLS: {error}"))?;
+    pub fn new(url: String) -> std::io::Result<Self> {
+        let client = InternalHttpClient::new(TIMEOUT)?;
         Ok(Self { url, client })
     }
 
@@ -36,6 +48,7 @@ impl Webhook {
             for approval in service.store.unannounced(service.context.now_ms()) {
                 match self.post(&approval, service.context.cluster()).await {
                     Ok(()) => {
+                        tracing::debug!(approval = approval.id, "notified the approvals webhook");
                         let store = Arc::clone(&service.store);
                         has_failed |= blocking(move || store.announced(&approval.id))
                             .await
@@ -44,7 +57,7 @@ impl Webhook {
                     Err(cause) => {
                         tracing::warn!(
                             approval = approval.id,
-                            cause,
+                            cause = cause.to_string(),
                             "cannot notify `approvals.webhook`; retrying"
                         );
                         has_failed = true;
@@ -59,8 +72,7 @@ impl Webhook {
         }
     }
 
-    /// The error never has the URL, which is often the secret.
-    async fn post(&self, approval: &Approval, cluster: &str) -> Result<(), String> {
+    async fn post(&self, approval: &Approval, cluster: &str) -> Result<(), PostError> {
         let body = json!({ "text": text(approval), "cluster": cluster, "approval": approval });
         let headers = HeaderMap::from_iter([(
             header::CONTENT_TYPE,
@@ -74,19 +86,15 @@ impl Webhook {
         );
         match tokio::time::timeout(TIMEOUT, posting).await {
             Ok(Ok(response)) if response.status().is_success() => Ok(()),
-            Ok(Ok(response)) => Err(format!("it answered {}", response.status())),
-            Ok(Err(_)) => Err("it cannot be reached".to_owned()),
-            Err(_) => Err("it timed out".to_owned()),
+            Ok(Ok(response)) => Err(PostError::Status(response.status())),
+            Ok(Err(_)) => Err(PostError::Unreachable),
+            Err(_) => Err(PostError::Timeout),
         }
     }
 }
 
 /// One line for a chat. Names come from servers and tenants, so they lose what could be markup.
 fn text(approval: &Approval) -> String {
-    let plain = |name: &str| -> String {
-        let is_plain = |c: &char| c.is_alphanumeric() || "_-./".contains(*c);
-        name.chars().filter(is_plain).take(128).collect()
-    };
     let Approval {
         id,
         caller,
@@ -98,11 +106,11 @@ fn text(approval: &Approval) -> String {
         Some(tool) => format!("`{}` of `{agent}`", plain(tool)),
         None => format!("`{agent}`"),
     };
-    let origin = approval.on_behalf_of().map(plain);
+    let origin = approval.on_behalf_of().map(caller_name);
     let origin = origin.map(|name| format!(" on behalf of `{name}`"));
     let origin = origin.unwrap_or_default();
     let event = match approval.kind {
-        Kind::Call => format!("`{}` wants to call {target}{origin}", plain(caller)),
+        Kind::Call => format!("`{}` wants to call {target}{origin}", caller_name(caller)),
         Kind::Tool => format!("The tool {target} is new or has changed"),
     };
     let warning = if approval.is_repeated() {
@@ -111,4 +119,35 @@ fn text(approval: &Approval) -> String {
         ""
     };
     format!("{event}{warning}. Review it with `kgents approvals show {id}`.")
+}
+
+fn plain(name: &str) -> String {
+    let is_plain = |character: &char| character.is_alphanumeric() || "_-./".contains(*character);
+    name.chars().filter(is_plain).take(128).collect()
+}
+
+/// Writes a user's email address in full. A display name cannot end the code span around it.
+fn caller_name(owner: &str) -> String {
+    match PrincipalKind::split_owner(owner) {
+        Some((kind @ PrincipalKind::User, id)) if display_path(id) != id => {
+            kind.owner(&display_path(id))
+        }
+        _ => plain(owner),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_notification_has_the_address_and_no_markup() {
+        for (owner, expected) in [
+            ("user/ada_40example.com", "user/ada@example.com"),
+            ("user/a_60b_40example.com", "user/a_60b_40example.com"),
+            ("agent/`<!here>`", "agent/here"),
+        ] {
+            assert_eq!(caller_name(owner), expected);
+        }
+    }
 }

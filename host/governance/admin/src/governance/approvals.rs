@@ -9,8 +9,10 @@ use kgents_approvals::{Approval, ApprovalList, Approvals, Decision, Status};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::ownership::caller;
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyDecision, PolicyRequest};
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::PrincipalKind;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, TypedOperation as _};
 
@@ -156,21 +158,19 @@ impl ApprovalService {
             (_, false) => Status::Denied,
         };
         // No call may run on a decision that the trail knows nothing of.
-        let exchange = &self.context.exchange;
-        exchange
-            .audit
-            .durable(
-                exchange
-                    .audit
-                    .intend(interaction.context().intent(), None)?,
-            )
-            .await?;
+        self.context.record_intent(interaction).await?;
         let store = Arc::clone(&self.store);
         let id = call.id.clone();
         let by = caller(principal);
         let now_ms = self.context.now_ms();
         let has_changed =
             blocking(move || store.decide(&id, status, Some(&by), comment, now_ms)).await?;
+        tracing::debug!(
+            approval = call.id,
+            status = status.name(),
+            has_changed,
+            "decided an approval"
+        );
         let current = self.find(interaction, principal, &call.id)?;
         if !has_changed {
             let message = format!(
@@ -194,9 +194,14 @@ impl ApprovalService {
                 .await
                 .unwrap_or_default()
             {
+                tracing::debug!(
+                    approval = approval.id,
+                    agent = approval.agent,
+                    "approval expired"
+                );
                 let event = AdminEvent {
-                    method: "ExpireApproval",
-                    kind: "EXPIRE_APPROVAL",
+                    method: Method::ExpireApproval,
+                    kind: ActionType::ExpireApproval,
                     actor: None,
                     target: &approval.agent,
                     operation: &approval.id,

@@ -107,7 +107,9 @@ impl ConnectionService {
 
 /// Notes the mesh's own decision in the audit event.
 fn decided<T>(interaction: &mut Interaction, result: Result<T, Failure>) -> Result<T, Failure> {
-    let is_denied = (result.as_ref()).is_err_and(|failure| failure.kind == FailureKind::Denied);
+    let is_denied = result
+        .as_ref()
+        .is_err_and(|failure| failure.kind == FailureKind::Denied);
     interaction.set_decision(mesh_decision(!is_denied));
     result
 }

@@ -8,6 +8,7 @@ use kgents_config::policy_tests::Question;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
+use kgents_types::caller::{CallerRef, PrincipalKind};
 
 use crate::governance::Governance;
 use crate::monitor::time;
@@ -46,19 +47,22 @@ impl Governance {
         viewer: &Principal,
         mut question: Question,
     ) -> Result<Explanation, Failure> {
+        let caller = self.resolve(viewer, &mut question.principal)?;
+        let origin = question.on_behalf_of.as_mut();
+        let origin = origin.map(|name| self.resolve(viewer, name)).transpose()?;
         let mut notes = Vec::new();
         let mut own = Vec::new();
         if question.groups.is_empty() {
-            own = (self.memberships(viewer, &question.principal, &mut notes)).await?;
+            own = self.memberships(viewer, &caller, &mut notes).await?;
         }
         let mut own = own.into_iter();
         if let Some(first) = own.next() {
             notes.push(first.describe());
             question.groups = first.groups;
         }
-        if let Some(origin) = &question.on_behalf_of
+        if let Some(origin) = &origin
             && question.on_behalf_of_groups.is_empty()
-            && let Some(first) = (self.memberships(viewer, origin, &mut notes).await?).first()
+            && let Some(first) = self.memberships(viewer, origin, &mut notes).await?.first()
         {
             notes.push(first.describe());
             question.on_behalf_of_groups.clone_from(&first.groups);
@@ -79,16 +83,39 @@ impl Governance {
         Ok(explanation)
     }
 
+    /// Replaces a typed name by its SPIFFE ID. Only an administrator may know who has an API key.
+    fn resolve(&self, viewer: &Principal, name: &mut String) -> Result<Principal, Failure> {
+        let mut keys = Vec::new();
+        if self.context.administrator_decision(viewer)?.allowed {
+            keys = self.keys.keys.list(self.context.now_ms());
+            keys.retain(|key| key.status == Status::Active);
+        }
+        let home = self.context.trust_domain();
+        let known = keys
+            .iter()
+            .filter_map(|key| CallerRef::of(&key.subject))
+            .chain(viewer.id())
+            .filter(|caller| caller.kind() == PrincipalKind::User && caller.trust_domain() == home)
+            .map(CallerRef::name);
+        let caller = self
+            .review
+            .policy_context()
+            .principal_among(name, known.collect())?;
+        if let Some(id) = caller.id() {
+            id.as_str().clone_into(name);
+        }
+        Ok(caller)
+    }
+
     /// The distinct groups of a caller's active keys, newest first, or else of its latest call. Empty
     /// if it has no groups. Only an administrator may know another's keys, and an auditor its calls.
     async fn memberships(
         &self,
         viewer: &Principal,
-        name: &str,
+        caller: &Principal,
         notes: &mut Vec<String>,
     ) -> Result<Vec<Membership>, Failure> {
-        let caller = self.review.policy_context().principal(name)?;
-        let name = caller.name();
+        let name = caller.display_name();
         let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
         let mut found = Vec::<Membership>::new();
         if !caller.is_identified() {
@@ -100,7 +127,11 @@ impl Governance {
         } else if self.context.administrator_decision(viewer)?.allowed {
             for key in self.keys.keys.list(self.context.now_ms()) {
                 let is_usable = key.status == Status::Active && key.subject == caller.svid();
-                if is_usable && found.iter().all(|it| it.groups != key.groups) {
+                if is_usable
+                    && found
+                        .iter()
+                        .all(|membership| membership.groups != key.groups)
+                {
                     let groups = key.groups;
                     let source = format!("{name}'s API key {}", key.id);
                     found.push(Membership { groups, source });
@@ -113,9 +144,9 @@ impl Governance {
             return Ok(found);
         }
         if found.is_empty() {
-            found.extend(self.latest_membership(viewer, &caller, notes).await?);
+            found.extend(self.latest_membership(viewer, caller, notes).await?);
         }
-        if found.iter().all(|it| it.groups.is_empty()) {
+        if found.iter().all(|membership| membership.groups.is_empty()) {
             found.clear();
         }
         Ok(found)
@@ -128,14 +159,14 @@ impl Governance {
         notes: &mut Vec<String>,
     ) -> Result<Option<Membership>, Failure> {
         let since = time(self.context.now_ms().saturating_sub(HISTORY_MS));
-        let name = caller.name();
+        let name = caller.display_name();
         for limit in [1, EVENTS_MAX] {
             let filter = Filter::of(Period::from_day_of(since));
             let owner = caller.svid();
-            let found = (self
+            let found = self
                 .monitor
-                .find_events(viewer, filter, Some(owner.to_owned()), limit))
-            .await?;
+                .find_events(viewer, filter, Some(owner.to_owned()), limit)
+                .await?;
             let mut lists = LongLists::default();
             let read = found.events.iter().map(|event| (event, lists.read(event)));
             match read.collect::<Vec<_>>().pop() {

@@ -52,7 +52,10 @@ impl Governance {
                         };
                         self.explain(principal, question).await?
                     }
-                    None => (self.review.policy_context()).explain_for(principal, &question)?,
+                    None => self
+                        .review
+                        .policy_context()
+                        .explain_for(principal, &question)?,
                 };
                 return Ok((found.to_string(), json!(found)));
             }
@@ -66,7 +69,7 @@ impl Governance {
             Inquiry::Activity(name) => (
                 name.clone(),
                 Filter {
-                    caller: Some(name),
+                    caller: Some(self.context.caller_filter(&name)),
                     ..Filter::of(Period::from_day_of(time(self.context.now_ms())))
                 },
             ),
@@ -95,9 +98,10 @@ impl Governance {
         // An agent may read its own events, but not the groups of the users that it serves.
         let chains = latest
             .iter_mut()
-            .filter_map(|it| it.metadata.chain.as_mut());
+            .filter_map(|event| event.metadata.chain.as_mut());
         for chain in chains.filter(|_| !is_auditor) {
-            (chain.origin_groups, chain.origin_groups_digest) = (Vec::new(), None);
+            chain.origin_groups.clear();
+            chain.origin_groups_digest = None;
         }
         let history = History {
             subject,
@@ -172,11 +176,14 @@ fn entry(event: &AgentAuditEvent) -> Entry {
     Entry {
         timestamp: field(&event.spec.timestamp),
         caller: field(&event.spec.agent.name),
-        kind: field(&action.kind),
-        method: field(&action.method),
+        kind: field(action.kind.as_str()),
+        method: field(action.method.as_str()),
         target: field(&action.target),
         details: details.collect(),
-        reason: decision.reason.as_deref().map(field),
+        reason: decision
+            .reason
+            .as_ref()
+            .map(|reason| field(reason.as_str())),
         policy: field(&decision.policy),
         latency_ms: decision.latency_ms,
     }

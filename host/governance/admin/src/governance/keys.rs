@@ -109,10 +109,7 @@ impl KeyService {
         } else {
             format!("{} in {}", key.subject, key.groups.join(" "))
         });
-        let audit = &self.context.exchange.audit;
-        audit
-            .durable(audit.intend(interaction.context().intent(), None)?)
-            .await
+        self.context.record_intent(interaction).await
     }
 }
 

@@ -11,6 +11,7 @@ mod connections;
 mod explain;
 mod inquiries;
 mod keys;
+mod log_level;
 mod names;
 mod users;
 
@@ -52,6 +53,20 @@ macro_rules! handlers {
     };
 }
 
+/// The governance services cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Proposals cannot be served.
+    #[error(transparent)]
+    Review(#[from] crate::review::StartError),
+    /// The archive's settings are invalid.
+    #[error(transparent)]
+    Archive(#[from] crate::retention::ArchiveError),
+    /// The client for `approvals.webhook` cannot be created.
+    #[error("cannot set up TLS")]
+    Webhook(#[source] std::io::Error),
+}
+
 /// Serves the operations of [`kgents_types::AdminOperation`]. Cheap to clone.
 #[derive(Clone)]
 pub struct Governance {
@@ -83,7 +98,7 @@ impl Governance {
         approvals: Arc<Approvals>,
         api_keys: Arc<ApiKeys>,
         webhook_url: Option<String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, OpenError> {
         let context = monitor.context.clone();
         let agents_decider = review.risk_decider.clone();
         let review = Arc::new(ReviewService::open(review).await?);
@@ -121,7 +136,11 @@ impl Governance {
                 context: context.clone(),
                 keys: api_keys,
             },
-            webhook: webhook_url.map(Webhook::new).transpose()?.map(Arc::new),
+            webhook: webhook_url
+                .map(Webhook::new)
+                .transpose()
+                .map_err(OpenError::Webhook)?
+                .map(Arc::new),
             agents_decider,
             searches: Arc::clone(&monitor.searches),
             names,
@@ -215,6 +234,7 @@ impl Governance {
         if let Some(cluster) =
             cluster.filter(|name| (call.operation, name.as_str()) != (O::GetStatus, "all"))
         {
+            tracing::debug!(operation = ?call.operation, cluster, "forwarding an admin operation");
             let mut call = call.clone();
             call.query.remove("cluster");
             // The other cluster records a denial, so it is not counted as one here.
@@ -249,6 +269,8 @@ impl Governance {
         let id = call.id.as_str();
         handlers! { call;
             GetStatus => monitor.status(interaction, principal, includes_peers).await,
+            GetLogLevel => Ok(log_level::get()),
+            SetLogLevel(settings) => log_level::set(&self.context, interaction, principal, settings),
             ListBudgets => monitor.list_budgets(interaction, principal),
             GetStats(query) => monitor.ask_stats(interaction, principal, query, Counter::stats).await,
             RebuildStats => monitor.rebuild_stats().await.map(|()| api::Empty {}),

@@ -12,6 +12,8 @@ use kgents_exchange::Interaction;
 use kgents_identity::TTL_MAX;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::{CallerId, PrincipalKind};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind, is_label};
 
@@ -122,7 +124,7 @@ impl NameService {
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
         let reservation = self.handles.registry.reservation(name);
-        let previous = reservation.and_then(|it| it.namespace);
+        let previous = reservation.and_then(|reservation| reservation.namespace);
         let next = request.to_namespace.clone();
         let revoked = self.release(name, Some(principal.svid()), request).await?;
         if !self.is_administrator(principal) {
@@ -139,10 +141,11 @@ impl NameService {
             ),
             _ => format!("`{place}` still names `{name}`, and applies to its successor"),
         };
-        let previous = previous.map(|it| format!("`{name}` belonged to the namespace `{it}`"));
+        let previous =
+            previous.map(|namespace| format!("`{name}` belonged to the namespace `{namespace}`"));
         let reserved = next
             .iter()
-            .map(|it| format!("`{name}` is now reserved for the namespace `{it}`"));
+            .map(|namespace| format!("`{name}` is now reserved for the namespace `{namespace}`"));
         let notes = previous
             .into_iter()
             .chain(reserved)
@@ -172,7 +175,10 @@ impl NameService {
         let name = name.to_owned();
         blocking(move || {
             handles.registry.release_name(&name, request.to_namespace)?;
-            handles.folder.iter().for_each(|it| it.reload_cards());
+            handles
+                .folder
+                .iter()
+                .for_each(|folder| folder.reload_cards());
             Ok(revoked)
         })
         .await
@@ -214,20 +220,28 @@ impl NameService {
     ) -> Result<(), Failure> {
         let context = &self.handles.context;
         let keys = &self.handles.api_keys;
-        let subject = format!("spiffe://{}/agents/{name}", context.trust_domain());
+        let Ok(subject) = CallerId::new(context.trust_domain(), PrincipalKind::Agent, name) else {
+            // No key or token can have this name.
+            return Ok(());
+        };
         let mut active = keys.list(now_ms);
         let is_live = |status| matches!(status, KeyStatus::Active | KeyStatus::Suspended);
-        active.retain(|key| key.subject == subject && is_live(key.status));
+        active.retain(|key| key.subject == subject.as_str() && is_live(key.status));
         let store = Arc::clone(keys);
         let lifetime_ms = TTL_MAX.as_secs() * 1000;
-        blocking(move || (store.removed_users).revoke_agent(&subject, now_ms, lifetime_ms)).await?;
+        blocking(move || {
+            store
+                .removed_users
+                .revoke_agent(&subject, now_ms, lifetime_ms)
+        })
+        .await?;
         for key in active {
             let store = Arc::clone(keys);
             let id = key.id.clone();
             blocking(move || store.revoke(&id, now_ms)).await?;
             let event = AdminEvent {
-                method: "AgentRemoval",
-                kind: "REVOKE_KEY",
+                method: Method::AgentRemoval,
+                kind: ActionType::RevokeKey,
                 actor,
                 target: &key.id,
                 operation: &format!("the agent {name} was removed"),
@@ -241,11 +255,12 @@ impl NameService {
 
 /// Cancels the waiting and the unused approvals of calls to or from an agent.
 fn cancel_approvals(approvals: &Approvals, agent: &str, now_ms: u64) -> Result<(), Failure> {
-    let as_caller = format!("agent/{agent}");
-    for one in approvals.list(now_ms) {
-        if one.kind == Kind::Call && (one.agent == agent || one.caller == as_caller) {
+    let as_caller = PrincipalKind::Agent.owner(agent);
+    for approval in approvals.list(now_ms) {
+        if approval.kind == Kind::Call && (approval.agent == agent || approval.caller == as_caller)
+        {
             let comment = format!("the agent {agent} was removed");
-            approvals.decide(&one.id, Status::Cancelled, None, Some(comment), now_ms)?;
+            approvals.decide(&approval.id, Status::Cancelled, None, Some(comment), now_ms)?;
         }
     }
     Ok(())
@@ -272,7 +287,9 @@ fn still_reserved(name: &str, request: &Retirement, cause: &Failure) -> Failure 
     );
     // Without this option, another namespace could get the name.
     let option = request.to_namespace.as_ref();
-    let option = option.map_or_else(String::new, |it| format!(" --to-namespace {it}"));
+    let option = option.map_or_else(String::new, |namespace| {
+        format!(" --to-namespace {namespace}")
+    });
     Failure::new(FailureKind::Refused, message).hint(format!(
         "fix that and run `kgents agents remove {name}{option}`; with --keep-access, the next agent \
          of this name gets what is left"

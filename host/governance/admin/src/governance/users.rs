@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use kgents_api_keys::{ApiKeys, Status as KeyStatus};
 use kgents_approvals::{Approvals, Status};
-use kgents_exchange::{ActionType, Interaction};
+use kgents_exchange::Interaction;
 use kgents_login::Connections;
 use kgents_ports::blocking;
 use kgents_ports::ownership::caller;
-use kgents_ports::principal::{Principal, removal_id};
+use kgents_ports::principal::Principal;
 use kgents_push::Push;
 use kgents_records::store::Store;
+use kgents_types::audit::ActionType;
+use kgents_types::caller::{CallerId, PrincipalKind, display_path, removal_id};
 use kgents_types::json::clip;
-use kgents_types::{AdminOperation, Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 
 use crate::context::{ADMINISTRATOR, AdminContext, mesh_decision, sentence, unavailable};
 use crate::review::ReviewService;
@@ -47,10 +49,10 @@ impl UserService {
         request: UserToRemove,
     ) -> Result<RemovedUser, Failure> {
         if request.dry_run {
-            interaction.set_action_type(ActionType::Admin(AdminOperation::ExplainAccess));
+            interaction.set_action_type(ActionType::Explain);
         }
         let user = self.find(interaction, principal, &request.user)?;
-        if user.svids.iter().any(String::is_empty) || is_hers(&user.svids, principal.svid()) {
+        if user.ids.is_empty() || is_hers(&user.ids, principal.svid()) {
             let message = "you cannot remove yourself, or the user `anonymous`";
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("ask another administrator, or set `anonymous: deny` in mesh.yaml"));
@@ -69,15 +71,22 @@ impl UserService {
         if request.dry_run {
             return Ok(found);
         }
-        self.record_intent(interaction).await?;
+        self.context.record_intent(interaction).await?;
         let keys = Arc::clone(&self.keys);
-        let svids = user.svids.clone();
+        let ids = user.ids.clone();
         let now_ms = self.context.now_ms();
-        blocking(move || keys.removed_users.remove(&svids, now_ms)).await?;
+        blocking(move || keys.removed_users.remove(&ids, now_ms)).await?;
         // Again, since she could add to it until she was locked out.
         let mut found = self.inventory(&user);
         describe(interaction, &found);
         found.failures = self.revoke(&user, &found, caller(principal)).await?;
+        tracing::debug!(
+            names = user.ids.len(),
+            keys = found.keys.len(),
+            grants = found.grants.len(),
+            failures = found.failures.len(),
+            "removed a user"
+        );
         Ok(found)
     }
 
@@ -95,8 +104,10 @@ impl UserService {
             return Err(Failure::new(FailureKind::Denied, message)
                 .hint("log in with a token, such as that of `kgents token`"));
         }
-        let times = user.svids.iter();
-        let times = times.filter_map(|svid| self.keys.removed_users.removed_ms(svid));
+        let times = user
+            .ids
+            .iter()
+            .filter_map(|id| self.keys.removed_users.removed_ms(id.parts()));
         let Some(removed_ms) = times.max() else {
             let message = format!("`{}` is not a removed user", request.user);
             return Err(Failure::new(FailureKind::Refused, message)
@@ -104,14 +115,14 @@ impl UserService {
         };
         let users = names(&user);
         interaction.set_operation(users.join(" "));
-        self.record_intent(interaction).await?;
+        self.context.record_intent(interaction).await?;
         // A token has its time in whole seconds, so one from the removal's second is refused.
         let wait_ms = (removed_ms / 1000 * 1000 + 1000).saturating_sub(self.context.now_ms());
         tokio::time::sleep(Duration::from_millis(wait_ms.min(1000))).await;
         let keys = Arc::clone(&self.keys);
-        let svids = user.svids.clone();
+        let ids = user.ids.clone();
         let now_ms = self.context.now_ms();
-        blocking(move || keys.removed_users.readmit(&svids, now_ms)).await?;
+        blocking(move || keys.removed_users.readmit(&ids, now_ms)).await?;
         let policies = user.grant_ids().into_iter().chain(user.others);
         let notes = policies.map(|name| format!("`{name}` applies to her again"));
         Ok(ReadmittedUser {
@@ -135,51 +146,51 @@ impl UserService {
             return Err(Failure::new(FailureKind::Denied, message).hint(ADMINISTRATOR));
         }
         let user = self.review.user_policies(principal, name)?;
-        interaction.set_target(user.svids.first().map_or("", String::as_str));
+        interaction.set_target(user.ids.first().map_or("", CallerId::as_str));
         Ok(user)
     }
 
-    async fn record_intent(&self, interaction: &Interaction) -> Result<(), Failure> {
-        let audit = &self.context.exchange.audit;
-        let intent = audit.intend(interaction.context().intent(), None)?;
-        audit.durable(intent).await
-    }
-
     /// Whether a caller in the form `user/NAME` is one of these users.
-    fn is_her_caller(&self, svids: &[String], caller: &str) -> bool {
-        let domain = self.context.trust_domain();
-        let name = caller.strip_prefix("user/");
-        name.is_some_and(|name| is_hers(svids, &format!("spiffe://{domain}/users/{name}")))
+    fn is_her_caller(&self, ids: &[CallerId], caller: &str) -> bool {
+        let Some((kind @ PrincipalKind::User, name)) = PrincipalKind::split_owner(caller) else {
+            return false;
+        };
+        CallerId::new(self.context.trust_domain(), kind, name)
+            .is_ok_and(|id| is_hers(ids, id.as_str()))
     }
 
     fn inventory(&self, user: &UserPolicies) -> RemovedUser {
-        let svids = &user.svids;
+        let ids = &user.ids;
         let now_ms = self.context.now_ms();
         let mut keys = self.keys.list(now_ms);
         keys.retain(|key| !matches!(key.status, KeyStatus::Revoked | KeyStatus::Expired));
         let (keys, of_others): (Vec<_>, Vec<_>) =
-            (keys.into_iter()).partition(|key| is_hers(svids, &key.subject));
+            keys.into_iter().partition(|key| is_hers(ids, &key.subject));
         let mut approvals = self.approvals.list(now_ms);
         approvals.retain(|approval| {
             let origin = approval.on_behalf_of().unwrap_or(&approval.caller);
             matches!(approval.status, Status::Pending | Status::Approved)
-                && self.is_her_caller(svids, origin)
+                && self.is_her_caller(ids, origin)
         });
         let open_calls = &self.context.exchange.delegation.calls;
         let mut calls = open_calls.all();
         let stopped = open_calls.stopped();
-        calls.retain(|call| (call.hop.origin()).is_some_and(|it| is_hers(svids, it.svid())));
+        calls.retain(|call| {
+            call.hop
+                .origin()
+                .is_some_and(|origin| is_hers(ids, origin.svid()))
+        });
         let requests = calls.iter().map(|call| call.hop.request.to_string());
-        let requests: BTreeSet<_> = requests.filter(|it| !stopped.contains_key(it)).collect();
-        let connections = self.connections.of_users(|svid| is_hers(svids, svid));
-        let webhooks = self.push.keys(|key| self.is_her_caller(svids, &key.caller));
+        let requests: BTreeSet<_> = requests
+            .filter(|request| !stopped.contains_key(request))
+            .collect();
+        let connections = self.connections.of_users(|svid| is_hers(ids, svid));
+        let webhooks = self.push.keys(|key| self.is_her_caller(ids, &key.caller));
 
-        let created = of_others
-            .iter()
-            .filter(|key| is_hers(svids, &key.created_by));
+        let created = of_others.iter().filter(|key| is_hers(ids, &key.created_by));
         let created = created.map(|key| {
             let id = &key.id;
-            let subject = &key.subject;
+            let subject = display_path(&key.subject);
             format!("she created `{id}` for `{subject}`, and may know it; to end it, run `kgents keys revoke {id}`")
         });
         let others = user.others.iter().map(|name| {
@@ -190,7 +201,7 @@ impl UserService {
             keys: keys.into_iter().map(|key| key.id).collect(),
             grants: user.grant_ids(),
             connections: connections.into_iter().map(|(_, server)| server).collect(),
-            approvals: approvals.into_iter().map(|it| it.id).collect(),
+            approvals: approvals.into_iter().map(|approval| approval.id).collect(),
             requests: requests.into_iter().collect(),
             webhooks: webhooks.into_iter().map(|key| key.task).collect(),
             failures: Vec::new(),
@@ -207,12 +218,19 @@ impl UserService {
     ) -> Result<Vec<String>, Failure> {
         let this = self.clone();
         let found = found.clone();
-        let svids = user.svids.clone();
-        let mut failures = blocking(move || Ok(this.revoke_stored(&svids, &found, &by))).await?;
-        let connections = self.connections.of_users(|svid| is_hers(&user.svids, svid));
+        let ids = user.ids.clone();
+        let mut failures = blocking(move || Ok(this.revoke_stored(&ids, &found, &by))).await?;
+        let connections = self.connections.of_users(|svid| is_hers(&user.ids, svid));
         for svid in BTreeSet::from_iter(connections.into_iter().map(|(svid, _)| svid)) {
-            let erasing = (self.connections).erase(&svid, |name| self.context.login_server(name));
-            failures.extend((erasing.await.err()).map(|it| ("connections".to_owned(), it)));
+            let erasing = self
+                .connections
+                .erase(&svid, |name| self.context.login_server(name));
+            failures.extend(
+                erasing
+                    .await
+                    .err()
+                    .map(|failure| ("connections".to_owned(), failure)),
+            );
         }
         failures.extend(self.review.revoke_all(user).await);
         let describe = |(item, failure)| format!("`{item}`: {}", sentence(&failure));
@@ -222,7 +240,7 @@ impl UserService {
     /// Blocks.
     fn revoke_stored(
         &self,
-        svids: &[String],
+        ids: &[CallerId],
         found: &RemovedUser,
         by: &str,
     ) -> Vec<(String, Failure)> {
@@ -237,7 +255,9 @@ impl UserService {
         for id in &found.approvals {
             let status = Status::Cancelled;
             let comment = "the user was removed".to_owned();
-            let cancelled = (self.approvals).decide(id, status, Some(by), Some(comment), now_ms);
+            let cancelled = self
+                .approvals
+                .decide(id, status, Some(by), Some(comment), now_ms);
             note(id, cancelled.err());
         }
         let calls = &self.context.exchange.delegation.calls;
@@ -245,17 +265,16 @@ impl UserService {
             let stopped = kgents_records::chains::stop(&self.store, calls, request, now_ms);
             note(request, stopped.map_err(unavailable).err());
         }
-        let erased = (self.push).erase(|key| self.is_her_caller(svids, &key.caller));
+        let erased = self.push.erase(|key| self.is_her_caller(ids, &key.caller));
         note("webhooks", erased.err());
         failures
     }
 }
 
-fn is_hers(svids: &[String], svid: &str) -> bool {
-    svids.iter().any(|own| *own == removal_id(svid))
+fn is_hers(ids: &[CallerId], svid: &str) -> bool {
+    ids.iter().any(|id| id.as_str() == removal_id(svid))
 }
 
 fn names(user: &UserPolicies) -> Vec<String> {
-    let names = user.svids.iter().filter_map(|svid| svid.rsplit('/').next());
-    names.map(str::to_owned).collect()
+    user.ids.iter().map(|id| id.name().to_owned()).collect()
 }

@@ -1,7 +1,9 @@
 //! The agents in the status: their counts, the list of the notable ones, and their alerts.
 
 use kgents_directory::{Agent, Status as Health};
-use kgents_status::{AGENT_LABELS_MAX, Agents, CallCounter, ListedAgent, Status};
+use kgents_status::{
+    AGENT_LABELS_MAX, AgentState, Agents, AlertName, CallCounter, ListedAgent, Status,
+};
 
 use crate::monitor::Handles;
 
@@ -10,7 +12,6 @@ const AILING_MAX: usize = 20;
 const LISTED_MAX: usize = 50;
 /// Agents that an alert names.
 const NAMED_MAX: usize = 5;
-const PAUSED: &str = "paused";
 
 /// Counts and lists this cluster's agents, and those of other clusters whose calls from here fail.
 pub(super) fn of_cluster(handles: &Handles, counter: &CallCounter, now_ms: u64) -> Agents {
@@ -27,26 +28,21 @@ pub(super) fn of_cluster(handles: &Handles, counter: &CallCounter, now_ms: u64) 
         }
         let calls = counter.of(&agent.name, now_ms);
         let fails_tasks =
-            !agent.is_paused() && calls.as_ref().is_some_and(|it| it.are_failed_tasks());
+            !agent.is_paused() && calls.as_ref().is_some_and(|calls| calls.are_failed_tasks());
         let has_failing_calls = has_failing_calls || fails_tasks;
         if (!agent.is_remote() && !agent.is_builtin()) || has_failing_calls {
             agents.listed.push(ListedAgent {
                 name: agent.name.clone(),
-                state: if agent.is_paused() {
-                    PAUSED
-                } else {
-                    health.name()
-                }
-                .to_owned(),
+                state: state(agent, health),
                 has_failing_calls: has_failing_calls && health != Health::Failed,
                 calls,
             });
         }
     }
     agents.listed.sort_by_key(|agent| {
-        let order = ["failed", "degraded", PAUSED]
+        let order = [AgentState::Failed, AgentState::Degraded, AgentState::Paused]
             .iter()
-            .position(|it| *it == agent.state);
+            .position(|state| *state == agent.state);
         let count = agent.calls.as_ref().map_or(0, |calls| calls.count);
         // Few agents have failing calls, and their alert must name them.
         (
@@ -57,6 +53,16 @@ pub(super) fn of_cluster(handles: &Handles, counter: &CallCounter, now_ms: u64) 
     });
     agents.listed.truncate(AGENT_LABELS_MAX);
     agents
+}
+
+fn state(agent: &Agent, health: Health) -> AgentState {
+    match health {
+        _ if agent.is_paused() => AgentState::Paused,
+        Health::Healthy => AgentState::Healthy,
+        Health::Degraded => AgentState::Degraded,
+        Health::Failed => AgentState::Failed,
+        Health::Unknown => AgentState::Unknown,
+    }
 }
 
 fn count(agents: &mut Agents, agent: &Agent, health: Health) {
@@ -77,20 +83,20 @@ fn count(agents: &mut Agents, agent: &Agent, health: Health) {
 }
 
 /// The alerts about agents, with whether each fires. [`show_to_caller`] adds the names.
-pub(super) fn alerts(agents: &Agents) -> [(&'static str, bool, String); 2] {
+pub(super) fn alerts(agents: &Agents) -> [(AlertName, bool, String); 2] {
     let failing = agents
         .listed
         .iter()
-        .filter(|it| it.has_failing_calls)
+        .filter(|agent| agent.has_failing_calls)
         .count();
     [
         (
-            "AgentCallsFailing",
+            AlertName::AgentCallsFailing,
             failing > 0,
             format!("agents whose calls fail: {failing}"),
         ),
         (
-            "AgentsFailed",
+            AlertName::AgentsFailed,
             agents.failed > 0,
             format!("failed agents: {}", agents.failed),
         ),
@@ -104,13 +110,13 @@ pub(super) fn show_to_caller(status: &mut Status, may_list: impl Fn(&str) -> boo
     agents.unmetered.retain(|name| may_list(name));
     let listed = std::mem::take(&mut agents.listed).into_iter();
     agents.listed = listed
-        .filter(|it| may_list(&it.name))
+        .filter(|agent| may_list(&agent.name))
         .take(LISTED_MAX)
         .collect();
     for alert in &mut status.alerts {
-        let is_about = |agent: &&ListedAgent| match alert.name.as_str() {
-            "AgentCallsFailing" => agent.has_failing_calls,
-            "AgentsFailed" => agent.state == "failed",
+        let is_about = |agent: &&ListedAgent| match alert.name {
+            AlertName::AgentCallsFailing => agent.has_failing_calls,
+            AlertName::AgentsFailed => agent.state == AgentState::Failed,
             _ => false,
         };
         let names = agents.listed.iter().filter(is_about).take(NAMED_MAX);

@@ -64,7 +64,9 @@ impl Breakdown {
         let mut groups = std::collections::BTreeMap::new();
         for mut row in std::mem::take(&mut self.rows) {
             let name = field(&mut row).take();
-            (row.caller, row.model, row.provider) = (None, None, None);
+            row.caller = None;
+            row.model = None;
+            row.provider = None;
             field(&mut row).clone_from(&name);
             groups
                 .entry(name)

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_budget::{Account, Forecast, Ledger, MESH_ACCOUNT, USER_PREFIX, Window, user_of};
+use kgents_budget::{Account, Forecast, Ledger, MESH_ACCOUNT, Window, user_of};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_status::{Burn, Tokens};
+use kgents_status::{AlertName, Burn, Tokens};
 use kgents_types::Failure;
+use kgents_types::caller::user_account;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -156,7 +157,9 @@ impl Budgets {
         let roots = accounts.filter(|(_, account)| account.terms.parent.is_none());
         let each = roots.map(|(name, account)| {
             let consumers = account.consumers_today();
-            let used = (consumers.values()).fold(0, |sum: u64, it| sum.saturating_add(*it));
+            let used = consumers
+                .values()
+                .fold(0, |sum: u64, tokens| sum.saturating_add(*tokens));
             let is_daily = account.window == Window::Day;
             let burn = self.burn.lock();
             let left_ms = Window::Day.remaining_ms(account.terms.time_zone.as_deref(), now_ms);
@@ -195,10 +198,10 @@ impl Budgets {
             forecast: account.forecast(now_ms),
             is_default,
             user: account.terms.user.clone(),
-            per_user: account.terms.per_user.map(|it| PerUserView {
-                limit: it.tokens,
-                cost_limit: it.cost_micros.map(|micros| micros as f64 / 1e6),
-                warn_only: it.warn_only,
+            per_user: account.terms.per_user.map(|limits| PerUserView {
+                limit: limits.tokens,
+                cost_limit: limits.cost_micros.map(|micros| micros as f64 / 1e6),
+                warn_only: limits.warn_only,
             }),
             parent: account.terms.parent,
             owner: account.terms.owner,
@@ -253,8 +256,9 @@ impl Budgets {
             });
         }
         // A user's default budget shows her part of the mesh's account, as its breakdown does.
-        let shows_all =
-            (budgets.iter()).any(|it| it.account == MESH_ACCOUNT && it.breakdown.is_some());
+        let shows_all = budgets
+            .iter()
+            .any(|view| view.account == MESH_ACCOUNT && view.breakdown.is_some());
         let (users, unlisted_users) = self.defaults(principal, shows_all, now_ms);
         budgets.extend(users);
         Ok(BudgetList {
@@ -280,7 +284,7 @@ impl Budgets {
         };
         users.sort_by(|a, b| b.1.total_cmp(&a.1));
         let views = users.iter().take(USERS_LISTED_MAX).filter_map(|(user, _)| {
-            let name = format!("{USER_PREFIX}{user}");
+            let name = user_account(user).to_string();
             let account = ledger.account(&name, now_ms)?;
             Some(BudgetView {
                 breakdown: Some(Breakdown::of(&account)),
@@ -299,7 +303,7 @@ impl Budgets {
     }
 
     /// The alerts about `views` and the users' default budgets. They name no account.
-    pub fn alerts(&self, views: &[BudgetView]) -> [(&'static str, bool, String); 3] {
+    pub fn alerts(&self, views: &[BudgetView]) -> [(AlertName, bool, String); 3] {
         let ledger = self.ledger();
         let users = ledger.default_users(self.handles.context.now_ms());
         let shares = views.iter().map(|view| view.used_share);
@@ -315,10 +319,10 @@ impl Budgets {
             .count();
         let nearly = format!("with at least {NEAR_LIMIT_PERCENT}% used");
         [
-            ("BudgetExceeded", spent, "used up"),
-            ("BudgetNearLimit", near, nearly.as_str()),
+            (AlertName::BudgetExceeded, spent, "used up"),
+            (AlertName::BudgetNearLimit, near, nearly.as_str()),
             (
-                "BudgetProjectedOver",
+                AlertName::BudgetProjectedOver,
                 heading_over,
                 "that will run out today",
             ),
@@ -349,7 +353,10 @@ fn project(used: u64, per_minute: f64, left_ms: u64) -> u64 {
 
 /// The callers with the highest usage, highest first.
 fn largest(consumers: &BTreeMap<String, u64>) -> Vec<(String, u64)> {
-    let mut used: Vec<_> = consumers.iter().filter(|(_, it)| **it > 0).collect();
+    let mut used: Vec<_> = consumers
+        .iter()
+        .filter(|(_, tokens)| **tokens > 0)
+        .collect();
     used.sort_by_key(|(_, tokens)| std::cmp::Reverse(**tokens));
     let first = used.into_iter().take(CONSUMERS_MAX);
     first.map(|(name, used)| (name.clone(), *used)).collect()

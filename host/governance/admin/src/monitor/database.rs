@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use kgents_status::{Database, Replica};
+use kgents_status::{AlertName, Database, Replica};
 use parking_lot::Mutex;
 
 use crate::monitor::Handles;
@@ -74,12 +74,12 @@ pub(crate) async fn sample(handles: &Handles, latest: &Mutex<Sample>) {
 }
 
 /// The alerts about a database: their names, whether they fire, and their messages.
-pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(&'static str, bool, String); 4] {
+pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(AlertName, bool, String); 4] {
     let database = sample.database(now);
-    let risk = database.as_ref().and_then(|it| {
-        if !it.has_fsync {
+    let risk = database.as_ref().and_then(|database| {
+        if !database.has_fsync {
             Some("the database has `fsync` off, so a power loss can lose calls")
-        } else if !it.has_synchronous_standby {
+        } else if !database.has_synchronous_standby {
             Some("the database has no synchronous standby, so its failover can lose calls")
         } else {
             None
@@ -93,23 +93,23 @@ pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(&'static str, bool, Str
     let folders: Vec<String> = replicas.filter_map(describe).collect();
     [
         (
-            "ConfigurationDiffers",
+            AlertName::ConfigurationDiffers,
             !folders.is_empty(),
             folders.join("; "),
         ),
         (
-            "DatabaseNotDurable",
+            AlertName::DatabaseNotDurable,
             risk.is_some(),
             risk.unwrap_or_default().to_owned(),
         ),
         (
-            "DatabaseUnreachable",
+            AlertName::DatabaseUnreachable,
             sample.is_unreachable(now),
             "the database does not answer; see the log".to_owned(),
         ),
         (
-            "NoStandby",
-            database.is_some_and(|it| it.standbys() == 0),
+            AlertName::NoStandby,
+            database.is_some_and(|database| database.standbys() == 0),
             "no replica can take over from the leader".to_owned(),
         ),
     ]
@@ -122,15 +122,20 @@ mod tests {
     #[test]
     fn a_database_that_can_lose_calls_or_is_silent_raises_an_alert() {
         let start = Instant::now();
-        let firing = |sample: &Sample, now: Instant| -> Vec<&'static str> {
+        let firing = |sample: &Sample, now: Instant| -> Vec<AlertName> {
             let fired = alerts(sample, now).into_iter().filter(|alert| alert.1);
             fired.map(|alert| alert.0).collect()
         };
         assert!(firing(&Sample::default(), start + STALE_AFTER).is_empty());
         for (has_fsync, has_synchronous_standby, standbys, expected) in [
             (true, true, 1, vec![]),
-            (true, false, 1, vec!["DatabaseNotDurable"]),
-            (false, true, 0, vec!["DatabaseNotDurable", "NoStandby"]),
+            (true, false, 1, vec![AlertName::DatabaseNotDurable]),
+            (
+                false,
+                true,
+                0,
+                vec![AlertName::DatabaseNotDurable, AlertName::NoStandby],
+            ),
         ] {
             let sample = Sample {
                 answered: Some(start),
@@ -144,7 +149,7 @@ mod tests {
             assert_eq!(firing(&sample, start), expected);
             assert_eq!(
                 firing(&sample, start + STALE_AFTER),
-                ["DatabaseUnreachable"]
+                [AlertName::DatabaseUnreachable]
             );
         }
     }

@@ -88,7 +88,9 @@ pub(crate) async fn search(
         .transpose()
         .map_err(unavailable)?;
     let filter = Filter {
-        caller: query.caller,
+        caller: query
+            .caller
+            .map(|name| handles.context.caller_filter(&name)),
         key: query.key,
         target: query.target,
         tool: query.tool,
@@ -150,10 +152,8 @@ pub(crate) async fn find(
                     .take(limit)
                     .cloned(),
             );
-            (found.next, end) = (
-                state.next,
-                state.recent.front().map_or(state.next, |(index, _)| *index),
-            );
+            found.next = state.next;
+            end = state.recent.front().map_or(state.next, |(index, _)| *index);
         }
         for segment in log
             .segments()

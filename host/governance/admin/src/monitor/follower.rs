@@ -13,6 +13,7 @@ use kgents_compliance::{Anomaly, LiveDetector, Row};
 use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_status::{Activity, Metering};
+use kgents_types::audit::ActionType;
 use kgents_types::{Payload, PheromoneDraft};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -76,7 +77,7 @@ pub fn time(ms: u64) -> Timestamp {
 
 fn is_refused_join(event: &AgentAuditEvent) -> bool {
     let action = &event.spec.action;
-    action.kind == "CONNECT"
+    action.kind == ActionType::Connect
         && event.metadata.recorded_by.is_none()
         && action
             .operation
@@ -157,9 +158,11 @@ impl Follower {
                 break;
             };
             let (position, record) = item?;
-            (self.stats).offer(position.index(), &record, records.bookmark(), now_ms);
+            self.stats
+                .offer(position.index(), &record, records.bookmark(), now_ms);
             let mut state = self.state.lock();
-            (state.next, *bookmark) = (position.index() + 1, records.bookmark());
+            state.next = position.index() + 1;
+            *bookmark = records.bookmark();
             let Record::Outcome(Outcome { event, .. }) = record else {
                 continue;
             };
@@ -171,7 +174,9 @@ impl Follower {
                 state.tool_change = at_ms.map(|at_ms| (at_ms, change.text.clone()));
                 changes.push(change);
             }
-            (state.outcomes).add(&event, handles.context.cluster(), &directory, now_ms);
+            state
+                .outcomes
+                .add(&event, handles.context.cluster(), &directory, now_ms);
             state.add(event, handles.context.cluster(), position.index(), now_ms);
         }
         let mut state = self.state.lock();
@@ -186,7 +191,11 @@ impl Follower {
         };
         if !is_old && !found.is_empty() {
             state.last_anomaly_ms = Some(now_ms);
-            if let Some(request) = found.iter().rev().find_map(|one| one.request.clone()) {
+            if let Some(request) = found
+                .iter()
+                .rev()
+                .find_map(|anomaly| anomaly.request.clone())
+            {
                 state.last_loop = Some((now_ms, request));
             }
         }
@@ -205,6 +214,11 @@ impl Follower {
     /// pheromones needs fewer permissions than reading the trail.
     fn report(&self, found: &[Anomaly]) {
         for (number, anomaly) in found.iter().enumerate() {
+            tracing::debug!(
+                kind = anomaly.kind,
+                event = anomaly.events.first(),
+                "found an anomaly"
+            );
             self.anomalies
                 .get_or_create(&[("kind", anomaly.kind.clone())])
                 .inc();

@@ -6,9 +6,10 @@ use kgents_approvals::Approval;
 use kgents_budget::{OTHERS, Window, user_of};
 use kgents_directory::Agent;
 use kgents_exchange::Interaction;
-use kgents_ports::principal::{Principal, removal_id};
+use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
+use kgents_types::caller::removal_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -230,7 +230,9 @@ impl Monitor {
         limit: usize,
     ) -> Result<Found, Failure> {
         let is_owned = move |event: &kgents_audit::AgentAuditEvent| {
-            (owner.as_ref()).is_none_or(|owner| owner == event.attributed_caller().1)
+            owner
+                .as_ref()
+                .is_none_or(|owner| owner == event.attributed_caller().1)
         };
         events::find(
             &self.handles,

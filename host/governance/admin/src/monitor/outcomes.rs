@@ -13,8 +13,9 @@ use kgents_ports::lineage::Lineage;
 use kgents_ports::steering::caller_of;
 use kgents_registry::health::CallOutcome;
 use kgents_status::CallCounter;
-use kgents_types::PheromoneDraft;
+use kgents_types::audit::{ActionType, Method, Reason};
 use kgents_types::fault::AgentFault;
+use kgents_types::{FailureKind, PheromoneDraft};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::monitor::Handles;
@@ -129,6 +130,7 @@ impl Outcomes {
         let until_ms = at_ms + u64::from(seconds) * 1000;
         let is_due = until_ms > now_ms && !self.scarce.contains_key(&pair);
         if is_due && self.batch.marks.len() < MARKS_PER_BATCH_MAX {
+            tracing::debug!(agent = %pair.0, seconds, "marking an overloaded agent as scarce");
             self.scarce.insert(pair.clone(), until_ms);
             self.batch.marks.push((pair, seconds));
         }
@@ -181,33 +183,34 @@ fn is_outcome(event: &AgentAuditEvent) -> bool {
     let spec = &event.spec;
     let action = &event.spec.action;
     let is_work = matches!(
-        action.method.as_str(),
-        "SendMessage" | "SendStreamingMessage"
+        action.method,
+        Method::SendMessage | Method::SendStreamingMessage
     ) || action.tool.is_some()
         || action.prompt.is_some()
         || action.resource.is_some();
     let is_callees = metadata.recorded_by.is_some() && metadata.caller_event.is_some();
     let is_cut_short = spec.decision.outcome == DecisionOutcome::Denied
         || matches!(
-            spec.decision.reason.as_deref(),
-            Some("CANCELLED" | "UNAVAILABLE")
+            spec.decision.reason,
+            Some(Reason::Cancelled | Reason::Failure(FailureKind::Unavailable))
         );
-    action.kind == "INVOKE" && spec.processing.sent && is_work && !is_callees && !is_cut_short
+    action.kind == ActionType::Invoke
+        && spec.processing.sent
+        && is_work
+        && !is_callees
+        && !is_cut_short
 }
 
 /// Whether an operator has told the mesh to forget an agent's calls.
 fn is_reset(event: &AgentAuditEvent) -> bool {
     matches!(
-        event.spec.action.kind.as_str(),
-        "RESUME_AGENT" | "RESTART_AGENT"
+        event.spec.action.kind,
+        ActionType::ResumeAgent | ActionType::RestartAgent
     ) && event.spec.decision.outcome == DecisionOutcome::Allowed
         && event.metadata.recorded_by.is_none()
 }
 
 /// Whether the call shows that the agent works.
 fn has_answered(event: &AgentAuditEvent) -> bool {
-    matches!(
-        event.spec.decision.reason.as_deref(),
-        None | Some("TOOL_ERROR")
-    )
+    matches!(event.spec.decision.reason, None | Some(Reason::ToolError))
 }

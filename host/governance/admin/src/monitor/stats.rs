@@ -40,6 +40,7 @@ impl Monitor {
             // No call has an empty ID, so the anonymous caller sees none.
             own_only: (!is_auditor).then(|| principal.svid().to_owned()),
             trust_domain: context.trust_domain().to_owned(),
+            user_prefixes: context.user_prefixes.to_vec(),
             currency: self.handles.currency.clone(),
         };
         let turn = self.handles.searches.enter(principal).await?;

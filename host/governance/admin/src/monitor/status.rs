@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::context::sentence;
+use crate::context::{sentence, unavailable};
 use futures_util::future::join_all;
 use kgents_budget::Window;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_proposals::{Phase, Proposals};
-use kgents_status::{Alert, Metering, Missing, OtherBudget, Status};
+use kgents_status::{Alert, AlertName, Metering, Missing, OtherBudget, Status};
 use kgents_types::{AdminCall, AdminOperation, Failure};
 use parking_lot::Mutex;
 
@@ -86,7 +86,7 @@ impl Statuses {
             && let Some(alert) = status
                 .alerts
                 .iter_mut()
-                .find(|alert| alert.name == "Anomalies")
+                .find(|alert| alert.name == AlertName::Anomalies)
         {
             // Only a reader of the trail may learn the names of servers and tools.
             alert.message = format!("{}; latest: {change}", alert.message);
@@ -113,16 +113,22 @@ impl Statuses {
             )
         });
         for (name, answer) in peers.iter().zip(join_all(asking).await) {
-            match answer
-                .map_err(|failure| sentence(&failure))
-                .and_then(|payload| {
-                    serde_json::from_slice(payload.as_bytes()).map_err(|error| error.to_string())
-                }) {
+            let answer = answer.and_then(|payload| {
+                serde_json::from_slice(payload.as_bytes()).map_err(unavailable)
+            });
+            match answer {
                 Ok(other) => status.add(name, other),
-                Err(reason) => status.missing.push(Missing {
-                    cluster: name.clone(),
-                    reason,
-                }),
+                Err(failure) => {
+                    tracing::debug!(
+                        cluster = name,
+                        code = failure.kind.code(),
+                        "status leaves out a cluster"
+                    );
+                    status.missing.push(Missing {
+                        cluster: name.clone(),
+                        reason: sentence(&failure),
+                    });
+                }
             }
         }
         Ok(status)
@@ -135,11 +141,11 @@ impl Statuses {
     }
 
     /// The alert about the latest request in a loop, which fires for an hour.
-    fn loop_alert(&self, now_ms: u64) -> Option<(&'static str, bool, String)> {
+    fn loop_alert(&self, now_ms: u64) -> Option<(AlertName, bool, String)> {
         let (at_ms, request) = self.follower.state.lock().last_loop.clone()?;
         let message = format!("a request reached a loop limit; see `kgents audit tree {request}`");
         Some((
-            "LoopDetected",
+            AlertName::LoopDetected,
             now_ms.saturating_sub(at_ms) < HOUR_MS,
             message,
         ))
@@ -223,8 +229,11 @@ impl Statuses {
             .map(|peer| peer.cluster.as_str())
             .collect();
 
-        let failing = status.components.iter().filter(|one| one.problem.is_some());
-        let down: Vec<&str> = failing.map(|one| one.name.as_str()).collect();
+        let failing = status
+            .components
+            .iter()
+            .filter(|component| component.problem.is_some());
+        let down: Vec<&str> = failing.map(|component| component.name.as_str()).collect();
 
         let join_refused_ms = self.follower.state.lock().join_refused_ms;
         let is_join_refused =
@@ -241,53 +250,53 @@ impl Statuses {
 
         let all = [
             (
-                "Anomalies",
+                AlertName::Anomalies,
                 is_unusual || has_tool_change,
                 anomalies.to_owned(),
             ),
             (
-                "AuditFailing",
+                AlertName::AuditFailing,
                 handles.log.is_failing(),
                 "the audit log cannot be written".to_owned(),
             ),
             (
-                "ClusterUnreachable",
+                AlertName::ClusterUnreachable,
                 !silent.is_empty(),
                 format!("not live: {}", silent.join(", ")),
             ),
             (
-                "DecidersUnreachable",
+                AlertName::DecidersUnreachable,
                 !down.is_empty(),
                 format!("remote deciders that are down: {}", down.join(", ")),
             ),
             (
-                "PoliciesInvalid",
+                AlertName::PoliciesInvalid,
                 !handles.policies.status().problems.is_empty(),
                 "the latest policies are not in force".to_owned(),
             ),
             (
-                "ProposalBacklog",
+                AlertName::ProposalBacklog,
                 status.proposals.human_queue > BACKLOG_MAX,
                 format!("{} proposals wait for review", status.proposals.human_queue),
             ),
             (
-                "ReflexesNotInForce",
+                AlertName::ReflexesNotInForce,
                 handles.reflexes.is_any_unenforced(),
                 "a reflex lacks a permission or cannot run; see `kgents check`".to_owned(),
             ),
             (
-                "RetentionFailing",
+                AlertName::RetentionFailing,
                 (self.is_retention_failing)(),
                 "archiving or expiry fails; see the log".to_owned(),
             ),
             (
-                "SidecarNotJoined",
+                AlertName::SidecarNotJoined,
                 is_join_refused,
                 "a sidecar was refused; restart it with a token from `kgents identity join AGENT`"
                     .to_owned(),
             ),
             (
-                "StatusStale",
+                AlertName::StatusStale,
                 status.requests.is_none(),
                 "the audit trail is still being read".to_owned(),
             ),
@@ -302,7 +311,7 @@ impl Statuses {
             .chain(self.loop_alert(status.at_ms))
             .filter(|(_, fires, _)| *fires)
             .map(|(name, _, message)| Alert {
-                name: name.to_owned(),
+                name,
                 cluster: handles.context.cluster().to_owned(),
                 message,
             })
@@ -322,6 +331,8 @@ fn other_budgets(budgets: &[BudgetView]) -> Vec<OtherBudget> {
             used: view.used,
         })
         .collect();
-    others.sort_by_key(|one| std::cmp::Reverse(one.used.saturating_mul(100) / one.limit.max(1)));
+    others.sort_by_key(|budget| {
+        std::cmp::Reverse(budget.used.saturating_mul(100) / budget.limit.max(1))
+    });
     others
 }

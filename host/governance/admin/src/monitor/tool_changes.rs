@@ -2,13 +2,14 @@
 
 use kgents_audit::AgentAuditEvent;
 use kgents_compliance::Anomaly;
+use kgents_types::audit::ActionType;
 use kgents_types::json::escape_invisible;
 
 /// Returns the anomaly if the event is the nucleus's record of a changed tool.
 pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
     let spec = &event.spec;
     let action = &event.spec.action;
-    if action.kind != "TOOL_CHANGE" || event.metadata.recorded_by.is_some() {
+    if action.kind != ActionType::ToolChange || event.metadata.recorded_by.is_some() {
         return None;
     }
     let server = &action.target;

@@ -13,6 +13,7 @@ use kgents_audit::segment::{Part, file_name};
 use kgents_audit::timestamp;
 use kgents_ports::blocking;
 use kgents_records::journal::Room;
+use kgents_status::AlertName;
 use kgents_storage_backend::space::{self, Space};
 use parking_lot::Mutex;
 
@@ -74,13 +75,19 @@ pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
     let keys = handles.api_keys.list(now_ms);
     let keys = keys.iter().filter_map(|key| of_key(key, now_ms));
 
-    let database = state.database().map(|it| it.certificate_files());
+    let database = state
+        .database()
+        .map(|database| database.certificate_files());
     let database = database.unwrap_or_default();
     let chains = handles.certificates.listener.iter().chain(&database.client);
     // A chain ends with its first certificate to expire.
     let chains = chains.filter_map(|path| {
         let all = kgents_svid::files::validities(path).ok()?;
-        of_certificate(path, all.into_iter().min_by_key(|one| one.end)?, now_ms)
+        of_certificate(
+            path,
+            all.into_iter().min_by_key(|validity| validity.end)?,
+            now_ms,
+        )
     });
     let directory = handles.registry.directory();
     let of_agents = directory.agents().filter(|agent| !agent.is_remote());
@@ -92,7 +99,11 @@ pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
     // A bundle keeps an old CA beside its successor, so it ends with its last.
     let bundles = BTreeSet::from_iter(bundles).into_iter().filter_map(|path| {
         let all = kgents_svid::files::validities(path).ok()?;
-        of_certificate(path, all.into_iter().max_by_key(|one| one.end)?, now_ms)
+        of_certificate(
+            path,
+            all.into_iter().max_by_key(|validity| validity.end)?,
+            now_ms,
+        )
     });
     disk.into_iter()
         .chain(capacity_space(handles).and_then(of_capacity))
@@ -245,18 +256,23 @@ pub(crate) async fn sample(handles: &Arc<Handles>, latest: &Mutex<Vec<Warning>>)
 }
 
 /// The alerts about these warnings: their names, whether they fire, and their messages.
-pub(crate) fn alerts(warnings: &[Warning]) -> [(&'static str, bool, String); 2] {
-    let count = |cause| warnings.iter().filter(|one| one.cause == cause).count();
+pub(crate) fn alerts(warnings: &[Warning]) -> [(AlertName, bool, String); 2] {
+    let count = |cause| {
+        warnings
+            .iter()
+            .filter(|warning| warning.cause == cause)
+            .count()
+    };
     let keys = count(Cause::Key);
     let certificates = count(Cause::Certificate);
     [
         (
-            "CredentialsExpiring",
+            AlertName::CredentialsExpiring,
             keys + certificates > 0,
             format!("API keys: {keys}, certificates: {certificates}; see `kgents check`"),
         ),
         (
-            "DiskFilling",
+            AlertName::DiskFilling,
             count(Cause::Disk) > 0,
             format!(
                 "the data folder's disk, or `audit.capacity`, has less than {FREE_PERCENT_MIN} % free"

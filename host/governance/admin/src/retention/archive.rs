@@ -17,9 +17,21 @@ use object_store::path::Path;
 
 use crate::retention::Handles;
 use bucket::Bucket;
+pub use bucket::BucketError;
 
 /// The document with the archive's URL, and the index after the last archived record.
 const PROGRESS: &str = "archived";
+
+/// `audit.archive` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// It is not an S3 URL.
+    #[error("mesh.yaml: `audit.archive`: write it as s3://BUCKET/PREFIX")]
+    Url,
+    /// Its client cannot be configured.
+    #[error("mesh.yaml: `audit.archive`")]
+    Bucket(#[from] BucketError),
+}
 
 pub(crate) struct Archive {
     handles: Arc<Handles>,
@@ -32,23 +44,20 @@ pub(crate) struct Archive {
 /// Checks `audit.archive` and the variables of its client, without sending a request.
 ///
 /// # Errors
-/// A message that names the setting.
-pub fn check_archive(url: &str) -> Result<(), String> {
+/// If one of them is invalid.
+pub fn check_archive(url: &str) -> Result<(), ArchiveError> {
     open(url).map(drop)
 }
 
 /// Returns the bucket of `url`, and the prefix in it.
-fn open(url: &str) -> Result<(Bucket, &str), String> {
-    let invalid = |why: &dyn std::fmt::Display| format!("mesh.yaml: `audit.archive`: {why}");
-    let place = url
-        .strip_prefix("s3://")
-        .ok_or_else(|| invalid(&"write it as s3://BUCKET/PREFIX"))?;
+fn open(url: &str) -> Result<(Bucket, &str), ArchiveError> {
+    let place = url.strip_prefix("s3://").ok_or(ArchiveError::Url)?;
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-    Ok((Bucket::open(bucket).map_err(|why| invalid(&why))?, prefix))
+    Ok((Bucket::open(bucket)?, prefix))
 }
 
 impl Archive {
-    pub fn new(url: &str, handles: Arc<Handles>) -> Result<Self, String> {
+    pub fn new(url: &str, handles: Arc<Handles>) -> Result<Self, ArchiveError> {
         let (bucket, prefix) = open(url)?;
         Ok(Self {
             folder: format!("{prefix}/{}", handles.context.cluster()),
@@ -90,7 +99,9 @@ impl Archive {
             trails = Some(verified);
             // A later rotation would name records that the archive lacks.
             let rotations = log.keyring().rotations.into_iter();
-            let rotations = rotations.filter(|it| it.head.size <= end).count();
+            let rotations = rotations
+                .filter(|rotation| rotation.head.size <= end)
+                .count();
             for name in [Part::Log, Part::Leaves, Part::Heads]
                 .map(|part| file_name(segment.number, part))
                 .into_iter()
@@ -114,6 +125,7 @@ impl Archive {
                     .map_err(unavailable)
             })
             .await?;
+            tracing::debug!(segment = segment.number, end, "archived an audit segment");
             archived = end;
         }
         Ok(archived)

@@ -25,7 +25,7 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
 use kgents_routing::pipeline::Routing;
 
-pub use archive::check_archive;
+pub use archive::{ArchiveError, BucketError, check_archive};
 pub use service::erasure::{ClusterErasure, ErasureRequest, ErasureResponse};
 pub use service::{Hold, HoldList, NewHold, Retention};
 

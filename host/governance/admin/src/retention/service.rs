@@ -17,6 +17,7 @@ use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_storage_backend::space::{Loan, Space};
+use kgents_types::audit::{ActionType, Method};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, Payload};
 
@@ -24,10 +25,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::retention::Handles;
-use crate::retention::archive::Archive;
+use crate::retention::archive::{Archive, ArchiveError};
 use erasure::{ErasureRequest, ErasureResponse};
 
-const METHOD: &str = "Retention";
 /// The document with the legal holds.
 const HOLDS: &str = "holds.json";
 const CHECK_EVERY_MAX: Duration = Duration::from_secs(60);
@@ -89,7 +89,7 @@ pub struct Retention {
 
 impl Retention {
     /// Fails if `audit.archive` or the `AWS_*` variables are invalid.
-    pub fn new(handles: Handles) -> Result<Self, String> {
+    pub fn new(handles: Handles) -> Result<Self, ArchiveError> {
         let handles = Arc::new(handles);
         let archive = handles
             .audit
@@ -194,6 +194,7 @@ impl Retention {
         let ends = due.iter().map_while(|segment| segment.end);
         let until = ends.take_while(|end| *end <= archived.min(checkpointed));
         if let Some(index) = until.last() {
+            tracing::debug!(index, archived, checkpointed, "expiring audit records");
             return self.expire(index).await.and(sealed);
         }
         let is_blocked = due.first().is_some_and(|oldest| match oldest.end {
@@ -205,6 +206,7 @@ impl Retention {
         if is_blocked && (self.handles.log.is_failing() || is_full()) {
             // The oldest segment lacks a seal or a checkpoint, and there is no space for them.
             // A checkpoint needs a new record, which the seal's event is.
+            tracing::debug!("using the disk reserve to prepare the oldest segment for expiry");
             let _loan = self.borrow_reserve().await?;
             self.seal().await?;
             let checkpoint = self.handles.journal.write_checkpoint().await;
@@ -214,8 +216,9 @@ impl Retention {
     }
 
     async fn seal(&self) -> Result<(), Failure> {
+        tracing::debug!("sealing the audit segment");
         self.handles.log.seal();
-        self.record("SEAL", "began a new segment").await
+        self.record(ActionType::Seal, "began a new segment").await
     }
 
     /// Deletes the records before `index`. Feedback on data subjects' calls goes first, since an
@@ -225,7 +228,7 @@ impl Retention {
         let log = self.handles.log.clone();
         let events = blocking(move || events_of_subjects(&log, index)).await?;
         let loan = self.borrow_reserve().await?;
-        self.record("EXPIRE", &format!("the first {index} records"))
+        self.record(ActionType::Expire, &format!("the first {index} records"))
             .await?;
         let handles = Arc::clone(&self.handles);
         blocking(move || {
@@ -243,9 +246,9 @@ impl Retention {
         blocking(move || Ok(Loan::for_retention(&data_dir))).await
     }
 
-    async fn record(&self, kind: &'static str, operation: &str) -> Result<(), Failure> {
+    async fn record(&self, kind: ActionType, operation: &str) -> Result<(), Failure> {
         let event = AdminEvent {
-            method: METHOD,
+            method: Method::Retention,
             kind,
             actor: None,
             target: "audit",
@@ -329,7 +332,9 @@ fn first_call_ms(log: &Log) -> Result<Option<u64>, Failure> {
     for item in log.replay(Position::at(segment.first)) {
         let at_ms = match item.map_err(unavailable)?.1 {
             Record::Intent(intent) => Some(intent.timestamp_ms),
-            Record::Outcome(outcome) if outcome.event.spec.action.method == METHOD => None,
+            Record::Outcome(outcome) if outcome.event.spec.action.method == Method::Retention => {
+                None
+            }
             Record::Outcome(outcome) => {
                 let time = outcome.event.spec.timestamp.parse::<jiff::Timestamp>();
                 time.ok().map(|time| time.as_millisecond().unsigned_abs())

@@ -13,7 +13,7 @@ use std::time::Duration;
 use kgents_authorization::{PolicySources, Scope};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_engine::deciders::policy::Source;
-use kgents_kubernetes_api::{Client, Error, kinds, request};
+use kgents_kubernetes_api::{Client, kinds, request};
 use kgents_proposals::{Effect, Kind, Proposal, Review, Target, WriteError};
 use kube::Api;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, PostParams, Preconditions};
@@ -21,9 +21,12 @@ use serde_json::{Value, json};
 
 use crate::review::Handles;
 use crate::review::checks::{self, check};
+use crate::review::error::Error;
 
 /// How long to wait for a rollout, or for the controller to activate a resource.
 const VERIFY_WAIT: Duration = Duration::from_secs(300);
+/// A write is retried, since a controller's status update also causes a conflict.
+const WRITE_ATTEMPTS_MAX: u32 = 3;
 const IMAGE: &str = "/spec/template/spec/containers/0/image";
 
 pub(crate) struct Cluster {
@@ -35,13 +38,13 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub async fn connect(handles: &Arc<Handles>) -> Result<Option<Self>, String> {
+    pub async fn connect(
+        handles: &Arc<Handles>,
+    ) -> Result<Option<Self>, kgents_kubernetes_api::Error> {
         let Some(settings) = handles.kubernetes.clone() else {
             return Ok(None);
         };
-        let client = kgents_kubernetes_api::connect(None)
-            .await
-            .map_err(|error| error.message)?;
+        let client = kgents_kubernetes_api::connect(None).await?;
         Ok(Some(Self {
             handles: Arc::clone(handles),
             client,
@@ -50,7 +53,7 @@ impl Cluster {
         }))
     }
 
-    fn api(&self, target: &Target) -> Result<(Api<DynamicObject>, ApiResource), String> {
+    fn api(&self, target: &Target) -> Result<(Api<DynamicObject>, ApiResource), Error> {
         let namespace = target.namespace.as_deref().unwrap_or_default();
         if !self
             .settings
@@ -58,9 +61,7 @@ impl Cluster {
             .iter()
             .any(|known| known.get() == namespace)
         {
-            return Err(format!(
-                "proposals are off in `{namespace}`; add it to the chart's `proposals.namespaces`"
-            ));
+            return Err(Error::NamespaceOff(namespace.to_owned()));
         }
         let own = kinds::ALL
             .into_iter()
@@ -73,13 +74,13 @@ impl Cluster {
         ))
     }
 
-    async fn get(&self, target: &Target) -> Result<Option<DynamicObject>, String> {
+    async fn get(&self, target: &Target) -> Result<Option<DynamicObject>, Error> {
         request(
             &format!("read {target}"),
             self.api(target)?.0.get_opt(&target.name),
         )
         .await
-        .map_err(|error| error.message)
+        .map_err(Error::Kubernetes)
     }
 
     /// Updates `current` to the text `to`, and returns the resulting object.
@@ -89,7 +90,7 @@ impl Cluster {
         current: Option<DynamicObject>,
         to: Option<&str>,
         dry_run: bool,
-    ) -> Result<Option<DynamicObject>, String> {
+    ) -> Result<Option<DynamicObject>, Error> {
         let (api, resource) = self.api(target)?;
         let what = format!("change {target}");
         let parameters = PostParams {
@@ -97,11 +98,9 @@ impl Cluster {
             field_manager: Some("kgents-proposals".to_owned()),
         };
         let is_deployment = matches!(target.kind, Kind::Scale | Kind::Image);
-        let result: Result<_, Error> = match (current, to) {
+        let result = match (current, to) {
             (None, _) | (_, None) if is_deployment => {
-                return Err(format!(
-                    "{target} needs an existing Deployment, and content"
-                ));
+                return Err(Error::NoDeployment(target.clone()));
             }
             (None, None) => Ok(None),
             (Some(current), None) => {
@@ -147,14 +146,14 @@ impl Cluster {
             .await
             .map(Some),
         };
-        result.map_err(|error| error.message)
+        result.map_err(Error::Kubernetes)
     }
 
-    pub async fn review(&self, proposal: &Proposal) -> Result<Review, String> {
+    pub async fn review(&self, proposal: &Proposal) -> Result<Review, Error> {
         let target = &proposal.target;
         let content = proposal.content.as_deref();
         if proposal.tests.is_some() {
-            return Err("policies in Kubernetes have no tests".to_owned());
+            return Err(Error::TestsInKubernetes);
         }
         let current = self.get(target).await?;
         crate::review::origin::require_own(&self.handles, target, None, current.is_some())?;
@@ -170,10 +169,7 @@ impl Cluster {
         let applied = self.apply(target, current, wanted.as_deref(), true).await;
         checks.push(check(
             "server-side dry run",
-            applied
-                .as_ref()
-                .map(|_| "accepted".to_owned())
-                .map_err(String::clone),
+            applied.as_ref().map(|_| "accepted"),
         ));
         if target.kind == Kind::Policy {
             let handles = Arc::clone(&self.handles);
@@ -181,10 +177,10 @@ impl Cluster {
             let checking = tokio::task::spawn_blocking(move || {
                 match crate::review::replay::candidate(&handles, changed) {
                     Ok(policies) => checks::replay(&handles, &policies),
-                    Err(problems) => check("policies", Err(problems)),
+                    Err(error) => check("policies", Err::<&str, _>(error)),
                 }
             });
-            checks.push(checking.await.map_err(|error| error.to_string())?);
+            checks.push(checking.await?);
         }
         let applied = applied.ok().flatten();
         // A reflex's examples run only after the merge, so added ones do not lower the risk.
@@ -238,27 +234,26 @@ impl Cluster {
         from: Option<&str>,
         to: Option<&str>,
     ) -> Result<(), WriteError> {
-        let mut failure = String::new();
-        // Retry, since a controller's status update also causes a conflict.
-        for _ in 0..3 {
-            let current = self.get(target).await.map_err(WriteError::Failed)?;
-            match current
-                .as_ref()
-                .map(|object| text_of(object, target.kind))
-                .as_deref()
-            {
-                now if now == to => return Ok(()),
-                now if now != from => return Err(WriteError::Changed),
-                _ => match self.apply(target, current, to, false).await {
-                    Ok(_) => return Ok(()),
-                    Err(why) => failure = why,
-                },
+        let mut attempt = 1;
+        loop {
+            let current = self.get(target).await?;
+            let text = current.as_ref().map(|object| text_of(object, target.kind));
+            if text.as_deref() == to {
+                return Ok(());
             }
+            if text.as_deref() != from {
+                return Err(WriteError::Changed);
+            }
+            match self.apply(target, current, to, false).await {
+                Ok(_) => return Ok(()),
+                Err(error) if attempt == WRITE_ATTEMPTS_MAX => return Err(error.into()),
+                Err(_) => tracing::debug!(%target, attempt, "retrying a write to Kubernetes"),
+            }
+            attempt += 1;
         }
-        Err(WriteError::Failed(failure))
     }
 
-    pub async fn verify(&self, proposal: &Proposal) -> Result<(), String> {
+    pub async fn verify(&self, proposal: &Proposal) -> Result<(), Error> {
         let deadline = tokio::time::Instant::now() + VERIFY_WAIT;
         while proposal.after.is_some() {
             let verdict = self
@@ -271,11 +266,10 @@ impl Cluster {
                 return verdict;
             }
             if tokio::time::Instant::now() >= deadline {
-                return Err(format!(
-                    "{} was not ready within {} s",
-                    proposal.target,
-                    VERIFY_WAIT.as_secs()
-                ));
+                return Err(Error::NotReady {
+                    target: proposal.target.clone(),
+                    seconds: VERIFY_WAIT.as_secs(),
+                });
             }
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
@@ -291,11 +285,11 @@ fn reflex_examples(object: Option<&DynamicObject>, kind: Kind) -> usize {
 }
 
 /// A proposal's content in the form of [`text_of`].
-fn wanted_text(kind: Kind, content: &str) -> Result<String, String> {
+fn wanted_text(kind: Kind, content: &str) -> Result<String, Error> {
     let resource: Value = match kind {
         Kind::Scale | Kind::Image => return Ok(content.to_owned()),
         Kind::Policy => json!({ "spec": { "cedar": content } }),
-        _ => kgents_config::read::parse(content).map_err(checks::listed)?,
+        _ => kgents_config::read::parse(content).map_err(Error::mistakes)?,
     };
     Ok(
         json!({ "labels": resource.pointer("/metadata/labels"), "spec": resource.get("spec") })
@@ -327,33 +321,30 @@ fn text_of(object: &DynamicObject, kind: Kind) -> String {
     }
 }
 
-fn with_text(mut object: DynamicObject, kind: Kind, text: &str) -> Result<DynamicObject, String> {
+fn with_text(mut object: DynamicObject, kind: Kind, text: &str) -> Result<DynamicObject, Error> {
     let (pointer, value) = match kind {
         Kind::Scale => (
             "/spec/replicas",
             text.trim()
                 .parse::<u16>()
-                .map_err(|_| "the content must be a number of pods")?
+                .map_err(|_| Error::NotPodCount)?
                 .into(),
         ),
         Kind::Image => (IMAGE, text.trim().into()),
         _ => {
-            let parts: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            let parts: Value = serde_json::from_str(text)?;
             object.metadata.labels = parts
                 .get("labels")
                 .and_then(|labels| serde_json::from_value(labels.clone()).ok());
             ("", json!({ "spec": parts.get("spec") }))
         }
     };
-    *object
-        .data
-        .pointer_mut(pointer)
-        .ok_or("the Deployment has no such field")? = value;
+    *object.data.pointer_mut(pointer).ok_or(Error::NoSuchField)? = value;
     Ok(object)
 }
 
 /// Whether an object's current generation is in force; `None` while that is undecided.
-fn verdict(object: &DynamicObject) -> Option<Result<(), String>> {
+fn verdict(object: &DynamicObject) -> Option<Result<(), Error>> {
     let number = |pointer: &str| object.data.pointer(pointer).and_then(Value::as_i64);
     if number("/status/observedGeneration") != object.metadata.generation {
         return None;
@@ -366,7 +357,9 @@ fn verdict(object: &DynamicObject) -> Option<Result<(), String>> {
                 .unwrap_or_default()
         };
         match (text("type"), text("status")) {
-            ("Valid" | "Progressing", "False") => return Some(Err(text("message").to_owned())),
+            ("Valid" | "Progressing", "False") => {
+                return Some(Err(Error::Condition(text("message").to_owned())));
+            }
             ("InForce", "True") => return Some(Ok(())),
             _ => {}
         }

@@ -6,20 +6,58 @@
 use kgents_config::mesh_file::Shipped;
 use kgents_config::resources::{Example, ExamplesSpec, RoutingExamples};
 use kgents_learning::topics::{EXAMPLES_MAX, Topics};
-use kgents_ports::principal::Principal;
 use kgents_proposals::{Kind, Proposal, Review, Target};
+use kgents_types::caller::{CallerId, CallerRef};
 use kgents_types::json::clip;
 use serde_json::Value;
 
 use crate::review::Handles;
 
-/// Fails with the reason why the change needs an approval. The reason names no other agent, since
-/// the proposer may not be allowed to list it.
+const OFF_TOPIC: &str =
+    "the examples are not clearly within the topic of a registered agent's card, and of no other";
+
+/// Why a change needs an approval. It names no other agent, since the proposer may not be allowed
+/// to list it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Concern {
+    #[error("it changes the code of an agent")]
+    ChangesCode,
+    #[error("it may change rights or routing")]
+    MayChangeRights,
+    #[error("the target is in another namespace than its proposer")]
+    OtherNamespace,
+    #[error("it benefits its proposer")]
+    BenefitsProposer,
+    #[error("the examples are not for an agent of their namespace")]
+    ForeignAgent,
+    #[error("it starts an agent that has no pods")]
+    StartsAgent,
+    #[error("it takes pods from an agent")]
+    TakesPods,
+    #[error("its examples cannot be compared with the present ones")]
+    Incomparable,
+    #[error("it removes examples")]
+    RemovesExamples,
+    #[error("an example takes precedence over the reflexes that route")]
+    OverridesReflexes,
+    #[error("it moves examples to another agent or skill")]
+    MovesExamples,
+    #[error("it changes counter-examples, which move questions between agents")]
+    ChangesCounterExamples,
+    #[error("it removes or displaces examples")]
+    DisplacesExamples,
+    #[error("{OFF_TOPIC}")]
+    UnknownTopic,
+    #[error("{OFF_TOPIC}: `{0}`")]
+    OffTopic(String),
+}
+
+/// Fails with the reason why the change needs an approval.
 pub(crate) fn require_harmless(
     handles: &Handles,
     proposal: &Proposal,
     review: &Review,
-) -> Result<(), String> {
+) -> Result<(), Concern> {
     let texts = [&review.before, &review.after].map(Option::as_deref);
     let target = &proposal.target;
     match target.kind {
@@ -28,35 +66,32 @@ pub(crate) fn require_harmless(
             examples(handles, &target.name, texts)?;
         }
         Kind::Scale => scale(texts)?,
-        Kind::Image => return Err("it changes the code of an agent".to_owned()),
+        Kind::Image => return Err(Concern::ChangesCode),
         Kind::AgentCard | Kind::Policy | Kind::Budget | Kind::Reflex => {
-            return Err("it may change rights or routing".to_owned());
+            return Err(Concern::MayChangeRights);
         }
     }
-    Ok(proposer(proposal, handles.context.trust_domain())?)
+    proposer(proposal)
 }
 
-fn proposer(proposal: &Proposal, trust_domain: &str) -> Result<(), &'static str> {
+fn proposer(proposal: &Proposal) -> Result<(), Concern> {
     let target = &proposal.target;
     if proposal.tenant.is_some() && proposal.tenant != target.namespace {
-        return Err("the target is in another namespace than its proposer");
+        return Err(Concern::OtherNamespace);
     }
-    let pod = target
-        .namespace
-        .as_ref()
-        .map(|namespace| format!("{}.{namespace}", target.name));
-    match Principal::parse(&proposal.proposer, trust_domain) {
-        Ok(principal)
-            if principal.name() != target.name && Some(principal.name()) != pod.as_deref() =>
-        {
-            Ok(())
-        }
-        _ => Err("it benefits its proposer"),
+    let proposer = CallerRef::of(&proposal.proposer).ok_or(Concern::BenefitsProposer)?;
+    let is_pod = target.namespace.as_deref().is_some_and(|namespace| {
+        CallerId::pod(proposer.trust_domain(), namespace, &target.name)
+            .is_ok_and(|pod| pod.name() == proposer.name())
+    });
+    if is_pod || proposer.name() == target.name {
+        return Err(Concern::BenefitsProposer);
     }
+    Ok(())
 }
 
 /// In Kubernetes, requires that the agent is in the namespace that the examples are written to.
-fn own_agent(handles: &Handles, target: &Target) -> Result<(), &'static str> {
+fn own_agent(handles: &Handles, target: &Target) -> Result<(), Concern> {
     let directory = handles.registry.directory();
     let owner = directory
         .agent(&target.name)
@@ -67,15 +102,15 @@ fn own_agent(handles: &Handles, target: &Target) -> Result<(), &'static str> {
         .map(|value| value.namespace.get());
     match target.namespace.as_deref() {
         namespace if namespace == operator || namespace == owner => Ok(()),
-        _ => Err("the examples are not for an agent of their namespace"),
+        _ => Err(Concern::ForeignAgent),
     }
 }
 
-fn scale(texts: [Option<&str>; 2]) -> Result<(), &'static str> {
+fn scale(texts: [Option<&str>; 2]) -> Result<(), Concern> {
     match texts.map(|text| text?.trim().parse::<u32>().ok()) {
-        [Some(0), _] => Err("it starts an agent that has no pods"),
+        [Some(0), _] => Err(Concern::StartsAgent),
         [Some(before), Some(after)] if after >= before => Ok(()),
-        _ => Err("it takes pods from an agent"),
+        _ => Err(Concern::TakesPods),
     }
 }
 
@@ -83,9 +118,9 @@ fn examples(
     handles: &Handles,
     agent: &str,
     [before, after]: [Option<&str>; 2],
-) -> Result<(), String> {
-    let parsed = |text| spec(text).ok_or("its examples cannot be compared with the present ones");
-    let after = parsed(after.ok_or("it removes examples")?)?;
+) -> Result<(), Concern> {
+    let parsed = |text| spec(text).ok_or(Concern::Incomparable);
+    let after = parsed(after.ok_or(Concern::RemovesExamples)?)?;
     let added = added(before.map(parsed).transpose()?.as_ref(), &after)?;
 
     // The built-in reflex routes only queries that start with `@NAME`.
@@ -96,7 +131,7 @@ fn examples(
             .any(|example| !is_built_in || example.contains('@'))
     };
     if handles.reflexes.routing().iter().any(may_route) {
-        return Err("an example takes precedence over the reflexes that route".to_owned());
+        return Err(Concern::OverridesReflexes);
     }
     let directory = handles.registry.directory();
     let trainer = &handles.trainer;
@@ -106,11 +141,11 @@ fn examples(
         &trainer.example_files(),
         &trainer.feedback(),
     );
-    let doubt = "the examples are not clearly within the topic of a registered agent's card, and of no other";
+
     match topics.map(|topics| topics.first_off_topic(&added)) {
         Some(None) => Ok(()),
-        Some(Some(example)) => Err(format!("{doubt}: `{}`", clip(example, 200))),
-        None => Err(doubt.to_owned()),
+        Some(Some(example)) => Err(Concern::OffTopic(clip(example, 200))),
+        None => Err(Concern::UnknownTopic),
     }
 }
 
@@ -127,7 +162,7 @@ fn spec(text: &str) -> Option<ExamplesSpec> {
 fn added<'a>(
     before: Option<&ExamplesSpec>,
     after: &'a ExamplesSpec,
-) -> Result<Vec<&'a str>, &'static str> {
+) -> Result<Vec<&'a str>, Concern> {
     let (examples, counter_examples) = before.map_or((&[][..], &[][..]), |before| {
         (
             before.examples.as_slice(),
@@ -135,15 +170,15 @@ fn added<'a>(
         )
     });
     if before.is_some_and(|before| (&before.agent, &before.skill) != (&after.agent, &after.skill)) {
-        return Err("it moves examples to another agent or skill");
+        return Err(Concern::MovesExamples);
     }
     if counter_examples != after.counter_examples {
-        return Err("it changes counter-examples, which move questions between agents");
+        return Err(Concern::ChangesCounterExamples);
     }
     if after.examples.len() > EXAMPLES_MAX
         || examples.iter().any(|old| !after.examples.contains(old))
     {
-        return Err("it removes or displaces examples");
+        return Err(Concern::DisplacesExamples);
     }
     let new = after
         .examples
@@ -211,7 +246,7 @@ mod tests {
                 "id": "p", "target": "Scale/a/web", "reason": "r", "proposer": format!("spiffe://m/{path}"), "tenant": tenant,
                 "created_ms": 0, "phase": "Pending", "diff": "", "checks": [], "approvers": [], "steps": [],
             });
-            let found = proposer(&serde_json::from_value(proposal).unwrap(), "m");
+            let found = proposer(&serde_json::from_value(proposal).unwrap());
             assert_eq!(found.is_ok(), is_harmless, "{path}");
         }
     }

@@ -2,6 +2,7 @@
 
 use kgents_config::policy_tests::Expected;
 use kgents_ports::PolicyDecision;
+use kgents_types::caller::{CallerRef, display_path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -99,8 +100,10 @@ impl std::fmt::Display for Explanation {
         let why = self.refusal.as_ref().unwrap_or(&why);
         let item = self.item.as_ref().map(|item| format!(", {item}"));
         let item = item.unwrap_or_default();
-        let principal = match (&self.on_behalf_of, self.denies_origin) {
-            (None, _) => principal.clone(),
+        let principal = display_path(principal);
+        let origin = self.on_behalf_of.as_deref().map(display_path);
+        let principal = match (origin, self.denies_origin) {
+            (None, _) => principal.into_owned(),
             (Some(origin), true) => format!("{origin}, on whose behalf {principal} calls,"),
             (Some(origin), false) => format!("{principal}, on behalf of {origin},"),
         };
@@ -147,11 +150,39 @@ impl std::fmt::Display for Explanation {
                 shadow.policy
             )?;
         }
+        let callers = std::iter::once(&self.principal).chain(&self.on_behalf_of);
+        for caller in callers.filter_map(|id| CallerRef::of(id)) {
+            let known = caller.display_name();
+            if known != caller.name() {
+                write!(f, "\nnote: policies write {known} as `{}`", caller.name())?;
+            }
+        }
         self.audit_required
             .then_some("an `@audit` policy applies")
             .into_iter()
             .chain(self.note.as_deref())
             .chain(self.group_notes.iter().map(String::as_str))
             .try_for_each(|note| write!(f, "\nnote: {note}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_explanation_has_the_address_and_the_name_in_policies() {
+        let explanation = Explanation {
+            principal: "spiffe://m/users/ada_40acme.example".into(),
+            action: "ask".into(),
+            policy: "default-deny".into(),
+            ..Explanation::default()
+        };
+        let text = explanation.to_string();
+        assert!(
+            text.starts_with("denied: spiffe://m/users/ada@acme.example may not ask"),
+            "{text}"
+        );
+        assert!(text.ends_with("as `ada_40acme.example`"), "{text}");
     }
 }

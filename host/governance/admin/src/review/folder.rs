@@ -10,27 +10,26 @@ use kgents_config::folder::{self as files, AGENTS, BUDGETS, POLICIES, REFLEXES, 
 use kgents_engine::deciders::policy::Source;
 use kgents_proposals::{Check, Effect, Kind, Proposal, Review, Target, WriteError};
 
-use crate::review::checks::{self, check, listed};
+use crate::review::checks::{self, check};
+use crate::review::error::Error;
 use crate::review::policies::Context;
 use crate::review::{Handles, MeshFolder};
 use crate::review::{coverage, origin};
 
 const TESTS_MARKER: &str = "\n// ---- tests ----\n";
 
-fn folder(handles: &Handles) -> Result<&dyn MeshFolder, String> {
-    handles.folder.as_deref().ok_or_else(|| {
-        "this mesh runs without a mesh folder; create one with `kgents init`".to_owned()
-    })
+fn folder(handles: &Handles) -> Result<&dyn MeshFolder, Error> {
+    handles.folder.as_deref().ok_or(Error::NoFolder)
 }
 
 /// A target's file, and that of its tests, relative to the mesh folder.
-fn paths(target: &Target) -> Result<(PathBuf, Option<PathBuf>), String> {
+fn paths(target: &Target) -> Result<(PathBuf, Option<PathBuf>), Error> {
     let (subfolder, extension) = match target.kind {
         _ if target.namespace.is_some() => {
-            return Err("a namespace needs a mesh in Kubernetes".to_owned());
+            return Err(Error::NamespaceNeedsKubernetes);
         }
         Kind::Scale | Kind::Image => {
-            return Err(format!("{:?} needs a mesh in Kubernetes", target.kind));
+            return Err(Error::KindNeedsKubernetes(target.kind));
         }
         Kind::Policy => (POLICIES, "cedar"),
         Kind::AgentCard => (AGENTS, "yaml"),
@@ -66,17 +65,17 @@ fn joined(own: Option<&str>, tests: Option<&str>) -> Option<String> {
     }
 }
 
-fn read(dir: &Path, target: &Target) -> Result<[Option<String>; 2], String> {
+fn read(dir: &Path, target: &Target) -> Result<[Option<String>; 2], Error> {
     let (own, tests) = paths(target)?;
     let read = |path: Option<PathBuf>| {
         path.filter(|path| dir.join(path).exists())
-            .map(|path| kgents_config::files::text_of(dir, &path).map_err(listed))
+            .map(|path| kgents_config::files::text_of(dir, &path).map_err(Error::mistakes))
             .transpose()
     };
     Ok([read(Some(own))?, read(tests)?])
 }
 
-fn put(dir: &Path, target: &Target, text: Option<&str>) -> Result<(), String> {
+fn put(dir: &Path, target: &Target, text: Option<&str>) -> Result<(), Error> {
     let (own, tests) = paths(target)?;
     for (path, text) in [Some(own), tests]
         .into_iter()
@@ -90,12 +89,12 @@ fn put(dir: &Path, target: &Target, text: Option<&str>) -> Result<(), String> {
                 removed => removed.and_then(|()| kgents_atomic_file::sync_parent(&dir.join(&path))),
             },
         };
-        written.map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
+        written.map_err(|source| Error::Write { path, source })?;
     }
     Ok(())
 }
 
-pub(crate) fn review(handles: &Handles, proposal: &Proposal) -> Result<Review, String> {
+pub(crate) fn review(handles: &Handles, proposal: &Proposal) -> Result<Review, Error> {
     let folder = folder(handles)?;
     let target = &proposal.target;
     if (proposal.tests.is_some() && target.kind != Kind::Policy)
@@ -104,7 +103,7 @@ pub(crate) fn review(handles: &Handles, proposal: &Proposal) -> Result<Review, S
             .as_ref()
             .is_some_and(|text| text.contains(TESTS_MARKER.trim()))
     {
-        return Err("only a Policy has tests, and they belong in `tests`".to_owned());
+        return Err(Error::MisplacedTests);
     }
     let file = paths(target)?.0;
     origin::require_own_file(folder.dir(), target, &file)?;
@@ -126,20 +125,17 @@ pub(crate) fn review(handles: &Handles, proposal: &Proposal) -> Result<Review, S
 }
 
 /// Applies the change to a copy of its subfolder, and runs the tests there.
-fn try_out(handles: &Handles, target: &Target, review: &mut Review) -> Result<(), String> {
+fn try_out(handles: &Handles, target: &Target, review: &mut Review) -> Result<(), Error> {
     let folder = folder(handles)?;
     let checks: &mut Vec<Check> = &mut review.checks;
     let [old, old_tests] = split(target.kind, review.before.as_deref());
     let [new, new_tests] = split(target.kind, review.after.as_deref());
-    let trial = tempfile::tempdir().map_err(|error| error.to_string())?;
-    copy_subfolder(folder.dir(), trial.path(), target)
-        .map_err(|error| format!("cannot copy the mesh folder: {error}"))?;
+    let trial = tempfile::tempdir()?;
+    copy_subfolder(folder.dir(), trial.path(), target).map_err(Error::CopyFolder)?;
     put(trial.path(), target, review.after.as_deref())?;
     let policies = load(handles, trial.path(), target);
-    let loads = policies
-        .as_ref()
-        .map(|_| "it loads with the change".to_owned());
-    checks.push(check("mesh folder", loads.map_err(String::clone)));
+    let loads = policies.as_ref().map(|_| "it loads with the change");
+    checks.push(check("mesh folder", loads));
     if let Ok(Some(policies)) = policies {
         checks.extend([
             check(
@@ -152,10 +148,12 @@ fn try_out(handles: &Handles, target: &Target, review: &mut Review) -> Result<()
     }
     if target.kind == Kind::Reflex {
         checks.extend(new.map(|text| {
-            let count = kgents_reflex_compiler::check(text).map_or(0, |one| one.examples.len());
+            let count =
+                kgents_reflex_compiler::check(text).map_or(0, |reflex| reflex.examples.len());
             let passed = folder
                 .try_reflex(text, &[])
-                .map(|_| format!("{count} passed"));
+                .map(|_| format!("{count} passed"))
+                .map_err(Error::Folder);
             check("reflex examples", passed)
         }));
         review.effect.tests = coverage::of_reflex(folder, [old, new]);
@@ -181,11 +179,11 @@ fn copy_subfolder(from: &Path, to: &Path, target: &Target) -> std::io::Result<()
 }
 
 /// Reads the target's subfolder as the mesh would. For policies, returns them.
-fn load(handles: &Handles, dir: &Path, target: &Target) -> Result<Option<PolicyStore>, String> {
+fn load(handles: &Handles, dir: &Path, target: &Target) -> Result<Option<PolicyStore>, Error> {
     match target.kind {
         Kind::Policy => {
             let sources = files::read_policies(dir)
-                .map_err(listed)?
+                .map_err(Error::mistakes)?
                 .into_iter()
                 .map(|file| Source {
                     name: file.name,
@@ -201,15 +199,17 @@ fn load(handles: &Handles, dir: &Path, target: &Target) -> Result<Option<PolicyS
             )
             .map(Some);
         }
-        Kind::Budget => drop(files::read_budgets(dir).map_err(listed)?),
-        Kind::RoutingExamples => drop(files::read_examples(dir).map_err(listed)?),
-        Kind::AgentCard => drop(files::read_cards(dir, &Default::default()).map_err(listed)?),
+        Kind::Budget => drop(files::read_budgets(dir).map_err(Error::mistakes)?),
+        Kind::RoutingExamples => drop(files::read_examples(dir).map_err(Error::mistakes)?),
+        Kind::AgentCard => {
+            drop(files::read_cards(dir, &Default::default()).map_err(Error::mistakes)?)
+        }
         Kind::Reflex | Kind::Scale | Kind::Image => {}
     }
     Ok(None)
 }
 
-fn policy_tests(handles: &Handles, policies: &PolicyStore, dir: &Path) -> Result<String, String> {
+fn policy_tests(handles: &Handles, policies: &PolicyStore, dir: &Path) -> Result<String, Error> {
     let results = Context::of(handles, policies).run_tests(dir)?;
     let failed: Vec<String> = results
         .iter()
@@ -224,7 +224,7 @@ fn policy_tests(handles: &Handles, policies: &PolicyStore, dir: &Path) -> Result
     if failed.is_empty() {
         Ok(format!("{} passed", results.len()))
     } else {
-        Err(listed(failed))
+        Err(Error::Mistakes(failed))
     }
 }
 
@@ -234,11 +234,14 @@ pub(crate) fn write(
     from: Option<&str>,
     to: Option<&str>,
 ) -> Result<(), WriteError> {
-    let folder = folder(handles).map_err(WriteError::Failed)?;
+    let folder = folder(handles)?;
     let dir = folder.dir();
-    let file = paths(target).map_err(WriteError::Failed)?.0;
-    folder.refresh(&file).map_err(WriteError::Failed)?;
-    let now = read(dir, target).map_err(WriteError::Failed)?;
+    let file = paths(target)?.0;
+    folder.refresh(&file).map_err(|source| Error::Refresh {
+        path: file.clone(),
+        source,
+    })?;
+    let now = read(dir, target)?;
     let from_parts = split(target.kind, from);
     let to_parts = split(target.kind, to);
     // Compare each file separately, since a crash can occur between the two writes.
@@ -255,7 +258,7 @@ pub(crate) fn write(
             origin::require_own(handles, target, Some(&file), false)
                 .map_err(|_| WriteError::Changed)?;
         }
-        put(dir, target, to).map_err(WriteError::Failed)?;
+        put(dir, target, to)?;
     }
     Ok(())
 }
@@ -268,7 +271,7 @@ pub(crate) fn reload(handles: &Handles) {
 }
 
 /// Checks the real folder, whose other files may have changed since the review, and loads it.
-pub(crate) fn verify(handles: &Handles, target: &Target) -> Result<(), String> {
+pub(crate) fn verify(handles: &Handles, target: &Target) -> Result<(), Error> {
     let folder = folder(handles)?;
     if let Some(policies) = load(handles, folder.dir(), target)? {
         policy_tests(handles, &policies, folder.dir())?;
@@ -278,7 +281,7 @@ pub(crate) fn verify(handles: &Handles, target: &Target) -> Result<(), String> {
         .reload()
         .into_iter()
         .find(|problem| problem.contains(&path))
-        .map_or(Ok(()), Err)
+        .map_or(Ok(()), |problem| Err(Error::Mistakes(vec![problem])))
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 //!
 //! Reading order: `service` (operations), `reviewer`, `checks`, `effect`, `coverage`, `origin`; the
 //! two kinds of target, `folder` and `cluster`; then [`policies`], `explanation`, `item`, `groups`,
-//! `replay`, `sources` and [`warnings`]; then [`access`].
+//! `user_names`, `replay`, `sources` and [`warnings`]; then [`access`].
 
 pub mod access;
 mod checks;
 mod cluster;
 mod coverage;
 mod effect;
+mod error;
 mod explanation;
 mod folder;
 mod groups;
@@ -20,6 +21,7 @@ mod replay;
 mod reviewer;
 mod service;
 mod sources;
+mod user_names;
 pub mod warnings;
 
 use std::path::Path;
@@ -37,8 +39,9 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
 use kgents_registry::health::Health;
 
+pub use error::FolderError;
 pub use replay::{ReplayRequest, Replayed};
-pub use service::{ProposalComment, ReviewService};
+pub use service::{ProposalComment, ReviewService, StartError};
 pub use sources::PolicyList;
 
 /// The mesh folder, and the process that loads it. All methods block.
@@ -47,10 +50,10 @@ pub trait MeshFolder: Send + Sync {
     fn dir(&self) -> &Path;
 
     /// Compiles a reflex and runs its examples. Returns which of `others` it passes.
-    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String>;
+    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, FolderError>;
 
     /// Brings a stale file up to the configuration that the replicas share, before it is changed.
-    fn refresh(&self, file: &Path) -> Result<(), String>;
+    fn refresh(&self, file: &Path) -> Result<(), FolderError>;
 
     /// Registers the folder's cards again.
     fn reload_cards(&self);

@@ -8,7 +8,7 @@ use kgents_directory::Origin;
 use kgents_proposals::{Kind, Target};
 
 use crate::review::Handles;
-use crate::review::checks::listed;
+use crate::review::error::Error;
 
 /// Checks the running mesh. `file` is the target's file in a mesh folder, and `exists` says whether
 /// that file, or the Kubernetes resource, is there.
@@ -17,7 +17,7 @@ pub(crate) fn require_own(
     target: &Target,
     file: Option<&Path>,
     exists: bool,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let name = target.name.as_str();
     let elsewhere = match target.kind {
         Kind::AgentCard => {
@@ -29,7 +29,7 @@ pub(crate) fn require_own(
             let tenant = target
                 .namespace
                 .as_deref()
-                .and_then(|one| handles.tenant(one));
+                .and_then(|namespace| handles.tenant(namespace));
             let account =
                 tenant.map_or_else(|| name.to_owned(), |tenant| format!("{name}.{tenant}"));
             let found = handles
@@ -45,7 +45,7 @@ pub(crate) fn require_own(
                 && target
                     .namespace
                     .as_deref()
-                    .and_then(|one| handles.tenant(one))
+                    .and_then(|namespace| handles.tenant(namespace))
                     .is_none() =>
         {
             let found = handles.reflexes.describe(name);
@@ -55,11 +55,16 @@ pub(crate) fn require_own(
         }
         _ => None,
     };
-    elsewhere.map_or(Ok(()), |place| {
-        Err(format!(
-            "`{name}` {place}, and a rollback could not restore that; change it there, or first define it in {}",
-            file.map_or_else(|| format!("the resource {target}"), |file| format!("`{}`", file.display()))
-        ))
+    let Some(origin) = elsewhere else {
+        return Ok(());
+    };
+    Err(Error::DefinedElsewhere {
+        name: name.to_owned(),
+        origin,
+        own_place: match file {
+            Some(file) => format!("`{}`", file.display()),
+            None => format!("the resource {target}"),
+        },
     })
 }
 
@@ -81,7 +86,7 @@ fn foreign_card(origin: &Origin, file: Option<&Path>, namespace: Option<&str>) -
 
 /// Checks that no other file in the mesh folder defines the target, and that its file `own` defines
 /// nothing else.
-pub(crate) fn require_own_file(dir: &Path, target: &Target, own: &Path) -> Result<(), String> {
+pub(crate) fn require_own_file(dir: &Path, target: &Target, own: &Path) -> Result<(), Error> {
     let subfolder = own.parent().unwrap_or(own);
     let all = kgents_config::walk::files_below(&dir.join(subfolder), |_| true).unwrap_or_default();
     let namesakes = all
@@ -93,24 +98,20 @@ pub(crate) fn require_own_file(dir: &Path, target: &Target, own: &Path) -> Resul
         .chain(defined)
         .find(|(name, file)| (*name == target.name) != (file == own))
     {
-        Some((name, file)) => Err(format!(
-            "`{}` defines `{name}`, but a proposal needs {target} alone in `{}`",
-            file.display(),
-            own.display()
-        )),
+        Some((name, file)) => Err(Error::SharedFile {
+            file,
+            name,
+            target: Box::new(target.clone()),
+            own_file: own.to_owned(),
+        }),
         None => Ok(()),
     }
 }
 
 /// The names that the folder's files define, each with its file.
-fn definitions(dir: &Path, kind: Kind, own: &Path) -> Result<Vec<(String, PathBuf)>, String> {
+fn definitions(dir: &Path, kind: Kind, own: &Path) -> Result<Vec<(String, PathBuf)>, Error> {
     // While a file of cards is invalid, the mesh keeps earlier cards that no file holds.
-    let invalid = |mistakes| {
-        format!(
-            "fix the cards of the mesh folder first: {}",
-            listed(mistakes)
-        )
-    };
+    let invalid = |mistakes| Error::InvalidCards(Box::new(Error::mistakes(mistakes)));
     // The names in the target's own file. Other files may have examples for the same agent, and
     // cannot have a budget for the same account.
     let in_own_file = |field: &str| {

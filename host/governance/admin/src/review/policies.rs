@@ -1,12 +1,14 @@
 //! Explains a decision, and runs the tests of policies.
 
 mod delegation;
+mod principals;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use kgents_authorization::PolicyStore;
 use kgents_codecs::{BuiltinAgentInfo, Card, builtin_card};
+use kgents_config::Problems;
 use kgents_config::policy_tests::{self, Question};
 use kgents_directory::{Agent, Origin, SignatureStatus};
 use kgents_exchange::Exchange;
@@ -32,6 +34,8 @@ pub struct Context<'a> {
     pub agents: Agents<'a>,
     /// The trust domain.
     pub trust_domain: &'a str,
+    /// The result of [`crate::context::user_prefixes`].
+    pub user_prefixes: &'a [String],
     /// The cluster's name.
     pub cluster: &'a str,
     /// Supplies the servers' tools. Tests have none, so they do not depend on a server being up.
@@ -60,6 +64,7 @@ impl<'a> Context<'a> {
             policies,
             agents: Box::new(move |name| directory.agent(name).cloned()),
             trust_domain: handles.context.trust_domain(),
+            user_prefixes: &handles.context.user_prefixes,
             cluster: handles.context.cluster(),
             exchange: None,
             models: None,
@@ -95,7 +100,12 @@ impl<'a> Context<'a> {
         for region in models.regions(&question.resource) {
             chosen = region;
             let ask = PolicyRequest::for_model(&question.resource, chosen.as_deref());
-            if (self.policies.judge(principal, &[ask])?.iter()).all(|it| it.allowed) {
+            if self
+                .policies
+                .judge(principal, &[ask])?
+                .iter()
+                .all(|decision| decision.allowed)
+            {
                 break;
             }
         }
@@ -160,7 +170,7 @@ impl<'a> Context<'a> {
         // Of the requests to an MCP server, only a tool call sets it to work.
         let acts = item
             .as_ref()
-            .is_none_or(|it| matches!(it, Item::Tool { .. }));
+            .is_none_or(|item| matches!(item, Item::Tool { .. }));
         if action == A::Invoke {
             self.explain_call(principal, &agent, item, decision, &mut explanation)?;
         }
@@ -208,28 +218,6 @@ impl<'a> Context<'a> {
         let approval = decision.approval.as_deref().filter(|_| decision.allowed);
         explanation.approval = approval.map(str::to_owned);
         Ok(())
-    }
-
-    pub(crate) fn principal(&self, text: &str) -> Result<Principal, Failure> {
-        let home = self.trust_domain;
-        let svid = match text.split_once(':') {
-            None if text == "anonymous" => return Ok(Principal::anonymous(home)),
-            Some(("spiffe", _)) => text.to_owned(),
-            Some(("reflex", name)) => format!("spiffe://{home}/reflexes/{name}"),
-            Some((kind, name)) => format!("spiffe://{home}/{kind}s/{name}"),
-            None => format!(
-                "spiffe://{home}/{}/{text}",
-                if (self.agents)(text).is_some() {
-                    "agents"
-                } else {
-                    "users"
-                }
-            ),
-        };
-        Principal::parse(&svid, home).map_err(|_| {
-            invalid(format!("`{}` is not a principal", clip(text, 128)))
-                .hint("write user:NAME, agent:NAME, reflex:NAME, a SPIFFE ID or anonymous")
-        })
     }
 
     /// Returns the named agent, or a stand-in with an empty card, with the question's labels
@@ -284,9 +272,8 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// The mistakes in their files.
-    pub fn run_tests(&self, dir: &Path) -> Result<Vec<TestResult>, String> {
-        let cases = policy_tests::read(dir)
-            .map_err(|mistakes| kgents_config::Problems::Mistakes(mistakes).to_string())?;
+    pub fn run_tests(&self, dir: &Path) -> Result<Vec<TestResult>, Problems> {
+        let cases = policy_tests::read(dir).map_err(Problems::Mistakes)?;
         let run = |(file, case): (std::path::PathBuf, policy_tests::Case)| {
             let failure = match self.explain(&case.request) {
                 Err(failure) => Some(crate::context::sentence(&failure)),

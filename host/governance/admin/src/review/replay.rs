@@ -13,12 +13,14 @@ mod usage;
 use kgents_authorization::{PolicySources, PolicyStore};
 use kgents_engine::LoadError;
 use kgents_engine::deciders::policy::Source;
-use kgents_types::Failure;
+use kgents_types::caller::ANONYMOUS;
 use kgents_types::validate::invalid;
+use kgents_types::{Failure, error_chain};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::review::Handles;
+use crate::review::error::Error;
 use compare::{Comparison, Finding};
 
 const LISTED_MAX: usize = 1000;
@@ -82,22 +84,20 @@ pub(crate) fn run(handles: &Handles, request: ReplayRequest) -> Result<Replayed,
             sources: request.sources,
         },
     )
-    .map_err(invalid)?;
+    .map_err(|error| invalid(error_chain(&error)))?;
     replay(handles, &other, request.since_seconds)
 }
 
 /// The policies in force, with one set replaced.
-pub(crate) fn candidate(handles: &Handles, changed: PolicySources) -> Result<PolicyStore, String> {
+pub(crate) fn candidate(handles: &Handles, changed: PolicySources) -> Result<PolicyStore, Error> {
     handles
         .policies
         .with_changed(&[changed])
         .map_err(|error| match error {
-            LoadError::Problems(problems) => problems
-                .iter()
-                .map(kgents_authorization::describe)
-                .collect::<Vec<_>>()
-                .join("; "),
-            LoadError::Engine(error) => error.to_string(),
+            LoadError::Problems(problems) => {
+                Error::mistakes(problems.iter().map(kgents_authorization::describe))
+            }
+            LoadError::Engine(error) => error.into(),
         })
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn replay(
                 replayed.changed += count;
                 let name = |svid: &String| {
                     if svid.is_empty() {
-                        "anonymous".to_owned()
+                        ANONYMOUS.to_owned()
                     } else {
                         svid.clone()
                     }

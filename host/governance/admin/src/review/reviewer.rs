@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use crate::context::AdminEvent;
+use crate::review::error::Error;
 use futures_util::future::BoxFuture;
 use kgents_engine::deciders::agents::Change;
 use kgents_proposals::{
-    Check, Effect, Kind, Phase, Proposal, Review, Risk, Target, Term, World, WriteError,
+    Check, Effect, Kind, Phase, Proposal, Review, Risk, Target, Term, World, WorldError, WriteError,
 };
-use kgents_types::Failure;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::{Failure, error_chain};
 
 use crate::review::Handles;
 use crate::review::cluster::Cluster;
@@ -24,15 +26,15 @@ impl Reviewer {
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Handles) -> T + Send + 'static,
-    ) -> Result<T, String> {
+    ) -> Result<T, Error> {
         let handles = Arc::clone(&self.handles);
         tokio::task::spawn_blocking(move || work(&handles))
             .await
-            .map_err(|error| error.to_string())
+            .map_err(Error::Task)
     }
 
     /// Runs the folder or Kubernetes checks, and then determines the change's effect.
-    async fn checked(&self, proposal: &Proposal) -> Result<Review, String> {
+    async fn checked(&self, proposal: &Proposal) -> Result<Review, Error> {
         let in_cluster = match &self.cluster {
             Some(cluster) => Some(cluster.review(proposal).await?),
             None => None,
@@ -47,9 +49,10 @@ impl Reviewer {
                     |why| format!("it needs an approval, since {why}"),
                     |()| "it changes no rights, and no other agent's questions".to_owned(),
                 );
-                review
-                    .checks
-                    .push(crate::review::checks::check("effect", Ok(detail)));
+                review.checks.push(crate::review::checks::check(
+                    "effect",
+                    Ok::<_, Error>(detail),
+                ));
             }
             Ok(review)
         })
@@ -60,18 +63,16 @@ impl Reviewer {
 impl World for Reviewer {
     fn review<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Review> {
         Box::pin(async move {
-            self.checked(proposal)
-                .await
-                .unwrap_or_else(|detail| Review {
-                    effect: Effect::default(),
-                    before: None,
-                    after: None,
-                    checks: vec![Check {
-                        name: "target".to_owned(),
-                        passed: false,
-                        detail,
-                    }],
-                })
+            self.checked(proposal).await.unwrap_or_else(|error| Review {
+                effect: Effect::default(),
+                before: None,
+                after: None,
+                checks: vec![Check {
+                    name: "target".to_owned(),
+                    passed: false,
+                    detail: error_chain(&error),
+                }],
+            })
         })
     }
 
@@ -81,7 +82,7 @@ impl World for Reviewer {
         effect: Effect,
         lines: u32,
         others_ms: Vec<u64>,
-    ) -> Result<Risk, String> {
+    ) -> Result<Risk, WorldError> {
         let kind = proposal.target.kind;
         let is_deleted = proposal.after.is_none();
         let card = proposal
@@ -121,11 +122,7 @@ impl World for Reviewer {
             others_ms,
             widens,
         };
-        let found = self
-            .handles
-            .risk_decider
-            .assess(&change)
-            .map_err(|error| error.to_string())?;
+        let found = self.handles.risk_decider.assess(&change)?;
         let terms = found
             .terms
             .into_iter()
@@ -135,6 +132,14 @@ impl World for Reviewer {
                 reason: term.reason,
             })
             .collect();
+        tracing::debug!(
+            proposal = proposal.id,
+            change_type,
+            risk = found.risk,
+            approvals = found.approvals,
+            widens,
+            "assessed a proposal"
+        );
         Ok(Risk {
             score: found.risk,
             level: found.level,
@@ -161,23 +166,24 @@ impl World for Reviewer {
             self.blocking(move |handles| {
                 folder::write(handles, &target, from.as_deref(), to.as_deref())
             })
-            .await
-            .map_err(WriteError::Failed)?
+            .await?
         })
     }
 
-    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), String>> {
+    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), WorldError>> {
         Box::pin(async move {
             if let Some(cluster) = &self.cluster {
-                return cluster.verify(proposal).await;
+                return Ok(cluster.verify(proposal).await?);
             }
             let target = proposal.target.clone();
             self.blocking(move |handles| folder::verify(handles, &target))
                 .await??;
             match (proposal.target.kind, &proposal.after) {
-                (Kind::AgentCard, Some(_)) => {
-                    crate::review::checks::until_healthy(&self.handles, &proposal.target.name).await
-                }
+                (Kind::AgentCard, Some(_)) => Ok(crate::review::checks::until_healthy(
+                    &self.handles,
+                    &proposal.target.name,
+                )
+                .await?),
                 _ => Ok(()),
             }
         })
@@ -188,7 +194,7 @@ impl World for Reviewer {
             if self.cluster.is_none()
                 && let Err(error) = self.blocking(folder::reload).await
             {
-                tracing::error!(error, "cannot reload the mesh folder after a rollback");
+                tracing::error!(%error, "cannot reload the mesh folder after a rollback");
             }
         })
     }
@@ -214,8 +220,8 @@ impl World for Reviewer {
             self.handles
                 .context
                 .record(AdminEvent {
-                    method: "Proposal",
-                    kind: "PROPOSAL",
+                    method: Method::Proposal,
+                    kind: ActionType::Proposal,
                     actor: by,
                     target: &proposal.target.to_string(),
                     operation: &operation,

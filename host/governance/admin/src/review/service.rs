@@ -28,6 +28,17 @@ pub struct ReviewService {
     pub(super) grant_lock: Arc<parking_lot::Mutex<()>>,
 }
 
+/// The review service cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The Kubernetes API server cannot be used.
+    #[error(transparent)]
+    Kubernetes(#[from] kgents_kubernetes_api::Error),
+    /// A stored proposal is unreadable.
+    #[error(transparent)]
+    Proposals(#[from] std::io::Error),
+}
+
 /// The comment on a decision about a proposal.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -39,7 +50,7 @@ pub struct ProposalComment {
 
 impl ReviewService {
     /// Loads the stored proposals, and connects to Kubernetes if the mesh runs there.
-    pub async fn open(handles: Handles) -> Result<Self, String> {
+    pub async fn open(handles: Handles) -> Result<Self, StartError> {
         let handles = Arc::new(handles);
         let cluster = Cluster::connect(&handles).await?.map(Arc::new);
         let reviewer = Reviewer {
@@ -47,8 +58,7 @@ impl ReviewService {
             cluster: cluster.clone(),
         };
         let folder = handles.context.state.documents().folder("proposals");
-        let proposals =
-            Proposals::open(folder, Box::new(reviewer)).map_err(|error| error.to_string())?;
+        let proposals = Proposals::open(folder, Box::new(reviewer))?;
         Ok(Self {
             handles,
             proposals,
@@ -99,7 +109,10 @@ impl ReviewService {
         let target = sources::ANY_POLICY;
         if request.sources.is_empty() {
             let reading = PolicyRequest::for_target(Action::Approve, target);
-            (handles.context.exchange).authorize(interaction, principal, reading, target)?;
+            handles
+                .context
+                .exchange
+                .authorize(interaction, principal, reading, target)?;
         }
         let keys = handles.api_keys.list(handles.context.now_ms());
         let groups = keys.into_iter().flat_map(|key| key.groups).collect();
@@ -272,7 +285,7 @@ impl ReviewService {
                 "changes to the mesh need a caller with an identity",
             ));
         }
-        let target = interaction.context().target.clone();
+        let target = interaction.context().action.target.clone();
         self.handles.context.exchange.authorize(
             interaction,
             principal,

@@ -43,9 +43,9 @@ const TEXTS: [(&str, Text); 34] = [
     ("caller", |row| Some(row.event.attributed_caller().0)),
     ("svid", |row| Some(row.event.attributed_caller().1)),
     ("cluster", |row| Some(&row.event.spec.agent.cluster)),
-    ("action", |row| Some(&row.event.spec.action.kind)),
+    ("action", |row| Some(row.event.spec.action.kind.as_str())),
     ("target", |row| Some(&row.event.spec.action.target)),
-    ("method", |row| Some(&row.event.spec.action.method)),
+    ("method", |row| Some(row.event.spec.action.method.as_str())),
     ("operation", |row| {
         row.event.spec.action.operation.as_deref()
     }),
@@ -58,9 +58,9 @@ const TEXTS: [(&str, Text); 34] = [
         })
     }),
     ("policy", |row| Some(&row.event.spec.decision.policy)),
-    ("reason", |row| row.reason()),
+    ("reason", |row| row.reason_code()),
     ("routing_method", |row| {
-        Some(&row.event.spec.routing.as_ref()?.method)
+        Some(row.event.spec.routing.as_ref()?.method.as_str())
     }),
     ("trace_id", |row| Some(&row.event.spec.trace.trace_id)),
     ("span_id", |row| Some(&row.event.spec.trace.span_id)),

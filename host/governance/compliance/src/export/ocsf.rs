@@ -2,6 +2,7 @@
 //! `security_control` and `trace`.
 
 use kgents_audit::DecisionOutcome;
+use kgents_types::audit::ActionType;
 use serde_json::{Value, json};
 
 use crate::trails::Row;
@@ -13,12 +14,22 @@ const CLASS: u32 = 6003;
 pub(super) fn api_activity(row: &Row<'_>) -> Value {
     let spec = &row.event.spec;
     // Create, read, update, delete, other.
-    let activity = match spec.action.kind.as_str() {
-        "INVOKE" | "REGISTER" | "EMIT" => 1,
-        "GET_TASK" | "LIST_TASKS" | "SUBSCRIBE" | "CARD" | "ROUTE" | "LIST" | "DESCRIBE"
-        | "SENSE" | "OBSERVE" => 2,
-        "CANCEL_TASK" | "NOTIFY" | "TOOL_CHANGE" | "POLICY_CHANGE" => 3,
-        "REMOVE" => 4,
+    let activity = match spec.action.kind {
+        ActionType::Invoke | ActionType::Register | ActionType::Emit => 1,
+        ActionType::GetTask
+        | ActionType::ListTasks
+        | ActionType::Subscribe
+        | ActionType::Card
+        | ActionType::Route
+        | ActionType::List
+        | ActionType::Describe
+        | ActionType::Sense
+        | ActionType::Observe => 2,
+        ActionType::CancelTask
+        | ActionType::Notify
+        | ActionType::ToolChange
+        | ActionType::PolicyChange => 3,
+        ActionType::Remove => 4,
         _ => 99,
     };
     let is_denied = spec.decision.outcome == DecisionOutcome::Denied;
@@ -46,7 +57,7 @@ pub(super) fn api_activity(row: &Row<'_>) -> Value {
         "trace": { "uid": spec.trace.trace_id },
         "unmapped": { "type": spec.action.kind, "span_id": spec.trace.span_id, "processing": spec.processing },
     });
-    if let Some((fields, reason)) = event.as_object_mut().zip(row.reason()) {
+    if let Some((fields, reason)) = event.as_object_mut().zip(row.reason_code()) {
         fields.insert("status_code".to_owned(), reason.into());
     }
     if let Some(unmapped) = event.get_mut("unmapped").and_then(Value::as_object_mut) {

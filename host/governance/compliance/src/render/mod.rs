@@ -36,27 +36,16 @@ pub fn text(report: &Report) -> String {
 
 /// Renders the report as CommonMark, with a table for each section.
 pub fn markdown(report: &Report) -> String {
-    let escape = |text: &str| -> String {
-        text.chars()
-            .flat_map(|letter| {
-                "\\`*_[]<>|&~!#@"
-                    .contains(letter)
-                    .then_some('\\')
-                    .into_iter()
-                    .chain([letter])
-            })
-            .collect()
-    };
     let mut lines = vec![
         format!("# {TITLE}"),
         String::new(),
-        format!("Period: {}", escape(&period(report))),
+        format!("Period: {}", escape_markdown(&period(report))),
     ];
     lines.extend(
         report
             .warnings
             .iter()
-            .flat_map(|warning| [String::new(), format!("> {}", escape(warning))]),
+            .flat_map(|warning| [String::new(), format!("> {}", escape_markdown(warning))]),
     );
     for section in sections(report) {
         lines.extend([
@@ -66,12 +55,13 @@ pub fn markdown(report: &Report) -> String {
             "| Figure | Value |".to_owned(),
             "|---|---|".to_owned(),
         ]);
-        lines.extend(
-            section
-                .figures
-                .iter()
-                .map(|(label, value)| format!("| {} | {} |", escape(label), escape(value))),
-        );
+        lines.extend(section.figures.iter().map(|(label, value)| {
+            format!(
+                "| {} | {} |",
+                escape_markdown(label),
+                escape_markdown(value)
+            )
+        }));
         lines.extend((!section.items.is_empty()).then(String::new));
         let with_events = |(item, events): &(String, Vec<String>)| {
             if events.is_empty() {
@@ -84,10 +74,26 @@ pub fn markdown(report: &Report) -> String {
             section
                 .items
                 .iter()
-                .map(|item| format!("- {}", escape(&with_events(item)))),
+                .map(|item| format!("- {}", escape_markdown(&with_events(item)))),
         );
     }
     join(&lines)
+}
+
+/// Escapes markup. An `@` inside a word, as in an email address, cannot mention anyone.
+fn escape_markdown(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        let is_markup = match character {
+            '@' => !escaped.ends_with(|last: char| last.is_ascii_alphanumeric()),
+            _ => "\\`*_[]<>|&~!#".contains(character),
+        };
+        if is_markup {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
 }
 
 /// Renders the report as CSV: one row per JSON value, keyed by its path. Missing values are empty.
@@ -133,4 +139,15 @@ fn join(lines: &[String]) -> String {
         .map(|line| line.replace(char::is_control, "\u{fffd}"))
         .collect::<Vec<_>>()
         .join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn markdown_keeps_an_address_and_escapes_a_mention() {
+        let escaped = escape_markdown("ada@example.com @all *x*");
+        assert_eq!(escaped, r"ada@example.com \@all \*x\*");
+    }
 }

@@ -1,5 +1,7 @@
 //! A report's wording, which all formats share.
 
+use kgents_types::caller::{CallerRef, display_path};
+
 use crate::report::{Proof, Report, Residency};
 use crate::spending::{Spending, Usage};
 use crate::tools::{ApprovalCounts, CallCounts, Tools};
@@ -41,9 +43,9 @@ fn tools(tools: &Tools) -> Section {
         let text = format!("{name}: calls {calls}, denials {denials}, failures {failures}");
         (text, Vec::<String>::new())
     };
-    let listed = tools.by_tool.iter().map(|one| {
-        let name = format!("{}/{}", one.agent.escape_debug(), one.tool.escape_debug());
-        item(&name, &one.counts)
+    let listed = tools.by_tool.iter().map(|row| {
+        let name = format!("{}/{}", row.agent.escape_debug(), row.tool.escape_debug());
+        item(&name, &row.counts)
     });
     let unlisted = tools
         .unlisted
@@ -74,11 +76,16 @@ fn approvals(counts: &ApprovalCounts) -> Section {
 }
 
 fn spending(spending: &Spending) -> Section {
-    let item = |caller: &str, it: &Usage| {
-        let [requests, calls, agent_tokens, model_tokens] =
-            [it.requests, it.calls, it.agent_tokens, it.model_tokens].map(number);
-        let cost = it.cost_micros as f64 / 1e6;
-        let caller = caller.escape_debug();
+    let item = |caller: &str, usage: &Usage| {
+        let requests = number(usage.requests);
+        let calls = number(usage.calls);
+        let agent_tokens = number(usage.agent_tokens);
+        let model_tokens = number(usage.model_tokens);
+        let cost = usage.cost_micros as f64 / 1e6;
+        let caller = match CallerRef::of(caller) {
+            Some(_) => display_path(caller).into_owned(),
+            None => caller.escape_debug().to_string(),
+        };
         let text = format!(
             "{caller}: requests {requests}, calls {calls}, agent tokens {agent_tokens}, model tokens {model_tokens}, cost {cost}"
         );
@@ -86,7 +93,7 @@ fn spending(spending: &Spending) -> Section {
     };
     let count = spending.by_original_caller.len() as u64;
     let listed = spending.by_original_caller.iter();
-    let listed = listed.map(|one| item(&one.caller, &one.usage));
+    let listed = listed.map(|row| item(&row.caller, &row.usage));
     let unlisted = spending.unlisted.iter();
     let unlisted = unlisted.map(|usage| item("Other callers", usage));
     Section {
@@ -195,7 +202,7 @@ fn standard_sections(report: &Report) -> [Section; 5] {
             anomalies
                 .map(|anomaly| {
                     (
-                        format!("{}: {}", anomaly.date, anomaly.text),
+                        format!("{}: {}", anomaly.date, anomaly.display_text()),
                         anomaly.events.clone(),
                     )
                 })

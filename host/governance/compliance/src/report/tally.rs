@@ -76,7 +76,9 @@ impl Tally {
     ) -> Report {
         let unfinished = self.counts.add_missing(missing, period);
         let has_events = self.counts.has_events(unfinished);
-        let warnings = (self.counts).warnings(period, &checkpoints, (self.first_day, unfinished));
+        let warnings = self
+            .counts
+            .warnings(period, &checkpoints, (self.first_day, unfinished));
         let mut anomalies = self.detector.finish(period, self.first_day);
         anomalies.extend(self.loops.finish());
         anomalies.sort();

@@ -50,7 +50,13 @@ impl Facts {
             action: cut(&cause.action),
             ..*cause
         });
-        let names = |names: &[String]| names.iter().take(MATCHES_MAX).map(|it| short(it)).collect();
+        let names = |names: &[String]| {
+            names
+                .iter()
+                .take(MATCHES_MAX)
+                .map(|name| short(name))
+                .collect()
+        };
         let reflexes = spec.processing.reflexes.iter().take(MATCHES_MAX);
         let reflexes = reflexes.map(|found| ReflexMatch {
             name: short(&found.name),
@@ -60,8 +66,8 @@ impl Facts {
         });
         Self {
             cluster: cluster.to_owned(),
-            action: short(&spec.action.kind),
-            method: short(&spec.action.method),
+            action: short(spec.action.kind.as_str()),
+            method: short(spec.action.method.as_str()),
             is_tool: spec.action.tool.is_some(),
             policy: short(&spec.decision.policy),
             groups: denied_groups(event),
@@ -69,7 +75,7 @@ impl Facts {
             cause: cause.unwrap_or_default(),
             routing: spec.routing.as_ref().map(|routing| {
                 let percent = (routing.confidence * 100.0).round().min(100.0) as u8;
-                (short(&routing.method), percent, cut(&routing.rule))
+                (short(routing.method.as_str()), percent, cut(&routing.rule))
             }),
             reflexes: reflexes.collect(),
             approval: cut(&spec.action.approval),

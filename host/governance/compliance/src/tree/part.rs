@@ -2,6 +2,9 @@
 
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
+use kgents_types::audit::{ActionType, Method, Reason};
+use kgents_types::caller::CallerRef;
+use kgents_types::{FailureKind, NucleusOperation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -131,7 +134,8 @@ impl Part {
         let tool = items.find_map(Option::as_deref).map(short);
         // An MCP client that is refused when it connects never gets to its call.
         let is_refusal = origin.is_some() && is_refusal(event);
-        let is_mcp = action.kind == "DESCRIBE" && action.method != "DescribeAgent";
+        let is_mcp = action.kind == ActionType::Describe
+            && action.method != Method::Nucleus(NucleusOperation::DescribeAgent);
         let refused = is_refusal.then_some(if is_mcp {
             CallKind::Tool
         } else {
@@ -153,7 +157,7 @@ impl Part {
             processing.to_cluster.as_deref(),
         ];
         let outcome = match spec.decision.outcome {
-            DecisionOutcome::Allowed if action.kind == "HOLD_CALL" => CallOutcome::Held,
+            DecisionOutcome::Allowed if action.kind == ActionType::HoldCall => CallOutcome::Held,
             DecisionOutcome::Allowed => CallOutcome::Allowed,
             DecisionOutcome::Denied => CallOutcome::Denied,
             DecisionOutcome::Failed => CallOutcome::Failed,
@@ -174,7 +178,11 @@ impl Part {
                 (Some(_), None) => Source::CallerSidecar,
                 (Some(_), Some(_)) => Source::CalleeSidecar,
             },
-            reason: spec.decision.reason.as_deref().map(short),
+            reason: spec
+                .decision
+                .reason
+                .as_ref()
+                .map(|reason| short(reason.as_str())),
             policy: (outcome == CallOutcome::Denied).then(|| short(&spec.decision.policy)),
             start_ms: read_timestamp(&spec.timestamp).unwrap_or(0),
             duration_ms: Some(spec.decision.latency_ms),
@@ -248,20 +256,27 @@ impl Part {
 /// Whether the mesh denied an operation, or could not reach its target.
 fn is_refusal(event: &AgentAuditEvent) -> bool {
     let decision = &event.spec.decision;
-    let reason = decision.reason.as_deref();
+    let reason = &decision.reason;
     decision.outcome == DecisionOutcome::Denied
-        || matches!(reason, Some("UNREACHABLE" | "UNKNOWN_AGENT"))
+        || matches!(
+            reason,
+            Some(
+                Reason::Failure(FailureKind::Unreachable)
+                    | Reason::Failure(FailureKind::UnknownAgent)
+            )
+        )
 }
 
-fn kind_of(action: &str, has_tool: bool) -> Option<CallKind> {
+fn kind_of(action: &ActionType, has_tool: bool) -> Option<CallKind> {
     match action {
-        "INFER" => Some(CallKind::Model),
-        "INVOKE" | "HOLD_CALL" if has_tool => Some(CallKind::Tool),
-        "INVOKE" | "HOLD_CALL" => Some(CallKind::Agent),
+        ActionType::Infer => Some(CallKind::Model),
+        ActionType::Invoke | ActionType::HoldCall if has_tool => Some(CallKind::Tool),
+        ActionType::Invoke | ActionType::HoldCall => Some(CallKind::Agent),
         _ => None,
     }
 }
 
+/// The name that an event of this caller would have.
 fn name_of(svid: &str) -> String {
-    short(svid.rsplit('/').next().unwrap_or_default())
+    short(CallerRef::of(svid).map_or(svid, CallerRef::name))
 }

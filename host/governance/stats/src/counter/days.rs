@@ -49,6 +49,9 @@ impl Days {
         let index = match index {
             Some(index) if is_valid(&index)? => index,
             _ => {
+                tracing::debug!(
+                    "counting the statistics again, since no stored index fits the trail"
+                );
                 discard(documents)?;
                 for name in documents.list()? {
                     documents.remove(&name)?;
@@ -106,7 +109,10 @@ impl Days {
         let yesterday = today.saturating_sub(1);
         let count = days.len();
         days.retain(|_, (end, _)| *end > first_kept);
-        let ends: BTreeMap<_, _> = days.into_iter().map(|(it, (end, _))| (it, end)).collect();
+        let ends: BTreeMap<_, _> = days
+            .into_iter()
+            .map(|(number, (end, _))| (number, end))
+            .collect();
         for &number in ends.keys() {
             if (self.index.minutes_from..yesterday).contains(&number) && !self.is_open(number) {
                 self.change(number, today)?;
@@ -129,11 +135,18 @@ impl Days {
         }
         self.changed.clear();
         let is_recent = |number: &u64| (yesterday..=today).contains(number);
-        (self.open).retain(|number, _| is_recent(number) && ends.contains_key(number));
-        (self.index.counted, self.index.minutes_from) = (counted, yesterday);
+        self.open
+            .retain(|number, _| is_recent(number) && ends.contains_key(number));
+        self.index.counted = counted;
+        self.index.minutes_from = yesterday;
         self.index.ends = ends;
         write(&self.documents, INDEX, &self.index)?;
-        let kept: BTreeSet<_> = self.index.ends.keys().map(|it| name_of(*it)).collect();
+        let kept: BTreeSet<_> = self
+            .index
+            .ends
+            .keys()
+            .map(|number| name_of(*number))
+            .collect();
         for name in self.documents.list()? {
             if name != INDEX && !kept.contains(&name) {
                 self.documents.remove(&name)?;

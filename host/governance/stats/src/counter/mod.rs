@@ -96,7 +96,10 @@ impl Counter {
                 // A save that fails is repeated at the next due time, and the totals stay in memory.
                 *saved = Some((now_ms, reader.days.open_bytes()));
                 let counted = reader.next.max(reader.days.index.counted);
-                match (reader.days).save(counted, self.first_kept(), now_ms / DAY_MS) {
+                match reader
+                    .days
+                    .save(counted, self.first_kept(), now_ms / DAY_MS)
+                {
                     Err(Error::Storage(error)) => {
                         tracing::warn!(%error, "cannot save the statistics")
                     }

@@ -5,6 +5,7 @@ use kgents_audit::event::read_timestamp;
 use kgents_audit::groups::{LongLists, Recorded};
 use kgents_audit::{AgentAuditEvent, Bookmark, Record};
 use kgents_compliance::Row;
+use kgents_types::audit::ActionType;
 
 use super::DAY_MS;
 use super::days::Days;
@@ -57,7 +58,7 @@ impl Reader {
             return true;
         };
         let spec = &outcome.event.spec;
-        !matches!(spec.action.kind.as_str(), "INVOKE" | "INFER")
+        !matches!(spec.action.kind, ActionType::Invoke | ActionType::Infer)
             || read_timestamp(&spec.timestamp).is_none_or(|ms| self.days.is_open(ms / DAY_MS))
     }
 
@@ -71,8 +72,12 @@ impl Reader {
         if let Record::Outcome(outcome) = record {
             self.add_event(index, &outcome.event, cluster, now_ms)?;
         }
-        (self.next, self.place) = (index + 1, place);
-        if (self.bookmark).is_none_or(|last| last.index() + BOOKMARK_EVERY <= self.next) {
+        self.next = index + 1;
+        self.place = place;
+        if self
+            .bookmark
+            .is_none_or(|last| last.index() + BOOKMARK_EVERY <= self.next)
+        {
             self.bookmark = place;
         }
         Ok(())
@@ -129,7 +134,7 @@ impl Reader {
             day.add((index, at_ms / MINUTE_MS % DAY_MINUTES), key, &totals);
             self.bookmark
                 .into_iter()
-                .for_each(|it| day.add_bookmark(it));
+                .for_each(|bookmark| day.add_bookmark(bookmark));
         }
         Ok(())
     }

@@ -24,6 +24,7 @@ fn viewer(own: Option<&str>) -> Viewer {
     Viewer {
         own_only: own.map(|name| svid("users", name)),
         trust_domain: "mesh.local".into(),
+        user_prefixes: Vec::new(),
         currency: "EUR".into(),
     }
 }

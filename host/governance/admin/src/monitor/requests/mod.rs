@@ -111,7 +111,9 @@ pub(crate) async fn tree(
                 search.asked.entry(peer).or_default();
             }
         }
-        (search.asked).retain(|cluster, _| asks_peers || cluster == context.cluster());
+        search
+            .asked
+            .retain(|cluster, _| asks_peers || cluster == context.cluster());
     }
     let truncated = search.truncated || !search.pending().is_empty();
     let parts = search.parts.into_values().collect();

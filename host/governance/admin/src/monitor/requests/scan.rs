@@ -13,8 +13,9 @@ use kgents_audit::{AgentAuditEvent, Log, Position, Record};
 use kgents_compliance::tree::{CallKind, CallOutcome, Part, Source};
 use kgents_ports::blocking;
 use kgents_ports::delegation::OpenCall;
-use kgents_ports::principal::{Principal, is_segment};
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+use kgents_types::caller::is_segment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -116,7 +117,10 @@ fn read_trail(
                     if let Some(part) = part.as_mut().filter(|_| is_named || texts < TEXTS_MAX) {
                         texts += usize::from(add_texts(handles, event, part));
                     }
-                    found.add(part.filter(|it| is_named || it.kind.is_some()), is_named);
+                    found.add(
+                        part.filter(|part| is_named || part.kind.is_some()),
+                        is_named,
+                    );
                 }
             }
         }
@@ -140,7 +144,11 @@ pub(crate) fn add_texts(handles: &Handles, event: &AgentAuditEvent, part: &mut P
 
 fn follows(event: &AgentAuditEvent, names: &Names) -> bool {
     event.metadata.chain.as_ref().is_some_and(|chain| {
-        names.contains(&chain.request) || chain.parent.as_ref().is_some_and(|it| names.contains(it))
+        names.contains(&chain.request)
+            || chain
+                .parent
+                .as_ref()
+                .is_some_and(|parent| names.contains(parent))
     })
 }
 
@@ -154,8 +162,10 @@ fn records_of(log: &Log, names: &Names) -> Option<Range<u64>> {
         segment.end.and_then(|_| signed())
     };
     let segments = log.segments();
-    let first = segments.partition_point(|it| sealed_ms(it).is_some_and(|at| at < from_ms));
-    let last = segments.partition_point(|it| sealed_ms(it).is_none_or(|at| at <= until_ms));
+    let first =
+        segments.partition_point(|segment| sealed_ms(segment).is_some_and(|at| at < from_ms));
+    let last =
+        segments.partition_point(|segment| sealed_ms(segment).is_none_or(|at| at <= until_ms));
     let end = segments.get(last).and_then(|segment| segment.end);
     Some(segments.get(first)?.first..end.unwrap_or_else(|| log.records()))
 }
@@ -165,7 +175,10 @@ fn running(handles: &Handles, call: &OpenCall) -> Option<Part> {
     let directory = handles.registry.directory();
     let (caller, earlier) = hop.callers.split_last()?;
     let agent = directory.agent(&call.callee.name);
-    let homes = hop.callers.iter().filter_map(|one| one.home_cluster());
+    let homes = hop
+        .callers
+        .iter()
+        .filter_map(|caller| caller.home_cluster());
     let mut clusters: Vec<String> = homes.map(|home| home.name.clone()).collect();
     clusters.push(match agent.filter(|agent| agent.is_remote()) {
         Some(agent) => agent.cluster.to_string(),
@@ -175,7 +188,10 @@ fn running(handles: &Handles, call: &OpenCall) -> Option<Part> {
         event: hop.event.to_string(),
         request: hop.request.to_string(),
         parent: hop.parent.clone(),
-        earlier: earlier.iter().map(|one| one.svid().to_owned()).collect(),
+        earlier: earlier
+            .iter()
+            .map(|caller| caller.svid().to_owned())
+            .collect(),
         caller: caller.name().to_owned(),
         svid: caller.svid().to_owned(),
         target: call.callee.name.clone(),

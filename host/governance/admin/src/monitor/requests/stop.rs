@@ -7,8 +7,9 @@ use kgents_compliance::tree::{Part, Source};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::delegation::Hop;
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyDecision};
+use kgents_types::caller::PrincipalKind;
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,7 +39,7 @@ pub(crate) async fn stop(
     let mut names = Vec::new();
     let mut is_assumed = false;
     let authorized = context.authorize(interaction, principal, Action::StopRequest);
-    let owner = authorized.is_err().then(|| principal.shared_svid());
+    let owner = authorized.is_err().then(|| principal.clone());
     let own = match authorized {
         Ok(_) if !is_open_and_own(context, principal, &event) => None,
         _ => own_request(handles, principal, &event).await,
@@ -52,13 +53,17 @@ pub(crate) async fn stop(
         let hop = interaction.context().trace.hop.as_ref();
         if let Some(token) = hop.and_then(|hop| hop.user_token.as_ref()) {
             // The mesh may need it to cancel the request's tasks.
-            (context.exchange.delegation.calls).renew(&request, principal, token);
+            context
+                .exchange
+                .delegation
+                .calls
+                .renew(&request, principal, token);
         }
         names.push(request);
     } else {
         authorized.map_err(|failure| match failure.kind {
             FailureKind::Denied => {
-                let message = format!("`{}` may not stop this request", principal.name());
+                let message = format!("`{}` may not stop this request", principal.display_name());
                 Failure::new(FailureKind::Denied, message).hint(
                     "name an event of a request that you began in the last day, or have a policy \
                      permit you `stop-request`",
@@ -75,13 +80,21 @@ pub(crate) async fn stop(
         }
     }
     let request = names.last().cloned().unwrap_or_default();
+    tracing::debug!(
+        request,
+        is_assumed,
+        counts_against_caller = owner.is_some(),
+        "stopping a request"
+    );
     interaction.set_target(&request);
-    let audit = &context.exchange.audit;
-    let intent = audit.intend(interaction.context().intent(), None)?;
-    audit.durable(intent).await?;
+    context.record_intent(interaction).await?;
     let handles = Arc::clone(handles);
-    blocking(move || (names.iter()).try_for_each(|name| apply(&handles, name, owner.as_deref())))
-        .await?;
+    blocking(move || {
+        names
+            .iter()
+            .try_for_each(|name| apply(&handles, name, owner.as_ref()))
+    })
+    .await?;
     Ok(StoppedRequest {
         request,
         assumed: is_assumed,
@@ -89,7 +102,7 @@ pub(crate) async fn stop(
 }
 
 /// Stops a request, durably. The stop counts against `owner`, unless a policy permits it. Blocks.
-fn apply(handles: &Handles, request: &str, owner: Option<&str>) -> Result<(), Failure> {
+fn apply(handles: &Handles, request: &str, owner: Option<&Principal>) -> Result<(), Failure> {
     let calls = &handles.context.exchange.delegation.calls;
     let now_ms = handles.context.now_ms();
     if !calls.stop(request, owner, now_ms) {
@@ -152,7 +165,7 @@ fn is_open_and_own(context: &AdminContext, principal: &Principal, request: &str)
 /// The record in this cluster that says which request `event` is part of.
 async fn lead(handles: &Arc<Handles>, principal: &Principal, event: &str) -> Result<Part, Failure> {
     let found = scan::find(handles, principal, Names::from([event.to_owned()])).await?;
-    let part = Part::naming(&found.parts, event).filter(|it| start_ms(&it.request).is_some());
+    let part = Part::naming(&found.parts, event).filter(|part| start_ms(&part.request).is_some());
     part.cloned()
         .ok_or_else(|| not_found(event, found.truncated, &[]))
 }

@@ -7,9 +7,10 @@ use kgents_compliance::tree::{CallOutcome, Facts, Node, Part, Source, Tree};
 use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Routing, RuleMatch};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_types::Failure;
+use kgents_types::audit::{Reason, RoutingMethod};
 use kgents_types::cause::bare_url;
 use kgents_types::json::escape_invisible;
+use kgents_types::{Failure, FailureKind};
 
 use super::Asker;
 
@@ -22,11 +23,11 @@ const SENTENCE_BYTES_MAX: usize = 1000;
 const GROUPS_MAX: usize = 10;
 const DETAIL_LINES_MAX: usize = 20;
 /// The denials that a caller is told about. Any other is reported as a thing that does not exist.
-const OPEN_DENIALS: [&str; 4] = [
-    "DENIED",
-    "BUDGET_EXHAUSTED",
-    "RATE_LIMITED",
-    "LOOP_DETECTED",
+const OPEN_DENIALS: [Reason; 4] = [
+    Reason::Failure(FailureKind::Denied),
+    Reason::Failure(FailureKind::BudgetExhausted),
+    Reason::Failure(FailureKind::RateLimited),
+    Reason::Failure(FailureKind::LoopDetected),
 ];
 
 /// Whether the asker made a call with this caller and original caller. An agent that is serving one
@@ -51,7 +52,7 @@ impl Asker<'_> {
         let top = self.is_operator.then_some(0);
         let mut pending: Vec<_> = tree.calls.iter().rev().map(|node| (node, top)).collect();
         while let Some((node, depth)) = pending.pop() {
-            let is_focus = node.event == event || node.parts.iter().any(|it| it.event == event);
+            let is_focus = node.event == event || node.parts.iter().any(|part| part.event == event);
             let is_plain = node.outcome == CallOutcome::Allowed && node.calls.is_empty();
             if !is_focus && calls.len() >= if is_plain { SUCCESSES_MAX } else { CALLS_MAX } {
                 is_cut = true;
@@ -70,7 +71,7 @@ impl Asker<'_> {
             pending.extend(node.calls.iter().rev().map(|child| (child, below)));
         }
         let missing = tree.missing.iter();
-        let missing = missing.map(|it| (name(&it.cluster), sentence(&it.error)));
+        let missing = missing.map(|peer| (name(&peer.cluster), sentence(&peer.error)));
         let request = Request {
             calls,
             focus,
@@ -100,7 +101,8 @@ impl Asker<'_> {
         };
         if self.is_operator {
             let mut call = convert(node, nearest, deciding, cluster);
-            (call.depth, call.address) = (depth.unwrap_or(0), self.address(&node.target));
+            call.depth = depth.unwrap_or(0);
+            call.address = self.address(&node.target);
             return Ok(Some(call));
         }
         let origin = nearest.earlier.first().map(String::as_str);
@@ -110,18 +112,25 @@ impl Asker<'_> {
         }
         let may_know = self.may_know(&node.target)?;
         let mut call = convert(node, nearest, nearest, cluster);
-        (call.depth, call.detail) = (depth.unwrap_or(0), Vec::new());
+        call.depth = depth.unwrap_or(0);
+        call.detail.clear();
         // An event names a denied model only if it exists.
         let is_denied_model = call.denied_action == Action::Infer.name();
-        let is_open = OPEN_DENIALS.contains(&call.reason.as_str()) && !is_denied_model;
+        let is_open =
+            OPEN_DENIALS.contains(&Reason::from(call.reason.as_str())) && !is_denied_model;
         let is_concealed = !call.was_sent && !call.reason.is_empty() && !is_open;
         if !is_own || is_concealed {
-            (call.routing, call.rules) = (None, Vec::new());
-            (call.policy, call.denied_action) = (String::new(), String::new());
+            call.routing = None;
+            call.rules.clear();
+            call.policy.clear();
+            call.denied_action.clear();
         }
         if !is_own {
-            (call.message, call.hint, call.account) = Default::default();
-            (call.item, call.approval) = Default::default();
+            call.message.clear();
+            call.hint.clear();
+            call.account.clear();
+            call.item.clear();
+            call.approval.clear();
             return Ok(may_know.then_some(call));
         }
         if is_concealed {
@@ -129,7 +138,9 @@ impl Asker<'_> {
                 call.ending = Ending::Failed;
             }
             if !may_know {
-                (call.target, call.item, call.cluster) = ("mesh".into(), "".into(), "".into());
+                call.target = "mesh".into();
+                call.item.clear();
+                call.cluster.clear();
             }
         }
         Ok(Some(call))
@@ -151,8 +162,8 @@ impl Asker<'_> {
         let directory = self.handles.registry.directory();
         let agent = directory.agent(target).filter(|agent| !agent.is_remote());
         let interface = agent.and_then(|agent| agent.card.interfaces.first());
-        let interface = interface.filter(|it| it.url.contains("://"));
-        interface.map_or_else(String::new, |it| name(&bare_url(&it.url)))
+        let interface = interface.filter(|interface| interface.url.contains("://"));
+        interface.map_or_else(String::new, |interface| name(&bare_url(&interface.url)))
     }
 }
 
@@ -196,19 +207,23 @@ fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call 
                 .actions
                 .iter()
                 .chain(&found.categories)
-                .map(|it| name(it))
+                .map(|action| name(action))
                 .collect(),
         });
     // The nucleus routes a message that a sidecar relays.
     let routings = all.filter_map(|facts| facts.routing.as_ref());
-    let routing = routings.min_by_key(|(method, ..)| method == "exact");
+    let routing = routings.min_by_key(|(method, ..)| method == RoutingMethod::Exact.as_str());
     Call {
         event: name(&node.event),
         depth: 0,
         caller: name(&node.caller),
         principal: name(origin.unwrap_or(&deciding.svid)),
-        groups: (facts.groups.as_ref())
-            .map(|all| all.iter().take(GROUPS_MAX).map(|it| name(it)).collect()),
+        groups: facts.groups.as_ref().map(|all| {
+            all.iter()
+                .take(GROUPS_MAX)
+                .map(|group| name(group))
+                .collect()
+        }),
         target: name(&node.target),
         item: optional(&node.tool),
         is_tool: facts.is_tool,

@@ -3,6 +3,7 @@
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::tree::Part;
 use kgents_compliance::{Filter, Period};
+use kgents_types::audit::{ActionType, Method, Reason};
 use kgents_types::json::clip;
 use kgents_types::{AdminOperation, Failure, FailureKind, approval_of_task};
 
@@ -13,7 +14,7 @@ use crate::monitor::{events, requests};
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// How far back a trace or a task is looked for. An event's name has its own time.
 const SEARCHED_DAYS: u64 = 7;
-pub(super) const TASK_FAILED: &str = "TASK_FAILED";
+
 const ID_CHARS_MAX: usize = 80;
 
 impl Asker<'_> {
@@ -36,7 +37,8 @@ impl Asker<'_> {
         let from_ms = now_ms.saturating_sub(SEARCHED_DAYS * DAY_MS);
         // A whole `traceparent` header has the trace id as its second field.
         let trace = id.split('-').nth(1).filter(|part| part.len() == 32);
-        let (id, trace) = (id.to_owned(), trace.unwrap_or(id).to_lowercase());
+        let trace = trace.unwrap_or(id).to_lowercase();
+        let id = id.to_owned();
         let wanted = trace.clone();
         let is_part = move |event: &AgentAuditEvent| {
             let spec = &event.spec;
@@ -80,10 +82,10 @@ impl Asker<'_> {
     /// The asker's last failure. An operator without one gets the last of any caller.
     async fn last_failure(&self, from_ms: u64) -> Result<Option<AgentAuditEvent>, Failure> {
         let is_failure = |event: &AgentAuditEvent| {
-            let method = AdminOperation::ExplainRequest.route().name;
+            let method = Method::Admin(AdminOperation::ExplainRequest);
             // Clients end their idle streams by disconnecting.
             let is_routine =
-                event.spec.decision.reason.as_deref() == Some("CANCELLED") && !is_call(event);
+                event.spec.decision.reason == Some(Reason::Cancelled) && !is_call(event);
             has_failed(event) && !is_routine && event.spec.action.method != method
         };
         let svid = self.principal.shared_svid();
@@ -149,14 +151,21 @@ fn has_failed(event: &AgentAuditEvent) -> bool {
 /// Whether the event is a read of a task that had failed after its message was answered.
 pub(super) fn saw_failed_task(event: &AgentAuditEvent) -> bool {
     let cause = event.spec.decision.cause.as_ref();
-    cause.is_some_and(|cause| cause.code.as_deref() == Some(TASK_FAILED))
+    cause.is_some_and(|cause| cause.code.as_deref() == Some(Reason::TaskFailed.as_str()))
 }
 
 fn is_call(event: &AgentAuditEvent) -> bool {
-    ["INVOKE", "INFER", "HOLD_CALL"].contains(&event.spec.action.kind.as_str())
+    matches!(
+        event.spec.action.kind,
+        ActionType::Invoke | ActionType::Infer | ActionType::HoldCall
+    )
 }
 
 /// Whether the event is the first call of its request.
 fn is_first(event: &AgentAuditEvent) -> bool {
-    (event.metadata.chain.as_ref()).is_none_or(|chain| chain.parent.is_none())
+    event
+        .metadata
+        .chain
+        .as_ref()
+        .is_none_or(|chain| chain.parent.is_none())
 }

@@ -17,6 +17,7 @@ use kgents_engine::deciders::agents::explaining::Ending;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::audit::Reason;
 use kgents_types::{Failure, FailureKind};
 
 use crate::context::mesh_decision;
@@ -98,7 +99,8 @@ impl<'a> Asker<'a> {
         let (mut request, costs) = self.visible_request(&tree, &name)?;
         let focus = request.calls.get_mut(request.focus as usize);
         if let Some((read, call)) = read.zip(focus.filter(|call| call.ending == Ending::Ok)) {
-            (call.ending, call.reason) = (Ending::Failed, lookup::TASK_FAILED.to_owned());
+            call.ending = Ending::Failed;
+            call.reason = Reason::TaskFailed.to_string();
             let text = self.handles.journal.failure_texts.of(&read);
             let text = text.filter(|_| self.is_operator).unwrap_or_default();
             call.detail = calls::last_lines(&text.detail);

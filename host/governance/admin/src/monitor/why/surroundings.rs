@@ -4,6 +4,8 @@ use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_engine::deciders::agents::explaining::{Call, Ending, Surroundings, Trend};
+use kgents_types::audit::{ActionType, Reason};
+use kgents_types::caller::{CallerRef, PrincipalKind};
 
 use super::Asker;
 use super::calls::name;
@@ -33,22 +35,22 @@ fn trend<'a>(call: &Call, events: impl Iterator<Item = &'a AgentAuditEvent>) -> 
     for event in events {
         let spec = &event.spec;
         let is_same = spec.action.target == call.target
-            && spec.action.kind == call.kind
+            && spec.action.kind.as_str() == call.kind
             && (spec.processing.sent || spec.decision.cause.is_some())
             && spec.decision.outcome != DecisionOutcome::Denied
-            && spec.decision.reason.as_deref() != Some("CANCELLED");
+            && spec.decision.reason != Some(Reason::Cancelled);
         if !is_same || pairs.pair(event) != Pairing::First {
             continue;
         }
         let has_failed = spec.decision.outcome != DecisionOutcome::Allowed;
-        let earlier = trend.filter(|it: &Trend| it.failed > 0 && has_failed);
+        let earlier = trend.filter(|trend: &Trend| trend.failed > 0 && has_failed);
         trend = Some(Trend {
-            failed: earlier.map_or(u32::from(has_failed), |it| it.failed + 1),
-            since_ms: earlier.map_or_else(|| start_ms(event), |it| it.since_ms),
+            failed: earlier.map_or(u32::from(has_failed), |trend| trend.failed + 1),
+            since_ms: earlier.map_or_else(|| start_ms(event), |trend| trend.since_ms),
         });
     }
     // A success before the call says nothing about a recovery.
-    trend.filter(|it| it.failed > 0 || it.since_ms > call.start_ms)
+    trend.filter(|trend| trend.failed > 0 || trend.since_ms > call.start_ms)
 }
 
 /// The last failed call that the target made during `call`, and that has no parent.
@@ -57,23 +59,28 @@ fn unlinked<'a>(
     events: impl Iterator<Item = &'a AgentAuditEvent>,
 ) -> Option<(String, String, String)> {
     let during = call.start_ms..=call.start_ms.saturating_add(call.duration_ms?);
-    let caller = format!("/agents/{}", call.target);
+    let is_target = |caller: CallerRef<'_>| {
+        caller.kind() == PrincipalKind::Agent && caller.name() == call.target
+    };
     let failures = events.filter(|event| {
         let chain = event.metadata.chain.as_ref();
-        event.attributed_caller().1.ends_with(&caller)
+        CallerRef::of(event.attributed_caller().1).is_some_and(is_target)
             && event.spec.decision.outcome != DecisionOutcome::Allowed
             && event.metadata.name != call.event
             && chain.is_none_or(|chain| chain.parent.is_none())
             && during.contains(&start_ms(event))
     });
-    let (event, spec) = failures.last().map(|it| (&it.metadata.name, &it.spec))?;
-    let reason = spec.decision.reason.as_deref()?;
+    let (event, spec) = failures
+        .last()
+        .map(|event| (&event.metadata.name, &event.spec))?;
+    let reason = spec.decision.reason.as_ref()?.as_str();
     Some((name(event), name(&spec.action.target), name(reason)))
 }
 
 /// Whether a nucleus found calls without an outcome after `call` began, and before it was recorded.
 fn has_restarted<'a>(call: &Call, events: impl Iterator<Item = &'a AgentAuditEvent>) -> bool {
     let mut own = events.filter(|event| event.metadata.recorded_by.is_none());
-    own.any(|event| event.spec.action.kind == "RECOVER" && start_ms(event) >= call.start_ms)
-        && (call.ending == Ending::Unknown || own.any(|event| event.metadata.name == call.event))
+    own.any(|event| {
+        event.spec.action.kind == ActionType::Recover && start_ms(event) >= call.start_ms
+    }) && (call.ending == Ending::Unknown || own.any(|event| event.metadata.name == call.event))
 }

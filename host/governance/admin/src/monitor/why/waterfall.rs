@@ -2,6 +2,7 @@
 
 use kgents_compliance::tree::{CallOutcome, Tree};
 use kgents_engine::deciders::agents::explaining::{Call, Ending, Request};
+use kgents_types::audit::{ActionType, RoutingMethod};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +74,10 @@ impl Waterfall {
         let (model_tokens, cost) = if request.is_operator {
             (tree.tokens, tree.cost)
         } else {
-            let models = request.calls.iter().filter(|call| call.kind == "INFER");
+            let models = request
+                .calls
+                .iter()
+                .filter(|call| call.kind == ActionType::Infer.as_str());
             let tokens = models.map(|call| call.tokens).fold(0, u64::saturating_add);
             let cost = costs.iter().fold(0.0, |sum, cost| sum + cost);
             (tokens, (cost * 1e6).round() / 1e6)
@@ -93,7 +97,8 @@ fn convert(call: &Call, cost: f64) -> WaterfallCall {
     // A call that ended before its authorization has the policy `default-deny`.
     let has_decided = call.ending == Ending::Denied || call.policy != "default-deny";
     let routing = call.routing.as_ref();
-    let routing = routing.filter(|it| it.method != "exact" && call.target != "mesh");
+    let routing = routing
+        .filter(|routing| routing.method != RoutingMethod::Exact.as_str() && call.target != "mesh");
     let reflexes = call.rules.iter().map(|rule| FiredReflex {
         name: rule.name.clone(),
         enforced: rule.is_enforced,
@@ -120,9 +125,9 @@ fn convert(call: &Call, cost: f64) -> WaterfallCall {
         tokens: call.tokens,
         cost,
         policy: present(&call.policy).filter(|_| has_decided),
-        routed_by: routing.map(|it| match it.rule.as_str() {
-            "" => it.method.clone(),
-            rule => format!("{} {rule}", it.method),
+        routed_by: routing.map(|routing| match routing.rule.as_str() {
+            "" => routing.method.clone(),
+            rule => format!("{} {rule}", routing.method),
         }),
         reflexes: reflexes.collect(),
     }

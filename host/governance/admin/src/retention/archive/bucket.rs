@@ -25,6 +25,34 @@ const PAIRS: [[&str; 2]; 3] = [
     ],
 ];
 
+/// The `AWS_*` variables do not configure a usable client.
+#[derive(Debug, thiserror::Error)]
+pub enum BucketError {
+    /// One variable of a pair is missing.
+    #[error("incomplete credentials; set both {first} and {second}")]
+    IncompleteCredentials {
+        /// The first variable of the pair.
+        first: &'static str,
+        /// The second.
+        second: &'static str,
+    },
+    /// No source of credentials is set.
+    #[error(
+        "no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a workload identity, \
+         or AWS_METADATA_ENDPOINT for the instance's role"
+    )]
+    NoCredentials,
+    /// The endpoint is a plain HTTP URL.
+    #[error("{variable} has no TLS; use https, or set AWS_ALLOW_HTTP=true")]
+    NoTls {
+        /// The variable with the URL.
+        variable: String,
+    },
+    /// The S3 client refuses its settings.
+    #[error(transparent)]
+    Client(Box<Error>),
+}
+
 /// The `AWS_*` variables that are not empty.
 struct Variables(BTreeMap<String, String>);
 
@@ -51,7 +79,7 @@ impl Variables {
 
     /// Without a complete source of credentials, `object_store` would ask the instance metadata
     /// service, and write with the node's role.
-    fn check_credentials(&self) -> Result<(), String> {
+    fn check_credentials(&self) -> Result<(), BucketError> {
         let has = |name: &&str| self.has(name);
         if PAIRS.iter().any(|pair| pair.iter().all(has))
             || self.has("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
@@ -59,19 +87,15 @@ impl Variables {
             return Ok(());
         }
         if let Some([first, second]) = PAIRS.iter().find(|pair| pair.iter().any(has)) {
-            return Err(format!(
-                "incomplete credentials; set both {first} and {second}"
-            ));
+            return Err(BucketError::IncompleteCredentials { first, second });
         }
         if self.has("AWS_METADATA_ENDPOINT") && !self.is_true("AWS_EC2_METADATA_DISABLED") {
             return Ok(());
         }
-        Err("no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a workload identity, \
-             or AWS_METADATA_ENDPOINT for the instance's role"
-            .to_owned())
+        Err(BucketError::NoCredentials)
     }
 
-    fn check_endpoint(&self) -> Result<(), String> {
+    fn check_endpoint(&self) -> Result<(), BucketError> {
         let names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
         match names
             .into_iter()
@@ -81,9 +105,9 @@ impl Variables {
                 if url.to_ascii_lowercase().starts_with("http:")
                     && !self.is_true("AWS_ALLOW_HTTP") =>
             {
-                Err(format!(
-                    "{name} has no TLS; use https, or set AWS_ALLOW_HTTP=true"
-                ))
+                Err(BucketError::NoTls {
+                    variable: name.clone(),
+                })
             }
             _ => Ok(()),
         }
@@ -120,7 +144,7 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// Configures the client, without sending a request.
-    pub fn open(name: &str) -> Result<Self, String> {
+    pub fn open(name: &str) -> Result<Self, BucketError> {
         let variables = Variables::of(
             std::env::vars_os()
                 .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())),
@@ -146,7 +170,7 @@ impl Bucket {
             })
             .with_http_connector(Connector)
             .build()
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| BucketError::Client(Box::new(error)))?;
         Ok(Self {
             store,
             is_conditional: !variables.is("AWS_CONDITIONAL_PUT", &["disabled"]),

@@ -2,6 +2,7 @@
 //!
 //! A request stays open until every cluster is done. Repeating it continues the same request.
 
+mod callers;
 mod destroy;
 pub(super) mod restored;
 
@@ -13,26 +14,29 @@ use futures_util::future::join_all;
 use kgents_audit::erased::Tombstone;
 use kgents_audit::subjects::Subjects;
 use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
-use kgents_compliance::erasures::{DONE, RECEIPT, REQUEST};
+use kgents_types::audit::{ActionType, Method};
+
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
-use kgents_ports::principal::{Principal, is_segment};
+use kgents_ports::principal::Principal;
+use kgents_types::caller::is_segment;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind, Payload};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::retention::Handles;
+use callers::Callers;
 use destroy::destroy;
 
-const METHOD: &str = "Compliance";
 const PEER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request to erase a data subject.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ErasureRequest {
-    /// The ID of the data subject.
+    /// The ID of the data subject. A SPIFFE ID, an email address or a name with an issuer's prefix
+    /// also erases the data of that caller.
     pub subject: String,
     /// Only between clusters: the name of the request's audit event in the originating cluster.
     #[serde(default)]
@@ -124,7 +128,7 @@ pub(crate) async fn erase(
         None => {
             let request = handles
                 .context
-                .record(event(REQUEST, principal, "requested"))
+                .record(event(ActionType::ErasureRequest, principal, "requested"))
                 .await?;
             open.write(&document, request.as_bytes())
                 .map_err(unavailable)?;
@@ -162,7 +166,7 @@ pub(crate) async fn erase(
         receipt = Some(
             handles
                 .context
-                .record(event(RECEIPT, principal, &request))
+                .record(event(ActionType::ErasureReceipt, principal, &request))
                 .await?,
         );
         open.remove(&document).map_err(unavailable)?;
@@ -178,9 +182,9 @@ pub(crate) async fn erase(
     })
 }
 
-fn event<'a>(kind: &'static str, principal: &'a Principal, operation: &'a str) -> AdminEvent<'a> {
+fn event<'a>(kind: ActionType, principal: &'a Principal, operation: &'a str) -> AdminEvent<'a> {
     AdminEvent {
-        method: METHOD,
+        method: Method::Compliance,
         kind,
         actor: Some(principal.svid()),
         target: "subject",
@@ -204,15 +208,22 @@ async fn erase_here(
     let shared = Arc::clone(handles);
     let subject = subject.to_owned();
     let name = request.to_owned();
+    let home = principal.trust_domain().to_owned();
     let (tombstones, counts) = blocking(move || {
-        let tombstones = write_tombstone(&shared, &subject, name)?;
-        Ok((tombstones, destroy(&shared, &subject)?))
+        let callers = Callers::find(&shared, &subject, &home);
+        tracing::debug!(
+            request = name,
+            callers = callers.known.len(),
+            "erasing a data subject"
+        );
+        let tombstones = write_tombstones(&shared, &subject, &callers, name)?;
+        Ok((tombstones, destroy(&shared, &subject, &callers)?))
     })
     .await?;
     let diff = Some(Tombstone::to_diff(&tombstones));
     let done = handles
         .context
-        .record_with_diff(event(DONE, principal, request), diff)
+        .record_with_diff(event(ActionType::ErasureDone, principal, request), diff)
         .await?;
     let cluster = handles.context.cluster().to_owned();
     Ok(ClusterErasure::Done {
@@ -224,26 +235,29 @@ async fn erase_here(
 
 /// Notes the erasure for later restores, while the subject still has its key. Returns the request's
 /// tombstones, since an interrupted attempt may have destroyed a key. Blocks.
-fn write_tombstone(
+fn write_tombstones(
     handles: &Handles,
     subject: &str,
+    callers: &Callers,
     request: String,
 ) -> Result<Vec<Tombstone>, Failure> {
     let documents = handles.context.state.documents();
-    let key = handles.subjects.get(subject).map_err(unavailable)?;
-    let is_caller = subject.starts_with("spiffe://");
-    let tombstone = Tombstone {
-        at_ms: handles.context.now_ms(),
-        request,
-        key: key.map(|key| key.id()),
-        caller: is_caller.then(|| handles.log.input_hash(subject.as_bytes()).into()),
-        is_questions_only: false,
-    };
     let stored = Tombstone::read_all(&documents).map_err(unavailable)?;
     let mut tombstones: Vec<_> = stored.into_iter().flatten().collect();
-    tombstones
-        .retain(|earlier| !earlier.request.is_empty() && earlier.request == tombstone.request);
-    if tombstone.key.is_some() || is_caller {
+    tombstones.retain(|earlier| !earlier.request.is_empty() && earlier.request == request);
+
+    let key = handles.subjects.get(subject).map_err(unavailable)?;
+    let mut key = key.map(|key| key.id());
+    let mut callers = callers.known.iter().peekable();
+    while key.is_some() || callers.peek().is_some() {
+        let hash = |id: &String| handles.log.input_hash(id.as_bytes()).into();
+        let tombstone = Tombstone {
+            at_ms: handles.context.now_ms(),
+            request: request.clone(),
+            key: key.take(),
+            caller: callers.next().map(hash),
+            is_questions_only: false,
+        };
         tombstone.write(&documents).map_err(unavailable)?;
         tombstones.push(tombstone);
     }

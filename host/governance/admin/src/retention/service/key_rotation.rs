@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kgents_ports::blocking;
 use kgents_types::Failure;
+use kgents_types::audit::ActionType;
 
 use super::Retention;
 use crate::context::unavailable;
@@ -36,7 +37,8 @@ impl Retention {
         let Some(key) = blocking(begin).await? else {
             return Ok(());
         };
-        self.record("ROTATE_AUDIT_KEY", &key.to_string()).await?;
+        self.record(ActionType::RotateAuditKey, &key.to_string())
+            .await?;
         let log = self.handles.log.clone();
         blocking(move || log.finish_rotation(&dir).map_err(unavailable)).await
     }

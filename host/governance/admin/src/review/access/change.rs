@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use kgents_exchange::{ActionType, Interaction};
+use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, blocking};
 use kgents_proposals::{Kind as TargetKind, Target};
+use kgents_types::audit::ActionType;
 use kgents_types::json::clip;
-use kgents_types::{AdminOperation, Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 
 use super::report::Survey;
 use super::viewer::{Viewer, shown};
@@ -30,17 +31,25 @@ impl ReviewService {
         let viewer = Viewer::new(&self.handles, principal)?;
         let (grant, mut notes) = match &request.reflex {
             Some(name) => {
-                (self.handles.context).authorize(interaction, principal, Action::Observe)?;
+                self.handles
+                    .context
+                    .authorize(interaction, principal, Action::Observe)?;
                 request.to_reflex_grant(&viewer, name).await?
             }
             None => (request.to_grant(&viewer)?, Vec::new()),
         };
         let target = target(&grant.id, grant.namespace.clone());
         let prefix = if request.dry_run { "dry run: " } else { "" };
-        describe(interaction, &target, &format!("{prefix}{grant}"));
+        describe(
+            interaction,
+            &target,
+            &format!("{prefix}{}", grant.audit_text()),
+        );
         if request.dry_run {
-            interaction.set_action_type(ActionType::Admin(AdminOperation::ExplainAccess));
-            (self.handles.context).authorize(interaction, principal, Action::Explain)?;
+            interaction.set_action_type(ActionType::Explain);
+            self.handles
+                .context
+                .authorize(interaction, principal, Action::Explain)?;
         } else {
             self.authorize_grant(interaction, &viewer, &target)?;
             // Otherwise a leaked key could leave access that survives its revocation.
@@ -58,10 +67,10 @@ impl ReviewService {
         let is_needless = request.reflex.is_some() && grant.permits.is_empty();
         if !request.dry_run && !is_needless {
             let found = find(&viewer, &grant.id)?.map(|(_, source)| source);
-            changed = found.as_ref().is_none_or(|it| it.is_suspended);
+            changed = found.as_ref().is_none_or(|source| source.is_suspended);
             if found
                 .as_ref()
-                .is_none_or(|it| self.is_own_source(it, &target))
+                .is_none_or(|source| self.is_own_source(source, &target))
             {
                 let before = found.and_then(|source| source.text);
                 let after = before.clone().unwrap_or_else(|| grant.cedar());
@@ -72,6 +81,7 @@ impl ReviewService {
             } else {
                 Verdict::Allowed
             };
+            tracing::debug!(grant = grant.id, changed, "grant is in force");
             notes.extend(exceptions(viewer, &grant, expected).await);
         }
         Ok(change(grant, changed, notes))
@@ -89,7 +99,7 @@ impl ReviewService {
             let mesh = self.handles.kubernetes.as_ref();
             let namespace = viewer
                 .tenant()
-                .or(mesh.map(|it| it.namespace.get().to_owned()));
+                .or(mesh.map(|mesh| mesh.namespace.get().to_owned()));
             let target = target(&shown(id), namespace);
             interaction.set_target(target.to_string());
             self.authorize_grant(interaction, &viewer, &target)?;
@@ -100,7 +110,7 @@ impl ReviewService {
             ));
         };
         let target = target(id, grant.namespace.clone());
-        describe(interaction, &target, &grant.to_string());
+        describe(interaction, &target, &grant.audit_text());
         self.authorize_grant(interaction, &viewer, &target)?;
         if !self.is_own_source(&source, &target) {
             let message = format!(

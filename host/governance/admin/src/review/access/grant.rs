@@ -1,8 +1,10 @@
 //! Converts a grant to its Cedar text, and back.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use kgents_types::caller::display_name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -42,12 +44,24 @@ impl Caller {
             Self::Reflex(name) => ("Reflex", name),
         }
     }
+
+    /// The name that people know.
+    pub(super) fn display_name(&self) -> Cow<'_, str> {
+        match self {
+            Self::User(name) => display_name(name),
+            _ => self.entity().1.into(),
+        }
+    }
 }
 
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, name) = self.entity();
-        write!(f, "{} {name}", kind.to_lowercase())
+        write!(
+            f,
+            "{} {}",
+            self.entity().0.to_lowercase(),
+            self.display_name()
+        )
     }
 }
 
@@ -90,7 +104,8 @@ impl Grant {
     /// The JSON without the id and the suspension. It is one line, since JSON escapes line breaks.
     fn definition(&self) -> String {
         let mut plain = self.clone();
-        (plain.id, plain.suspended) = (String::new(), false);
+        plain.id.clear();
+        plain.suspended = false;
         serde_json::to_string(&plain).unwrap_or_default()
     }
 
@@ -133,14 +148,14 @@ impl Grant {
             )
         };
         if let Caller::Reflex(_) = self.caller {
-            let policies = self.permits.iter().enumerate().map(|(index, one)| {
+            let policies = self.permits.iter().enumerate().map(|(index, allowed)| {
                 // The store waits for the policy that has the grant's own id.
                 let id = match index {
                     0 => id.clone(),
                     _ => format!("{id}-{index}"),
                 };
-                let action = format!("== Action::{}", string(&one.action));
-                let (resource, condition) = one.cedar();
+                let action = format!("== Action::{}", string(&allowed.action));
+                let (resource, condition) = allowed.cedar();
                 format!("{}{condition};\n", permit(&id, "", &action, &resource))
             });
             return policies.collect::<Vec<_>>().join("\n");
@@ -222,21 +237,33 @@ pub(super) fn code(text: &str) -> String {
     lines.flat_map(str::split_whitespace).collect()
 }
 
-impl fmt::Display for Grant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Grant {
+    /// The description in audit events, with the caller's name in policies.
+    pub(super) fn audit_text(&self) -> String {
+        let (kind, name) = self.caller.entity();
+        self.describe(&format!("{} {name}", kind.to_lowercase()))
+    }
+
+    fn describe(&self, caller: &str) -> String {
         let list = |names: &BTreeSet<String>| Vec::from_iter(names.clone()).join(", ");
-        f.write_str(if self.suspended { "suspended: " } else { "" })?;
+        let suspended = if self.suspended { "suspended: " } else { "" };
         if let Caller::Reflex(_) = self.caller {
             let permits = self.permits.iter().map(Permit::to_string).collect();
-            return write!(f, "{} may {}", self.caller, list(&permits));
+            return format!("{suspended}{caller} may {}", list(&permits));
         }
-        write!(f, "{} may use ", self.caller)?;
-        match &self.agent {
-            None => write!(f, "the models {}", list(&self.models)),
-            Some(agent) if self.tools.is_empty() => write!(f, "all of {agent}"),
-            Some(agent) => write!(f, "the tools {} of {agent}", list(&self.tools)),
-        }?;
-        f.write_str(if self.approval { ", with approval" } else { "" })
+        let resources = match &self.agent {
+            None => format!("the models {}", list(&self.models)),
+            Some(agent) if self.tools.is_empty() => format!("all of {agent}"),
+            Some(agent) => format!("the tools {} of {agent}", list(&self.tools)),
+        };
+        let approval = if self.approval { ", with approval" } else { "" };
+        format!("{suspended}{caller} may use {resources}{approval}")
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe(&self.caller.to_string()))
     }
 }
 
@@ -277,6 +304,19 @@ mod tests {
         ] {
             assert_eq!(Grant::parse(&edited), None, "{edited}");
         }
+    }
+
+    #[test]
+    fn people_read_the_address_and_the_trail_keeps_the_name_in_policies() {
+        let grant = grant(json!({ "caller": { "user": "ada_40acme.example" }, "agent": "shop" }));
+        assert_eq!(
+            grant.to_string(),
+            "user ada@acme.example may use all of shop"
+        );
+        assert_eq!(
+            grant.audit_text(),
+            "user ada_40acme.example may use all of shop"
+        );
     }
 
     #[test]

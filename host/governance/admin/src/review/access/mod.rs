@@ -28,6 +28,7 @@ pub use removal::{ReadmittedUser, RemovedUser, UserToReadmit, UserToRemove};
 pub use removed_agent::names_agent;
 pub use suspension::{ResumeRequest, ResumedAccess, suspend_grants};
 pub(crate) use user::UserPolicies;
+pub(super) use viewer::ambiguous_user;
 
 /// The body of `POST /v1/access/grants`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]

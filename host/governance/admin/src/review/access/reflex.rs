@@ -170,7 +170,8 @@ fn of_program(program: &Program) -> Vec<(Action, Scope)> {
 
 /// The resource that a literal names. A computed name can be that of any resource.
 fn named(name: &Expr, scope: fn(String) -> Scope) -> Scope {
-    (name.literal_text()).map_or(Scope::Any, |name| scope(name.to_owned()))
+    name.literal_text()
+        .map_or(Scope::Any, |name| scope(name.to_owned()))
 }
 
 fn agent(name: &Expr) -> Scope {
@@ -188,7 +189,9 @@ fn limited(target: &Expr) -> Scope {
     };
     match LimitTarget::parse(&start) {
         LimitTarget::Agent(_) if !is_whole => Scope::Any,
-        target => (target.agent()).map_or(Scope::Mesh, |name| Scope::Agent(name.to_owned())),
+        target => target
+            .agent()
+            .map_or(Scope::Mesh, |name| Scope::Agent(name.to_owned())),
     }
 }
 

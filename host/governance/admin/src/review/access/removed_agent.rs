@@ -1,6 +1,7 @@
 //! Deletes the policies that the mesh wrote for a removed agent, and finds the others that name it.
 
 use kgents_config::templates;
+use kgents_types::audit::{ActionType, Method};
 use kgents_types::{Failure, FailureKind};
 
 use super::change::target;
@@ -31,7 +32,12 @@ fn generated_id(source: &Listed, agent: &str) -> Option<String> {
 impl ReviewService {
     fn sources_naming(&self, agent: &str) -> Result<Vec<Listed>, Failure> {
         let mut sources = list_where(&self.handles, |_| Ok(true))?.policies;
-        sources.retain(|it| it.text.as_ref().is_some_and(|it| names_agent(it, agent)));
+        sources.retain(|source| {
+            source
+                .text
+                .as_ref()
+                .is_some_and(|text| names_agent(text, agent))
+        });
         Ok(sources)
     }
 
@@ -68,7 +74,7 @@ impl ReviewService {
         for source in self.sources_naming(agent)? {
             let generated = generated_id(&source, agent);
             let target = generated.map(|id| target(&id, source.namespace.clone()));
-            let Some(target) = target.filter(|it| self.is_own_source(&source, it)) else {
+            let Some(target) = target.filter(|target| self.is_own_source(&source, target)) else {
                 continue;
             };
             let written = self.write_grant(target.clone(), source.text, None).await;
@@ -78,8 +84,8 @@ impl ReviewService {
             });
             if written.is_ok() {
                 let event = AdminEvent {
-                    method: "AgentRemoval",
-                    kind: "REVOKE_GRANT",
+                    method: Method::AgentRemoval,
+                    kind: ActionType::RevokeGrant,
                     actor,
                     target: &target.to_string(),
                     operation: &format!("the agent {agent} was removed"),

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kgents_directory::Agent;
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyDecision, PolicyRequest, Resource};
 use kgents_ports::{blocking, bug};
 use kgents_types::Failure;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::validate::invalid;
 
 use super::viewer::{EVERYONE, Viewer};
@@ -28,7 +29,7 @@ impl ReviewService {
         let viewer = Viewer::new(&self.handles, principal)?;
         let caller = match (&question.user, &question.calling_agent) {
             (Some(_), Some(_)) => return Err(invalid("give `user` or `calling_agent`, not both")),
-            (Some(user), None) => Some(viewer.user(user)?),
+            (Some(user), None) => Some(viewer.grantee(user)?),
             (None, Some(agent)) => Some(Caller::CallingAgent(agent.clone())),
             (None, None) => question.groups.first().cloned().map(Caller::Group),
         };
@@ -109,7 +110,11 @@ impl Survey {
         }
         let is_overview = caller.is_none() && question.agent.is_none();
         Ok(AccessReport {
-            removed_users: Vec::from_iter(self.viewer.removed_users().filter(|_| is_overview)),
+            removed_users: if is_overview {
+                self.viewer.removed_users()
+            } else {
+                Vec::new()
+            },
             access,
             grants,
             notes: self.notes.into_iter().collect(),
@@ -239,8 +244,14 @@ impl Survey {
 
 /// Whether an entry says something that the `common` entries of all callers do not.
 fn differs(entry: &Entry, common: &[Entry]) -> bool {
-    let decision = |it: &Entry| (it.verdict, it.depends_on_arguments, it.policy.clone());
-    let is_same_item = |it: &&Entry| it.kind == entry.kind && it.name == entry.name;
+    let decision = |entry: &Entry| {
+        (
+            entry.verdict,
+            entry.depends_on_arguments,
+            entry.policy.clone(),
+        )
+    };
+    let is_same_item = |other: &&Entry| other.kind == entry.kind && other.name == entry.name;
     match common.iter().find(is_same_item) {
         Some(other) => decision(other) != decision(entry),
         None => *entry.policy != *PolicyDecision::none().policy,
@@ -275,7 +286,9 @@ pub(super) fn items(handles: &Handles, server: &Agent) -> Option<Vec<(Kind, Stri
         (Kind::Template, "resourceTemplates", "uriTemplate"),
     ] {
         let entries = offer.member(list).map(|list| list.elements());
-        let names = (entries.into_iter().flatten())
+        let names = entries
+            .into_iter()
+            .flatten()
             .filter_map(|entry| serde_json::from_slice(entry.member(key)?.as_bytes()).ok());
         items.extend(names.map(|name: String| {
             let item = match kind {
@@ -305,13 +318,18 @@ pub(super) fn callers_in(text: &str) -> Vec<Caller> {
     while let (Some(before), Some(after)) = (parts.next(), parts.peek()) {
         let name = after.strip_prefix('"').and_then(|id| id.split('"').next());
         let name = name.unwrap_or_default().to_owned();
-        callers.extend(match before.rsplit(|it: char| !it.is_alphabetic()).next() {
-            _ if name.is_empty() => None,
-            Some("User") => Some(Caller::User(name)),
-            Some("Group") => Some(Caller::Group(name)),
-            Some("Agent") => Some(Caller::CallingAgent(name)),
-            _ => None,
-        });
+        callers.extend(
+            match before
+                .rsplit(|character: char| !character.is_alphabetic())
+                .next()
+            {
+                _ if name.is_empty() => None,
+                Some("User") => Some(Caller::User(name)),
+                Some("Group") => Some(Caller::Group(name)),
+                Some("Agent") => Some(Caller::CallingAgent(name)),
+                _ => None,
+            },
+        );
     }
     callers
 }

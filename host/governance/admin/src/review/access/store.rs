@@ -6,9 +6,8 @@ use std::time::Duration;
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_proposals::{Target, WriteError};
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind, error_chain};
 
-use crate::review::checks::listed;
 use crate::review::{Handles, ReviewService, folder};
 
 /// How long to wait for the controller. It is below the CLI's timeout of 30 s.
@@ -27,9 +26,7 @@ impl ReviewService {
         to: Option<String>,
     ) -> Result<(), Failure> {
         let context = &self.handles.context;
-        let audit = &context.exchange.audit;
-        let intent = audit.intend(interaction.context().intent(), None)?;
-        audit.durable(intent).await?;
+        context.record_intent(interaction).await?;
         self.write_grant(target, from, to).await
     }
 
@@ -90,6 +87,7 @@ fn in_folder(
     if problems.is_empty() && is_in_force == to.is_some() {
         return Ok(());
     }
+    tracing::debug!(%target, is_in_force, problems = problems.len(), "rolling back a grant");
     folder::write(handles, target, to, from).map_err(|error| refused(target, error))?;
     folder::reload(handles);
     let message = if problems.is_empty() {
@@ -97,7 +95,7 @@ fn in_folder(
     } else {
         format!(
             "nothing was changed, because the policies do not load: {}",
-            listed(problems)
+            problems.join("; ")
         )
     };
     Err(Failure::new(FailureKind::Refused, message).hint("run `kgents check`, and try again"))
@@ -109,7 +107,7 @@ fn refused(target: &Target, error: WriteError) -> Failure {
             format!("{target} exists, and was edited"),
             "delete its file or resource",
         ),
-        WriteError::Failed(why) => (why, GITOPS),
+        WriteError::Failed(error) => (error_chain(&*error), GITOPS),
     };
     Failure::new(FailureKind::Refused, message).hint(hint)
 }

@@ -87,9 +87,7 @@ impl ReviewService {
             "{} of the suspended keys and grants",
             resumed.len()
         ));
-        let audit = &context.exchange.audit;
-        let intent = audit.intend(interaction.context().intent(), None)?;
-        audit.durable(intent).await?;
+        context.record_intent(interaction).await?;
         let handles = Arc::clone(&self.handles);
         blocking(move || {
             handles.api_keys.resume(request.id.as_deref())?;

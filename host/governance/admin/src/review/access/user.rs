@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use kgents_ports::principal::{Principal, escape_name, local_user, removal_id};
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+use kgents_types::caller::{
+    ANONYMOUS, CallerId, CallerName, CallerRef, PrincipalKind, display_name, removal_id, shell_word,
+};
 
 use super::change::target;
 use super::report::callers_in;
-use super::viewer::{Viewer, require_plain};
+use super::viewer::{Viewer, require_visible, unusable_name};
 use super::{Caller, Grant};
 use crate::review::ReviewService;
 use crate::review::sources::Listed;
@@ -17,8 +20,8 @@ const ADDRESS_CLAIMS: [&str; 3] = ["email", "preferred_username", "upn"];
 
 /// A person's names, and the policies that have one of them.
 pub(crate) struct UserPolicies {
-    /// Her SPIFFE IDs, each as a [`removal_id`].
-    pub svids: Vec<String>,
+    /// Her SPIFFE IDs, each as a [`removal_id`]. The anonymous user has none.
+    pub ids: Vec<CallerId>,
     /// The other names under which she may log in, if the mesh has such users.
     pub doubts: Vec<String>,
     /// The grants that the mesh wrote, and so can revoke.
@@ -43,33 +46,24 @@ impl ReviewService {
         name: &str,
     ) -> Result<UserPolicies, Failure> {
         let viewer = Viewer::new(&self.handles, principal)?;
-        let name = name.strip_prefix(&viewer.user_id("")).unwrap_or(name);
-        require_plain(name)?;
-        let mut prefixes = viewer.prefixes().filter(|prefix| !prefix.is_empty());
-        let has_prefix = prefixes.any(|prefix| name.starts_with(prefix));
-        let prefixed =
-            || (viewer.prefixes()).map(|prefix| format!("{prefix}{}", escape_name(name)));
-        let names: BTreeSet<String> = if !has_prefix && name.contains('@') {
-            prefixed().chain([local_user(name)]).collect()
-        } else {
-            [viewer.user(name)?.entity().1.to_owned()].into()
-        };
-        let mut svids = Vec::new();
-        for name in &names {
-            let user = viewer.principal_of(&Caller::User(name.clone()), &[])?;
-            svids.push(removal_id(user.svid()).into_owned());
-        }
+        let name = &viewer.without_kind(name)?;
+        let mut ids = viewer.person(name)?;
         let logins = self.handles.api_keys.addresses.users(name);
-        for svid in logins.iter().map(|svid| removal_id(svid).into_owned()) {
-            svids.extend((!svids.contains(&svid)).then_some(svid));
+        for login in &logins {
+            let id = removal_id(login.as_str()).parse().ok();
+            ids.extend(id.filter(|id| !ids.contains(id)));
         }
-        let others = prefixed().filter(|other| !has_prefix && !names.contains(other));
-        let mut doubts = Vec::from_iter(others.map(|other| {
+        let doubt = |other| {
             format!("`{other}` is another user; if she logs in under that name, remove it too")
-        }));
+        };
+        let mut doubts: Vec<String> = viewer
+            .namesakes(name, &ids)
+            .into_iter()
+            .map(doubt)
+            .collect();
         let oauth = self.handles.oauth.iter().filter(|_| logins.is_empty());
         let oauth =
-            oauth.filter(|it| name.contains('@') && !ADDRESS_CLAIMS.contains(&&*it.subject));
+            oauth.filter(|oauth| name.contains('@') && !ADDRESS_CLAIMS.contains(&&*oauth.subject));
         doubts.extend(oauth.map(|oauth| {
             format!(
                 "tokens with this address are refused, but single sign-on names users by the claim \
@@ -79,9 +73,9 @@ impl ReviewService {
             )
         }));
         let is_her = |caller: &Caller| match caller {
-            Caller::User(name) => svids
-                .iter()
-                .any(|it| *it == removal_id(&viewer.user_id(name))),
+            Caller::User(name) => viewer
+                .user_id(&removal_id(name))
+                .is_some_and(|id| ids.contains(&id)),
             _ => false,
         };
         let mut grants = Vec::new();
@@ -98,7 +92,7 @@ impl ReviewService {
             }
         }
         Ok(UserPolicies {
-            svids,
+            ids,
             doubts,
             grants,
             others,
@@ -118,18 +112,92 @@ impl ReviewService {
 }
 
 impl Viewer {
-    fn user_id(&self, name: &str) -> String {
-        let domain = self.handles.context.trust_domain();
-        format!("spiffe://{domain}/users/{name}")
+    /// The ID of the local user with this name in policies.
+    fn user_id(&self, name: &str) -> Option<CallerId> {
+        let home = self.handles.context.trust_domain();
+        CallerId::new(home, PrincipalKind::User, name).ok()
     }
 
-    /// The names of the removed users, if the viewer is an administrator.
-    pub(super) fn removed_users(&self) -> impl Iterator<Item = String> {
-        let removed = &self.handles.api_keys.removed_users;
-        let prefix = self.user_id("");
-        let users = removed.since(0).into_iter();
-        let users = users.filter(|_| self.is_administrator);
-        users.filter_map(move |(user, _)| Some(user.strip_prefix(&prefix)?.to_owned()))
+    /// Reduces a local user's SPIFFE ID to its last segment. An email address stays one.
+    fn without_kind(&self, text: &str) -> Result<String, Failure> {
+        require_visible(text)?;
+        let name: CallerName = text.parse().map_err(|_| unusable_name(text))?;
+        if name.kind().is_none() {
+            return Ok(text.to_owned());
+        }
+        let user = self.user(text)?;
+        if text.contains('@') {
+            Ok(user.display_name().into_owned())
+        } else {
+            Ok(user.entity().1.to_owned())
+        }
+    }
+
+    /// The IDs under which the person with this name is removed.
+    fn person(&self, text: &str) -> Result<Vec<CallerId>, Failure> {
+        let users = self.user_names();
+        let mut names = BTreeSet::new();
+        if text.contains('@') && !users.has_prefix(text) {
+            let name: CallerName = text.parse().map_err(|_| unusable_name(text))?;
+            let ids = name.ids(users.trust_domain, &users.prefixes);
+            let ids = ids.map_err(|_| unusable_name(text))?;
+            names.extend(ids.iter().map(|id| removal_id(id.name()).into_owned()));
+        } else if text != ANONYMOUS {
+            names.insert(removal_id(self.user(text)?.entity().1).into_owned());
+        }
+        Ok(names.iter().filter_map(|name| self.user_id(name)).collect())
+    }
+
+    /// The display names of the users who have this name at an issuer, and are not among `ids`.
+    fn namesakes(&self, name: &str, ids: &[CallerId]) -> Vec<String> {
+        let users = self.user_names();
+        if users.has_prefix(name) {
+            return Vec::new();
+        }
+        let subject = display_name(name);
+        let is_removed = |other: &CallerId| {
+            let other = removal_id(other.as_str());
+            ids.iter().any(|id| id.as_str() == other)
+        };
+        users
+            .prefixes
+            .iter()
+            .filter_map(|prefix| CallerId::external_user(users.trust_domain, prefix, &subject).ok())
+            .filter(|other| !is_removed(other))
+            .map(|other| other.display_name().into_owned())
+            .collect()
+    }
+
+    /// Like [`Self::user`], for a report. An email address without a key takes the case that it
+    /// has in a grant.
+    pub(super) fn grantee(&self, text: &str) -> Result<Caller, Failure> {
+        let user = self.user(text)?;
+        let name = user.entity().1;
+        if self.user_names().known.contains(&name) {
+            return Ok(user);
+        }
+        let sources = self.sources()?;
+        let grantees = sources.iter().filter_map(Grant::in_source);
+        let same = grantees.map(|grant| grant.caller).filter(
+            |other| matches!(other, Caller::User(other) if removal_id(other) == removal_id(name)),
+        );
+        let closest = same.min_by_key(|other| *other != user);
+        Ok(closest.unwrap_or(user))
+    }
+
+    /// The names in policies of the removed users, if the viewer is an administrator.
+    pub(super) fn removed_users(&self) -> Vec<String> {
+        if !self.is_administrator {
+            return Vec::new();
+        }
+        let home = self.handles.context.trust_domain();
+        let removed = self.handles.api_keys.removed_users.since(0);
+        removed
+            .iter()
+            .filter_map(|(id, _)| CallerRef::of(id))
+            .filter(|user| user.kind() == PrincipalKind::User && user.trust_domain() == home)
+            .map(|user| user.name().to_owned())
+            .collect()
     }
 
     /// Tells an administrator that a caller is removed.
@@ -137,12 +205,15 @@ impl Viewer {
         let Caller::User(name) = caller else {
             return None;
         };
-        let removed = &self.handles.api_keys.removed_users;
-        let removed_ms = removed.removed_ms(&self.user_id(name));
-        (removed_ms.is_some() && self.is_administrator).then(|| {
-            format!(
-                "`{name}` is removed, and has no access until `kgents access readmit-user {name}`"
-            )
-        })
+        let user = self.user_id(name).filter(|_| self.is_administrator)?;
+        self.handles
+            .api_keys
+            .removed_users
+            .removed_ms(user.parts())?;
+        let name = user.display_name();
+        Some(format!(
+            "`{name}` is removed, and has no access until `kgents access readmit-user {}`",
+            shell_word(&name)
+        ))
     }
 }

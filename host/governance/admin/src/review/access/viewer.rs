@@ -5,22 +5,28 @@ use std::sync::Arc;
 
 use kgents_api_keys::Status;
 use kgents_directory::Agent;
-use kgents_identity::kubernetes::PREFIX;
+
 use kgents_kubernetes_api::login::ADMINS;
-use kgents_ports::principal::{HomeCluster, Principal, escape_name, is_segment, local_user};
+use kgents_ports::principal::{HomeCluster, Principal};
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
+use kgents_types::caller::{
+    ANONYMOUS, CallerId, KUBERNETES_PREFIX, PrincipalKind, is_spiffe_id, shell_word,
+};
 use kgents_types::json::{clip, escape_invisible};
 use kgents_types::validate::invalid;
 
 use super::Caller;
 use crate::review::groups::NAMESPACE_PREFIX;
+use crate::review::user_names::{self, UserNames};
 use crate::review::{Handles, sources};
 
 pub(super) const EVERYONE: &str = "everyone";
 /// Stands for any member of a group. No policy is expected to name it.
 const MEMBER: &str = "_member_";
 const NAME_CHARS_MAX: usize = 256;
+const LOCAL_NAME_HINT: &str =
+    "give a name of this mesh, or for another cluster the group `cluster.NAME`";
 /// How many valid names an error lists.
 const LISTED_MAX: usize = 100;
 
@@ -68,7 +74,8 @@ impl Viewer {
         let directory = exchange.catalog.directory();
         let mut agents: Vec<_> = directory.agents().collect();
         agents.retain(|agent| !self.is_foreign(agent.origin.namespace()));
-        let requests: Vec<_> = (agents.iter())
+        let requests: Vec<_> = agents
+            .iter()
             .map(|agent| PolicyRequest::new(Action::List, Resource::Agent(agent)))
             .collect();
         let decisions = exchange.evaluate_all(&self.principal, &requests)?;
@@ -89,39 +96,34 @@ impl Viewer {
     /// The policies whose text the viewer may read.
     pub fn sources(&self) -> Result<Vec<sources::Listed>, Failure> {
         let mut sources = sources::list(&self.handles, &self.principal)?.policies;
-        sources.retain(|it| it.text.is_some() && !self.is_foreign(it.namespace.as_deref()));
+        sources.retain(|source| {
+            source.text.is_some() && !self.is_foreign(source.namespace.as_deref())
+        });
         Ok(sources)
     }
 
-    /// The prefixes of the names that OAuth and Kubernetes give to users and groups.
-    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
-        let oauth = self.handles.oauth.iter().map(|oauth| oauth.prefix.as_str());
-        oauth.chain(self.handles.kubernetes.iter().map(|_| PREFIX))
+    /// The mesh's sources of users, with the users who have an API key.
+    pub fn user_names(&self) -> UserNames<'_> {
+        let context = &self.handles.context;
+        let holders = self.key_holders.iter();
+        let users = holders.filter(|holder| holder.kind() == PrincipalKind::User);
+        UserNames {
+            trust_domain: context.trust_domain(),
+            prefixes: context.user_prefixes(),
+            known: users.map(Principal::name).collect(),
+        }
     }
 
-    /// Resolves a user's name to the one in policies. A name that is valid as it stands is never
-    /// given a prefix, or whoever may choose that name at the OAuth server would get its access.
+    /// Resolves a user's name to the one in policies, as [`UserNames::resolve`] does.
     pub fn user(&self, name: &str) -> Result<Caller, Failure> {
-        require_plain(name)?;
-        let mut prefixes = self.prefixes().filter(|prefix| !prefix.is_empty());
-        let prefixed = prefixes.find_map(|prefix| Some((prefix, name.strip_prefix(prefix)?)));
-        match prefixed {
-            Some((prefix, rest)) if !is_escaped(rest) => {
-                return Ok(Caller::User(format!("{prefix}{}", escape_name(rest))));
+        require_visible(name)?;
+        match self.user_names().resolve(name) {
+            Ok(user) => Ok(Caller::User(user)),
+            Err(user_names::Error::Invalid(_)) => Err(unusable_name(name)),
+            Err(user_names::Error::NotLocalUser) => {
+                Err(invalid(format!("`{name}` is not a user of this mesh")).hint(LOCAL_NAME_HINT))
             }
-            _ if is_segment(name) => return Ok(Caller::User(name.to_owned())),
-            _ => {}
-        }
-        let escaped = |prefix| format!("{prefix}{}", escape_name(name));
-        let mut names: BTreeSet<String> = self.prefixes().map(escaped).collect();
-        let local = local_user(name);
-        if names.is_empty() || self.has_key(&Caller::User(local.clone())) {
-            names.insert(local);
-        }
-        match names.first() {
-            Some(only) if names.len() == 1 => Ok(Caller::User(only.clone())),
-            _ => Err(invalid(format!("`{name}` can be more than one user"))
-                .hint(choices("users", &names))),
+            Err(user_names::Error::Ambiguous(users)) => Err(ambiguous_user(name, &users)),
         }
     }
 
@@ -130,26 +132,24 @@ impl Viewer {
         let home = self.handles.context.trust_domain();
         let name = caller.entity().1;
         require_plain(name)?;
-        let (path, namespace) = match caller {
-            Caller::User(_) if name == "anonymous" => return Ok(Principal::anonymous(home)),
-            Caller::User(_) => (format!("users/{name}"), None),
-            Caller::Reflex(_) => (format!("reflexes/{name}"), None),
-            Caller::CallingAgent(_) => {
-                let pod = name.rsplit_once('.');
-                let pod = pod.filter(|_| self.handles.kubernetes.is_some());
-                (format!("agents/{name}"), pod.map(|(_, it)| it))
-            }
+        let (kind, own_name, namespace) = match caller {
+            Caller::User(_) if name == ANONYMOUS => return Ok(Principal::anonymous(home)),
+            Caller::User(_) => (PrincipalKind::User, name, None),
+            Caller::Reflex(_) => (PrincipalKind::Reflex, name, None),
+            Caller::CallingAgent(_) => (PrincipalKind::Agent, name, None),
             Caller::Group(_) => match name.strip_prefix(NAMESPACE_PREFIX) {
-                Some(namespace) => (format!("agents/{MEMBER}"), Some(namespace)),
-                None => (format!("users/{MEMBER}"), None),
+                Some(namespace) => (PrincipalKind::Agent, MEMBER, Some(namespace)),
+                None => (PrincipalKind::User, MEMBER, None),
             },
         };
-        let mut principal =
-            Principal::parse(&format!("spiffe://{home}/{path}"), home).map_err(|_| {
-                invalid(format!("no caller can have the name `{name}`")).hint(
-                    "use up to 128 letters, digits, `.`, `_` and `-`, or a user's email address",
-                )
-            })?;
+        let id = CallerId::new(home, kind, own_name).map_err(|_| unusable_name(name))?;
+        let is_pod = matches!(caller, Caller::CallingAgent(_)) && self.handles.kubernetes.is_some();
+        let namespace = if is_pod {
+            id.parts().namespace()
+        } else {
+            namespace
+        };
+        let mut principal = Principal::new(id.parts(), home);
         let mut groups = groups.to_vec();
         if let Some(namespace) = namespace {
             groups.push(format!("{NAMESPACE_PREFIX}{namespace}"));
@@ -188,20 +188,23 @@ impl Viewer {
         let mut holders = self.key_holders.iter();
         match caller {
             Caller::Group(group) => holders.any(|holder| holder.groups().contains(group)),
-            _ => (self.principal_of(caller, &[]))
+            _ => self
+                .principal_of(caller, &[])
                 .is_ok_and(|own| holders.any(|holder| holder.svid() == own.svid())),
         }
     }
 
     /// Says who would match a caller, unless the mesh knows that somebody does.
     pub fn doubt(&self, caller: &Caller) -> Option<String> {
-        let (kind, name) = caller.entity();
+        let name = caller.entity().1;
         let kubernetes = self.handles.kubernetes.is_some();
-        if kind == "Reflex" || self.has_key(caller) || (kind == "Group" && name == EVERYONE) {
+        let is_everyone = matches!(caller, Caller::Group(_)) && name == EVERYONE;
+        if matches!(caller, Caller::Reflex(_)) || self.has_key(caller) || is_everyone {
             return None;
         }
+        let is_agent = matches!(caller, Caller::CallingAgent(_));
         let oauth = self.handles.oauth.as_ref();
-        if let Some(oauth) = oauth.filter(|it| kind != "Agent" && name.starts_with(&it.prefix)) {
+        if let Some(oauth) = oauth.filter(|oauth| !is_agent && name.starts_with(&oauth.prefix)) {
             let claim = match caller {
                 Caller::User(_) => format!("`{}` claim is", oauth.subject),
                 _ => "groups include".to_owned(),
@@ -213,9 +216,9 @@ impl Viewer {
         }
         let is_assigned = match caller {
             Caller::CallingAgent(_) | Caller::Reflex(_) => name.contains('.'),
-            _ if name.starts_with(PREFIX) || name == ADMINS => kubernetes,
+            _ if name.starts_with(KUBERNETES_PREFIX) || name == ADMINS => kubernetes,
             Caller::Group(_) => kgents_api_keys::check_groups(&[name.to_owned()]).is_err(),
-            Caller::User(_) => name == "anonymous",
+            Caller::User(_) => name == ANONYMOUS,
         };
         if is_assigned || !self.is_administrator {
             return Some(format!("the mesh has not checked that the {caller} exists"));
@@ -225,21 +228,30 @@ impl Viewer {
             Caller::User(_) => "--user",
             Caller::CallingAgent(_) | Caller::Reflex(_) => "--agent",
         };
-        let others = self.prefixes().filter(|_| kind != "Agent");
-        let others = others.map(|prefix| format!(". For a single sign-on, write `{prefix}{name}`"));
-        Some(format!(
-            "no API key has the {caller} yet; create one with `kgents keys create {flags} {name}`{}",
-            others.collect::<String>()
-        ))
+        let name = caller.display_name();
+        let mut note = format!(
+            "no API key has the {caller} yet; create one with `kgents keys create {flags} {}`",
+            shell_word(&name)
+        );
+        if !is_agent {
+            for prefix in self.handles.context.user_prefixes() {
+                note.push_str(&format!(". For a single sign-on, write `{prefix}{name}`"));
+            }
+        }
+        Some(note)
     }
 }
 
 /// Refuses a name that nobody can have, or that would not read as what it is.
 pub(super) fn require_plain(name: &str) -> Result<(), Failure> {
-    if name.starts_with("spiffe://") {
-        return Err(invalid("a grant cannot name a SPIFFE ID")
-            .hint("give a name of this mesh, or for another cluster the group `cluster.NAME`"));
+    if is_spiffe_id(name) {
+        return Err(invalid("a grant cannot name a SPIFFE ID").hint(LOCAL_NAME_HINT));
     }
+    require_visible(name)
+}
+
+/// Refuses a name that would not read as what it is.
+pub(super) fn require_visible(name: &str) -> Result<(), Failure> {
     if name.is_empty() || name.trim() != name || shown(name) != name {
         return Err(
             invalid(format!("`{}` is not a valid name", shown(name))).hint(format!(
@@ -266,30 +278,12 @@ pub(super) fn choices<'a>(what: &str, names: impl IntoIterator<Item = &'a String
     }
 }
 
-/// Whether a name is a result of [`escape_name`].
-fn is_escaped(name: &str) -> bool {
-    let decode = || {
-        let mut parts = name.split('_');
-        let mut bytes = parts.next()?.as_bytes().to_vec();
-        for part in parts {
-            let (digits, rest) = part.split_at_checked(2)?;
-            bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            bytes.extend(rest.bytes());
-        }
-        String::from_utf8(bytes).ok()
-    };
-    decode().is_some_and(|raw| escape_name(&raw) == name)
+pub(super) fn unusable_name(name: &str) -> Failure {
+    invalid(format!("no caller can have the name `{name}`"))
+        .hint("use up to 128 letters, digits, `.`, `_` and `-`, or a user's email address")
 }
 
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_name_with_an_underscore_is_escaped_once() {
-        for name in ["ada", "ada_40acme.example", "ren_c3_a9", "a_5fb"] {
-            assert!(super::is_escaped(name), "{name}");
-        }
-        for name in ["ada@acme.example", "ada_bell", "ada_lovelace", "a_41", "a_"] {
-            assert!(!super::is_escaped(name), "{name}");
-        }
-    }
+/// The hint has the names in policies, since the local user's display name is the ambiguous one.
+pub(in crate::review) fn ambiguous_user(name: &str, users: &BTreeSet<String>) -> Failure {
+    invalid(format!("`{name}` can be more than one user")).hint(choices("users", users))
 }

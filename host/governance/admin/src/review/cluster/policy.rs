@@ -13,8 +13,10 @@ impl Cluster {
         from: Option<&str>,
         to: Option<&str>,
     ) -> Result<(), WriteError> {
-        let current = self.get(target).await.map_err(WriteError::Failed)?;
-        let cedar = current.as_ref().map(|it| it.data.pointer("/spec/cedar"));
+        let current = self.get(target).await?;
+        let cedar = current
+            .as_ref()
+            .map(|object| object.data.pointer("/spec/cedar"));
         let cedar = cedar.map(|text| text.and_then(|text| text.as_str()).unwrap_or_default());
         if cedar == to {
             return Ok(());

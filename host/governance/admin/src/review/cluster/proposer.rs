@@ -2,13 +2,14 @@
 //! creator had called the mesh directly.
 
 use kgents_authorization::Scope;
-use kgents_identity::kubernetes::{PREFIX, user_path};
 use kgents_kubernetes_api::login::{ADMINS, is_admin};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyDecision, PolicyRequest};
 use kgents_proposals::Target;
+use kgents_types::caller::{CallerId, KUBERNETES_PREFIX};
 
 use super::Cluster;
+use crate::review::error::Error;
 use crate::review::groups::{self, NAMESPACE_PREFIX};
 
 impl Cluster {
@@ -18,14 +19,16 @@ impl Cluster {
         user: &str,
         declared: Option<Vec<String>>,
         target: &Target,
-    ) -> Result<Principal, String> {
+    ) -> Result<Principal, Error> {
         let account = user.strip_prefix("system:serviceaccount:");
-        let (path, groups) = match (
+        let home = self.handles.context.trust_domain();
+        let user_id = || CallerId::external_user(home, KUBERNETES_PREFIX, user);
+        let (id, groups) = match (
             account.and_then(|account| account.split_once(':')),
             declared,
         ) {
             (Some((namespace, name)), _) => (
-                format!("/agents/{name}.{namespace}"),
+                CallerId::pod(home, namespace, name),
                 Some(vec![format!("{NAMESPACE_PREFIX}{namespace}")]),
             ),
             (None, Some(declared)) => {
@@ -34,18 +37,15 @@ impl Cluster {
                     (user, &declared),
                     self.settings.namespace.get(),
                 );
-                let admins = is_admin
-                    .await
-                    .map_err(|error| error.message)?
-                    .then(|| ADMINS.to_owned());
-                let groups = declared.iter().map(|group| format!("{PREFIX}{group}"));
-                (user_path(user), Some(groups.chain(admins).collect()))
+                let admins = is_admin.await?.then(|| ADMINS.to_owned());
+                let groups = declared
+                    .iter()
+                    .map(|group| format!("{KUBERNETES_PREFIX}{group}"));
+                (user_id(), Some(groups.chain(admins).collect()))
             }
-            (None, None) => (user_path(user), None),
+            (None, None) => (user_id(), None),
         };
-        let home = self.handles.context.trust_domain();
-        let principal = Principal::parse(&format!("spiffe://{home}{path}"), home)
-            .map_err(|error| error.to_string())?;
+        let principal = Principal::new(id?.parts(), home);
         let target = target.to_string();
         let sets = self.handles.policies.sources();
         // A tenant's policies do not apply to `propose`.
@@ -62,7 +62,7 @@ impl Cluster {
                 .context
                 .exchange
                 .evaluate_all(&principal.clone().in_groups(groups), &[ask]);
-            decided.map_err(|failure| failure.message)
+            decided.map_err(Error::Failed)
         })?;
         Ok(principal)
     }
@@ -73,27 +73,26 @@ impl Cluster {
 fn require_unforbidden<'a>(
     groups: Option<Vec<String>>,
     policies: impl Iterator<Item = &'a str>,
-    decide: impl Fn(Vec<String>) -> Result<Vec<PolicyDecision>, String>,
-) -> Result<(), String> {
-    const UNKNOWN: &str = "; set `spec.groups` to your groups, as `kubectl auth whoami` shows them";
-    let (memberships, hint) = match groups {
-        Some(groups) => (vec![groups], ""),
+    decide: impl Fn(Vec<String>) -> Result<Vec<PolicyDecision>, Error>,
+) -> Result<(), Error> {
+    let has_groups = groups.is_some();
+    let memberships = match groups {
+        Some(groups) => vec![groups],
         None => {
-            let of_users = |group: &str| group.starts_with(PREFIX) || group == ADMINS;
-            let possible = groups::memberships(policies, of_users);
-            (
-                possible.ok_or_else(|| format!("the policies depend on groups{UNKNOWN}"))?,
-                UNKNOWN,
-            )
+            let of_users = |group: &str| group.starts_with(KUBERNETES_PREFIX) || group == ADMINS;
+            groups::memberships(policies, of_users).ok_or(Error::UnknownGroups)?
         }
     };
     for groups in memberships {
         let decisions = decide(groups)?;
         if let Some(refusal) = decisions
             .iter()
-            .find(|one| !one.allowed && &*one.policy != "default-deny")
+            .find(|decision| !decision.allowed && &*decision.policy != "default-deny")
         {
-            return Err(format!("the policy `{}` forbids it{hint}", refusal.policy));
+            return Err(Error::Forbidden {
+                policy: refusal.policy.to_string(),
+                has_groups,
+            });
         }
     }
     Ok(())
@@ -122,7 +121,7 @@ mod tests {
             let groups = groups.map(|group| vec![group.to_owned()]);
             let found = require_unforbidden(groups, [policy.as_str()].into_iter(), decide);
             assert_eq!(
-                found.map_err(|why| why.contains("spec.groups")),
+                found.map_err(|error| error.to_string().contains("spec.groups")),
                 expected,
                 "{policy}"
             );

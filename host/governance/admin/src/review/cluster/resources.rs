@@ -2,24 +2,25 @@
 
 use std::sync::Arc;
 
-use crate::context::sentence;
 use kgents_kubernetes_api::readiness::Readiness;
-use kgents_kubernetes_api::{Error, kinds, request};
+use kgents_kubernetes_api::{kinds, request};
 use kgents_proposals::{Author, Draft, Phase, Proposal, Proposals};
+use kgents_types::error_chain;
 use kube::Api;
 use kube::api::{DynamicObject, ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use super::Cluster;
+use crate::review::error::Error;
 
 /// Builds a Proposal resource's `status` from its proposal, or from the reason it was refused.
 fn status(found: &Result<Arc<Proposal>, String>, generation: Option<i64>) -> Value {
     let (id, phase, risk, message) = match found {
-        Ok(one) => (
-            one.id.as_str(),
-            one.phase,
-            one.risk.as_ref().map_or("", |risk| &risk.level),
-            one.steps.last().map_or("", |step| &step.message),
+        Ok(proposal) => (
+            proposal.id.as_str(),
+            proposal.phase,
+            proposal.risk.as_ref().map_or("", |risk| &risk.level),
+            proposal.steps.last().map_or("", |step| &step.message),
         ),
         Err(message) => ("", Phase::Failed, "", message.as_str()),
     };
@@ -58,7 +59,11 @@ impl Cluster {
         *self.problem.lock() = problem;
     }
 
-    async fn sync_namespace(&self, proposals: &Proposals, namespace: &str) -> Result<(), Error> {
+    async fn sync_namespace(
+        &self,
+        proposals: &Proposals,
+        namespace: &str,
+    ) -> Result<(), kgents_kubernetes_api::Error> {
         let api = Api::<DynamicObject>::namespaced_with(
             self.client.clone(),
             namespace,
@@ -69,12 +74,16 @@ impl Cluster {
             .items;
         let known = proposals.list();
         for object in &objects {
-            let found = match known.iter().find(|one| one.source == object.metadata.uid) {
+            let found = match known
+                .iter()
+                .find(|proposal| proposal.source == object.metadata.uid)
+            {
                 Some(proposal) => Ok(Arc::clone(proposal)),
                 // It has ended and was dropped, or was restored from a backup.
                 None if object.data.pointer("/status/phase").is_some() => continue,
                 None => self.admit(proposals, object, namespace).await,
             };
+            let found = found.map_err(|error| error_chain(&error));
             let status = status(&found, object.metadata.generation);
             if object.data.get("status") != Some(&status) {
                 let name = object.metadata.name.as_deref().unwrap_or_default();
@@ -86,16 +95,16 @@ impl Cluster {
                 .await?;
             }
         }
-        let is_gone = |one: &&Arc<Proposal>| {
-            one.source.is_some()
-                && one.target.namespace.as_deref() == Some(namespace)
+        let is_gone = |proposal: &&Arc<Proposal>| {
+            proposal.source.is_some()
+                && proposal.target.namespace.as_deref() == Some(namespace)
                 && !objects
                     .iter()
-                    .any(|object| object.metadata.uid == one.source)
+                    .any(|object| object.metadata.uid == proposal.source)
         };
         for proposal in known
             .iter()
-            .filter(|one| !one.phase.is_terminal())
+            .filter(|proposal| !proposal.phase.is_terminal())
             .filter(is_gone)
         {
             // A proposal that is already merging cannot be rejected, and runs to completion.
@@ -113,7 +122,7 @@ impl Cluster {
         proposals: &Proposals,
         object: &DynamicObject,
         namespace: &str,
-    ) -> Result<Arc<Proposal>, String> {
+    ) -> Result<Arc<Proposal>, Error> {
         let mut spec = object
             .data
             .get("spec")
@@ -125,17 +134,15 @@ impl Cluster {
             .and_then(|user| user.as_str().map(str::to_owned))
             .unwrap_or_default();
         let groups: Option<Vec<String>> =
-            serde_json::from_value(spec.remove("groups").unwrap_or_default())
-                .map_err(|error| error.to_string())?;
-        let mut draft: Draft =
-            serde_json::from_value(spec.into()).map_err(|error| error.to_string())?;
+            serde_json::from_value(spec.remove("groups").unwrap_or_default())?;
+        let mut draft: Draft = serde_json::from_value(spec.into())?;
         if draft
             .target
             .namespace
             .get_or_insert_with(|| namespace.to_owned())
             != namespace
         {
-            return Err("the target must be in the Proposal's namespace".to_owned());
+            return Err(Error::OtherNamespace);
         }
         let principal = self.proposer(&user, groups, &draft.target).await?;
         let uid = object.metadata.uid.clone().unwrap_or_default();
@@ -148,6 +155,6 @@ impl Cluster {
         proposals
             .create(id, draft, author)
             .await
-            .map_err(|failure| sentence(&failure))
+            .map_err(Error::Refused)
     }
 }

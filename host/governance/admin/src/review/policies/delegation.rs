@@ -4,9 +4,10 @@ use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_config::policy_tests::Question;
 use kgents_directory::Agent;
 use kgents_ports::bug;
-use kgents_ports::principal::{OriginCheck, Principal, PrincipalKind};
+use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::{Action, Policy as _, PolicyRequest, Resource};
 use kgents_types::Failure;
+use kgents_types::caller::{CallerId, PrincipalKind};
 use kgents_types::validate::invalid;
 
 use super::{Context, Explanation};
@@ -34,10 +35,10 @@ impl Context<'_> {
             earlier.push(self.principal(&format!("{kind}{name}"))?);
         }
         let mut agents = earlier.iter().skip(1).chain(std::iter::once(&caller));
-        if let Some(other) = agents.find(|one| one.kind() != PrincipalKind::Agent) {
+        if let Some(other) = agents.find(|agent| agent.kind() != PrincipalKind::Agent) {
             let message = format!(
                 "`{}` is no agent, so it cannot call for another",
-                other.name()
+                other.display_name()
             );
             return Err(invalid(message).hint("write agent:NAME"));
         }
@@ -49,7 +50,7 @@ impl Context<'_> {
         let is_enforced = earlier
             .iter()
             .chain([&caller])
-            .any(|one| self.enforces(one));
+            .any(|principal| self.enforces(principal));
         let check = if is_enforced {
             OriginCheck::Always
         } else {
@@ -106,7 +107,8 @@ impl Context<'_> {
     fn enforces(&self, caller: &Principal) -> bool {
         // Only its name tells the namespace of a ServiceAccount here.
         let is_own = |card: &Agent| match card.origin.namespace() {
-            Some(namespace) => caller.entity() == format!("{}.{namespace}", card.name),
+            Some(namespace) => CallerId::pod(self.trust_domain, namespace, &card.name)
+                .is_ok_and(|pod| pod.as_str() == caller.svid()),
             None => caller.serves(card),
         };
         let card = (self.agents)(caller.agent_name());

@@ -9,6 +9,7 @@ use kgents_directory::{Agent, Directory};
 use kgents_exchange::Exchange;
 use kgents_ports::principal::{HomeCluster, Principal};
 use kgents_ports::{Action as A, DependsOn, Policy as _, PolicyDecision, PolicyRequest, Resource};
+use kgents_types::caller::{CallerId, PrincipalKind};
 
 use super::needs::Need;
 use super::recorded::Request;
@@ -75,7 +76,7 @@ impl<'a> Comparison<'a> {
             let files = sets.flat_map(|set| {
                 set.sources
                     .into_iter()
-                    .map(move |one| (set.namespace.clone(), one.text))
+                    .map(move |source| (set.namespace.clone(), source.text))
             });
             files.collect::<BTreeSet<_>>()
         });
@@ -227,8 +228,9 @@ impl<'a> Comparison<'a> {
             }];
             let [mut old, mut new] = match action {
                 A::Export | A::Import => {
-                    let gateway = format!("spiffe://{}/gateways/federation", self.trust_domain);
-                    self.judge(&Principal::parse(&gateway, self.trust_domain).ok()?, &asks)?
+                    let home = self.trust_domain;
+                    let gateway = CallerId::new(home, PrincipalKind::Gateway, "federation").ok()?;
+                    self.judge(&Principal::new(gateway.parts(), home), &asks)?
                 }
                 _ => self.judge(principal, &asks)?,
             };

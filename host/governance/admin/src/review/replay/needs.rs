@@ -2,6 +2,8 @@
 
 use kgents_audit::event::Spec;
 use kgents_ports::Action as A;
+use kgents_types::audit::{ActionType, Method, Reason, RoutingMethod};
+use kgents_types::{AdminOperation, FailureKind, NucleusOperation};
 
 /// An action, and the name of its resource; the name is empty for the mesh.
 pub(super) type Need = (A, String);
@@ -39,8 +41,8 @@ impl Needs {
         let by_reflex = spec
             .routing
             .as_ref()
-            .is_some_and(|routing| routing.method == "rule")
-            || spec.decision.reason.as_deref() == Some("RATE_LIMITED");
+            .is_some_and(|routing| routing.method == RoutingMethod::Rule)
+            || spec.decision.reason == Some(Reason::Failure(FailureKind::RateLimited));
         // A remote caller's region is recorded only when its call is forwarded.
         needs.is_complete = is_known && !by_reflex && (!is_visitor || spec.processing.sent);
         needs
@@ -50,11 +52,11 @@ impl Needs {
     fn add(&mut self, spec: &Spec) -> Option<()> {
         let target = spec.action.target.as_str();
         let agent = Some(target).filter(|target| *target != "mesh");
-        match (spec.action.kind.as_str(), spec.action.method.as_str()) {
-            ("ROUTE", _) => self.routed(agent),
-            ("INVOKE" | "HOLD_CALL", _) => {
+        match (&spec.action.kind, &spec.action.method) {
+            (ActionType::Route, _) => self.routed(agent),
+            (ActionType::Invoke | ActionType::HoldCall, _) => {
                 let is_routed = spec.routing.as_ref().map_or(agent.is_none(), |routing| {
-                    routing.latency_us.is_some() || routing.method != "exact"
+                    routing.latency_us.is_some() || routing.method != RoutingMethod::Exact
                 });
                 if is_routed {
                     self.routed(agent);
@@ -64,15 +66,26 @@ impl Needs {
                 self.acts_on = agent.map(str::to_owned);
                 self.built_in(target, spec.action.operation.as_deref())?;
             }
-            ("LIST_TASKS", _) if agent.is_none() => self.filters.extend([A::List, A::ReadTask]),
-            ("GET_TASK" | "SUBSCRIBE" | "LIST_TASKS" | "PUSH_CONFIG" | "NOTIFY", _) => {
+            (ActionType::ListTasks, _) if agent.is_none() => {
+                self.filters.extend([A::List, A::ReadTask])
+            }
+            (
+                ActionType::GetTask
+                | ActionType::Subscribe
+                | ActionType::ListTasks
+                | ActionType::PushConfig
+                | ActionType::Notify,
+                _,
+            ) => {
                 self.require(&[A::ReadTask, A::List], agent?);
             }
-            ("CANCEL_TASK", _) => self.require(&[A::CancelTask, A::List], agent?),
-            ("CARD", _) | (_, "DescribeAgent") => self.require(&[A::List], agent?),
-            ("DESCRIBE", _) => self.require(&[A::Invoke, A::List], agent?),
-            (_, "ListAgents") => self.filters.push(A::List),
-            ("REGISTER", _) => {
+            (ActionType::CancelTask, _) => self.require(&[A::CancelTask, A::List], agent?),
+            (ActionType::Card, _) | (_, Method::Nucleus(NucleusOperation::DescribeAgent)) => {
+                self.require(&[A::List], agent?)
+            }
+            (ActionType::Describe, _) => self.require(&[A::Invoke, A::List], agent?),
+            (_, Method::Nucleus(NucleusOperation::ListAgents)) => self.filters.push(A::List),
+            (ActionType::Register, _) => {
                 // A primary's policies see the name that the agent has at its replica.
                 let suffix = match spec.action.operation.as_deref() {
                     Some(kgents_audit::Action::AT_REPLICA) => {
@@ -83,29 +96,41 @@ impl Needs {
                 self.require(&[A::Register], agent?.strip_suffix(&suffix)?);
                 self.filters.push(A::Register);
             }
-            (_, "RemoveAgent") => self.require(&[A::Remove, A::List], agent?),
-            (_, "ForgetReflex") => self.require(&[A::Overrule], ""),
-            ("INFER", _) => {
+            (_, Method::Nucleus(NucleusOperation::RemoveAgent)) => {
+                self.require(&[A::Remove, A::List], agent?)
+            }
+            (_, Method::Nucleus(NucleusOperation::ForgetReflex)) => {
+                self.require(&[A::Overrule], "")
+            }
+            (ActionType::Infer, _) => {
                 self.require(&[A::Infer], target.strip_prefix("model:")?);
                 self.acts_on = Some(String::new());
             }
-            ("TEACH", _) => {
+            (ActionType::Teach, _) => {
                 self.require(&[A::Teach], "");
                 self.filters
                     .extend(ELIGIBLE.into_iter().chain([A::Overrule]));
             }
-            (_, "ListReflexes" | "DescribeReflex") => self.require(&[A::Observe], ""),
-            (_, "GetStatus") => {
+            (
+                _,
+                Method::Nucleus(NucleusOperation::ListReflexes)
+                | Method::Nucleus(NucleusOperation::DescribeReflex),
+            ) => self.require(&[A::Observe], ""),
+            (_, Method::Admin(AdminOperation::GetStatus)) => {
                 self.require(&[A::Observe], "");
                 self.filters.extend([A::List, A::Audit, A::TopConsumers]);
             }
-            (_, "ListBudgets") => self.filters.extend([A::Balance, A::TopConsumers]),
-            ("AUDIT", _) => self.require(&[A::Audit], ""),
-            ("ERASE", _) => self.require(&[A::Erase], ""),
-            ("HOLD", _) => self.require(&[A::Hold], ""),
-            ("EXPLAIN", _) => self.require(&[A::Explain], ""),
-            ("PROPOSE", _) => self.require(&[A::Propose], agent?),
-            (_, "ApproveProposal") => self.require(&[A::Approve], agent?),
+            (_, Method::Admin(AdminOperation::ListBudgets)) => {
+                self.filters.extend([A::Balance, A::TopConsumers])
+            }
+            (ActionType::Audit, _) => self.require(&[A::Audit], ""),
+            (ActionType::Erase, _) => self.require(&[A::Erase], ""),
+            (ActionType::Hold, _) => self.require(&[A::Hold], ""),
+            (ActionType::Explain, _) => self.require(&[A::Explain], ""),
+            (ActionType::Propose, _) => self.require(&[A::Propose], agent?),
+            (_, Method::Admin(AdminOperation::ApproveProposal)) => {
+                self.require(&[A::Approve], agent?)
+            }
             _ => return None,
         }
         Some(())

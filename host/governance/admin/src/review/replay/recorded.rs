@@ -6,7 +6,8 @@ use crate::context::unavailable;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::groups::{LongLists, REPEAT_MS, Recorded};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Position, Record};
-use kgents_types::Failure;
+use kgents_types::audit::{Method, Reason};
+use kgents_types::{Failure, FailureKind};
 
 use super::needs::Needs;
 use super::usage::Usage;
@@ -17,14 +18,14 @@ const DISTINCT_MAX: usize = 50_000;
 /// Maximum sidecar events waiting for the other end's event. Beyond that, a call may count twice.
 const UNPAIRED_MAX: usize = 1 << 18;
 /// The methods of events that the mesh records about itself, without evaluating a policy.
-const NOTICES: [&str; 7] = [
-    "Sidecar",
-    "Federation",
-    "Retention",
-    "Proposal",
-    "GatewayKey",
-    "ToolChange",
-    "PolicyChange",
+const NOTICES: [Method; 7] = [
+    Method::Sidecar,
+    Method::Federation,
+    Method::Retention,
+    Method::Proposal,
+    Method::GatewayKey,
+    Method::ToolChange,
+    Method::PolicyChange,
 ];
 /// The mesh's own rules that an event names in place of a policy.
 const RULES: [&str; 6] = [
@@ -112,7 +113,7 @@ impl Tally {
     fn add(&mut self, event: &AgentAuditEvent, cluster: &str) {
         let spec = &event.spec;
         let metadata = &event.metadata;
-        if NOTICES.contains(&spec.action.method.as_str()) {
+        if NOTICES.contains(&spec.action.method) {
             self.left_out += u64::from(spec.decision.outcome == DecisionOutcome::Denied);
             return;
         }
@@ -121,7 +122,13 @@ impl Tally {
         let is_first = self.calls.pair(event) == Pairing::First;
         let other_end = (!is_first).then(|| self.unpaired.remove(call)).flatten();
         if let Some((other, count, _)) = other_end.and_then(|place| self.requests.get_mut(place)) {
-            let size = |it: &Request| (!it.was_allowed, it.earlier.len(), it.needs.required.len());
+            let size = |request: &Request| {
+                (
+                    !request.was_allowed,
+                    request.earlier.len(),
+                    request.needs.required.len(),
+                )
+            };
             if request
                 .as_ref()
                 .is_none_or(|request| size(request) <= size(other))
@@ -161,7 +168,7 @@ impl Tally {
 fn request(event: &AgentAuditEvent, cluster: &str, lists: &mut LongLists) -> Option<Request> {
     let spec = &event.spec;
     let groups = lists.read(event);
-    let reason = spec.decision.reason.as_deref().unwrap_or_default();
+    let reason = spec.decision.reason.as_ref();
     let home = (spec.agent.cluster != cluster).then(|| {
         (
             spec.agent.cluster.to_string(),
@@ -176,24 +183,39 @@ fn request(event: &AgentAuditEvent, cluster: &str, lists: &mut LongLists) -> Opt
     let between = chain.and_then(|chain| Some(chain.via.split_last()?.1));
     let earlier = origin.map(|origin| origin.svid.to_string()).into_iter();
     let earlier = earlier.chain(between.unwrap_or_default().to_vec());
+    // A count of similar refusals can follow the code.
+    let is_unauthenticated = reason.is_some_and(|reason| {
+        reason
+            .as_str()
+            .starts_with(FailureKind::Unauthenticated.code())
+    });
     let is_decided_by_policy =
-        !reason.starts_with("UNAUTHENTICATED") && !RULES.contains(&spec.decision.policy.as_str());
+        !is_unauthenticated && !RULES.contains(&spec.decision.policy.as_str());
     is_decided_by_policy.then(|| Request {
         earlier: earlier.collect(),
         origin_cluster: origin
-            .map(|it| it.cluster.to_string())
-            .filter(|it| it != cluster),
+            .map(|origin| origin.cluster.to_string())
+            .filter(|name| name != cluster),
         caller: spec.agent.svid.to_string(),
         needs: Needs::of(spec, home.is_some()),
         home,
         groups,
         data_class: spec.processing.data_class.clone(),
-        region: (spec.processing.to_region.clone()).filter(|_| spec.processing.inference.is_some()),
+        region: spec
+            .processing
+            .to_region
+            .clone()
+            .filter(|_| spec.processing.inference.is_some()),
         usage,
         was_held,
         was_allowed: was_held
             || spec.decision.outcome != DecisionOutcome::Denied
-            || matches!(reason, "BUDGET_EXHAUSTED" | "RATE_LIMITED"),
+            || matches!(
+                reason,
+                Some(Reason::Failure(
+                    FailureKind::BudgetExhausted | FailureKind::RateLimited
+                ))
+            ),
     })
 }
 

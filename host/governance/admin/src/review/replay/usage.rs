@@ -2,15 +2,15 @@
 
 use kgents_audit::event::Spec;
 use kgents_ports::{Annotations, Item};
-use kgents_types::McpCall;
+use kgents_types::audit::{ActionType, Method};
 
 /// The MCP methods, other than a tool call, whose item is authorized.
-const ITEM_METHODS: [&str; 5] = [
-    "prompts/get",
-    "resources/read",
-    "completion/complete",
-    "subscriptions/listen",
-    McpCall::OTHER,
+const ITEM_METHODS: [Method; 5] = [
+    Method::McpPromptsGet,
+    Method::McpResourcesRead,
+    Method::McpCompletionComplete,
+    Method::McpSubscriptionsListen,
+    Method::McpOther,
 ];
 
 /// What a request asked of its agent.
@@ -28,8 +28,8 @@ pub(super) enum Usage {
 impl Usage {
     pub fn of(spec: &Spec) -> Self {
         let action = &spec.action;
-        let is_call = matches!(action.kind.as_str(), "INVOKE" | "HOLD_CALL")
-            || (action.kind == "DESCRIBE" && ITEM_METHODS.contains(&action.method.as_str()));
+        let is_call = matches!(action.kind, ActionType::Invoke | ActionType::HoldCall)
+            || (action.kind == ActionType::Describe && ITEM_METHODS.contains(&action.method));
         if !is_call {
             return Self::Exempt;
         }

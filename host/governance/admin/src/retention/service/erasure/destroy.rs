@@ -7,12 +7,14 @@ use std::collections::{BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::callers::Callers;
 use crate::context::unavailable;
 use kgents_audit::event::Spec;
 use kgents_audit::{Position, Record};
 use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+use kgents_types::audit::ActionType;
 
 use super::ErasedCounts;
 use crate::retention::Handles;
@@ -47,20 +49,31 @@ pub(super) struct Found {
 }
 
 /// Deletes the subject's data, and counts it. Blocks.
-pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<ErasedCounts, Failure> {
+pub(super) fn destroy(
+    handles: &Handles,
+    subject: &str,
+    callers: &Callers,
+) -> Result<ErasedCounts, Failure> {
     let key = handles.subjects.get(subject).map_err(unavailable)?;
     let pseudonym = key.map(|key| key.pseudonym());
-    if pseudonym.is_none() && !subject.starts_with("spiffe://") {
+    let is_known = pseudonym.is_some() || !callers.known.is_empty();
+    if !is_known && callers.possible.is_empty() {
         return Ok(ErasedCounts::default());
     }
+    let mut ids = &callers.known | &callers.possible;
+    ids.insert(subject.to_owned());
     let subjects = Identifiers {
-        ids: [subject.to_owned()].into(),
+        ids,
         pseudonyms: pseudonym.into_iter().collect(),
     };
     let mut found = Found::default();
-    find(handles, &subjects, &mut found)?;
+    if is_known {
+        find(handles, &subjects, &mut found)?;
+    }
     let mut counts = delete_data(handles, &subjects, &found)?;
-    remove_copies(handles)?;
+    if is_known || counts != ErasedCounts::default() {
+        remove_copies(handles)?;
+    }
     counts.keys += usize::from(handles.subjects.destroy(subject).map_err(unavailable)?);
     Ok(counts)
 }
@@ -83,12 +96,17 @@ pub(super) fn delete_data(
                 subjects.ids.contains(&origin.caller)
                     || subjects.has_pseudonym(origin.subject.as_ref())
             }
-            None => (found.emissions.iter())
+            None => found
+                .emissions
+                .iter()
                 .any(|(name, during)| name == source && during.contains(&at_ms)),
         });
     counts.pheromones = pheromones.map_err(unavailable)?;
     let principal = |id: &String| Principal::parse(id, handles.context.trust_domain()).ok();
-    let owners: Vec<_> = (subjects.ids.iter().filter_map(principal))
+    let owners: Vec<_> = subjects
+        .ids
+        .iter()
+        .filter_map(principal)
         .map(|owner| kgents_ports::ownership::caller(&owner))
         .collect();
     counts.push_configs = handles.push.erase(|key| {
@@ -96,10 +114,14 @@ pub(super) fn delete_data(
     })?;
     for id in &subjects.ids {
         counts.feedback += handles.trainer.erase(id, &HashSet::new())?;
-        (handles.journal.chains())
+        handles
+            .journal
+            .chains()
             .erase(id, handles.context.now_ms())
             .map_err(unavailable)?;
-        let erasing = (handles.connections).erase(id, |name| handles.context.login_server(name));
+        let erasing = handles
+            .connections
+            .erase(id, |name| handles.context.login_server(name));
         counts.connections += tokio::runtime::Handle::current().block_on(erasing)?;
     }
     for caller in found.callers.iter().chain(&subjects.ids) {
@@ -145,7 +167,7 @@ pub(super) fn find(
         };
         let spec = outcome.event.spec;
         let is_about = subjects.has_pseudonym(spec.processing.subject.as_ref());
-        if spec.action.kind == "EMIT"
+        if spec.action.kind == ActionType::Emit
             && (is_about || subjects.ids.contains(spec.agent.svid.as_str()))
         {
             found
@@ -160,7 +182,8 @@ pub(super) fn find(
         let may_be_labelled = directory
             .agent(&spec.action.target)
             .is_none_or(|agent| agent.card.labels.contains_key(SUBJECT_LABEL));
-        if may_be_labelled && spec.action.kind == "INVOKE" && spec.action.target != "mesh" {
+        if may_be_labelled && spec.action.kind == ActionType::Invoke && spec.action.target != "mesh"
+        {
             found.callers.insert(spec.agent.svid.into());
         }
         found.tasks.extend(

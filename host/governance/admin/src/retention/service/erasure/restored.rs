@@ -6,9 +6,10 @@
 use std::collections::{BTreeSet, HashSet};
 
 use kgents_audit::erased::Erased;
-use kgents_audit::{Position, Record};
+
 use kgents_types::Failure;
 
+use super::callers::known_callers;
 use super::destroy::{Found, Identifiers, delete_data, delete_history, find};
 use crate::context::unavailable;
 use crate::retention::Handles;
@@ -47,19 +48,6 @@ pub(in crate::retention) fn erase_again(handles: &Handles, erased: &Erased) -> R
         handles.reflexes.erase_request_text().map_err(unavailable)?;
     }
     handles.store.scrub().map_err(unavailable)
-}
-
-/// The callers in the trail, and the authors of feedback. [`find`] reports a damaged trail.
-fn known_callers(handles: &Handles) -> BTreeSet<String> {
-    let records = handles.log.replay(Position::START).map_while(Result::ok);
-    let callers = records.map(|(_, record)| match record {
-        Record::Intent(intent) => intent.svid.to_string(),
-        Record::Outcome(outcome) => outcome.event.spec.agent.svid.to_string(),
-    });
-    let feedback = handles.trainer.feedback().into_iter();
-    let mut known: BTreeSet<_> = feedback.map(|entry| entry.who).collect();
-    known.extend(callers);
-    known
 }
 
 fn delete_all_feedback(handles: &Handles) -> Result<(), Failure> {

@@ -1,0 +1,98 @@
+//! Finds the callers that a data subject's ID stands for.
+//!
+//! A SPIFFE ID, an email address and a name with an issuer's prefix each identify a person. A plain
+//! name does not: the customer `kim` of an agent need not be the user `kim`.
+
+use std::collections::BTreeSet;
+
+use kgents_audit::{Position, Record};
+use kgents_types::caller::{CallerName, CallerRef, PrincipalKind, display_name, is_spiffe_id};
+
+use crate::retention::Handles;
+
+/// The SPIFFE IDs of a data subject.
+#[derive(Default)]
+pub(super) struct Callers {
+    /// The ID that was given, and those that the mesh has records of.
+    pub known: BTreeSet<String>,
+    /// All IDs that the name can have. Their data can outlast the audit trail.
+    pub possible: BTreeSet<String>,
+}
+
+impl Callers {
+    /// Resolves `subject` as it is meant in the trust domain `home`. Reads the whole trail, unless
+    /// the subject cannot be a caller. Blocks.
+    pub fn find(handles: &Handles, subject: &str, home: &str) -> Self {
+        let mut callers = Self::default();
+        // A SPIFFE ID is erased as it stands, even if it is not a valid caller's.
+        if is_spiffe_id(subject) {
+            callers.known.insert(subject.to_owned());
+        }
+        let prefixes = handles.context.user_prefixes();
+        let Some(name) = person(subject, &prefixes) else {
+            return callers;
+        };
+        let is_address = subject.contains('@');
+        let is_hers = |id: &str| {
+            CallerRef::of(id).is_some_and(|caller| {
+                let is_user = caller.kind() == PrincipalKind::User;
+                let is_in_scope = name.kind().is_some()
+                    || (is_user && (is_address || caller.trust_domain() == home));
+                is_in_scope && name.matches(caller, &prefixes)
+            })
+        };
+        let recorded = known_callers(handles).into_iter();
+        callers.known.extend(recorded.filter(|id| is_hers(id)));
+        let connections = handles.connections.of_users(is_hers).into_iter();
+        callers.known.extend(connections.map(|(id, _)| id));
+        let ids = name.ids(home, &prefixes).unwrap_or_default();
+        callers.possible.extend(ids.into_iter().map(String::from));
+        callers
+    }
+}
+
+/// The subject as a caller's name, if it identifies one.
+fn person(subject: &str, prefixes: &[&str]) -> Option<CallerName> {
+    let has_prefix = |prefix: &&str| !prefix.is_empty() && subject.starts_with(prefix);
+    let is_unique = is_spiffe_id(subject)
+        || display_name(subject).contains('@')
+        || prefixes.iter().any(has_prefix);
+    subject.parse().ok().filter(|_| is_unique)
+}
+
+/// The callers in the trail, and the authors of feedback.
+/// [`super::destroy::find`] reports a damaged trail.
+pub(super) fn known_callers(handles: &Handles) -> BTreeSet<String> {
+    let records = handles.log.replay(Position::START).map_while(Result::ok);
+    let callers = records.map(|(_, record)| match record {
+        Record::Intent(intent) => intent.svid.to_string(),
+        Record::Outcome(outcome) => outcome.event.spec.agent.svid.to_string(),
+    });
+    let feedback = handles.trainer.feedback().into_iter();
+    let mut known: BTreeSet<_> = feedback.map(|entry| entry.who).collect();
+    known.extend(callers);
+    known
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plain_name_is_not_taken_for_a_user() {
+        for (subject, is_person) in [
+            ("ada@example.com", true),
+            ("ada_40example.com", true),
+            ("corp.kim", true),
+            ("spiffe://m/users/kim", true),
+            ("kim", false),
+            ("users/4711", false),
+        ] {
+            assert_eq!(
+                person(subject, &["corp.", ""]).is_some(),
+                is_person,
+                "{subject}"
+            );
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Resolves the name that a person gave for one user to that user's name in policies. Pure.
+//!
+//! A name that is valid as it stands never gets an issuer's prefix. Otherwise anyone who may choose
+//! that name at the issuer would get the local user's access.
+
+use std::collections::BTreeSet;
+
+use kgents_types::caller::{
+    self, ANONYMOUS, CallerId, CallerName, PrincipalKind, is_segment, removal_id,
+};
+
+/// Why a text does not name one user of this mesh.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error(transparent)]
+    Invalid(#[from] caller::Error),
+    #[error("it is not a user of this mesh")]
+    NotLocalUser,
+    /// Has their names in policies.
+    #[error("it can be more than one user")]
+    Ambiguous(BTreeSet<String>),
+}
+
+/// The sources of a mesh's users.
+pub(crate) struct UserNames<'a> {
+    pub trust_domain: &'a str,
+    /// The prefixes of its issuers.
+    pub prefixes: Vec<&'a str>,
+    /// The names in policies of the users that are known to exist.
+    pub known: Vec<&'a str>,
+}
+
+impl UserNames<'_> {
+    /// Whether a name starts with an issuer's prefix.
+    pub fn has_prefix(&self, name: &str) -> bool {
+        let mut prefixes = self.prefixes.iter();
+        prefixes.any(|prefix| !prefix.is_empty() && name.starts_with(prefix))
+    }
+
+    /// Returns the name in policies of the one user that `text` stands for.
+    pub fn resolve(&self, text: &str) -> Result<String, Error> {
+        if text == ANONYMOUS {
+            return Ok(text.to_owned());
+        }
+        let mut names = self.candidates(&text.parse()?)?;
+        if names.len() > 1 {
+            return Err(Error::Ambiguous(names));
+        }
+        names.pop_first().ok_or(Error::NotLocalUser)
+    }
+
+    fn candidates(&self, name: &CallerName) -> Result<BTreeSet<String>, Error> {
+        let text = name.as_str();
+        let is_complete = name.kind().is_some() || is_segment(text) || self.has_prefix(text);
+        if is_complete || self.prefixes.is_empty() {
+            let id = name.id(self.trust_domain, &self.prefixes)?;
+            if id.kind() != PrincipalKind::User || id.parts().trust_domain() != self.trust_domain {
+                return Err(Error::NotLocalUser);
+            }
+            return Ok(self.spellings(id.name()));
+        }
+        let mut names = BTreeSet::new();
+        for prefix in &self.prefixes {
+            let id = CallerId::external_user(self.trust_domain, prefix, text)?;
+            names.extend(self.spellings(id.name()));
+        }
+        if let Ok(local) = name.id(self.trust_domain, &[]) {
+            let spellings = self.spellings(local.name()).into_iter();
+            names.extend(spellings.filter(|name| self.known.contains(&name.as_str())));
+        }
+        Ok(names)
+    }
+
+    /// Policies compare names exactly, so an email address takes the case of the known user's.
+    fn spellings(&self, name: &str) -> BTreeSet<String> {
+        let known = self.known.iter().copied();
+        let same: Vec<&str> = known
+            .filter(|known| removal_id(known) == removal_id(name))
+            .collect();
+        if same.is_empty() || same.contains(&name) {
+            BTreeSet::from([name.to_owned()])
+        } else {
+            same.into_iter().map(str::to_owned).collect()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolve(text: &str, prefixes: &[&str]) -> Result<String, Error> {
+        let users = UserNames {
+            trust_domain: "m",
+            prefixes: prefixes.to_vec(),
+            known: vec!["cy_40acme.example"],
+        };
+        users.resolve(text)
+    }
+
+    #[test]
+    fn each_form_of_a_name_gives_the_name_in_policies() {
+        let sign_on = &["oauth."][..];
+        for (text, prefixes, expected) in [
+            ("ada@acme.example", &[][..], "ada_40acme.example"),
+            ("Cy@Acme.example", &[], "cy_40acme.example"),
+            ("ada@acme.example", sign_on, "oauth.ada_40acme.example"),
+            ("auth0|17", sign_on, "oauth.auth0_7c17"),
+            ("users/cy@acme.example", sign_on, "cy_40acme.example"),
+            ("spiffe://m/users/kim", sign_on, "kim"),
+            ("anonymous", sign_on, "anonymous"),
+        ] {
+            assert_eq!(resolve(text, prefixes).as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_name_with_an_underscore_is_escaped_once() {
+        for (subject, expected) in [
+            ("ada", "ada"),
+            ("ada_40acme.example", "ada_40acme.example"),
+            ("ren_c3_a9", "ren_c3_a9"),
+            ("a_5fb", "a_5fb"),
+            ("ada@acme.example", "ada_40acme.example"),
+            ("ada_bell", "ada_5fbell"),
+            ("ada_lovelace", "ada_5flovelace"),
+            ("a_41", "a_5f41"),
+            ("a_", "a_5f"),
+        ] {
+            let found = resolve(&format!("oauth.{subject}"), &["oauth."]);
+            assert_eq!(found, Ok(format!("oauth.{expected}")));
+        }
+    }
+
+    #[test]
+    fn a_valid_name_never_gets_a_prefix() {
+        for name in ["kim", "ada_40acme.example"] {
+            assert_eq!(resolve(name, &["oauth."]).as_deref(), Ok(name));
+        }
+    }
+
+    #[test]
+    fn a_name_of_several_users_is_refused() {
+        for (text, prefixes) in [
+            ("cy@acme.example", &["oauth."][..]),
+            ("CY@acme.example", &["oauth."]),
+            ("ada@acme.example", &["oauth.", "k8s."]),
+        ] {
+            let found = resolve(text, prefixes);
+            assert!(matches!(found, Err(Error::Ambiguous(_))), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_agent_or_a_foreign_user_is_refused() {
+        for text in ["spiffe://other/users/kim", "agents/planner"] {
+            assert_eq!(resolve(text, &[]), Err(Error::NotLocalUser), "{text}");
+        }
+    }
+}
