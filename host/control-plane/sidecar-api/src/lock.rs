@@ -54,7 +54,8 @@ impl Lock {
             }
             let current = folder.read(HOLDER)?;
             if current != seen {
-                (seen, since) = (current, Instant::now());
+                seen = current;
+                since = Instant::now();
             } else if seen.is_some() && since.elapsed() >= abandoned_after {
                 tracing::warn!("taking over an abandoned lock of the sidecars' keys");
                 folder.remove(HOLDER)?;
