@@ -4,7 +4,10 @@
 use std::sync::Arc;
 
 use kgents_directory::Agent;
-use kgents_exchange::{Admission, Admitted, Callee, Interaction, Refusal};
+use kgents_exchange::{
+    Admission, Admitted, AuditContext, Authorizer, Callee, Exchange, Interaction, Refusal, Reserver,
+};
+use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
 use kgents_ports::{PolicyDecision, PolicyRequest, Verdict, bug};
 use kgents_types::spelling::similar;
@@ -21,6 +24,10 @@ use crate::stored;
 pub(crate) struct ModelCall<'a> {
     pub catalog: &'a Catalog,
     pub services: &'a Services,
+    pub authorizer: Authorizer<'a>,
+    /// Has the owners of the ids that providers have issued.
+    pub records: &'a Arc<dyn kgents_ports::Catalog>,
+    pub clock: &'a dyn Clock,
     pub principal: &'a Principal,
     pub request: &'a InferenceCall,
     /// The request as it arrived, parsed. Resolving the call takes it.
@@ -39,10 +46,10 @@ impl ModelCall<'_> {
     /// Runs the admission sequence, and records a refusal.
     pub async fn admit(
         mut self,
+        exchange: &Exchange,
         interaction: &mut Interaction,
         call: &kgents_types::Call,
     ) -> Result<Call, Failure> {
-        let exchange = interaction.exchange().clone();
         match exchange
             .admit(interaction, self.principal, call, &mut self)
             .await
@@ -65,25 +72,26 @@ impl ModelCall<'_> {
 
     fn check(
         &self,
-        interaction: &Interaction,
+        context: &AuditContext,
         model: &str,
         region: Option<&str>,
     ) -> Result<PolicyDecision, Refusal> {
         let request = PolicyRequest::for_model(model, region);
-        (interaction.exchange()).check_policy(interaction, self.principal, request, model)
+        self.authorizer
+            .check(context, self.principal, request, model)
     }
 
     /// Keeps the providers in whose region the caller may use all models that the request names.
     /// Returns the first decision that allows, or else the first refusal.
     fn keep_permitted_regions(
         &self,
-        interaction: &Interaction,
+        context: &AuditContext,
         models: &mut Models,
     ) -> Result<PolicyDecision, Refusal> {
         let check = |region: Option<&str>| -> Result<PolicyDecision, Refusal> {
-            let decision = self.check(interaction, &models.name, region)?;
+            let decision = self.check(context, &models.name, region)?;
             for model in &models.request.named.models {
-                self.check(interaction, self.catalog.canonical(model), region)?;
+                self.check(context, self.catalog.canonical(model), region)?;
             }
             Ok(decision)
         };
@@ -91,7 +99,10 @@ impl ModelCall<'_> {
         for region in regions(models.offers.iter().map(|offer| &offer.target)) {
             let result = check(region.as_deref());
             if result.is_err() {
-                (models.offers).retain(|offer| offer.target.provider.region != region);
+                tracing::debug!(event = %context.event, region, "skipping the providers of a region in which the model is denied");
+                models
+                    .offers
+                    .retain(|offer| offer.target.provider.region != region);
             }
             results.push(result);
         }
@@ -120,11 +131,13 @@ impl Callee for ModelCall<'_> {
 
     async fn resolve(
         &mut self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         verdict: &Verdict,
     ) -> Result<Models, Refusal> {
         let mut request = self.parsed.take().ok_or_else(|| bug())??;
-        if let Some(Operation::Infer(changed)) = verdict.changed.as_ref().map(|it| &it.operation) {
+        if let Some(Operation::Infer(changed)) =
+            verdict.changed.as_ref().map(|call| &call.operation)
+        {
             let had_cap = request.cap().is_some();
             request = Request::parse(changed.clone(), self.catalog.mode)?;
             request.is_cap_added = !had_cap && request.cap().is_some();
@@ -132,7 +145,7 @@ impl Callee for ModelCall<'_> {
         let finding = self
             .services
             .owners
-            .find(interaction, self.principal, &request);
+            .find(self.records, self.principal, &request);
         let Found { owned, taken } = finding.await?;
         let name = if request.call.api.is_stored_response() {
             let state = owned.values().flat_map(Owned::values).flatten().next();
@@ -149,8 +162,8 @@ impl Callee for ModelCall<'_> {
         let targets = self.catalog.targets(&name);
         // An unknown model name is arbitrary caller text, so it stays out of the audit trail.
         if let Some(first) = targets.first() {
-            interaction.set_target(format!("model:{name}"));
-            interaction.set_inference(kgents_audit::Inference {
+            context.set_target(format!("model:{name}"));
+            context.set_inference(kgents_audit::Inference {
                 model: first.model.clone(),
                 alias: first.is_aliased.then(|| name.clone()),
                 ..Default::default()
@@ -160,7 +173,7 @@ impl Callee for ModelCall<'_> {
         let taken = Arc::new(taken);
         let named = request.named.models.iter();
         let named: Vec<_> = named
-            .map(|it| self.catalog.canonical(it).to_owned())
+            .map(|model| self.catalog.canonical(model).to_owned())
             .collect();
         let offer = |target: Target| {
             let scope = (
@@ -192,10 +205,9 @@ impl Callee for ModelCall<'_> {
     /// except those that a policy forbids. Each further model needs its own.
     fn authorize(
         &self,
-        interaction: &Interaction,
+        context: &AuditContext,
         models: &mut Models,
     ) -> Result<PolicyDecision, Refusal> {
-        let exchange = interaction.exchange();
         let api = self.request.api;
         let is_served = !models.offers.is_empty();
         models.offers.retain(|offer| {
@@ -203,13 +215,15 @@ impl Callee for ModelCall<'_> {
             offer.target.provider.is_anthropic == api.is_anthropic()
                 && (!api.is_stored_response() || !offer.owned.is_empty())
         });
-        let mut decision = self.keep_permitted_regions(interaction, models)?;
+        let mut decision = self.keep_permitted_regions(context, models)?;
         let Models { name, offers, .. } = models;
         let Some(first) = offers.first().map(|offer| offer.target.clone()) else {
             let mut meant = similar(name, self.catalog.names()).into_iter();
             let may_use = |model: &str| {
                 let regions = regions(&self.catalog.targets(model));
-                (regions.iter()).any(|it| self.check(interaction, model, it.as_deref()).is_ok())
+                regions
+                    .iter()
+                    .any(|region| self.check(context, model, region.as_deref()).is_ok())
             };
             let meant = meant.find(|model| !is_served && may_use(model));
             return Err(Refusal::new(
@@ -221,19 +235,20 @@ impl Callee for ModelCall<'_> {
             let requests: Vec<_> = offers
                 .iter()
                 .map(|offer| &offer.target)
-                .map(|it| PolicyRequest::for_model(&it.model, it.provider.region.as_deref()))
+                .map(|target| {
+                    PolicyRequest::for_model(&target.model, target.provider.region.as_deref())
+                })
                 .collect();
-            let decisions = exchange.evaluate_all(self.principal, &requests);
+            let decisions = self.authorizer.evaluate_all(self.principal, &requests);
             let decisions = decisions.map_err(|failure| Refusal::new(decision.clone(), failure))?;
             let mut decisions = decisions.into_iter();
             offers.retain(|_| {
                 decisions
                     .next()
-                    .is_some_and(|it| it.allowed || &*it.policy == "default-deny")
+                    .is_some_and(|decision| decision.allowed || &*decision.policy == "default-deny")
             });
             if offers.is_empty() {
-                decision =
-                    self.check(interaction, &first.model, first.provider.region.as_deref())?;
+                decision = self.check(context, &first.model, first.provider.region.as_deref())?;
             }
         }
         Ok(decision)
@@ -241,11 +256,12 @@ impl Callee for ModelCall<'_> {
 
     fn reserve(
         &self,
-        interaction: &mut Interaction,
+        reserver: Reserver<'_>,
         models: &Models,
     ) -> impl Future<Output = Result<Self::Reserved, Refusal>> + Send {
-        (self.services.reservations).reserve(
-            interaction,
+        self.services.reservations.reserve(
+            reserver,
+            self.clock,
             self.principal,
             &models.request,
             &models.offers,

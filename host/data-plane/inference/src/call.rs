@@ -7,7 +7,7 @@ use kgents_ports::affinity::ReplicaId;
 use kgents_ports::{bug, interrupted, stopping};
 use kgents_types::{Failure, Payload, ReplyHead};
 use kgents_upstream::balancer::{Failover, Verdict};
-use tracing::Instrument as _;
+use tracing::{Instrument as _, debug};
 
 use crate::attempt::{Attempt, Progress};
 use crate::body::Additions;
@@ -111,13 +111,15 @@ impl Call {
         while !caller.has_left() {
             let ids = untried
                 .iter()
-                .map(|it| ReplicaId::of(&it.target.provider.name));
+                .map(|candidate| ReplicaId::of(&candidate.target.provider.name));
             let Some((index, in_flight)) = services.failover.begin(ids) else {
                 return Some(Err(bug()));
             };
             let candidate = untried.remove(index);
             let region = candidate.target.provider.region.as_deref();
             interaction.reauthorization.calls_model(&self.name, region);
+            let provider = &candidate.target.provider.name;
+            debug!(event = %interaction.context().event, provider, model = candidate.target.model, region, untried = untried.len(), "calling a model provider");
             let mut attempt = Attempt {
                 request: &self.request,
                 name: &self.name,
@@ -131,6 +133,7 @@ impl Call {
             let outcome = watch(&mut attempt, &services.client, interaction, caller).await;
             let ending = outcome.ending(&attempt.progress);
             settle(&mut attempt, ending, &services.prefixes, interaction);
+            log_attempt(interaction, provider, &outcome);
             reached.extend(attempt.progress.is_delivered.then_some(region));
             match reached.as_slice() {
                 [] => interaction.set_provider_regions(&[region]),
@@ -144,7 +147,6 @@ impl Call {
                 Outcome::Cancelled(failure) => return failure.map(Err),
                 Outcome::Failed(fault) => fault,
             };
-            let provider = &candidate.target.provider.name;
             let reason = &fault.failure.message;
             if attempt.in_flight.judge(fault.verdict) {
                 tracing::warn!(provider, reason, "ejected a provider");
@@ -160,6 +162,7 @@ impl Call {
                 if status.is_some_and(|status| status != 200) {
                     explained = Some((fault.failure, interaction.context().reply.headers.clone()));
                 }
+                debug!(event = %interaction.context().event, provider, "failing over to the next model provider");
                 continue;
             }
             let is_flushed = self.request.call.stream && !attempt.progress.is_cut_short;
@@ -175,6 +178,23 @@ impl Call {
         }
         None
     }
+}
+
+/// A provider's error may quote the prompt, so only its code and status are logged.
+fn log_attempt(interaction: &Interaction, provider: &str, outcome: &Outcome) {
+    let (result, failure) = match outcome {
+        Outcome::Answered(_) => ("answered", None),
+        Outcome::Failed(fault) => ("failed", Some(&fault.failure)),
+        Outcome::Cancelled(failure) => ("cancelled", failure.as_ref()),
+    };
+    debug!(
+        event = %interaction.context().event,
+        provider,
+        result,
+        code = failure.map(|failure| failure.kind.code()),
+        status = failure.and_then(|failure| Some(failure.provider_error.as_ref()?.status)),
+        "a model provider's attempt has ended"
+    );
 }
 
 /// Runs an attempt until it ends, the caller leaves or loses its rights, or the mesh stops.

@@ -178,7 +178,7 @@ fn price(request: &Request, candidate: &mut Candidate, payer: Payer<'_>) -> Resu
         let model = clip(model, NAME_CHARS_MAX);
         let message = format!(
             "`{}` has a cost limit, and `{model}` has no price",
-            payer.account
+            display_account(payer.account)
         );
         return Err(Failure::new(FailureKind::Refused, message)
             .hint("add it to `prices` of each of its providers in mesh.yaml"));

@@ -60,7 +60,11 @@ impl Gateway {
 
     /// The aliases, and the providers' `models`, which can be patterns.
     pub fn model_patterns(&self) -> Vec<String> {
-        let served = self.catalog.providers.iter().flat_map(|it| &it.models);
+        let served = self
+            .catalog
+            .providers
+            .iter()
+            .flat_map(|provider| &provider.models);
         self.catalog.aliases.keys().chain(served).cloned().collect()
     }
 
@@ -105,14 +109,18 @@ impl Inference for Gateway {
                 let models = listing.answer(&mut interaction, &principal, request).await;
                 return interaction.finish(models).await;
             }
+            let exchange = interaction.exchange().clone();
             let callee = ModelCall {
                 catalog: &self.catalog,
                 services: &self.services,
+                authorizer: exchange.authorizer(),
+                records: &exchange.catalog,
+                clock: &*exchange.clock,
                 principal: &principal,
                 request,
                 parsed: Some(Request::parse(request.clone(), self.catalog.mode)),
             };
-            match callee.admit(&mut interaction, call).await {
+            match callee.admit(&exchange, &mut interaction, call).await {
                 Ok(call) => call.start(Arc::clone(&self.services), interaction).await,
                 Err(failure) => {
                     interaction.used(0);

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kgents_exchange::Interaction;
-use kgents_ports::blocking;
 use kgents_ports::ownership::{ANY_CALLER, StoredState, TaskOwner};
 use kgents_ports::principal::Principal;
+use kgents_ports::{Catalog, blocking};
 use kgents_types::Failure;
 use quick_cache::sync::Cache;
 
@@ -47,8 +47,8 @@ impl Owners {
 
     /// Records an owner.
     pub fn record(&self, interaction: &mut Interaction, owner: TaskOwner) {
-        let keys =
-            [owner.caller.as_str(), ANY_CALLER].map(|it| (it.to_owned(), owner.task.clone()));
+        let keys = [owner.caller.as_str(), ANY_CALLER]
+            .map(|caller| (caller.to_owned(), owner.task.clone()));
         interaction.record_state_owner(owner);
         for key in &keys {
             self.0.remove(key);
@@ -57,7 +57,7 @@ impl Owners {
 
     pub async fn find(
         &self,
-        interaction: &Interaction,
+        catalog: &Arc<dyn Catalog>,
         principal: &Principal,
         request: &Request,
     ) -> Result<Found, Failure> {
@@ -67,7 +67,7 @@ impl Owners {
         for reference in request
             .references
             .iter()
-            .filter(|it| stored::is_valid(&it.id))
+            .filter(|reference| stored::is_valid(&reference.id))
         {
             let owner = if reference.is_label {
                 ANY_CALLER
@@ -81,7 +81,7 @@ impl Owners {
         }
         let mut found = Found::default();
         let mut own = BTreeSet::new();
-        for records in self.records(interaction, keys).await? {
+        for records in self.records(catalog, keys).await? {
             for record in records.iter() {
                 let Some(provider) = stored::provider_of(record) else {
                     continue;
@@ -104,7 +104,7 @@ impl Owners {
 
     async fn records(
         &self,
-        interaction: &Interaction,
+        catalog: &Arc<dyn Catalog>,
         keys: BTreeMap<Key, bool>,
     ) -> Result<Vec<Records>, Failure> {
         let mut all = Vec::new();
@@ -123,7 +123,7 @@ impl Owners {
         if missing.is_empty() {
             return Ok(all);
         }
-        let catalog = Arc::clone(&interaction.exchange().catalog);
+        let catalog = Arc::clone(catalog);
         let reading = blocking(move || {
             let read = |key: Key| Ok((Records::from(catalog.records(&key.0, &key.1)?), key));
             missing

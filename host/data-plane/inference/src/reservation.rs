@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_codecs::reply::RETRY_AFTER_FACT;
-use kgents_exchange::{Interaction, Refusal};
+use kgents_exchange::{Refusal, Reserver};
+use kgents_ports::clock::Clock;
 use kgents_ports::delegation::Amount;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Accounts, Available, Balance, Reservation, bug};
@@ -48,24 +49,24 @@ impl Reservations {
     /// on the output if there is one.
     pub async fn reserve(
         &self,
-        interaction: &mut Interaction,
+        mut reserver: Reserver<'_>,
+        clock: &dyn Clock,
         principal: &Principal,
         request: &Request,
         offers: &[Offer],
     ) -> Result<(Vec<Candidate>, Option<u64>), Refusal> {
-        let exchange = interaction.exchange().clone();
         let started = Instant::now();
         let mut attempts = 0;
         loop {
             let settled = self.settled.notified();
-            let now_ms = exchange.clock.now_ms();
-            let paying = exchange.payer(principal);
+            let now_ms = clock.now_ms();
+            let paying = reserver.payer(principal);
             let (empty, balance) = self.accounts.balance(paying, now_ms).await?;
-            let request_cap = request_cap(interaction);
+            let request_cap = request_cap(&reserver);
             let waited = started.elapsed();
             let has_cap = request_cap.is_some();
             let mut balance = request_cap.map_or(balance, |cap| lower(balance, cap));
-            let shares_account = has_cap || exchange.delegation.settings.charges_origin;
+            let shares_account = has_cap || reserver.charges_origin();
             if shares_account && principal.chain().is_some() {
                 balance = cap::below_callers(balance, waited < WAIT_MAX);
             }
@@ -76,7 +77,7 @@ impl Reservations {
             };
             let candidates = candidates::candidates(request, offers, payer)?;
             if !request.is_charged() {
-                exchange.intend(interaction).await?;
+                reserver.reserve_nothing().await?;
                 return Ok((candidates, None));
             }
             let plan = cap::plan(
@@ -90,22 +91,28 @@ impl Reservations {
                 if waited >= WAIT_MAX {
                     return Err(crowded(account, has_cap).into());
                 }
+                tracing::debug!(
+                    account,
+                    has_cap,
+                    waited_ms = waited.as_millis(),
+                    "waiting for the reservations of other calls"
+                );
                 let _ = timeout(POLL_EVERY, settled).await;
                 continue;
             }
             let reservation =
                 dearest(request, &candidates, plan.limit, empty).ok_or_else(|| bug())?;
-            exchange.reserve_under_cap(interaction, reservation.tokens, reservation.cost_micros)?;
+            reserver.reserve_under_cap(reservation.tokens, reservation.cost_micros)?;
             attempts += 1;
             let reserving = async {
-                let position = interaction.reserve(reservation)?;
-                exchange.intended(interaction, position).await
+                let position = reserver.reserve(reservation)?;
+                reserver.intended(position).await
             };
             match reserving.await {
                 Ok(()) => return Ok((candidates, plan.limit)),
                 // A standby learns of the refusal only while it waits for the record.
                 Err(failure) if failure.kind == FailureKind::BudgetExhausted => {
-                    interaction.release_reservation();
+                    reserver.release();
                     if attempts >= RESERVE_ATTEMPTS {
                         return Err(failure.into());
                     }
@@ -117,15 +124,8 @@ impl Reservations {
 }
 
 /// What is left of the request's cap, if it has one.
-fn request_cap(interaction: &Interaction) -> Option<Balance> {
-    let left = interaction
-        .context()
-        .trace
-        .hop
-        .as_ref()?
-        .account
-        .as_ref()?
-        .left();
+fn request_cap(reserver: &Reserver<'_>) -> Option<Balance> {
+    let left = reserver.cap()?.left();
     let available = |left: Amount| Available {
         tokens: left.tokens,
         cost_micros: left.cost_limit(),
@@ -155,12 +155,12 @@ fn dearest(
     limit: Option<u64>,
     empty: Reservation,
 ) -> Option<Reservation> {
-    let bounds = candidates.iter().map(|it| {
-        let input = it.input.saturating_add(it.allowance);
-        let output = cap::output(request, it, limit);
+    let bounds = candidates.iter().map(|candidate| {
+        let input = candidate.input.saturating_add(candidate.allowance);
+        let output = cap::output(request, candidate, limit);
         (
             input.saturating_add(output),
-            it.ceiling.micros(input, output),
+            candidate.ceiling.micros(input, output),
         )
     });
     let (tokens, cost_micros) = bounds.reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))?;

@@ -14,15 +14,18 @@
 //! last in it, and routes follow-ups there. Tasks and conversations belong to their callers.
 //!
 //! A call passes the modules in this order: `arrival`, `dispatch`, `admission`, `forward` and
-//! `response`. `interaction` records it, and `tasks` serves the operations on its task.
+//! `response`. `interaction` records it, `held` keeps it while it waits for approval, and `tasks`
+//! serves the operations on its task.
 
 mod admission;
 mod arrival;
 mod audit_context;
+mod checks;
 mod control;
 mod dependencies;
 mod dispatch;
 mod forward;
+mod held;
 mod interaction;
 mod notice;
 mod operation_facts;
@@ -30,8 +33,9 @@ mod response;
 mod shutdown;
 mod tasks;
 
+pub use admission::budget::Reserver;
 pub use admission::exemptions::{EXEMPTIONS, Exemption};
-pub use admission::policy::denied;
+pub use admission::policy::{Authorizer, denied};
 pub use admission::reflexes::rule;
 pub use admission::refusal::Refusal;
 pub use admission::{Admission, Admitted, Callee};
@@ -118,7 +122,8 @@ impl Exchange {
         }
         let exchange = self.clone();
         let task = tokio::spawn(async move { exchange.authenticate(inbound).await });
-        (task.await).unwrap_or_else(|error| Reply::plain(Err(kgents_ports::interrupted(error))))
+        task.await
+            .unwrap_or_else(|error| Reply::plain(Err(kgents_ports::interrupted(error))))
     }
 }
 

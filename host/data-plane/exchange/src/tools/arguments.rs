@@ -1,5 +1,6 @@
 //! Checks a call's arguments, so that policies, reviewers and the server read the same values. Pure.
 
+use super::error::InvalidArguments;
 use kgents_mcp::Object;
 use kgents_types::json::looks_like;
 use serde_json::Value;
@@ -12,21 +13,20 @@ const DEPTH_MAX: usize = 32;
 ///
 /// # Errors
 /// A duplicate key, or too many levels.
-pub fn canonical(json: &[u8]) -> Result<String, String> {
+pub fn canonical(json: &[u8]) -> Result<String, InvalidArguments> {
     let mut text = String::with_capacity(json.len());
-    let value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    let value = serde_json::from_slice(json)?;
     write(value, 0, &mut text)?;
     Ok(text)
 }
 
-fn write(value: &RawValue, depth: usize, text: &mut String) -> Result<(), String> {
-    let invalid = |error: serde_json::Error| error.to_string();
+fn write(value: &RawValue, depth: usize, text: &mut String) -> Result<(), InvalidArguments> {
     if depth > DEPTH_MAX {
-        return Err(format!("they nest deeper than {DEPTH_MAX} levels"));
+        return Err(InvalidArguments::TooDeep(DEPTH_MAX));
     }
     match value.get().as_bytes().first() {
         Some(b'{') => {
-            let object: Object = serde_json::from_str(value.get()).map_err(invalid)?;
+            let object: Object = serde_json::from_str(value.get())?;
             text.push('{');
             for (index, (name, value)) in object.iter().enumerate() {
                 text.extend((index > 0).then_some(','));
@@ -36,7 +36,7 @@ fn write(value: &RawValue, depth: usize, text: &mut String) -> Result<(), String
             text.push('}');
         }
         Some(b'[') => {
-            let elements: Vec<&RawValue> = serde_json::from_str(value.get()).map_err(invalid)?;
+            let elements: Vec<&RawValue> = serde_json::from_str(value.get())?;
             text.push('[');
             for (index, element) in elements.into_iter().enumerate() {
                 text.extend((index > 0).then_some(','));
@@ -44,11 +44,7 @@ fn write(value: &RawValue, depth: usize, text: &mut String) -> Result<(), String
             }
             text.push(']');
         }
-        Some(b'"') => text.push_str(
-            &serde_json::from_str::<Value>(value.get())
-                .map_err(invalid)?
-                .to_string(),
-        ),
+        Some(b'"') => text.push_str(&serde_json::from_str::<Value>(value.get())?.to_string()),
         _ => text.push_str(value.get()),
     }
     Ok(())
@@ -78,7 +74,7 @@ mod tests {
             r#"{"amount": 1, "\u0061mount": 1000}"#,
             r#"{"amount": 1, "x": [{"a": 1, "a": 2}]}"#,
         ] {
-            let error = canonical(arguments.as_bytes()).unwrap_err();
+            let error = canonical(arguments.as_bytes()).unwrap_err().to_string();
             assert!(error.contains("duplicate"), "{arguments}: {error}");
         }
     }

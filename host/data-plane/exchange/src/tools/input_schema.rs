@@ -4,6 +4,7 @@
 //! of their names, their type and their listed values. Patterns, formats and ranges are left to the
 //! server, since validators disagree on them.
 
+use super::error::{InvalidArguments, Mismatch};
 use kgents_types::json::clip;
 use serde_json::{Map, Value};
 
@@ -17,9 +18,12 @@ const DETAIL_CHARS_MAX: usize = 200;
 ///
 /// # Errors
 /// What a server could read differently than the policies.
-pub fn prepare(schema: &Value, arguments: &str, paths: &[Vec<String>]) -> Result<String, String> {
-    let mut arguments: Value =
-        serde_json::from_str(arguments).map_err(|error| error.to_string())?;
+pub fn prepare(
+    schema: &Value,
+    arguments: &str,
+    paths: &[Vec<String>],
+) -> Result<String, InvalidArguments> {
+    let mut arguments: Value = serde_json::from_str(arguments)?;
     let schema = Schema::new(schema, vec![schema]);
     for path in paths {
         schema.follow(&mut arguments, path)?;
@@ -53,7 +57,7 @@ impl<'a> Schema<'a> {
             pending.extend(
                 ["anyOf", "oneOf", "allOf"]
                     .into_iter()
-                    .flat_map(|it| list(part, it)),
+                    .flat_map(|keyword| list(part, keyword)),
             );
             if pending.len() == before || part.get("type").is_some() {
                 leaves.push(part);
@@ -79,7 +83,7 @@ impl<'a> Schema<'a> {
     fn types(&self) -> Vec<&'a str> {
         let of = |leaf: &&'a Value| {
             leaf.get("type")
-                .map(|it| [it].into_iter().chain(list(leaf, "type")))
+                .map(|declared| [declared].into_iter().chain(list(leaf, "type")))
         };
         let types: Option<Vec<_>> = self.leaves.iter().map(of).collect();
         types
@@ -91,61 +95,72 @@ impl<'a> Schema<'a> {
     }
 
     /// Checks the members on a path, through lists.
-    fn follow(&self, value: &mut Value, path: &[String]) -> Result<(), String> {
+    fn follow(&self, value: &mut Value, path: &[String]) -> Result<(), InvalidArguments> {
         let (Some((name, rest)), Value::Object(members)) = (path.split_first(), &mut *value) else {
             let items = self.elements();
             let mut elements = value.as_array_mut().into_iter().flatten();
             return elements.try_for_each(|element| {
-                items
-                    .convert(element)
-                    .map_err(|why| format!("an element of a list {why}"))?;
+                items.convert(element).map_err(InvalidArguments::Element)?;
                 items.follow(element, path)
             });
         };
         // Go's decoder ignores case, and pydantic can accept a field's name beside its alias.
-        let is_declared = |key: &str| self.properties().any(|it| it.contains_key(key));
+        let is_declared = |key: &str| {
+            self.properties()
+                .any(|properties| properties.contains_key(key))
+        };
         let mut others = members
             .keys()
             .filter(|key| *key != name && !is_declared(key));
         if let Some(key) = others.find(|key| folded(key) == folded(name)) {
-            return Err(format!("`{key:.64}` must be spelt `{name:.64}`"));
+            return Err(InvalidArguments::Misspelt {
+                given: key.clone(),
+                name: name.clone(),
+            });
         }
-        let declared = self.properties().filter_map(|it| it.get(name));
+        let declared = self
+            .properties()
+            .filter_map(|properties| properties.get(name));
         let member = Self::new(self.root, declared.collect());
         let is_nullable = member.types().is_empty() || member.types().contains(&"null");
         if members
             .get(name)
-            .is_none_or(|it| it.is_null() && !is_nullable)
+            .is_none_or(|given| given.is_null() && !is_nullable)
         {
-            let is_required = |leaf: &&Value| list(leaf, "required").iter().any(|it| it == name);
+            let is_required = |leaf: &&Value| {
+                list(leaf, "required")
+                    .iter()
+                    .any(|required| required == name)
+            };
             let mut objects = self
                 .leaves
                 .iter()
-                .filter(|it| it.get("properties").is_some())
+                .filter(|leaf| leaf.get("properties").is_some())
                 .peekable();
             let mut defaults = member.keyword("default");
             match defaults.next() {
-                Some(first) if defaults.all(|it| it == first) => {
+                Some(first) if defaults.all(|other| other == first) => {
                     members.insert(name.clone(), first.clone())
                 }
                 Some(_) => {
-                    return Err(format!(
-                        "`{name:.64}` has several defaults, so it must be given"
-                    ));
+                    return Err(InvalidArguments::SeveralDefaults(name.clone()));
                 }
                 None if objects.peek().is_some() && objects.all(is_required) => {
-                    return Err(format!("`{name:.64}` is missing"));
+                    return Err(InvalidArguments::Missing(name.clone()));
                 }
                 None => None,
             };
         } else if let Some(given) = members.get_mut(name) {
             member
                 .convert(given)
-                .map_err(|why| format!("`{name:.64}` {why}"))?;
+                .map_err(|mismatch| InvalidArguments::Member {
+                    name: name.clone(),
+                    mismatch,
+                })?;
         }
         members
             .get_mut(name)
-            .map_or(Ok(()), |it| member.follow(it, rest))
+            .map_or(Ok(()), |given| member.follow(given, rest))
     }
 
     /// The schema of a list's elements. Those of a tuple can have any type.
@@ -158,7 +173,7 @@ impl<'a> Schema<'a> {
     }
 
     /// Converts a value to a declared type, and checks it against the listed values.
-    fn convert(&self, value: &mut Value) -> Result<(), String> {
+    fn convert(&self, value: &mut Value) -> Result<(), Mismatch> {
         let types = self.types();
         let is_declared = |value: &Value| match value {
             Value::Null => true,
@@ -172,10 +187,12 @@ impl<'a> Schema<'a> {
             Some(other) if !is_declared(value) => *value = other,
             // FastMCP would parse it, and zod would not.
             Some(Value::Array(_) | Value::Object(_)) => {
-                return Err("is JSON in a string; send the list or object itself".to_owned());
+                return Err(Mismatch::JsonInString);
             }
             None if !types.is_empty() && !is_declared(value) => {
-                return Err(format!("must be of type {}", types.join(" or ")));
+                return Err(Mismatch::Type(
+                    types.iter().map(ToString::to_string).collect(),
+                ));
             }
             _ => {}
         }
@@ -184,14 +201,14 @@ impl<'a> Schema<'a> {
             (_, Some(only)) => Some(std::slice::from_ref(only)),
             _ => leaf
                 .get("type")
-                .is_some_and(|it| it == "null")
+                .is_some_and(|declared| declared == "null")
                 .then_some([].as_slice()),
         };
         let values = self.leaves.iter().map(listed).collect::<Option<Vec<_>>>();
         let values = values.unwrap_or_default().concat();
         if value.is_string() && !values.is_empty() && !values.contains(value) {
             let values = clip(&Value::from(values).to_string(), DETAIL_CHARS_MAX);
-            return Err(format!("must be one of {values}"));
+            return Err(Mismatch::Value(values));
         }
         Ok(())
     }
@@ -242,7 +259,9 @@ mod tests {
             "item": { "type": "object", "properties": { "price": { "type": "integer", "default": 9 }, "note": { "type": "string" } } },
         } });
         let path = path.split_terminator('.').map(str::to_owned).collect();
-        prepare(&schema, &arguments.to_string(), &[path]).map(|it| it.parse().unwrap())
+        prepare(&schema, &arguments.to_string(), &[path])
+            .map(|text| text.parse().unwrap())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

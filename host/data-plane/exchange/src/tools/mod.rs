@@ -1,6 +1,7 @@
 //! The definitions of MCP tools, parsed once for each version of a server's list.
 
 pub mod arguments;
+pub mod error;
 pub mod input_schema;
 
 use std::collections::HashMap;

@@ -1,126 +1,199 @@
 //! Reserves a call's tokens, and writes its intent to the audit log.
 
-use crate::request_path::{Exchange, Interaction, Refusal};
+use super::rate_limit::LEASE_ATTEMPTS;
+use crate::request_path::{AuditContext, Refusal};
 use kgents_directory::Agent;
-use kgents_ports::delegation::Amount;
+use kgents_ports::delegation::{Account, Amount, ChainEffects, Reserved, Settings};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Audit, Budget, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
+use serde_json::value::{RawValue, to_raw_value};
 use std::time::Duration;
 use tokio::time::Instant;
-
-use super::reflexes::LEASE_ATTEMPTS;
-use kgents_ports::principal::Principal;
 
 /// How long a call waits for other calls of its request to free their part of the cap.
 const CAP_WAIT: Duration = Duration::from_secs(10);
 const CAP_POLL: Duration = Duration::from_millis(25);
 
-impl Exchange {
-    /// Reserves tokens and writes the intent to the audit log, before the call is made.
-    pub(crate) async fn reserve(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        agent: &Agent,
-    ) -> Result<(), Refusal> {
-        let tokens = agent.reserve_tokens().min(self.limits.claim_tokens_max);
-        let started = Instant::now();
-        while let Err(refusal) = self.reserve_under_cap(interaction, tokens, 0) {
-            let hop = interaction.context.trace.hop.as_ref();
-            let may_fit = hop.is_some_and(|hop| {
-                (hop.account.as_ref()).is_some_and(|it| it.may_fit(one_call(tokens, 0), hop.depth))
-            });
-            if !may_fit || started.elapsed() >= CAP_WAIT {
-                return Err(refusal);
-            }
-            tokio::time::sleep(CAP_POLL).await;
+/// The inputs of the intent step.
+#[derive(Clone, Copy)]
+pub(crate) struct Intents<'a> {
+    pub audit: &'a dyn Audit,
+    /// Whether every intent must be durable before its call is made.
+    pub is_strict: bool,
+}
+
+impl Intents<'_> {
+    /// Writes the intent of a call that reserves no tokens.
+    pub async fn write(self, context: &AuditContext, is_capped: bool) -> Result<(), Failure> {
+        let position = self
+            .audit
+            .intend(context.intent(), None)
+            .map_err(Failure::undelivered)?;
+        if self.must_wait(context, is_capped) {
+            self.audit
+                .durable(position)
+                .await
+                .map_err(Failure::undelivered)?;
         }
-        let mut reserved = self.try_reserve(interaction, principal, agent);
-        for _ in 0..LEASE_ATTEMPTS {
-            let is_exhausted =
-                matches!(&reserved, Err(failure) if failure.kind == FailureKind::BudgetExhausted);
-            let Some(replenishing) = is_exhausted.then(|| self.budget.replenish()).flatten() else {
-                break;
-            };
-            let may_help = replenishing.await;
-            reserved = self.try_reserve(interaction, principal, agent);
-            if !may_help {
-                break;
-            }
-        }
-        Ok(self.intended(interaction, reserved?).await?)
+        Ok(())
     }
 
+    /// Whether the call must wait until its intent is durable. The intent of a capped call has the
+    /// request's spending, which a crash must not lose.
+    pub fn must_wait(self, context: &AuditContext, is_capped: bool) -> bool {
+        self.is_strict
+            || is_capped
+            || context.decision.is_audit_required()
+            // If the log is failing, a call that does not wait could go unrecorded.
+            || self.audit.is_failing()
+            || self.audit.is_lagging()
+    }
+}
+
+/// Reserves the tokens of one call, under its request's cap and in the ledger. The call's
+/// interaction settles them.
+pub struct Reserver<'a> {
+    pub(crate) intents: Intents<'a>,
+    pub(crate) settings: &'a Settings,
+    pub(crate) context: &'a mut AuditContext,
+    pub(crate) under_cap: &'a mut Option<Reserved>,
+}
+
+impl Reserver<'_> {
     /// The caller whose account pays. Callers from other clusters have none here.
-    pub fn payer<'a>(&self, principal: &'a Principal) -> &'a Principal {
+    pub fn payer<'p>(&self, principal: &'p Principal) -> &'p Principal {
         let origin = principal.origin();
-        if self.delegation.settings.charges_origin && origin.home_cluster().is_none() {
+        if self.charges_origin() && origin.home_cluster().is_none() {
             origin
         } else {
             principal
         }
     }
 
+    /// Whether the original caller pays for the calls that agents make for her.
+    pub fn charges_origin(&self) -> bool {
+        self.settings.charges_origin
+    }
+
+    /// The account of the request's cap, if it has one.
+    pub fn cap(&self) -> Option<&Account> {
+        self.context.trace.hop.as_ref()?.account.as_deref()
+    }
+
     /// Reserves one call with these tokens and this cost under the request's cap, if it has one.
-    pub fn reserve_under_cap(
-        &self,
-        interaction: &mut Interaction,
-        tokens: u64,
-        cost_micros: u64,
-    ) -> Result<(), Refusal> {
-        interaction.release_reservation();
-        let hop = interaction.context.trace.hop.as_ref();
-        let Some((account, depth)) = hop.and_then(|hop| Some((hop.account.as_ref()?, hop.depth)))
-        else {
-            return Ok(());
-        };
-        let reserved = account.reserve_at(one_call(tokens, cost_micros), depth);
-        let reserved = reserved.map_err(|failure| Refusal::by_rule("request-cap", failure))?;
-        interaction.under_cap = Some(reserved);
-        Ok(())
-    }
-
-    fn try_reserve(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        agent: &Agent,
-    ) -> Result<kgents_ports::LogPosition, Failure> {
-        let span = tracing::debug_span!("budget.reserve", tokens = tracing::field::Empty);
-        let _entered = span.enter();
-        let mut reservation = self.budget.quote(self.payer(principal), agent);
-        // The card sets the amount, so cap it: an aborted call is charged its whole reservation.
-        reservation.tokens = reservation.tokens.min(self.limits.claim_tokens_max);
-        span.record("tokens", reservation.tokens);
-        interaction.reserve(reservation)
-    }
-
-    /// Writes the intent of a call that reserves no tokens.
-    pub async fn intend(&self, interaction: &Interaction) -> Result<(), Failure> {
-        let intending = async {
-            let place = self.audit.intend(interaction.context.intent(), None)?;
-            self.intended(interaction, place).await
-        };
-        intending.await.map_err(Failure::undelivered)
-    }
-
-    /// Waits until the intent at `place` is durable, if that is required.
-    pub async fn intended(
-        &self,
-        interaction: &Interaction,
-        place: kgents_ports::LogPosition,
-    ) -> Result<(), Failure> {
-        let is_required = interaction
-            .context
-            .decision.judgement
-            .as_ref()
-            .is_some_and(|decision| decision.audit_required)
-            // The intent has the request's spending, which a crash must not lose.
-            || interaction.under_cap.is_some();
-        // If the log is failing, a call that does not wait could go unrecorded.
-        if self.strict || is_required || self.audit.is_failing() || self.audit.is_lagging() {
-            self.audit.durable(place).await?;
+    pub fn reserve_under_cap(&mut self, tokens: u64, cost_micros: u64) -> Result<(), Refusal> {
+        self.release();
+        if let Some(hop) = &self.context.trace.hop
+            && let Some(account) = &hop.account
+        {
+            let reserved = account
+                .reserve_at(one_call(tokens, cost_micros), hop.depth)
+                .map_err(|failure| Refusal::by_rule("request-cap", failure))?;
+            *self.under_cap = Some(reserved);
         }
         Ok(())
+    }
+
+    /// Appends the intent with its reservation. Returns the position for [`Self::intended`].
+    pub fn reserve(&mut self, reservation: Reservation) -> Result<LogPosition, Failure> {
+        let tokens = reservation.tokens;
+        let mut intent = self.context.intent();
+        intent.carried = self.carried_spending();
+        let position = self.intents.audit.intend(intent, Some(reservation))?;
+        self.context.decision.reserved_tokens = Some(tokens);
+        Ok(position)
+    }
+
+    /// Waits until the intent at `position` is durable, if that is required.
+    pub async fn intended(&self, position: LogPosition) -> Result<(), Failure> {
+        if self
+            .intents
+            .must_wait(self.context, self.under_cap.is_some())
+        {
+            self.intents.audit.durable(position).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the intent of a call that turns out to be free.
+    pub async fn reserve_nothing(&self) -> Result<(), Failure> {
+        self.intents
+            .write(self.context, self.under_cap.is_some())
+            .await
+    }
+
+    /// Forgets a reservation that the ledger refused, and frees its part of the request's cap.
+    pub fn release(&mut self) {
+        self.context.decision.reserved_tokens = None;
+        if let Some(reserved) = self.under_cap.take() {
+            reserved.settle(Amount::default());
+        }
+    }
+
+    /// Reserves the tokens of a call of `agent`, but no more than `tokens_max`.
+    pub(crate) async fn reserve_for_agent(
+        &mut self,
+        budget: &dyn Budget,
+        tokens_max: u64,
+        principal: &Principal,
+        agent: &Agent,
+    ) -> Result<(), Refusal> {
+        let tokens = agent.reserve_tokens().min(tokens_max);
+        let started = Instant::now();
+        while let Err(refusal) = self.reserve_under_cap(tokens, 0) {
+            if !self.may_fit_under_cap(tokens) || started.elapsed() >= CAP_WAIT {
+                return Err(refusal);
+            }
+            tokio::time::sleep(CAP_POLL).await;
+        }
+        let mut reserved = self.reserve_quote(budget, tokens_max, principal, agent);
+        for _ in 0..LEASE_ATTEMPTS {
+            let is_exhausted =
+                matches!(&reserved, Err(failure) if failure.kind == FailureKind::BudgetExhausted);
+            let Some(replenishing) = is_exhausted.then(|| budget.replenish()).flatten() else {
+                break;
+            };
+            let may_help = replenishing.await;
+            reserved = self.reserve_quote(budget, tokens_max, principal, agent);
+            if !may_help {
+                break;
+            }
+        }
+        Ok(self.intended(reserved?).await?)
+    }
+
+    fn may_fit_under_cap(&self, tokens: u64) -> bool {
+        let (Some(hop), Some(cap)) = (&self.context.trace.hop, self.cap()) else {
+            return false;
+        };
+        cap.may_fit(one_call(tokens, 0), hop.depth)
+    }
+
+    fn reserve_quote(
+        &mut self,
+        budget: &dyn Budget,
+        tokens_max: u64,
+        principal: &Principal,
+        agent: &Agent,
+    ) -> Result<LogPosition, Failure> {
+        let span = tracing::debug_span!("budget.reserve", tokens = tracing::field::Empty);
+        let _entered = span.enter();
+        let mut reservation = budget.quote(self.payer(principal), agent);
+        // The card sets the amount, so cap it: an aborted call is charged its whole reservation.
+        reservation.tokens = reservation.tokens.min(tokens_max);
+        span.record("tokens", reservation.tokens);
+        self.reserve(reservation)
+    }
+
+    /// The spending under the request's cap, for the intent record.
+    fn carried_spending(&self) -> Option<Box<RawValue>> {
+        self.under_cap.as_ref()?;
+        let effects = ChainEffects {
+            accounts: self.cap().map(Account::records).unwrap_or_default(),
+            ..ChainEffects::default()
+        };
+        to_raw_value(&effects).ok()
     }
 }
 
@@ -129,5 +202,87 @@ const fn one_call(tokens: u64, cost_micros: u64) -> Amount {
         calls: 1,
         tokens,
         cost_micros,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_path::admission::fakes::*;
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering;
+
+    /// Reserves at most 100 tokens for an agent's call on behalf of a user. Returns the reserved tokens.
+    async fn reserve(audit: &FakeAudit, cap: Option<Amount>) -> Result<Option<u64>, Refusal> {
+        let callers = [ada(), planner()];
+        let mut context = context(&send(message()), &callers);
+        let mut hop = hop(&callers);
+        hop.account = cap.map(|cap| Account::new(cap, None));
+        context.trace.hop = Some(Arc::new(hop));
+        let mut reserver = Reserver {
+            intents: Intents {
+                audit,
+                is_strict: false,
+            },
+            settings: &Settings::default(),
+            context: &mut context,
+            under_cap: &mut None,
+        };
+        reserver
+            .reserve_for_agent(&FakeBudget, 100, &planner(), &agent())
+            .await?;
+        Ok(context.decision.reserved_tokens)
+    }
+
+    #[tokio::test]
+    async fn a_quote_is_reserved_up_to_the_limit_of_a_call() {
+        let audit = FakeAudit::default();
+        assert_eq!(reserve(&audit, None).await.unwrap(), Some(100));
+        assert_eq!(audit.intents.lock()[0].as_ref().unwrap().tokens, 100);
+        assert!(!audit.was_awaited.load(Ordering::Relaxed));
+    }
+
+    #[tokio::test]
+    async fn a_spent_budget_refuses() {
+        let audit = FakeAudit {
+            refusal: Some(FailureKind::BudgetExhausted),
+            ..FakeAudit::default()
+        };
+        let refusal = reserve(&audit, None).await.unwrap_err();
+        assert_eq!(refusal.failure.kind, FailureKind::BudgetExhausted);
+    }
+
+    #[tokio::test]
+    async fn a_capped_call_waits_for_its_intent_or_is_refused_before_it() {
+        let audit = FakeAudit::default();
+        let refusal = reserve(&audit, Some(Amount::default())).await.unwrap_err();
+        assert_eq!(refusal.policy(), Some("request-cap"));
+        assert!(audit.intents.lock().is_empty());
+        reserve(&audit, Some(one_call(100, 0))).await.unwrap();
+        assert!(audit.was_awaited.load(Ordering::Relaxed));
+    }
+
+    #[tokio::test]
+    async fn a_call_whose_intent_cannot_be_written_is_undelivered() {
+        let context = context(&send(message()), &[ada()]);
+        let mut audit = FakeAudit::default();
+        let intents = Intents {
+            audit: &audit,
+            is_strict: true,
+        };
+        intents.write(&context, false).await.unwrap();
+        assert!(audit.was_awaited.load(Ordering::Relaxed));
+        audit.refusal = Some(FailureKind::Unavailable);
+        let intents = Intents {
+            audit: &audit,
+            is_strict: true,
+        };
+        assert!(
+            intents
+                .write(&context, false)
+                .await
+                .unwrap_err()
+                .is_undelivered
+        );
     }
 }

@@ -1,71 +1,70 @@
 //! Sends a share of a named agent's new conversations to the canary that a reflex has chosen. Later
 //! calls go to whichever of the two holds their task or conversation.
 
+use super::policy::Authorizer;
 use crate::request_path::operation_facts::message_of;
-use crate::request_path::{Exchange, Interaction};
 use kgents_directory::{Agent, Status};
 use kgents_ports::ownership::{caller, conversations_with, shared_with};
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, PolicyRequest, Resource, Verdict};
+use kgents_ports::{Action, Catalog, PolicyRequest, Resource, Verdict};
 use kgents_types::{Call, Failure, Operation, Target};
 use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 
-impl Exchange {
-    /// Returns the canary of the agent that `call` names, if the call goes there.
-    pub(crate) fn canary(
-        &self,
-        interaction: &Interaction,
-        principal: &Principal,
-        call: &Call,
-        verdict: &Verdict,
-    ) -> Result<Option<Arc<Agent>>, Failure> {
-        let (Some(canary), Target::Agent(named)) = (&verdict.canary, &call.target) else {
-            return Ok(None);
-        };
-        let Some(agent) = self.catalog.directory().agent(&canary.agent).cloned() else {
-            return Ok(None);
-        };
-        let own = caller(principal);
-        if let Some(task) = task_of(call) {
-            let owners = self.catalog.owners(&own, task)?;
-            return Ok((owners.contains(&agent.name) && !owners.contains(named)).then_some(agent));
-        }
-        let Some(message) = message_of(call) else {
-            return Ok(None);
-        };
-        for task in &message.reference_task_ids {
-            let owners = self.catalog.owners(&own, task)?;
-            if owners.contains(named) || owners.contains(&agent.name) {
-                return Ok((!owners.contains(named)).then_some(agent));
-            }
-        }
-        if let Some(context) = &message.context_id {
-            let owners = |agent| self.catalog.records(&conversations_with(agent), context);
-            if !owners(named)?.is_empty() {
-                return Ok(None);
-            }
-            let owners = owners(&agent.name)?;
-            if !owners.is_empty() {
-                let origin = shared_with(principal, context).unwrap_or_else(|| own.clone());
-                let mut owners = owners.iter();
-                let is_own = owners.any(|it| it.belongs_to(&own) || it.is_for(&origin));
-                return Ok(is_own.then_some(agent));
-            }
-        }
-        // Concurrent first messages of one conversation must get the same agent.
-        let key = (message.context_id.as_deref()).unwrap_or(&interaction.context.event);
-        let can_serve =
-            agent.status() != Status::Failed && (agent.card.streaming || !call.operation.streams());
-        if !can_serve || sample(key) >= canary.share {
-            return Ok(None);
-        }
-        let requests = [Action::List, Action::Invoke]
-            .map(|action| PolicyRequest::new(action, Resource::Agent(&agent)));
-        let decisions = self.evaluate_all(principal, &requests)?;
-        let is_allowed = matches!(&*decisions, [list, invoke] if list.allowed && invoke.allowed);
-        Ok(is_allowed.then_some(agent))
+/// Returns the canary of the agent that `call` names, if the call goes there.
+pub(crate) fn find(
+    catalog: &dyn Catalog,
+    authorizer: Authorizer<'_>,
+    event: &str,
+    principal: &Principal,
+    call: &Call,
+    verdict: &Verdict,
+) -> Result<Option<Arc<Agent>>, Failure> {
+    let (Some(canary), Target::Agent(named)) = (&verdict.canary, &call.target) else {
+        return Ok(None);
+    };
+    let Some(agent) = catalog.directory().agent(&canary.agent).cloned() else {
+        return Ok(None);
+    };
+    let own = caller(principal);
+    if let Some(task) = task_of(call) {
+        let owners = catalog.owners(&own, task)?;
+        return Ok((owners.contains(&agent.name) && !owners.contains(named)).then_some(agent));
     }
+    let Some(message) = message_of(call) else {
+        return Ok(None);
+    };
+    for task in &message.reference_task_ids {
+        let owners = catalog.owners(&own, task)?;
+        if owners.contains(named) || owners.contains(&agent.name) {
+            return Ok((!owners.contains(named)).then_some(agent));
+        }
+    }
+    if let Some(context) = &message.context_id {
+        let owners = |agent| catalog.records(&conversations_with(agent), context);
+        if !owners(named)?.is_empty() {
+            return Ok(None);
+        }
+        let owners = owners(&agent.name)?;
+        if !owners.is_empty() {
+            let origin = shared_with(principal, context).unwrap_or_else(|| own.clone());
+            let mut owners = owners.iter();
+            let is_own = owners.any(|owner| owner.belongs_to(&own) || owner.is_for(&origin));
+            return Ok(is_own.then_some(agent));
+        }
+    }
+    // Concurrent first messages of one conversation must get the same agent.
+    let key = message.context_id.as_deref().unwrap_or(event);
+    let can_serve =
+        agent.status() != Status::Failed && (agent.card.streaming || !call.operation.streams());
+    if !can_serve || sample(key) >= canary.share {
+        return Ok(None);
+    }
+    let requests = [Action::List, Action::Invoke]
+        .map(|action| PolicyRequest::new(action, Resource::Agent(&agent)));
+    let decisions = authorizer.evaluate_all(principal, &requests)?;
+    let is_allowed = matches!(&*decisions, [list, invoke] if list.allowed && invoke.allowed);
+    Ok(is_allowed.then_some(agent))
 }
 
 /// The task that a call continues or reads.

@@ -5,126 +5,185 @@
 //! for her uses it under her name, so it keeps no right to it when the chain ends.
 
 use crate::request_path::operation_facts::message_of;
-use crate::request_path::{Exchange, Interaction};
 use kgents_directory::Agent;
+use kgents_ports::Catalog;
 use kgents_ports::delegation::{Hop, Role};
 use kgents_ports::ownership::{TaskOwner, caller, conversations_with, holders_of, shared_with};
 use kgents_ports::principal::Principal;
+use kgents_types::caller::{CallerRef, PrincipalKind};
 use kgents_types::{Call, Failure, FailureKind};
 
-impl Exchange {
-    /// Gives the original caller the conversation of her request. That is the `contextId` of her
-    /// message, else that of the task which it continues, else the one that her agent has answered with.
-    pub(crate) fn find_conversation(
-        &self,
-        principal: Principal,
-        call: &Call,
-        hop: &mut Hop,
-        of_task: Option<&str>,
-    ) -> Principal {
-        let sent = message_of(call).and_then(|message| message.context_id.as_deref());
-        let Some(origin) = hop.callers.first_mut() else {
-            return principal.in_conversation(sent.or(of_task));
-        };
-        // If the records cannot be read, nothing is shared, and the claim reports the failure.
-        if let Some(context) = sent.filter(|_| origin.conversation().is_none())
-            && let Ok(Some(request)) = self.first_request(origin, context)
-            && request == hop.request.as_str()
-        {
-            *origin = origin.clone().in_conversation(sent);
-        }
-        principal
-    }
+/// A caller's right to a message's conversation, for its interaction to record.
+#[derive(Debug)]
+pub(crate) enum Claim<'a> {
+    /// The conversation `context` belongs to `owner`, or is new.
+    Own { owner: String, context: &'a str },
+    /// The original caller takes over the conversation that agents have begun for her.
+    TakeOver(Box<TaskOwner>),
+}
 
-    /// The request in which an agent gave `origin` this new `contextId`. Sidecars do not know it.
-    fn first_request(&self, origin: &Principal, context: &str) -> Result<Option<String>, Failure> {
-        if self.delegation.role != Role::Nucleus {
-            return Ok(None);
-        }
-        let holders = self
-            .catalog
-            .records(&holders_of(&caller(origin)), context)?;
-        Ok(holders.into_iter().find_map(|holder| holder.request))
+/// Gives the original caller the conversation of her request. That is the `contextId` of her
+/// message, else that of the task which it continues, else the one that her agent has answered with.
+pub(crate) fn find(
+    catalog: &dyn Catalog,
+    role: Role,
+    principal: Principal,
+    call: &Call,
+    hop: &mut Hop,
+    of_task: Option<&str>,
+) -> Principal {
+    let sent = message_of(call).and_then(|message| message.context_id.as_deref());
+    let Some(origin) = hop.callers.first_mut() else {
+        return principal.in_conversation(sent.or(of_task));
+    };
+    // If the records cannot be read, nothing is shared, and the claim reports the failure.
+    if let Some(context) = sent.filter(|_| origin.conversation().is_none())
+        && let Ok(Some(request)) = first_request(catalog, role, origin, context)
+        && request == hop.request.as_str()
+    {
+        *origin = origin.clone().in_conversation(sent);
     }
+    principal
+}
 
-    /// Claims a message's conversation, so that no other caller can take it while the agent answers.
-    /// Any caller may take an unowned conversation.
-    pub(super) fn claim_conversation(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        agent: &Agent,
-        call: &Call,
-    ) -> Result<(), Failure> {
-        let Some(context) = message_of(call).and_then(|it| it.context_id.as_deref()) else {
-            return Ok(());
-        };
-        let owners = (self.catalog).records(&conversations_with(&agent.name), context)?;
-        let is_taken_over = owners.iter().any(|it| it.is_taken_over);
-        let is_open_to = |name: &str| {
-            // A caller that has returned to an expired conversation has a record and a tombstone.
-            let mut records = (owners.iter())
-                .filter(|it| it.belongs_to(name) && !(is_taken_over && it.on_behalf_of.is_some()))
-                .peekable();
-            let is_own = records.peek().is_some()
-                && records.all(|it| it.is_visible_to(principal, Some(agent)));
-            owners.is_empty() || is_own
-        };
-        let own = caller(principal);
-        let origin = caller(principal.origin());
-        let is_origins = principal.chain().is_none() || shared_with(principal, context).is_some();
-        if is_origins && is_open_to(&origin) {
-            interaction.own_conversation_as(origin, context);
-        } else if is_origins && self.was_begun_for_origin(principal, context, &owners)? {
-            if let Some(mut record) = TaskOwner::of_conversation(&agent.name, context, origin) {
-                record.replica = owners.iter().find_map(|it| it.replica);
-                record.is_taken_over = true;
-                interaction.record_state_owner(record);
+/// The request in which an agent gave `origin` this new `contextId`. Sidecars do not know record.
+fn first_request(
+    catalog: &dyn Catalog,
+    role: Role,
+    origin: &Principal,
+    context: &str,
+) -> Result<Option<String>, Failure> {
+    if role != Role::Nucleus {
+        return Ok(None);
+    }
+    let holders = catalog.records(&holders_of(&caller(origin)), context)?;
+    Ok(holders.into_iter().find_map(|holder| holder.request))
+}
+
+/// Claims a message's conversation, so that no other caller can take it while the agent answers.
+/// Any caller may take an unowned conversation.
+pub(super) fn claim<'a>(
+    catalog: &dyn Catalog,
+    role: Role,
+    principal: &Principal,
+    agent: &Agent,
+    call: &'a Call,
+) -> Result<Option<Claim<'a>>, Failure> {
+    let Some(context) = message_of(call).and_then(|message| message.context_id.as_deref()) else {
+        return Ok(None);
+    };
+    let owners = catalog.records(&conversations_with(&agent.name), context)?;
+    let is_taken_over = owners.iter().any(|record| record.is_taken_over);
+    let is_open_to = |name: &str| {
+        // A caller that has returned to an expired conversation has a record and a tombstone.
+        let mut records = owners
+            .iter()
+            .filter(|record| {
+                record.belongs_to(name) && !(is_taken_over && record.on_behalf_of.is_some())
+            })
+            .peekable();
+        let is_own = records.peek().is_some()
+            && records.all(|record| record.is_visible_to(principal, Some(agent)));
+        owners.is_empty() || is_own
+    };
+    let own = caller(principal);
+    let origin = caller(principal.origin());
+    let is_origins = principal.chain().is_none() || shared_with(principal, context).is_some();
+    if is_origins && is_open_to(&origin) {
+        Ok(Some(Claim::Own {
+            owner: origin,
+            context,
+        }))
+    } else if is_origins && was_begun_for_origin(catalog, role, principal, context, &owners)? {
+        let record = TaskOwner::of_conversation(&agent.name, context, origin);
+        Ok(record.map(|record| {
+            Claim::TakeOver(Box::new(TaskOwner {
+                replica: owners.iter().find_map(|record| record.replica),
+                is_taken_over: true,
+                ..record
+            }))
+        }))
+    } else if is_open_to(&own) {
+        Ok(Some(Claim::Own {
+            owner: own,
+            context,
+        }))
+    } else {
+        let message = format!("conversation `{context}` not found");
+        let failure = Failure::new(FailureKind::InvalidParams, message);
+        Err(failure.hint("omit `contextId` to start a new one"))
+    }
+}
+
+/// Whether agents used the conversation for the original caller before its id reached her. An
+/// orchestrator generates the id, and calls its workers before it answers.
+fn was_begun_for_origin(
+    catalog: &dyn Catalog,
+    role: Role,
+    principal: &Principal,
+    context: &str,
+    owners: &[TaskOwner],
+) -> Result<bool, Failure> {
+    let origin = principal.origin();
+    if !owners.iter().all(|record| record.is_for(&caller(origin))) {
+        return Ok(false);
+    }
+    // Another cluster has the same records for its own agents, and has checked them.
+    let is_of_cluster = |record: &TaskOwner| match PrincipalKind::split_owner(&record.agent) {
+        Some((PrincipalKind::Agent, id)) => {
+            CallerRef::of(id).is_some_and(|agent| agent.trust_domain() == principal.trust_domain())
+        }
+        _ => false,
+    };
+    let is_vouched = principal.home_cluster().is_some()
+        && principal.chain().is_none()
+        && owners.iter().any(is_of_cluster);
+    let request = first_request(catalog, role, origin, context)?;
+    Ok(is_vouched || (request.is_some() && owners.iter().any(|record| record.request == request)))
+}
+
+/// The caller under whose name `principal` uses a conversation that it has claimed or received.
+pub(crate) fn owner(
+    catalog: &dyn Catalog,
+    principal: &Principal,
+    agent: &str,
+    context: &str,
+) -> Result<String, Failure> {
+    if let Some(origin) = shared_with(principal, context) {
+        let owners = catalog.records(&conversations_with(agent), context)?;
+        if owners.iter().any(|record| record.agent == origin) {
+            return Ok(origin);
+        }
+    }
+    Ok(caller(principal))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_path::admission::fakes::*;
+    use kgents_types::Message;
+
+    #[test]
+    fn a_conversation_can_be_claimed_if_it_is_new_or_the_callers() {
+        let record = TaskOwner::of_conversation(AGENT, "hers", caller(&ada()));
+        let catalog = FakeCatalog(Vec::from_iter(record));
+        let owner_after = |principal: Principal, context: &str| {
+            let call = send(Message {
+                context_id: Some(context.to_owned()),
+                ..message()
+            });
+            match claim(&catalog, Role::Nucleus, &principal, &agent(), &call) {
+                Ok(Some(Claim::Own { owner, .. })) => Ok(owner),
+                Ok(other) => panic!("{other:?}"),
+                Err(failure) => Err(failure.kind),
             }
-        } else if is_open_to(&own) {
-            interaction.own_conversation_as(own, context);
-        } else {
-            let message = format!("conversation `{context}` not found");
-            let failure = Failure::new(FailureKind::InvalidParams, message);
-            return Err(failure.hint("omit `contextId` to start a new one"));
-        }
-        Ok(())
-    }
-
-    /// Whether agents used the conversation for the original caller before its id reached her. An
-    /// orchestrator generates the id, and calls its workers before it answers.
-    fn was_begun_for_origin(
-        &self,
-        principal: &Principal,
-        context: &str,
-        owners: &[TaskOwner],
-    ) -> Result<bool, Failure> {
-        let origin = principal.origin();
-        if !owners.iter().all(|it| it.is_for(&caller(origin))) {
-            return Ok(false);
-        }
-        // Another cluster has the same records for its own agents, and has checked them.
-        let of_cluster = format!("agent/spiffe://{}/", principal.trust_domain());
-        let is_vouched = principal.home_cluster().is_some()
-            && principal.chain().is_none()
-            && owners.iter().any(|it| it.agent.starts_with(&of_cluster));
-        let request = self.first_request(origin, context)?;
-        Ok(is_vouched || (request.is_some() && owners.iter().any(|it| it.request == request)))
-    }
-
-    /// The caller under whose name `principal` uses a conversation that it has claimed or received.
-    pub(crate) fn conversation_owner(
-        &self,
-        principal: &Principal,
-        agent: &str,
-        context: &str,
-    ) -> Result<String, Failure> {
-        if let Some(origin) = shared_with(principal, context) {
-            let owners = self.catalog.records(&conversations_with(agent), context)?;
-            if owners.iter().any(|it| it.agent == origin) {
-                return Ok(origin);
-            }
-        }
-        Ok(caller(principal))
+        };
+        assert_eq!(owner_after(ada(), "hers"), Ok(caller(&ada())));
+        assert_eq!(owner_after(user("eve"), "new"), Ok(caller(&user("eve"))));
+        assert_eq!(
+            owner_after(user("eve"), "hers"),
+            Err(FailureKind::InvalidParams)
+        );
     }
 }

@@ -1,29 +1,12 @@
-//! The table of the admission steps that a call skips. A step applies unless a row exempts it. Pure.
+//! The table of the admission steps that a call skips. A step applies unless a row exempts it.
 
+use super::step::Step;
+use crate::request_path::Refusal;
 use kgents_directory::Agent;
 use kgents_ports::delegation::Role;
 use kgents_types::Operation;
 use std::array::from_fn;
 use std::sync::LazyLock;
-
-/// A step that has exemptions. No call is exempt from the steps that are not listed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    RequestReflexes,
-    TargetReflexes,
-    Chain,
-    OriginKey,
-    ActAlone,
-    TaskOwner,
-    Items,
-    Approval,
-    RequestState,
-    RateLimit,
-    Conversation,
-    ChainToken,
-    Budget,
-    Intent,
-}
 
 /// The number of steps.
 const STEPS: usize = Step::Intent as usize + 1;
@@ -127,7 +110,14 @@ pub const EXEMPTIONS: &[Exemption] = &[
     },
     Exemption {
         name: "stored-response",
-        steps: &[Step::Chain, Step::RateLimit],
+        steps: &[
+            Step::Chain,
+            Step::OriginUser,
+            Step::OriginKey,
+            Step::ActAlone,
+            Step::Loop,
+            Step::RateLimit,
+        ],
         kinds: &[Kind::StoredResponse],
         scope: Scope::Everywhere,
         reason: "it starts no work, so an agent can clean up without a user",
@@ -167,7 +157,16 @@ pub const EXEMPTIONS: &[Exemption] = &[
     },
     Exemption {
         name: "mcp-read",
-        steps: &[Step::Chain, Step::RateLimit, Step::ChainToken, Step::Budget],
+        steps: &[
+            Step::Chain,
+            Step::OriginUser,
+            Step::OriginKey,
+            Step::ActAlone,
+            Step::Loop,
+            Step::RateLimit,
+            Step::ChainToken,
+            Step::Budget,
+        ],
         kinds: &[Kind::McpRead],
         scope: Scope::Everywhere,
         reason: "it calls no tool, so an agent can start up without a user or a budget",
@@ -237,7 +236,7 @@ impl Kind {
 }
 
 impl Case {
-    /// Whether `step` applies to the call.
+    /// Whether `step` applies to the call. Logs the exemption if it does not.
     #[inline]
     pub fn needs(self, step: Step) -> bool {
         let of_kind = ROWS.get(self.kind as usize);
@@ -246,8 +245,22 @@ impl Case {
         let Some(Exemption { name, reason, .. }) = row else {
             return true;
         };
-        tracing::trace!(?step, exemption = name, reason, "skipped an admission step");
+        step.log_exempt(name, reason);
         false
+    }
+
+    /// Runs `step` unless the call is exempt from it, and logs its verdict.
+    #[inline]
+    pub fn run<T, E: Into<Refusal>>(
+        self,
+        step: Step,
+        check: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Option<T>, Refusal> {
+        if self.needs(step) {
+            step.report(check()).map(Some)
+        } else {
+            Ok(None)
+        }
     }
 
     fn is_in(self, scope: Scope) -> bool {

@@ -1,33 +1,44 @@
 //! The admission sequence: the checks that an A2A message, an MCP request and a model call pass
 //! before anything is forwarded. The first refusal wins, and no later step runs.
 //!
-//! A step returns its result or a [`Refusal`]. A step that waits between its effects (routing, item
-//! policies, approval, reservation) reports each to the interaction at once, so that the audit event
-//! of a cancelled call has them. `exemptions` lists the steps that a call skips.
+//! A step takes only the ports that it uses, which `inputs` picks from the exchange, and returns its
+//! result or a [`Refusal`]. A step that waits between its effects (routing, item policies, approval,
+//! reservation) writes each to the [`AuditContext`] at once, so that the audit event of a cancelled
+//! call has them. `exemptions` lists the steps that a call skips, and `step` logs each verdict.
 
 pub(crate) mod approval;
-mod budget;
+pub(crate) mod budget;
 pub(crate) mod canary;
 pub(crate) mod chain;
-mod conversation;
+pub(crate) mod conversation;
 pub(crate) mod exemptions;
+#[cfg(test)]
+mod fakes;
+mod inputs;
 pub(crate) mod items;
-mod owner;
+pub(crate) mod origin;
+pub(crate) mod owner;
 pub(crate) mod policy;
+mod rate_limit;
+pub(crate) mod readiness;
 pub(crate) mod reflexes;
 pub(crate) mod refusal;
 pub(crate) mod request_state;
+mod step;
 pub(crate) mod target;
 
-use crate::request_path::{Done, Exchange, Interaction, Refusal};
-use approval::{Gate, Grant};
-use exemptions::{Case, Kind, Step};
+use crate::request_path::held::Sought;
+use crate::request_path::{AuditContext, Done, Exchange, Interaction, Refusal, Reserver};
+use approval::Grant;
+use chain::Link;
+use exemptions::{Case, Kind};
 use items::Checked;
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
 use kgents_ports::{PolicyDecision, Verdict, bug};
 use kgents_types::Call;
 use std::sync::Arc;
+use step::Step;
 
 /// The steps that differ between a call of an agent and a call of a model.
 pub trait Callee: Send {
@@ -51,21 +62,21 @@ pub trait Callee: Send {
     /// event.
     fn resolve(
         &mut self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         verdict: &Verdict,
     ) -> impl Future<Output = Result<Self::Target, Refusal>> + Send;
 
     /// Returns the decision that permits the call. It may narrow the target.
     fn authorize(
         &self,
-        interaction: &Interaction,
+        context: &AuditContext,
         target: &mut Self::Target,
     ) -> Result<PolicyDecision, Refusal>;
 
     /// Reserves the call's budget, and writes its intent to the audit log.
     fn reserve(
         &self,
-        interaction: &mut Interaction,
+        reserver: Reserver<'_>,
         target: &Self::Target,
     ) -> impl Future<Output = Result<Self::Reserved, Refusal>> + Send;
 }
@@ -90,101 +101,202 @@ pub struct Admitted<C: Callee> {
     pub(crate) grant: Option<Grant>,
 }
 
+/// A call as the steps so far have changed it. Every step must see it so.
+struct Current<'a> {
+    original: &'a Call,
+    changed: Option<Box<Call>>,
+}
+
+impl Current<'_> {
+    fn get(&self) -> &Call {
+        self.changed.as_deref().unwrap_or(self.original)
+    }
+
+    fn change(&mut self, changed: Option<impl Into<Box<Call>>>) {
+        if let Some(changed) = changed {
+            self.changed = Some(changed.into());
+        }
+    }
+}
+
 impl Exchange {
     /// Runs the admission steps, in this order.
     ///
     /// # Errors
     /// The first refusal, for [`Interaction::refuse`].
-    #[rustfmt::skip]
     pub async fn admit<C: Callee>(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-        call: &Call,
+        original: &Call,
         callee: &mut C,
     ) -> Result<Admission<C>, Refusal> {
-        let mut case = self.case(interaction, principal, call, callee.is_failover());
-        let mut verdict = Verdict::default();
-        if case.needs(Step::RequestReflexes) {
+        let delegation = &self.delegation;
+        let context = &mut interaction.context;
+        let state = &mut interaction.reflex_state;
+        let mut case = self.case(context, principal, original, callee.is_failover());
+
+        let verdict = case.run(Step::RequestReflexes, || {
             let model = callee.model();
-            verdict = self.check_request_reflexes(interaction, principal, call, model.as_deref())?;
-        }
-        let mut target = callee.resolve(interaction, &verdict).await?;
-        // INVARIANT: every step sees the call as the steps before it have changed it.
-        let original = call;
-        let mut changed = verdict.changed;
-        interaction.context.decision.judgement = Some(callee.authorize(interaction, &mut target)?);
-        let agent = C::agent(&target);
-        case.kind = Kind::of(&call.operation, agent.map(Arc::as_ref));
+            self.reflexes()
+                .check_request(context, state, principal, original, model.as_deref())
+        })?;
+        let verdict = verdict.unwrap_or_default();
+
+        let mut target = Step::Target.report(callee.resolve(context, &verdict).await)?;
+        let mut call = Current {
+            original,
+            changed: verdict.changed,
+        };
+
+        let decision = Step::Policy.report(callee.authorize(context, &mut target))?;
+        context.decision.judgement = Some(decision);
+        let agent = C::agent(&target).map(Arc::as_ref);
         // A step that needs an agent fails for a model that is not exempt from it.
-        let the_agent = || agent.ok_or_else(|| bug());
+        let the_agent = || C::agent(&target).ok_or_else(|| bug());
+        case.kind = Kind::of(&original.operation, agent);
+
         if case.needs(Step::TargetReflexes) {
-            let call = changed.as_deref().unwrap_or(original);
-            changed = self.check_target_reflexes(interaction, principal, call).await?.or(changed);
+            let reflexes = self.reflexes();
+            let checking = reflexes.check_target(context, state, principal, call.get());
+            call.change(Step::TargetReflexes.report(checking.await)?);
         }
-        let call = changed.as_deref().unwrap_or(original);
-        interaction.context.action.agent = agent.map(|agent| agent.name.as_str().into());
-        target::check_protocol(call, agent)?;
-        target::check_not_paused(call, agent)?;
-        if case.needs(Step::Chain) {
-            self.check_chain(interaction, agent.map(Arc::as_ref), case)?;
-        }
-        target::note_deprecation(interaction, call, agent);
-        if case.needs(Step::TaskOwner) {
-            self.check_tasks(interaction, principal, the_agent()?, call)?;
-        }
-        if let Some(server) = agent.filter(|agent| !agent.card.credentials.is_empty()) {
-            let connected = self.upstream.check_connection(server, &call.operation, &interaction.context.trace);
-            connected.map_err(|failure| Refusal::by_rule("not-connected", failure))?;
-        }
+        context.action.agent = agent.map(|agent| agent.name.as_str().into());
+
+        case.run(Step::Protocol, || {
+            readiness::check_protocol(call.get(), agent)
+        })?;
+        case.run(Step::Pause, || {
+            readiness::check_not_paused(call.get(), agent)
+        })?;
+
+        let link = Link::of(context, agent)?;
+        case.run(Step::Chain, || {
+            chain::check(delegation, self.authorizer(), &link)
+        })?;
+        case.run(Step::OriginUser, || {
+            origin::check_user(&*self.identity, link.hop)
+        })?;
+        case.run(Step::OriginKey, || {
+            origin::check_key(&*self.identity, &*self.clock, link.hop)
+        })?;
+        case.run(Step::ActAlone, || {
+            chain::check_act_alone(delegation, self.authorizer(), &link)
+        })?;
+        case.run(Step::Loop, || chain::check_loop(delegation, &link))?;
+        readiness::note_deprecation(context, call.get(), agent);
+
+        case.run(Step::TaskOwner, || {
+            self.task_owners()
+                .check(context, principal, the_agent()?, call.get())
+        })?;
+        case.run(Step::Connection, || {
+            readiness::check_connection(&*self.upstream, &context.trace, call.get(), agent)
+        })?;
+
         let mut checked = Checked::default();
-        let mut rewritten = None;
-        let mut grant = None;
         if case.needs(Step::Items) {
-            (checked, rewritten) = self.check_items(interaction, principal, the_agent()?, call).await?;
-            interaction.context.action.items = std::mem::take(&mut checked.items);
+            let items = self.items();
+            let checking = items.check(context, principal, the_agent()?, call.get());
+            let (found, rewritten) = Step::Items.report(checking.await)?;
+            checked = found;
+            context.action.items = std::mem::take(&mut checked.items);
+            call.change(rewritten);
         }
-        changed = rewritten.map(Box::new).or(changed);
-        let call = changed.as_deref().unwrap_or(original);
+
+        let mut grant = None;
         if case.needs(Step::Approval) {
-            grant = match self.gate(interaction, principal, the_agent()?, call, &checked).await? {
-                Gate::Open(grant) => grant,
-                Gate::Answered(done) => return Ok(Admission::Answered(done)),
-            };
+            if approval::is_needed(context, &checked) {
+                // Boxed, so that it does not enlarge every call's future.
+                let seeking = Box::pin(self.seek_approval(
+                    interaction,
+                    principal,
+                    the_agent()?,
+                    call.get(),
+                    &checked,
+                ));
+                match seeking.await {
+                    Ok(Sought::Granted(granted)) => grant = Some(granted),
+                    Ok(Sought::Held(done)) => {
+                        Step::Approval.log_held(interaction.context.action.approval.as_deref());
+                        return Ok(Admission::Answered(done));
+                    }
+                    Ok(Sought::Relayed(done)) => {
+                        Step::Approval.log_relayed();
+                        return Ok(Admission::Answered(done));
+                    }
+                    Err(failure) => return Err(Step::Approval.log_refused(failure.into())),
+                }
+            }
+            Step::Approval.log_passed();
         }
-        if case.needs(Step::RequestState) {
-            let (opened, replica) = self.open_request_state(principal, the_agent()?, call)?;
-            (changed, interaction.replica) = (Some(Box::new(opened)), replica);
+
+        let opened = case.run(Step::RequestState, || {
+            request_state::open(&*self.audit, principal, the_agent()?, call.get())
+        })?;
+        if let Some((opened, replica)) = opened {
+            call.change(Some(opened));
+            interaction.replica = replica;
         }
-        let call = changed.as_deref().unwrap_or(original);
+
         if case.needs(Step::RateLimit) {
-            self.check_rate_limit(principal, reflexes::limited(interaction, agent)).await?;
+            let limited = rate_limit::limited(&interaction.context, agent);
+            let checking = rate_limit::check(&*self.interceptor, principal, limited);
+            Step::RateLimit.report(checking.await)?;
         }
-        if case.needs(Step::Conversation) {
-            self.claim_conversation(interaction, principal, the_agent()?, call)?;
+
+        let claim = case.run(Step::Conversation, || {
+            conversation::claim(
+                &*self.catalog,
+                delegation.role,
+                principal,
+                the_agent()?,
+                call.get(),
+            )
+        })?;
+        if let Some(claim) = claim.flatten() {
+            interaction.record_claim(claim);
         }
-        changed = target::without_stream(call, agent)?.map(Box::new).or(changed);
-        if case.needs(Step::ChainToken) {
-            self.open_chain(interaction, original, the_agent()?);
-        }
+
+        let unary = case.run(Step::Streaming, || {
+            readiness::without_stream(call.get(), agent)
+        })?;
+        call.change(unary.flatten());
+
+        let guard = case.run(Step::ChainToken, || {
+            the_agent().map(|agent| {
+                chain::issue_token(delegation, &mut interaction.context, original, agent)
+            })
+        })?;
+        interaction.keep_open(guard.flatten());
+
         let mut reserved = None;
         if case.needs(Step::Budget) {
-            reserved = Some(callee.reserve(interaction, &target).await?);
+            let reserving = callee.reserve(self.reserver(interaction), &target);
+            reserved = Some(Step::Budget.report(reserving.await)?);
+            // The reservation is part of the intent record.
+            Step::Intent.log_passed();
         } else if case.needs(Step::Intent) {
-            self.intend(interaction).await?;
+            Step::Intent.report(self.intend(interaction).await)?;
         }
-        self.begin_response_rules(interaction, principal, changed.as_deref().unwrap_or(original));
-        Ok(Admission::Admitted(Admitted { target, reserved, changed, grant }))
+
+        self.begin_response_rules(interaction, principal, call.get());
+        Ok(Admission::Admitted(Admitted {
+            target,
+            reserved,
+            changed: call.changed,
+            grant,
+        }))
     }
 
     fn case(
         &self,
-        interaction: &Interaction,
+        context: &AuditContext,
         principal: &Principal,
         call: &Call,
         is_failover: bool,
     ) -> Case {
-        let hop = interaction.context.trace.hop.as_ref();
+        let hop = context.trace.hop.as_ref();
         Case {
             kind: Kind::of(&call.operation, None),
             role: self.delegation.role,

@@ -2,23 +2,33 @@
 
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::tasks::not_found;
-use crate::request_path::{Exchange, Interaction};
+use crate::request_path::{AuditContext, ControlPlane};
 use kgents_directory::Agent;
+use kgents_ports::Catalog;
+use kgents_ports::clock::Clock;
 use kgents_ports::ownership::{ANY_CALLER, TaskOwner, caller};
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation, approval_of_task};
 use std::sync::Arc;
 
-impl Exchange {
+/// The inputs of the task owner step.
+pub(super) struct TaskOwners<'a> {
+    pub catalog: &'a dyn Catalog,
+    /// Has the approvals, in whose tasks messages wait.
+    pub control: &'a dyn ControlPlane,
+    pub clock: &'a dyn Clock,
+}
+
+impl TaskOwners<'_> {
     /// Fails unless the caller owns the task that the call continues, and may refer to the others.
-    pub(super) fn check_tasks(
+    pub fn check(
         &self,
-        interaction: &Interaction,
+        context: &AuditContext,
         principal: &Principal,
         agent: &Agent,
         call: &Call,
     ) -> Result<(), Failure> {
-        let check = |task: &String| self.check_owner(principal, agent, task);
+        let check = |task: &String| check_owner(self.catalog, principal, agent, task);
         if let Operation::Mcp(request) = &call.operation {
             return request.tasks().iter().try_for_each(check);
         }
@@ -26,8 +36,8 @@ impl Exchange {
             return Ok(());
         };
         message.task_id.iter().try_for_each(check)?;
-        let is_vouched = interaction.context.caller.presented.has_own_references
-            || principal.home_cluster().is_some();
+        let is_vouched =
+            context.caller.presented.has_own_references || principal.home_cluster().is_some();
         let mut references = message.reference_task_ids.iter();
         references.try_for_each(|task| self.check_reference(principal, agent, task, is_vouched))
     }
@@ -46,14 +56,15 @@ impl Exchange {
         let mut tasks = self.catalog.records(&caller(principal), task)?;
         let is_vouched = is_vouched && tasks.is_empty();
         // An orchestrator may pass on an id that its user has supplied, so this needs no enforcement.
-        tasks.retain(|it| {
-            principal.chain().is_none() || it.on_behalf_of.is_none() || it.is_for(&origin)
+        tasks.retain(|record| {
+            principal.chain().is_none() || record.on_behalf_of.is_none() || record.is_for(&origin)
         });
-        let has_target = |tasks: &[TaskOwner]| tasks.iter().any(|it| it.agent == agent.name);
+        let has_target =
+            |tasks: &[TaskOwner]| tasks.iter().any(|record| record.agent == agent.name);
         if let Some(chain) = principal.chain().filter(|_| !has_target(&tasks)) {
             for earlier in chain.via.iter().rev().skip(1).chain([&chain.origin]) {
                 let records = self.catalog.records(&caller(earlier), task)?;
-                tasks.extend(records.into_iter().filter(|it| it.is_for(&origin)));
+                tasks.extend(records.into_iter().filter(|record| record.is_for(&origin)));
             }
         }
         if has_target(&tasks) {
@@ -79,51 +90,100 @@ impl Exchange {
                 && (approval.caller == origin || approval.caller == caller(principal))
         })
     }
+}
 
-    /// Whether a message refers to tasks, and the caller has begun them all for this original caller.
-    pub(crate) fn has_own_references(&self, principal: &Principal, call: &Call) -> bool {
-        let tasks = message_of(call).map_or(&[][..], |it| &it.reference_task_ids);
-        let is_own = |record: &TaskOwner| {
-            (principal.chain()).is_none_or(|chain| record.is_for(&caller(&chain.origin)))
+/// Whether a message refers to tasks, and the caller has begun them all for this original caller.
+pub(crate) fn has_own_references(
+    catalog: &dyn Catalog,
+    principal: &Principal,
+    call: &Call,
+) -> bool {
+    let tasks = message_of(call).map_or(&[][..], |message| &message.reference_task_ids);
+    let is_own = |record: &TaskOwner| {
+        principal
+            .chain()
+            .is_none_or(|chain| record.is_for(&caller(&chain.origin)))
+    };
+    // If the records cannot be read, the nucleus or admission reports that.
+    let records = |task: &String| catalog.records(&caller(principal), task);
+    !tasks.is_empty()
+        && tasks
+            .iter()
+            .all(|task| records(task).is_ok_and(|records| records.iter().any(is_own)))
+}
+
+/// The one agent on which the caller owns this task.
+pub(crate) fn owner_of(
+    catalog: &dyn Catalog,
+    principal: &Principal,
+    task: &str,
+) -> Result<Arc<Agent>, Failure> {
+    let agents = catalog.owners(&caller(principal), task)?;
+    let directory = catalog.directory();
+    match agents.as_slice() {
+        [name] => directory
+            .agent(name)
+            .cloned()
+            .ok_or_else(|| not_found(task)),
+        [] => Err(not_found(task)),
+        _ => Err(Failure::new(
+            FailureKind::InvalidParams,
+            format!("`id`: you have a task `{task}` on more than one agent"),
+        )
+        .hint("send the request to the agent's own URL, /agents/NAME")),
+    }
+}
+
+/// Fails as if the task did not exist when it is not the caller's.
+pub(crate) fn check_owner(
+    catalog: &dyn Catalog,
+    principal: &Principal,
+    agent: &Agent,
+    task: &str,
+) -> Result<(), Failure> {
+    let owners = catalog.records(&caller(principal), task)?;
+    let mut owners = owners.iter().filter(|owner| owner.agent == agent.name);
+    if owners.any(|owner| owner.is_visible_to(principal, Some(agent))) {
+        Ok(())
+    } else {
+        Err(not_found(task))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_path::admission::fakes::*;
+    use kgents_ports::clock::SystemClock;
+    use kgents_types::Message;
+
+    #[test]
+    fn only_its_owner_may_continue_a_task_or_refer_to_it() {
+        let catalog = FakeCatalog(vec![TaskOwner::new(
+            AGENT.to_owned(),
+            "t1".to_owned(),
+            caller(&ada()),
+        )]);
+        let owners = TaskOwners {
+            catalog: &catalog,
+            control: &FakeControl,
+            clock: &SystemClock,
         };
-        // If the records cannot be read, the nucleus or admission reports that.
-        let records = |task: &String| self.catalog.records(&caller(principal), task);
-        !tasks.is_empty()
-            && (tasks.iter().map(records)).all(|it| it.is_ok_and(|it| it.iter().any(is_own)))
-    }
-
-    /// The one agent on which the caller owns this task.
-    pub(crate) fn owner_of(
-        &self,
-        principal: &Principal,
-        task: &str,
-    ) -> Result<Arc<Agent>, Failure> {
-        let agents = self.catalog.owners(&caller(principal), task)?;
-        let directory = self.catalog.directory();
-        match agents.as_slice() {
-            [one] => directory.agent(one).cloned().ok_or_else(|| not_found(task)),
-            [] => Err(not_found(task)),
-            _ => Err(Failure::new(
-                FailureKind::InvalidParams,
-                format!("`id`: you have a task `{task}` on more than one agent"),
-            )
-            .hint("send the request to the agent's own URL, /agents/NAME")),
-        }
-    }
-
-    /// Fails as if the task did not exist when it is not the caller's.
-    pub(crate) fn check_owner(
-        &self,
-        principal: &Principal,
-        agent: &Agent,
-        task: &str,
-    ) -> Result<(), Failure> {
-        let owners = self.catalog.records(&caller(principal), task)?;
-        let mut owners = owners.iter().filter(|owner| owner.agent == agent.name);
-        if owners.any(|owner| owner.is_visible_to(principal, Some(agent))) {
-            Ok(())
-        } else {
-            Err(not_found(task))
+        let continuing = Message {
+            task_id: Some("t1".to_owned()),
+            ..message()
+        };
+        let referring = Message {
+            reference_task_ids: vec!["t1".to_owned()],
+            ..message()
+        };
+        for call in [continuing, referring].map(send) {
+            let check = |principal: Principal| {
+                let context = context(&call, std::slice::from_ref(&principal));
+                owners.check(&context, &principal, &agent(), &call)
+            };
+            assert_eq!(check(ada()), Ok(()));
+            assert_eq!(check(user("eve")), Err(not_found("t1")));
         }
     }
 }

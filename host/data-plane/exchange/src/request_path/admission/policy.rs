@@ -1,137 +1,95 @@
 //! Authorization: evaluates policies for a request and turns a denial into a failure.
 
-use crate::request_path::{Exchange, Interaction, Refusal};
-use kgents_directory::Agent;
-use kgents_directory::unknown;
-use kgents_ports::bug;
+use crate::request_path::{AuditContext, Refusal};
+use kgents_directory::{Agent, unknown};
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
+use kgents_ports::{Action, Catalog, Policy, PolicyDecision, PolicyRequest, Resource, bug};
 use kgents_types::cause::ACTION;
 use kgents_types::{Failure, FailureKind, Target};
 use std::sync::Arc;
 
-impl Exchange {
-    /// Returns the agent that `target` names, if the caller may list it.
-    pub fn visible(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        target: &Target,
-    ) -> Result<Arc<Agent>, Failure> {
-        let found = self.find_visible(interaction, principal, target);
-        let (agent, decision) = found.map_err(|refusal| interaction.refuse(refusal))?;
-        interaction.set_decision(decision);
-        Ok(agent)
-    }
+/// Evaluates the policies for a call. It records nothing but the time that this takes.
+#[derive(Clone, Copy)]
+pub struct Authorizer<'a>(pub(crate) &'a dyn Policy);
 
-    pub(super) fn find_visible(
-        &self,
-        interaction: &Interaction,
-        principal: &Principal,
-        target: &Target,
-    ) -> Result<(Arc<Agent>, PolicyDecision), Refusal> {
-        let Target::Agent(name) = target else {
-            return Err(bug().into());
-        };
-        let directory = self.catalog.directory();
-        let agent = directory.agent(name).ok_or_else(|| unknown(name))?;
-        let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
-        match self.evaluate(interaction, principal, [request])? {
-            [decision] if decision.allowed => Ok((Arc::clone(agent), decision)),
-            [decision] => Err(Refusal::hiding(decision, name)),
-        }
-    }
-
-    /// Evaluates one policy request and keeps the decision for the audit event.
-    pub fn judge(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        request: PolicyRequest<'_>,
-    ) -> Result<bool, Failure> {
-        let [decision] = self.evaluate(interaction, principal, [request])?;
-        let allowed = decision.allowed;
-        interaction.set_decision(decision);
-        Ok(allowed)
-    }
-
-    /// Evaluates policy requests in one batch, as a span of the interaction.
-    fn evaluate<const N: usize>(
-        &self,
-        interaction: &Interaction,
-        principal: &Principal,
-        requests: [PolicyRequest<'_>; N],
-    ) -> Result<[PolicyDecision; N], Failure> {
-        let start = interaction.context.timing.start_step();
-        let mut decisions = self.evaluate_all(principal, &requests)?.into_iter();
-        interaction
-            .context
-            .timing
-            .end_step("policy.evaluate", start);
-        Ok(requests.map(|_| decisions.next().unwrap_or_else(PolicyDecision::none)))
-    }
-
-    /// Evaluates several policy requests in one batch, without recording them.
-    pub fn evaluate_all(
-        &self,
-        principal: &Principal,
-        requests: &[PolicyRequest<'_>],
-    ) -> Result<Vec<PolicyDecision>, Failure> {
-        let _span = tracing::debug_span!("policy.evaluate", asks = requests.len()).entered();
-        self.policy.judge(principal, requests)
-    }
-
+impl Authorizer<'_> {
     /// Returns the decision that allows `request`. `resource_name` appears in a denial.
-    pub fn check_policy(
-        &self,
-        interaction: &Interaction,
+    pub fn check(
+        self,
+        context: &AuditContext,
         principal: &Principal,
         request: PolicyRequest<'_>,
         resource_name: &str,
     ) -> Result<PolicyDecision, Refusal> {
         let action = request.action;
-        let [decision] = self.evaluate(interaction, principal, [request])?;
+        let [decision] = self.evaluate(context, principal, [request])?;
         unless_denied(decision, principal, action, resource_name)
     }
 
-    /// Like [`Self::check_policy`], and keeps the decision for the audit event.
-    pub fn authorize(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        request: PolicyRequest<'_>,
-        resource_name: &str,
-    ) -> Result<(), Failure> {
-        interaction.record(self.check_policy(interaction, principal, request, resource_name))
-    }
-
-    /// Returns the decision that allows `action` on `agent`.
-    pub(super) fn check_agent_policy(
-        &self,
-        interaction: &Interaction,
+    /// Returns the decision that allows `action` on `agent`. An agent that the caller may not list
+    /// is reported as unknown.
+    pub(crate) fn check_agent(
+        self,
+        context: &AuditContext,
         principal: &Principal,
         agent: &Agent,
         action: Action,
     ) -> Result<PolicyDecision, Refusal> {
         let requests =
-            [Action::List, action].map(|it| PolicyRequest::new(it, Resource::Agent(agent)));
-        let [list, decision] = self.evaluate(interaction, principal, requests)?;
+            [Action::List, action].map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
+        let [list, decision] = self.evaluate(context, principal, requests)?;
         if !list.allowed {
             return Err(Refusal::hiding(list, &agent.name));
         }
         unless_denied(decision, principal, action, &agent.name)
     }
 
-    /// Fails unless the caller may perform `action` on `agent`, and keeps the decision for the audit
-    /// event. An agent that the caller may not list is reported as unknown.
-    pub fn authorize_agent(
-        &self,
-        interaction: &mut Interaction,
+    /// Returns the agent that `target` names, if the caller may list it.
+    pub(crate) fn find_visible(
+        self,
+        catalog: &dyn Catalog,
+        context: &AuditContext,
         principal: &Principal,
-        agent: &Agent,
-        action: Action,
-    ) -> Result<(), Failure> {
-        interaction.record(self.check_agent_policy(interaction, principal, agent, action))
+        target: &Target,
+    ) -> Result<(Arc<Agent>, PolicyDecision), Refusal> {
+        let Target::Agent(name) = target else {
+            return Err(bug().into());
+        };
+        let directory = catalog.directory();
+        let agent = directory.agent(name).ok_or_else(|| unknown(name))?;
+        let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
+        match self.evaluate(context, principal, [request])? {
+            [decision] if decision.allowed => Ok((Arc::clone(agent), decision)),
+            [decision] => Err(Refusal::hiding(decision, name)),
+        }
+    }
+
+    /// Evaluates policy requests in one batch, as a span of the call.
+    pub(crate) fn evaluate<const N: usize>(
+        self,
+        context: &AuditContext,
+        principal: &Principal,
+        requests: [PolicyRequest<'_>; N],
+    ) -> Result<[PolicyDecision; N], Failure> {
+        let start = context.timing.start_step();
+        let mut decisions = self.evaluate_all(principal, &requests)?.into_iter();
+        context.timing.end_step("policy.evaluate", start);
+        Ok(requests.map(|_| decisions.next().unwrap_or_else(PolicyDecision::none)))
+    }
+
+    /// Evaluates several policy requests in one batch.
+    pub fn evaluate_all(
+        self,
+        principal: &Principal,
+        requests: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure> {
+        let _span = tracing::debug_span!("policy.evaluate", asks = requests.len()).entered();
+        self.0.judge(principal, requests)
+    }
+
+    /// Whether any policy reads a tool, prompt or resource.
+    pub(crate) fn has_tool_rules(self) -> bool {
+        self.0.has_tool_rules()
     }
 }
 
@@ -177,11 +135,45 @@ pub fn denied(
 
 /// Names the caller that a decision denies, as the subject of a sentence.
 pub(crate) fn denied_caller(principal: &Principal, decision: Option<&PolicyDecision>) -> String {
-    let name = principal.name();
-    let origin = principal.origin().name();
+    let name = principal.display_name();
+    let origin = principal.origin().display_name();
     if decision.is_some_and(|decision| decision.denies_origin) {
         format!("`{origin}`, on whose behalf `{name}` calls,")
     } else {
         format!("`{name}`")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_path::admission::fakes::*;
+
+    fn check(forbidden: Option<Action>) -> Result<PolicyDecision, Refusal> {
+        let context = context(&send(message()), &[ada()]);
+        Authorizer(&FakePolicy(forbidden)).check_agent(&context, &ada(), &agent(), Action::Invoke)
+    }
+
+    #[test]
+    fn a_permitted_call_passes_with_its_policy() {
+        assert_eq!(&*check(None).unwrap().policy, "yes");
+    }
+
+    #[test]
+    fn a_denial_names_the_caller_as_people_know_her() {
+        let refusal = check(Some(Action::Invoke)).unwrap_err();
+        assert_eq!(refusal.policy(), Some("no"));
+        assert_eq!(
+            refusal.failure.message,
+            "`ada@example.com` may not invoke `helper`"
+        );
+    }
+
+    #[test]
+    fn an_agent_that_may_not_be_listed_is_unknown() {
+        assert_eq!(
+            check(Some(Action::List)).unwrap_err().failure,
+            unknown(AGENT)
+        );
     }
 }

@@ -1,84 +1,96 @@
-//! Runs request reflexes before and after routing, and applies the rate limits they set.
+//! Runs request reflexes before and after routing.
 
+use super::items::{Items, note_item};
 use crate::request_path::operation_facts::message_of;
-use crate::request_path::{Exchange, Interaction, Refusal};
-use kgents_codecs::reply::RETRY_AFTER_FACT;
-use kgents_directory::Agent;
-use kgents_ports::PolicyDecision;
-use kgents_ports::Rule;
-use kgents_ports::blocking;
+use crate::request_path::{AuditContext, Refusal};
 use kgents_ports::principal::Principal;
-use kgents_ports::{InterceptedCall, LimitedCall, RouteOverride, RuleDenial, Verdict};
+use kgents_ports::{
+    Audit, Budget, Catalog, InterceptedCall, Interceptor, Masks, PolicyDecision, RouteOverride,
+    Rule, RuleDenial, Verdict, blocking,
+};
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 
-/// How many times a request waits for a lease renewal. Other requests may use up a renewal first.
-pub(crate) const LEASE_ATTEMPTS: usize = 8;
+/// The inputs of the reflex steps.
+pub(crate) struct Reflexes<'a> {
+    pub interceptor: &'a dyn Interceptor,
+    /// A reflex can read how much of the caller's budget is left.
+    pub budget: &'a dyn Budget,
+    /// A reflex can use the log's keyed hash.
+    pub audit: &'a dyn Audit,
+    /// Finds a message's skill, on the blocking pool.
+    pub catalog: &'a Arc<dyn Catalog>,
+    /// Finds a message's tool, among those that the caller may use.
+    pub items: Items<'a>,
+}
 
-impl Exchange {
+/// What the reflexes of one call keep between their runs.
+#[derive(Default)]
+pub(crate) struct ReflexState {
+    /// The values that they have masked in the request.
+    pub masks: Option<Arc<Masks>>,
+    /// Whether this is the run of a call that has waited for approval.
+    pub is_resumed: bool,
+}
+
+impl Reflexes<'_> {
     /// Runs the reflexes that see a request before it is routed. `model` is the model that it names.
-    pub(super) fn check_request_reflexes(
+    pub fn check_request(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
+        state: &mut ReflexState,
         principal: &Principal,
         call: &Call,
         model: Option<&str>,
     ) -> Result<Verdict, Refusal> {
         let intercepted = InterceptedCall {
             model,
-            ..self.intercepted(interaction, principal, call)
+            ..self.intercepted(context, state, principal, call)
         };
         let mut verdict = self.interceptor.run_pre_route_rules(&intercepted);
-        interaction.note_verdict(&mut verdict);
+        state.note_verdict(context, &mut verdict);
         let Some(denial) = verdict.refused else {
             return Ok(verdict);
         };
         // An agent hidden from the caller is reported as unknown, not as denied by a reflex.
         if matches!(call.target, Target::Agent(_)) {
-            self.find_visible(interaction, principal, &call.target)?;
+            let authorizer = self.items.authorizer;
+            authorizer.find_visible(&**self.catalog, context, principal, &call.target)?;
         }
         Err(denial.into())
     }
 
-    /// Runs those reflexes for an operation that needs no admission, and records a denial.
-    pub fn run_pre_route_rules(
+    /// Runs the reflexes that guard the call's target, however it was chosen, and returns the call if
+    /// they changed it. Their route overrides are ignored, as they are when the caller names the agent.
+    pub async fn check_target(
         &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        call: &Call,
-    ) -> Result<Verdict, Failure> {
-        let checked = self.check_request_reflexes(interaction, principal, call, None);
-        checked.map_err(|refusal| interaction.refuse(refusal))
-    }
-
-    /// Runs the reflexes that guard the interaction's target, however it was chosen, and returns the
-    /// call if they changed it. Their route overrides are ignored, as they are when the caller names the
-    /// agent.
-    pub async fn check_target_reflexes(
-        &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
+        state: &mut ReflexState,
         principal: &Principal,
         call: &Call,
     ) -> Result<Option<Box<Call>>, Refusal> {
-        let target = interaction.context.action.target.clone();
+        let target = context.action.target.clone();
         let skill = if self.interceptor.needs_skill(principal, call, &target) {
             Some(self.routed_skill(call, &target).await?)
         } else {
             None
         };
-        let server = self.catalog.directory().agent(&target).cloned();
+        let agent = self.catalog.directory().agent(&target).cloned();
         let mut named = None;
-        if let Some((server, message)) = server
-            .filter(|it| it.card.is_server())
-            .zip(message_of(call))
+        if let Some(server) = agent.filter(|agent| agent.card.is_server())
+            && let Some(message) = message_of(call)
             && self.interceptor.needs_tool(principal, call, &target)
         {
             // Boxed, so that it does not enlarge the future of every message.
-            let naming = self.name_tool(interaction, principal, &server, call, message);
-            named = Some(Box::new(Box::pin(naming).await?));
+            let naming = Box::pin(
+                self.items
+                    .name_tool(context, principal, &server, call, message),
+            );
+            let call = naming.await.map_err(|failure| context.refusal(failure))?;
+            named = Some(Box::new(call));
         }
         let call = named.as_deref().unwrap_or(call);
-        let changed = self.check_post_route_rules(interaction, principal, call, &target, skill)?;
+        let changed = self.check_post_route(context, state, principal, call, &target, skill)?;
         Ok(changed.or(named))
     }
 
@@ -91,7 +103,7 @@ impl Exchange {
             Operation::Route(route) => route.text.clone(),
             _ => return Ok(None),
         };
-        let catalog = Arc::clone(&self.catalog);
+        let catalog = Arc::clone(self.catalog);
         let agent = agent.to_owned();
         blocking(move || {
             let directory = catalog.directory();
@@ -113,9 +125,10 @@ impl Exchange {
 
     /// Runs the post-route reflexes, and returns the call if they changed it. `skill` is set if a reflex
     /// has waited for routing to choose one.
-    pub(crate) fn check_post_route_rules(
+    pub fn check_post_route(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
+        state: &mut ReflexState,
         principal: &Principal,
         call: &Call,
         agent: &str,
@@ -123,69 +136,51 @@ impl Exchange {
     ) -> Result<Option<Box<Call>>, RuleDenial> {
         let intercepted = InterceptedCall {
             is_skill_routed: skill.is_some(),
-            ..self.intercepted(interaction, principal, call)
+            ..self.intercepted(context, state, principal, call)
         };
         let mut verdict =
-            (self.interceptor).run_post_route_rules(&intercepted, agent, skill.flatten());
-        interaction.note_verdict(&mut verdict);
+            self.interceptor
+                .run_post_route_rules(&intercepted, agent, skill.flatten());
+        state.note_verdict(context, &mut verdict);
         verdict.refused.map_or(Ok(verdict.changed), Err)
     }
 
     /// Describes a call of an agent to the reflexes.
-    pub(crate) fn intercepted<'a>(
+    pub fn intercepted<'a>(
         &'a self,
-        interaction: &'a Interaction,
+        context: &'a AuditContext,
+        state: &'a ReflexState,
         principal: &'a Principal,
         call: &'a Call,
     ) -> InterceptedCall<'a> {
         InterceptedCall {
             who: principal,
             call,
-            lineage: &interaction.context.caller.lineage,
-            event: &interaction.context.event,
+            lineage: &context.caller.lineage,
+            event: &context.event,
             model: None,
             task_tool: None,
             is_skill_routed: false,
-            budget: &*self.budget,
-            audit: &*self.audit,
-            masks: interaction.masks.as_ref(),
+            budget: self.budget,
+            audit: self.audit,
+            masks: state.masks.as_ref(),
         }
     }
+}
 
-    /// Fails with `RateLimited` if the call exceeds a limit that a reflex has set.
-    pub(crate) async fn check_rate_limit(
-        &self,
-        principal: &Principal,
-        target: LimitedCall<'_>,
-    ) -> Result<(), Refusal> {
-        let mut checked = self.interceptor.check_rate_limit(target, principal);
-        for _ in 0..LEASE_ATTEMPTS {
-            let throttled = checked.as_ref().err();
-            let Some(replenishing) =
-                throttled.and_then(|throttled| self.interceptor.replenish(throttled))
-            else {
-                break;
-            };
-            if !replenishing.await {
-                break;
-            }
-            checked = self.interceptor.check_rate_limit(target, principal);
+impl ReflexState {
+    /// Moves the matches of a verdict to the audit event. The event names an MCP request's item, and so
+    /// must name it as the reflexes changed it.
+    fn note_verdict(&mut self, context: &mut AuditContext, verdict: &mut Verdict) {
+        // An approved call was changed before it was held, and runs as the approver saw it.
+        verdict.changed.take_if(|_| self.is_resumed);
+        self.masks = verdict.masks.take();
+        context.processing.reflexes.append(&mut verdict.matches);
+        if let Some(call) = &verdict.changed
+            && let Operation::Mcp(request) = &call.operation
+        {
+            note_item(context, request);
         }
-        let Err(throttled) = checked else {
-            return Ok(());
-        };
-        let seconds = throttled.wait.as_millis().div_ceil(1_000).max(1);
-        let (LimitedCall::Message(target)
-        | LimitedCall::Tool { agent: target, .. }
-        | LimitedCall::Model(target)) = target;
-        let message = format!(
-            "the rule `{}` is rate-limiting requests to `{target}`",
-            throttled.reflex
-        );
-        let failure = Failure::new(FailureKind::RateLimited, message)
-            .hint(format!("try again in {seconds} s"))
-            .fact(RETRY_AFTER_FACT, seconds.to_string());
-        Err(Refusal::new(reflex_decision(&throttled.reflex), failure))
     }
 }
 
@@ -194,45 +189,6 @@ pub fn rule(route_override: &RouteOverride) -> Rule<'_> {
     Rule {
         name: &route_override.reflex,
         agent: &route_override.agent,
-    }
-}
-
-/// Describes a call to the rate limits, once its target and its tool are known.
-pub(super) fn limited<'a>(
-    interaction: &'a Interaction,
-    agent: Option<&'a Arc<Agent>>,
-) -> LimitedCall<'a> {
-    match (agent, &interaction.context.action.tool) {
-        (None, _) => LimitedCall::Model(interaction.model().unwrap_or_default()),
-        (Some(agent), None) => LimitedCall::Message(&agent.name),
-        (Some(agent), Some(tool)) => LimitedCall::Tool {
-            agent: &agent.name,
-            tool,
-        },
-    }
-}
-
-impl Interaction {
-    /// Moves the matches of a verdict to the audit event. The event names an MCP request's item, and so
-    /// must name it as the reflexes changed it.
-    fn note_verdict(&mut self, verdict: &mut Verdict) {
-        // An approved call was changed before it was held, and runs as the approver saw it.
-        verdict.changed.take_if(|_| self.is_resumed);
-        self.masks = verdict.masks.take();
-        self.context
-            .processing
-            .reflexes
-            .append(&mut verdict.matches);
-        if let Some(Operation::Mcp(request)) = verdict.changed.as_ref().map(|call| &call.operation)
-        {
-            Exchange::note_item(self, request);
-        }
-    }
-
-    /// The model or alias that a model call is for, once it is resolved.
-    pub(crate) fn model(&self) -> Option<&str> {
-        let inference = self.context.processing.inference.as_ref()?;
-        Some(inference.alias.as_ref().unwrap_or(&inference.model))
     }
 }
 
@@ -253,5 +209,80 @@ pub(crate) fn reflex_decision(reflex: &str) -> PolicyDecision {
         checked: Arc::new([Arc::clone(&policy)]),
         policy,
         ..PolicyDecision::none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_path::admission::fakes::*;
+    use kgents_ports::Action;
+    use kgents_types::Message;
+
+    /// The results of both steps, which are the call if a reflex has changed it.
+    async fn check(
+        verdict: Verdict,
+        forbidden: Option<Action>,
+    ) -> [Result<Option<Box<Call>>, Refusal>; 2] {
+        let ports = ItemPorts {
+            policy: FakePolicy(forbidden),
+            ..ItemPorts::default()
+        };
+        let catalog: Arc<dyn Catalog> = Arc::new(FakeCatalog::default());
+        let reflexes = Reflexes {
+            interceptor: &FakeInterceptor {
+                verdict,
+                throttled: None,
+            },
+            budget: &FakeBudget,
+            audit: &FakeAudit::default(),
+            catalog: &catalog,
+            items: ports.items(),
+        };
+        let call = send(message());
+        let context = &mut context(&call, &[ada()]);
+        let state = &mut ReflexState::default();
+        let request = reflexes.check_request(context, state, &ada(), &call, None);
+        let target = reflexes.check_target(context, state, &ada(), &call).await;
+        [request.map(|verdict| verdict.changed), target]
+    }
+
+    fn denial() -> Verdict {
+        let denial = RuleDenial {
+            reflex: "guard".into(),
+            reason: "not today".to_owned(),
+        };
+        Verdict {
+            refused: Some(denial),
+            ..Verdict::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_call_passes_as_a_reflex_has_changed_it() {
+        let changed = Some(Box::new(send(Message {
+            text: "masked".to_owned(),
+            ..message()
+        })));
+        let verdict = Verdict {
+            changed: changed.clone(),
+            ..Verdict::default()
+        };
+        for result in check(verdict, None).await {
+            assert_eq!(result.unwrap(), changed);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_denial_names_its_reflex() {
+        for result in check(denial(), None).await {
+            assert_eq!(result.unwrap_err().policy(), Some("reflex:guard"));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_reflex_does_not_reveal_a_hidden_agent() {
+        let [request, _] = check(denial(), Some(Action::List)).await;
+        assert_eq!(request.unwrap_err().failure.kind, FailureKind::UnknownAgent);
     }
 }

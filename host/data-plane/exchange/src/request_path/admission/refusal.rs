@@ -10,6 +10,7 @@ const POLICY_CHARS_MAX: usize = 256;
 
 /// The caller's failure, and the decision for the audit event.
 /// [`Interaction::refuse`](crate::Interaction::refuse) records it.
+#[derive(Debug)]
 pub struct Refusal {
     pub(crate) failure: Failure,
     /// The decision, and whether it hides the target from the caller.
@@ -30,6 +31,12 @@ impl Refusal {
             ..PolicyDecision::none()
         };
         Self::new(decision, failure)
+    }
+
+    /// The policy or rule that has refused the call, if one has.
+    pub(crate) fn policy(&self) -> Option<&str> {
+        let (decision, _) = self.decision.as_deref()?;
+        (!decision.allowed).then_some(&*decision.policy)
     }
 
     /// Names the denying policy in the failure, for [`Self::by_other_end`].

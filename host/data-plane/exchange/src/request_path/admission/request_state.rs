@@ -3,12 +3,11 @@
 //! caller, server and state, and checks it on the way back. Nothing is stored, so a state
 //! survives a restart. The sealed state also names the replica that issued it.
 
-use crate::request_path::Exchange;
 use kgents_directory::Agent;
 use kgents_ports::affinity::ReplicaId;
-use kgents_ports::bug;
 use kgents_ports::ownership::{caller, session};
 use kgents_ports::principal::Principal;
+use kgents_ports::{Audit, bug};
 use kgents_types::{Call, Failure, FailureKind, McpCall, Operation, Payload};
 
 const STATE: &str = "requestState";
@@ -18,61 +17,60 @@ const SEPARATOR: char = '.';
 /// the same server's replicas.
 const REPLICA_SEPARATOR: char = '~';
 
-impl Exchange {
-    /// Returns an MCP request as its server gets it: with the server's own `requestState`, and a
-    /// session key that includes the caller. Also returns the replica that issued the state.
-    pub(super) fn open_request_state(
-        &self,
-        principal: &Principal,
-        server: &Agent,
-        call: &Call,
-    ) -> Result<(Call, Option<ReplicaId>), Failure> {
-        let Operation::Mcp(request) = &call.operation else {
-            return Err(bug());
-        };
-        let mut seal = self.seal(principal, server, None);
-        let operation = Operation::Mcp(McpCall {
-            params: seal.open(&request.params)?,
-            session: session(principal, &request.session),
-            ..request.clone()
-        });
-        Ok((
-            Call {
-                operation,
-                ..call.clone()
-            },
-            seal.replica,
-        ))
-    }
+/// Returns an MCP request as its server gets it: with the server's own `requestState`, and a
+/// session key that includes the caller. Also returns the replica that issued the state. `audit` has
+/// the key of the hash.
+pub(super) fn open(
+    audit: &dyn Audit,
+    principal: &Principal,
+    server: &Agent,
+    call: &Call,
+) -> Result<(Call, Option<ReplicaId>), Failure> {
+    let Operation::Mcp(request) = &call.operation else {
+        return Err(bug());
+    };
+    let mut seal = seal_of(audit, principal, server, None);
+    let operation = Operation::Mcp(McpCall {
+        params: seal.open(&request.params)?,
+        session: session(principal, &request.session),
+        ..request.clone()
+    });
+    Ok((
+        Call {
+            operation,
+            ..call.clone()
+        },
+        seal.replica,
+    ))
+}
 
-    /// Signs the `requestState` in a message from a replica of `server`, if it has one.
-    pub(crate) fn seal_request_state(
-        &self,
-        principal: &Principal,
-        server: &Agent,
-        replica: Option<ReplicaId>,
-        message: Payload,
-    ) -> Payload {
-        // Avoids parsing the many messages that have no state.
-        if std::str::from_utf8(message.as_bytes()).is_ok_and(|text| text.contains(STATE)) {
-            self.seal(principal, server, replica).close(message)
-        } else {
-            message
-        }
+/// Signs the `requestState` in a message from a replica of `server`, if it has one.
+pub(crate) fn close(
+    audit: &dyn Audit,
+    principal: &Principal,
+    server: &Agent,
+    replica: Option<ReplicaId>,
+    message: Payload,
+) -> Payload {
+    // Avoids parsing the many messages that have no state.
+    if std::str::from_utf8(message.as_bytes()).is_ok_and(|text| text.contains(STATE)) {
+        seal_of(audit, principal, server, replica).close(message)
+    } else {
+        message
     }
+}
 
-    fn seal(
-        &self,
-        principal: &Principal,
-        server: &Agent,
-        replica: Option<ReplicaId>,
-    ) -> Seal<impl Fn(&[u8]) -> String> {
-        Seal {
-            caller: caller(principal),
-            server: server.name.clone(),
-            replica,
-            hash: |bytes: &[u8]| self.audit.input_hash(bytes).into(),
-        }
+fn seal_of(
+    audit: &dyn Audit,
+    principal: &Principal,
+    server: &Agent,
+    replica: Option<ReplicaId>,
+) -> Seal<impl Fn(&[u8]) -> String> {
+    Seal {
+        caller: caller(principal),
+        server: server.name.clone(),
+        replica,
+        hash: |bytes: &[u8]| audit.input_hash(bytes).into(),
     }
 }
 
@@ -134,6 +132,7 @@ impl<H: Fn(&[u8]) -> String> Seal<H> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request_path::admission::fakes::*;
     use serde_json::json;
 
     fn seal(caller: &str, server: &str) -> Seal<fn(&[u8]) -> String> {
@@ -179,5 +178,19 @@ mod tests {
             let closed = seal.close(plain.clone());
             assert_eq!(seal.open(&closed).unwrap(), plain);
         }
+    }
+
+    #[test]
+    fn a_call_passes_without_a_state_or_with_its_callers_own() {
+        let audit = FakeAudit::default();
+        let response = Payload::of(&json!({ "result": { "requestState": "s" } }));
+        let response = close(&audit, &ada(), &agent(), None, response);
+        let sealed = serde_json::from_slice(response.member("result").unwrap().as_bytes()).unwrap();
+        let passes =
+            |principal, params| open(&audit, &principal, &agent(), &call_tool(params)).is_ok();
+        let stateless = json!({});
+        assert!(passes(user("eve"), &stateless));
+        assert!(passes(ada(), &sealed));
+        assert!(!passes(user("eve"), &sealed));
     }
 }

@@ -5,12 +5,15 @@ use kgents_ports::ownership::{TaskOwner, caller};
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, DATA_CLASS_HEADER, Operation, Target};
 
+use crate::request_path::admission::owner::owner_of;
 use crate::request_path::{Exchange, Presented};
 
 /// The task that a message continues.
 pub(crate) fn task_of(call: &Call) -> Option<&str> {
     match &call.operation {
-        Operation::SendMessage(it) | Operation::StreamMessage(it) => it.task_id.as_deref(),
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+            message.task_id.as_deref()
+        }
         _ => None,
     }
 }
@@ -30,7 +33,7 @@ impl Exchange {
         };
         let agent = match &call.target {
             Target::Agent(name) => self.router.by_name(name).map(|found| found.0),
-            Target::Mesh => self.owner_of(principal, task),
+            Target::Mesh => owner_of(&*self.catalog, principal, task),
         };
         // Admission refuses the call, with the reason.
         let Ok(agent) = agent else {
@@ -40,7 +43,7 @@ impl Exchange {
         let inherited = &mut presented.inherited;
         let earlier = calls.of_task(&agent.name, task);
         let earlier = earlier
-            .filter(|it| it.hop.callers.last().map(Principal::svid) == Some(principal.svid()));
+            .filter(|call| call.hop.callers.last().map(Principal::svid) == Some(principal.svid()));
         let Some(earlier) = earlier else {
             // The owner's record outlasts the chain, and sidecars can read it.
             let key = TaskOwner::new(agent.name.clone(), task.to_owned(), caller(principal));
@@ -89,7 +92,8 @@ impl Exchange {
         let is_added = !had_class && self.delegation.role == Role::Outbound;
         let declaring = principal.data_class().filter(|_| is_added).map(|class| {
             let mut call = Box::new(call.clone());
-            (call.headers).push((DATA_CLASS_HEADER.to_owned(), class.to_owned()));
+            call.headers
+                .push((DATA_CLASS_HEADER.to_owned(), class.to_owned()));
             call
         });
         (principal, declaring)

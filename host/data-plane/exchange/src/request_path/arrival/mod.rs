@@ -7,6 +7,8 @@ pub(crate) mod shared_session;
 mod unauthenticated;
 pub(crate) mod unauthenticated_limit;
 
+use crate::request_path::admission::chain::check_arriving;
+use crate::request_path::admission::{conversation, owner};
 use crate::request_path::dispatch::Performed;
 use crate::request_path::response::reauthorize::Credential;
 use crate::request_path::{
@@ -152,16 +154,23 @@ impl Exchange {
         let (mut hop, mut presented) = self.find_chain(&principal, &credential, call).await;
         let (caller, declaring) = self.inherit(principal, call, &mut presented);
         let call = declaring.as_deref().unwrap_or(call);
-        let caller =
-            self.find_conversation(caller, call, &mut hop, presented.conversation.as_deref());
+        let caller = conversation::find(
+            &*self.catalog,
+            self.delegation.role,
+            caller,
+            call,
+            &mut hop,
+            presented.conversation.as_deref(),
+        );
         let constrained = self.constrain(&mut hop, &caller, call);
         let principal = self.acting(caller.clone(), &hop);
-        hop.has_own_references =
-            self.delegation.role == Role::Outbound && self.has_own_references(&principal, call);
+        hop.has_own_references = self.delegation.role == Role::Outbound
+            && owner::has_own_references(&*self.catalog, &principal, call);
         let mut interaction = self.begin(&principal, call, &hop);
         interaction.context.caller.lineage = lineage;
         interaction.context.caller.event = caller_event;
         self.join(&mut interaction.context, (hop, caller), presented);
+        log_authenticated(&interaction.context, &principal, &credential);
         let mut ready = self
             .check_arrival(&mut interaction, credential, call)
             .and(constrained);
@@ -193,11 +202,11 @@ impl Exchange {
 
     fn begin(&self, principal: &Principal, call: &Call, hop: &Hop) -> Interaction {
         let input_hash = self.audit.input_hash(input(&call.operation));
-        let who = Some(principal.clone());
+        let principal = Some(principal.clone());
         let now_ms = self.clock.now_ms();
         let parent = hop.traceparent.as_deref();
         let random = self.random.as_ref();
-        let context = AuditContext::open(call, parent, who, input_hash, now_ms, random);
+        let context = AuditContext::open(call, parent, principal, input_hash, now_ms, random);
         Interaction::begin(self, context)
     }
 
@@ -209,11 +218,14 @@ impl Exchange {
         call: &Call,
     ) -> Result<(), Failure> {
         if let Some(activity) = &mut interaction.context.timing.activity
-            && let Some(forwarded) = (credential.peer.as_ref()).and_then(|it| it.activity.as_ref())
+            && let Some(forwarded) = credential
+                .peer
+                .as_ref()
+                .and_then(|peer| peer.activity.as_ref())
         {
             activity.clone_from(forwarded);
         }
-        interaction.is_resumed = credential.is_resumed;
+        interaction.reflex_state.is_resumed = credential.is_resumed;
         let ready = if credential.is_stale {
             Err(interaction.refuse(shared_session::refusal(call)))
         } else {
@@ -221,11 +233,25 @@ impl Exchange {
         };
         interaction.reauthorization =
             Reauthorization::of(self, &interaction.context, call, credential);
-        match self.check_arriving_chain(&interaction.context) {
+        match check_arriving(self.delegation.role, &interaction.context) {
             Ok(()) => ready,
             Err(refusal) => Err(interaction.refuse(refusal)),
         }
     }
+}
+
+fn log_authenticated(context: &AuditContext, principal: &Principal, credential: &Credential) {
+    tracing::debug!(
+        event = %context.event,
+        method = context.action.method.label(),
+        caller = &*principal.display_name(),
+        kind = principal.kind().name(),
+        credential = credential.name(),
+        api_key = principal.api_key(),
+        on_behalf_of = principal.chain().map(|chain| chain.origin.display_name()).as_deref(),
+        invalid_chain = context.caller.presented.invalid.map(|invalid| invalid.code()),
+        "authenticated a caller"
+    );
 }
 
 /// The failure for a push notification whose secret matches no task.

@@ -12,14 +12,15 @@ impl Exchange {
     /// Counts a request without auditing it.
     pub(crate) fn refuse(&self, failure: Failure) -> Reply {
         let code = failure.kind.code();
+        tracing::debug!(code, "refused a request without an audit event");
         self.metrics.refused.get_or_create(&Refused { code }).inc();
         Reply::plain(Err(failure))
     }
 
-    /// Refuses a caller, with an audit event up to a rate. `who` is `None` if it is unauthenticated.
+    /// Refuses a caller, with an audit event up to a rate. `principal` is `None` if it is unauthenticated.
     pub(crate) async fn refuse_at_rate(
         &self,
-        who: Option<Principal>,
+        principal: Option<Principal>,
         call: &Call,
         failure: Failure,
     ) -> Reply {
@@ -30,7 +31,7 @@ impl Exchange {
         let mut audit_context = AuditContext::open(
             call,
             None,
-            who,
+            principal,
             input_hash,
             self.clock.now_ms(),
             self.random.as_ref(),
@@ -40,6 +41,7 @@ impl Exchange {
             .iter()
             .find(|(name, _)| name == API_KEY_FACT);
         audit_context.caller.api_key = api_key.map(|(_, id)| id.clone());
+        tracing::debug!(event = %audit_context.event, code = failure.kind.code(), is_authenticated = audit_context.caller.principal.is_some(), "refused a caller");
         let mut interaction = Interaction::begin(self, audit_context);
         interaction.context.decision.left_out = left_out;
         interaction.finish(Err(failure)).await

@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use tracing::{Instrument, Span};
+use tracing::{Instrument, Span, debug};
 
 /// How long to keep waiting for an agent's response, from when the message was sent.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
@@ -125,7 +125,8 @@ async fn send_owned_message(message: OwnedMessage) -> Result<Response, Failure> 
             ..message.affinity
         },
     };
-    let answer = (message.upstream)
+    let answer = message
+        .upstream
         .send_operation(&message.agent, &message.operation, &call_context)
         .await?;
     Ok(Response {
@@ -173,7 +174,7 @@ impl Drop for SentMessage<'_> {
             .detached_calls
             .acquire(caller(self.principal), self.bytes)
         else {
-            let caller = self.principal.name();
+            let caller = &*self.principal.display_name();
             let agent = &self.agent.name;
             tracing::warn!(
                 caller,
@@ -193,7 +194,15 @@ impl Drop for SentMessage<'_> {
             open_call: self.interaction.open_call.clone(),
             _slot: slot,
         };
-        runtime.spawn(detached.wait(pending));
+        // A clone of the call's own span would keep that open until the agent answers.
+        let span = self.interaction.context.log_span();
+        span.in_scope(|| {
+            debug!(
+                agent = self.agent.name,
+                "detached a call whose caller has stopped waiting"
+            )
+        });
+        runtime.spawn(detached.wait(pending).instrument(span));
     }
 }
 
@@ -217,7 +226,7 @@ impl DetachedCall {
         let response = tokio::select! {
             biased;
             () = self.exchange.stopped() => {
-                let caller = self.principal.name();
+                let caller = &*self.principal.display_name();
                 let agent = &self.agent.name;
                 tracing::warn!(caller, agent, "shutting down before a late response arrived; any task the agent started \
                      is lost");
@@ -225,6 +234,11 @@ impl DetachedCall {
             }
             response = pending => response,
         };
+        debug!(
+            agent = self.agent.name,
+            code = response.as_ref().err().map(|failure| failure.kind.code()),
+            "a detached call has ended"
+        );
         if let Ok(response) = response
             && let Answer::Once(answer) = response.answer
         {

@@ -4,17 +4,19 @@
 //! Each attempt is an interaction of its own, with its own policy decision, reservation and audit
 //! event. All attempts share one trace id and one deadline.
 
-use crate::request_path::admission::target::AgentCall;
+use super::agent_call::AgentCall;
 use crate::request_path::{AuditContext, Done, Exchange, Interaction};
 use kgents_directory::{Agent, Status};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource, Route};
+use kgents_types::audit::RoutingMethod;
 use kgents_types::{Call, Failure, FailureKind, Message};
 use std::sync::Arc;
+use tracing::{Instrument as _, debug};
 
 /// The maximum number of twins tried per message. It bounds the retry load during an outage.
 const TWINS_MAX: usize = 3;
-const METHOD: &str = "federated";
+
 const DEGRADED: &str =
     "the chosen agent cannot be reached, so its twin in another cluster took over";
 
@@ -50,11 +52,21 @@ impl Exchange {
         let Some(agent) = route.agent.take() else {
             return Err(failure);
         };
-        (route.method, route.degraded) = (METHOD, Some(DEGRADED));
+        route.method = RoutingMethod::Federated;
+        route.degraded = Some(DEGRADED);
         for twin in self.twins(principal, &agent)? {
             failure = interaction.fail_response_rules(failure);
             interaction.fail(&failure)?;
-            *interaction = self.next_attempt(interaction, call);
+            let next = self.next_attempt(interaction, call);
+            debug!(
+                event = %interaction.context.event,
+                next_event = %next.context.event,
+                agent = %interaction.context.action.target,
+                twin = twin.name,
+                code = failure.kind.code(),
+                "failing over to a twin in another cluster"
+            );
+            *interaction = next;
             if let Some(subject) = principal.subject() {
                 self.note_subject(&mut interaction.context, subject, call)
                     .await?;
@@ -62,11 +74,17 @@ impl Exchange {
             route.agent = Some(Arc::clone(&twin));
             self.decided(interaction, principal, &message.text, &route);
             let mut callee = AgentCall::new(self, principal, call, Some(twin));
-            match self.admit_and_forward(interaction, &mut callee).await {
+            let span = interaction.context.log_span();
+            match self
+                .admit_and_forward(interaction, &mut callee)
+                .instrument(span)
+                .await
+            {
                 Err(next) if is_outage(&next) => failure = next,
                 result => return result,
             }
         }
+        debug!(event = %interaction.context.event, agent = agent.name, "no twin is left to fail over to");
         Err(failure)
     }
 
@@ -88,7 +106,7 @@ impl Exchange {
             let requests = [Action::List, Action::Route, Action::Invoke]
                 .map(|action| PolicyRequest::new(action, Resource::Agent(twin)));
             let decisions = self.evaluate_all(principal, &requests)?;
-            if decisions.iter().filter(|one| one.allowed).count() == requests.len() {
+            if decisions.iter().filter(|decision| decision.allowed).count() == requests.len() {
                 twins.push(Arc::clone(twin));
             }
         }

@@ -4,6 +4,7 @@
 //! session is recorded as a conversation.
 
 use crate::request_path::Exchange;
+use crate::request_path::admission::conversation;
 use kgents_directory::Agent;
 use kgents_ports::affinity::{Affinity, hash};
 use kgents_ports::ownership::{MCP_SESSION, TaskOwner, caller};
@@ -39,7 +40,7 @@ impl Exchange {
         let key = conversation
             .filter(|_| !self.upstream.replicas(agent, operation).is_empty())
             .and_then(|id| {
-                let owner = self.conversation_owner(principal, &agent.name, id).ok()?;
+                let owner = conversation::owner(&*self.catalog, principal, &agent.name, id).ok()?;
                 TaskOwner::of_conversation(&agent.name, id, owner)
             });
         if let Some(key) = key {
@@ -53,7 +54,8 @@ impl Exchange {
             {
                 let tasks = message.reference_task_ids.iter();
                 let callers = [principal, principal.origin()];
-                (tasks.flat_map(|task| callers.map(|it| self.task_affinity(it, agent, task))))
+                tasks
+                    .flat_map(|task| callers.map(|caller| self.task_affinity(caller, agent, task)))
                     .find(|referenced| referenced.home.is_some())
                     .unwrap_or(affinity)
             }

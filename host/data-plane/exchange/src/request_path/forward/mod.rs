@@ -1,13 +1,15 @@
 //! Admits an A2A message or an MCP request, and forwards it to its agent.
 
+mod agent_call;
 pub(crate) mod detached_calls;
 mod failover;
 mod follow_up;
 
-use crate::request_path::admission::target::AgentCall;
+use crate::request_path::admission::items::note_item;
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::tasks::subscription::check_task_not_finished;
 use crate::request_path::{Admission, Done, Exchange, Interaction};
+use agent_call::AgentCall;
 use futures_util::{StreamExt, stream};
 use kgents_directory::Agent;
 use kgents_ports::affinity::Affinity;
@@ -26,7 +28,7 @@ impl Exchange {
         call: &Call,
     ) -> Result<Done, Failure> {
         if let Operation::Mcp(request) = &call.operation {
-            Self::note_item(interaction, request);
+            note_item(&mut interaction.context, request);
         }
         let mut callee = AgentCall::new(self, principal, call, None);
         let delivered = self.admit_and_forward(interaction, &mut callee).await;
@@ -67,7 +69,7 @@ impl Exchange {
             interaction.restrict_task(task).await?;
         }
         if let Some(grant) = grant {
-            grant.consume(self).await?;
+            grant.consume(&*self.clock).await?;
         }
         if let Some(message) = message_of(call).filter(|_| agent.is_builtin()) {
             self.note_sent(&mut interaction.context.processing, principal, agent);
@@ -84,7 +86,7 @@ impl Exchange {
             .forward_and_record(interaction, principal, call, agent)
             .await;
         if let Some((grant, failure)) = grant.zip(result.as_ref().err().cloned()) {
-            grant.settle(self, Err(&failure)).await;
+            grant.settle(&*self.clock, Err(&failure)).await;
         }
         match &call.operation {
             Operation::Mcp(request) => {
@@ -162,6 +164,11 @@ impl Exchange {
         let mut affinity = self.affinity(principal, agent, &call.operation, conversation);
         affinity.home = interaction.replica.or(affinity.home);
         interaction.note_upstream_call(span.clone());
+        tracing::debug!(
+            agent = agent.name,
+            pinned_replica = affinity.home.map(|replica| replica.0),
+            "forwarding a call"
+        );
         if let Some(timeout) = agent.card.call_settings.timeout() {
             let deadline = tokio::time::Instant::now() + timeout;
             interaction

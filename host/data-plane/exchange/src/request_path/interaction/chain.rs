@@ -1,12 +1,20 @@
 //! Ends a call's part in its chain, and collects the changes of its request for its audit records.
 
-use kgents_ports::delegation::{AccountRecord, Amount, CallGuard, CallRecord, ChainEffects, Role};
+use kgents_ports::delegation::{AccountRecord, Amount, CallGuard, CallRecord, Role};
 use kgents_types::Failure;
-use serde_json::value::{RawValue, to_raw_value};
+use std::sync::Arc;
 
 use crate::request_path::Interaction;
 
 impl Interaction {
+    /// Keeps the token that the agent gets valid, if one was issued.
+    pub(crate) fn keep_open(&mut self, guard: Option<CallGuard>) {
+        if let Some(guard) = guard {
+            self.exchange.control.call_opened(&guard.call);
+            self.open_call = Some(Arc::new(guard));
+        }
+    }
+
     /// Ends the chains that a finished task of its agent has kept open.
     pub(super) fn end_task(&mut self, task: &str) {
         let Some(agent) = &self.context.action.agent else {
@@ -47,28 +55,26 @@ impl Interaction {
     pub(crate) async fn restrict_task(&self, task: &str) -> Result<(), Failure> {
         let calls = &self.exchange.delegation.calls;
         let open = self.open_call.as_ref();
-        if open.is_some_and(|it| calls.restrict_task(&it.call.callee.name, task, &it.call.hop)) {
-            (self.exchange.audit.chains_durable().await).map_err(Failure::undelivered)
+        if open.is_some_and(|guard| {
+            calls.restrict_task(&guard.call.callee.name, task, &guard.call.hop)
+        }) {
+            self.exchange
+                .audit
+                .chains_durable()
+                .await
+                .map_err(Failure::undelivered)
         } else {
             Ok(())
         }
-    }
-
-    /// The spending under the request's cap, for the intent record.
-    pub(super) fn carried_spending(&self) -> Option<Box<RawValue>> {
-        self.under_cap.as_ref()?;
-        let effects = ChainEffects {
-            accounts: self.accounts(),
-            ..ChainEffects::default()
-        };
-        to_raw_value(&effects).ok()
     }
 
     /// Ends the agent's token and settles the request's cap. Returns the tokens to charge.
     pub(super) fn end_chain(&mut self) -> u64 {
         let used = self.tokens.unwrap_or(self.unreported_tokens);
         let inference = self.context.processing.inference.as_ref();
-        let cost_micros = inference.and_then(|it| it.cost_micros).unwrap_or(0);
+        let cost_micros = inference
+            .and_then(|inference| inference.cost_micros)
+            .unwrap_or(0);
         if let Some(parent) = self
             .context
             .caller
@@ -81,7 +87,9 @@ impl Interaction {
         }
         // An agent's report includes its model calls, which the request has paid for already.
         let open_call = self.open_call.take();
-        self.chain_effects.call = open_call.as_deref().and_then(|it| self.task_record(it));
+        self.chain_effects.call = open_call
+            .as_deref()
+            .and_then(|guard| self.task_record(guard));
         let tokens = open_call.map_or(used, |open| open.call.beyond_model_tokens(used));
         if let Some(reserved) = self.under_cap.take() {
             reserved.settle(Amount {
@@ -105,7 +113,7 @@ impl Interaction {
         let call = self.chain_effects.call.as_ref().map(|call| &call.hop);
         let hop = call.or(self.context.trace.hop.as_deref());
         let account = hop.and_then(|hop| hop.account.as_ref());
-        account.map(|it| it.records()).unwrap_or_default()
+        account.map(|account| account.records()).unwrap_or_default()
     }
 
     /// The call, if its task keeps it open and an audit record may hold it. A sidecar stores its own.

@@ -6,16 +6,17 @@ mod chain;
 mod owners;
 mod results;
 
+use crate::request_path::admission::reflexes::ReflexState;
 use crate::request_path::response::McpResponse;
 use crate::request_path::{AuditContext, Exchange, Reauthorization, Refusal};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_ports::affinity::ReplicaId;
-use kgents_ports::delegation::{Amount, CallGuard, ChainEffects, Reserved};
+use kgents_ports::delegation::{CallGuard, ChainEffects, Reserved};
 use kgents_ports::metrics::Interaction as Labels;
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::spans::{Finished, sink};
-use kgents_ports::{Effects, LogPosition, Reservation, ResponseRules};
+use kgents_ports::{Effects, LogPosition, ResponseRules};
 use kgents_types::audit::{ActionType, Reason};
 use kgents_types::result_metadata::UsageMeter;
 use kgents_types::{Failure, FailureKind, McpCall, Payload, ReplyHead, ResultMetadata, TaskState};
@@ -31,12 +32,10 @@ pub struct Interaction {
     pub reauthorization: Reauthorization,
     /// The replica that answered. Before the call, the one that an MCP `requestState` names.
     pub(crate) replica: Option<ReplicaId>,
-    /// Whether this is the run of a call that has waited for approval.
-    pub(crate) is_resumed: bool,
     /// Set once the request has been forwarded to an MCP server.
     pub(crate) mcp_response: Option<McpResponse>,
-    /// The values that reflexes have masked in its request.
-    pub(crate) masks: Option<Arc<kgents_ports::Masks>>,
+    /// What its request reflexes have left for later ones.
+    pub(crate) reflex_state: ReflexState,
     /// The reflexes that see its response, from its admission until its response ends.
     pub(crate) response_rules: Option<Box<dyn ResponseRules>>,
     /// Keeps the token that the agent got valid.
@@ -84,9 +83,9 @@ impl Interaction {
             context,
             reauthorization: Reauthorization::default(),
             replica: None,
-            is_resumed: false,
+
             mcp_response: None,
-            masks: None,
+            reflex_state: ReflexState::default(),
             response_rules: None,
             open_call: None,
             under_cap: None,
@@ -204,7 +203,7 @@ impl Interaction {
         if self.called_upstream && self.context.action.kind != ActionType::Infer {
             let seconds = failure
                 .find_fact(RETRY_AFTER_FACT)
-                .and_then(|it| it.parse().ok());
+                .and_then(|seconds| seconds.parse().ok());
             self.context.decision.fault = failure.agent_fault().map(|fault| (fault, seconds));
         }
         self.note_failure(failure);
@@ -214,6 +213,7 @@ impl Interaction {
 
     /// Records why the stream is revoked, and returns the failure to end it with.
     pub fn revoke(&mut self, refusal: Refusal) -> Failure {
+        tracing::debug!(event = %self.context.event, code = refusal.failure.kind.code(), policy = refusal.policy(), "ending a stream that is no longer allowed");
         self.charge_reservation();
         self.refuse(refusal)
     }
@@ -249,24 +249,6 @@ impl Interaction {
         }
     }
 
-    /// Appends the intent with its reservation. Returns the log position to wait on for durability.
-    pub fn reserve(&mut self, reservation: Reservation) -> Result<LogPosition, Failure> {
-        let tokens = reservation.tokens;
-        let mut intent = self.context.intent();
-        intent.carried = self.carried_spending();
-        let position = self.exchange.audit.intend(intent, Some(reservation))?;
-        self.context.decision.reserved_tokens = Some(tokens);
-        Ok(position)
-    }
-
-    /// Forgets a reservation that the ledger refused, and frees its part of the request's cap.
-    pub fn release_reservation(&mut self) {
-        self.context.decision.reserved_tokens = None;
-        if let Some(reserved) = self.under_cap.take() {
-            reserved.settle(Amount::default());
-        }
-    }
-
     fn close(
         &mut self,
         outcome: DecisionOutcome,
@@ -275,6 +257,16 @@ impl Interaction {
         self.open = false;
         self.close_response_rules();
         let used = self.end_chain();
+        // A stream, and a call that is dropped, end outside their span.
+        tracing::debug!(
+            event = %self.context.event,
+            ?outcome,
+            reason = reason.as_ref().map(Reason::as_str),
+            reserved_tokens = self.context.decision.reserved_tokens,
+            reported_tokens = self.tokens,
+            charged_tokens = used,
+            "settled a call"
+        );
         if self.exchange.audit.is_handed_over() {
             self.exchange.metrics.active.dec();
             return Err(kgents_ports::stopping());

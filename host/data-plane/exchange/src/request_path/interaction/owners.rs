@@ -1,6 +1,7 @@
 //! Records the caller as the owner of the tasks, conversations and stored state of its call.
 
 use crate::request_path::Interaction;
+use crate::request_path::admission::conversation::{self, Claim};
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::ownership::{Holder, TaskOwner, caller, on_behalf_of};
 use kgents_types::audit::ActionType;
@@ -32,7 +33,7 @@ impl Interaction {
                 needs_nucleus: self
                     .open_call
                     .as_ref()
-                    .is_some_and(|it| it.call.hop.is_private()),
+                    .is_some_and(|guard| guard.call.hop.is_private()),
                 tool: self.context.action.tool.clone(),
                 ..TaskOwner::new(agent.to_string(), task.to_owned(), caller)
             };
@@ -47,17 +48,27 @@ impl Interaction {
         else {
             return;
         };
-        match self.exchange.conversation_owner(principal, agent, context) {
+        match conversation::owner(&*self.exchange.catalog, principal, agent, context) {
             Ok(owner) => self.own_conversation_as(owner, context),
             Err(failure) => tracing::warn!(failure.message, "cannot record a conversation's owner"),
         }
     }
 
+    /// Records the conversation that admission has claimed.
+    pub(crate) fn record_claim(&mut self, claim: Claim<'_>) {
+        match claim {
+            Claim::Own { owner, context } => self.own_conversation_as(owner, context),
+            Claim::TakeOver(record) => self.record_state_owner(*record),
+        }
+    }
+
     /// Records `owner`, the caller or the original caller, as an owner of the conversation `context`.
-    pub(crate) fn own_conversation_as(&mut self, owner: String, context: &str) {
+    fn own_conversation_as(&mut self, owner: String, context: &str) {
         let on_behalf_of = self.begun_for().filter(|origin| *origin != owner);
         let agent = self.context.action.agent.as_ref();
-        if let Some(record) = agent.and_then(|it| TaskOwner::of_conversation(it, context, owner)) {
+        if let Some(record) =
+            agent.and_then(|agent| TaskOwner::of_conversation(agent, context, owner))
+        {
             self.record_state_owner(TaskOwner {
                 replica: self.replica,
                 request: on_behalf_of.as_ref().and_then(|_| self.request_name()),

@@ -12,14 +12,6 @@ impl Interaction {
         self.context.refuse(refusal)
     }
 
-    /// Records the result of a policy check.
-    pub(crate) fn record(
-        &mut self,
-        checked: Result<PolicyDecision, Refusal>,
-    ) -> Result<(), Failure> {
-        self.context.record(checked)
-    }
-
     /// Sets the deciding policy result.
     pub fn set_decision(&mut self, decision: impl Into<Option<PolicyDecision>>) {
         self.context.decision.judgement = decision.into();

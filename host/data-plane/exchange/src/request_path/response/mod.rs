@@ -7,16 +7,17 @@
 
 pub(crate) mod events;
 mod failures;
-mod item_lists;
+
 pub(crate) mod reauthorize;
 pub(crate) mod reflexes;
 pub(crate) mod stream;
 
 use crate::request_path::admission::approval::Grant;
 use crate::request_path::admission::items::is_governed;
+use crate::request_path::admission::items::lists::list_field;
+use crate::request_path::admission::request_state;
 use crate::request_path::{Done, Interaction, Reply, ReplyBody};
 use futures_util::stream::{BoxStream, StreamExt as _, iter};
-use item_lists::list_field;
 use kgents_directory::Agent;
 use kgents_ports::bug;
 use kgents_ports::principal::Principal;
@@ -53,11 +54,14 @@ impl Interaction {
                 .principal
                 .as_ref()
                 .ok_or_else(|| bug())?;
-            payload = exchange.seal_request_state(principal, server, self.replica, payload);
+            payload =
+                request_state::close(&*exchange.audit, principal, server, self.replica, payload);
             if let Some(field) = list
                 && let Some(result) = payload.member("result")
             {
-                let result = exchange.filter_list(principal, server, field, &result)?;
+                let result = exchange
+                    .items()
+                    .filter_list(principal, server, field, &result)?;
                 payload = payload.amended(&[("result", Some(result))]);
             }
             // The server could show callers other instructions than it showed the mesh.
@@ -108,7 +112,11 @@ impl Interaction {
         held.retain(|_| durable.is_ok());
         let reply = Reply {
             head: self.head(),
-            body: ReplyBody::Once(durable.and(result).map_err(|it| self.identify(it))),
+            body: ReplyBody::Once(
+                durable
+                    .and(result)
+                    .map_err(|failure| self.identify(failure)),
+            ),
         };
         (held, reply)
     }
@@ -122,7 +130,7 @@ impl Interaction {
         grant: Option<&Grant>,
         done: Done,
     ) -> Done {
-        let list = list_field(&request.method).filter(|_| is_governed(self, server));
+        let list = list_field(&request.method).filter(|_| is_governed(&self.context, server));
         let is_pinned_description = request.method == "server/discover" && server.card.is_pinned();
         self.mcp_response = Some(McpResponse {
             server: Arc::clone(server),
@@ -142,12 +150,13 @@ impl Interaction {
         let server = Arc::clone(server);
         let settle = move |event: Result<Payload, Failure>| {
             // The approval is renewed for the state that the caller will send back.
-            let seal = |event| exchange.seal_request_state(&principal, &server, replica, event);
+            let seal =
+                |event| request_state::close(&*exchange.audit, &principal, &server, replica, event);
             let sealed = event.clone().map(seal);
             let exchange = exchange.clone();
             let grant = grant.clone();
             async move {
-                grant.settle(&exchange, sealed.as_ref()).await;
+                grant.settle(&*exchange.clock, sealed.as_ref()).await;
                 event
             }
         };

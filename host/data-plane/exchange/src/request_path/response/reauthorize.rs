@@ -3,6 +3,7 @@
 //! A stream is checked every second and before each relayed event. Policies are evaluated again
 //! only after they or the agents have changed. A unary call has nothing to check.
 
+use crate::request_path::admission::origin::{check_api_key, check_not_removed};
 use crate::request_path::admission::policy::unless_denied;
 use crate::request_path::{AuditContext, Exchange, Peer, Refusal};
 use kgents_directory::{Agent, unknown};
@@ -10,7 +11,7 @@ use kgents_ports::delegation::Hop;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Item, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::audit::ActionType;
-use kgents_types::caller::PrincipalKind;
+
 use kgents_types::{Call, Failure, Operation, Target};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
@@ -62,6 +63,21 @@ pub(crate) struct Credential {
     pub is_stale: bool,
 }
 
+impl Credential {
+    /// Its kind, for logs.
+    pub fn name(&self) -> &'static str {
+        if self.peer.is_some() {
+            "certificate"
+        } else if self.token.is_some() {
+            "token"
+        } else if self.is_resumed {
+            "held-call"
+        } else {
+            "none"
+        }
+    }
+}
+
 /// The permissions that a stream needs.
 struct Grant {
     source: Source,
@@ -92,26 +108,10 @@ impl Exchange {
         self.0.stream_checks.0.write().push(Box::new(check));
     }
 
-    /// Fails if the caller's API key has been revoked or has expired since its request began.
-    pub(crate) fn check_api_key(&self, principal: &Principal) -> Result<(), Failure> {
-        principal.api_key().map_or(Ok(()), |id| {
-            self.identity.check_api_key(id, self.clock.now_ms())
-        })
-    }
-
-    /// Fails if the caller, or the user for whom it acts, has been removed.
-    pub(crate) fn check_user(&self, principal: &Principal) -> Result<(), Failure> {
-        let origin = principal.origin();
-        match origin.kind() {
-            PrincipalKind::User => self.identity.check_user(origin),
-            _ => Ok(()),
-        }
-    }
-
     /// Checks an authenticated caller again: that she is not removed, and her API key is valid.
     pub fn check_caller(&self, principal: &Principal) -> Result<(), Failure> {
-        self.check_user(principal)?;
-        self.check_api_key(principal)
+        check_not_removed(&*self.identity, principal)?;
+        check_api_key(&*self.identity, &*self.clock, principal)
     }
 }
 
@@ -242,9 +242,10 @@ impl OpenStream {
     /// Fails if the caller's credential was revoked. A token's expiry ends only an endless stream,
     /// and an API key's ends every stream.
     fn authenticate(&self) -> Result<(), Failure> {
-        self.exchange.check_user(&self.principal)?;
+        let identity = &*self.exchange.identity;
+        check_not_removed(identity, &self.principal)?;
         if self.principal.api_key().is_some() {
-            return self.exchange.check_api_key(&self.principal);
+            return check_api_key(identity, &*self.exchange.clock, &self.principal);
         }
         let Credential { peer, token, .. } = &self.credential;
         if let Some(peer) = peer {
@@ -259,7 +260,7 @@ impl OpenStream {
             // Allow for a token that expired between authentication and the reading of `opened_ms`.
             let opened_ms = self.opened_ms.saturating_sub(VERIFY_EVERY_MS);
             let at_ms = if self.is_endless { now_ms } else { opened_ms };
-            self.exchange.identity.identify(Some(token), at_ms)?;
+            identity.identify(Some(token), at_ms)?;
             self.verified_ms.store(now_ms, Ordering::Relaxed);
         }
         Ok(())

@@ -51,10 +51,16 @@ impl Exchange {
     ) {
         let agent = interaction.context.action.agent.as_deref();
         let task_tool = agent.and_then(|agent| self.task_tool(principal, agent, call));
+        let reflexes = self.reflexes();
         let intercepted = InterceptedCall {
-            model: interaction.model(),
+            model: interaction.context.model(),
             task_tool: task_tool.as_deref(),
-            ..self.intercepted(interaction, principal, call)
+            ..reflexes.intercepted(
+                &interaction.context,
+                &interaction.reflex_state,
+                principal,
+                call,
+            )
         };
         interaction.response_rules = self.interceptor.response_rules(&intercepted, agent);
     }
@@ -77,7 +83,13 @@ impl Exchange {
         call: &Call,
         agent: &str,
     ) -> DocumentRules {
-        let intercepted = self.intercepted(interaction, principal, call);
+        let reflexes = self.reflexes();
+        let intercepted = reflexes.intercepted(
+            &interaction.context,
+            &interaction.reflex_state,
+            principal,
+            call,
+        );
         DocumentRules(self.interceptor.response_rules(&intercepted, Some(agent)))
     }
 }

@@ -149,7 +149,7 @@ impl Exchange {
             .filter(|(agent, is_allowed)| {
                 *is_allowed
                     && self
-                        .check_post_route_rules(interaction, principal, call, &agent.name, None)
+                        .check_post_route_rules(interaction, principal, call, &agent.name)
                         .is_ok()
             })
             .map(|(agent, _)| Arc::clone(agent))

@@ -5,7 +5,8 @@ mod list;
 mod open_tasks;
 pub(crate) mod subscription;
 
-use crate::request_path::admission::target::no_streams;
+use crate::request_path::admission::readiness::no_streams;
+use crate::request_path::admission::{canary, owner};
 use crate::request_path::{Done, Exchange, Interaction};
 use kgents_directory::Agent;
 use kgents_ports::Action;
@@ -58,20 +59,20 @@ impl Exchange {
         action: Action,
     ) -> Result<Arc<Agent>, Failure> {
         let verdict = self.run_pre_route_rules(interaction, principal, call)?;
-        let agent = match (
-            self.canary(interaction, principal, call, &verdict)?,
-            &call.target,
-        ) {
+        let catalog = &*self.catalog;
+        let event = &interaction.context.event;
+        let canary = canary::find(catalog, self.authorizer(), event, principal, call, &verdict)?;
+        let agent = match (canary, &call.target) {
             (Some(canary), _) => canary,
             (None, Target::Agent(name)) => self.router.by_name(name)?.0,
-            (None, Target::Mesh) => self.owner_of(principal, task)?,
+            (None, Target::Mesh) => owner::owner_of(catalog, principal, task)?,
         };
         interaction.set_target(&agent.name);
         self.authorize_agent(interaction, principal, &agent, action)?;
-        self.check_post_route_rules(interaction, principal, call, &agent.name, None)
+        self.check_post_route_rules(interaction, principal, call, &agent.name)
             .map_err(|denial| interaction.refuse(denial.into()))?;
         interaction.set_agent(&agent.name);
-        self.check_owner(principal, &agent, task)?;
+        owner::check_owner(catalog, principal, &agent, task)?;
         interaction.context.processing.task = Some(task.to_owned());
         let hop = interaction
             .context
@@ -80,7 +81,9 @@ impl Exchange {
             .as_ref()
             .filter(|_| principal.chain().is_none());
         if let Some(token) = hop.and_then(|hop| hop.user_token.as_ref()) {
-            (self.delegation.calls).renew_task(&agent.name, task, principal, token);
+            self.delegation
+                .calls
+                .renew_task(&agent.name, task, principal, token);
             self.control
                 .task_renewed(&agent.name, task, principal, token);
         }

@@ -1,7 +1,7 @@
 //! What an approval is bound to, and what is stored of a held call's chain.
 
+use crate::request_path::AuditContext;
 use crate::request_path::arrival::follow_up::task_of;
-use crate::request_path::{AuditContext, Interaction};
 use kgents_approvals::{Chain, definition_digest};
 use kgents_directory::Agent;
 use kgents_types::{Call, Message, Operation};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::tools::Tool;
-use kgents_ports::delegation::{Token, cancellation_key};
+use kgents_ports::delegation::{OpenCalls, Token, cancellation_key};
 use kgents_ports::ownership::{caller, on_behalf_of};
 use kgents_ports::principal::Principal;
 
@@ -43,12 +43,16 @@ pub(crate) fn chain(context: &AuditContext, principal: &Principal) -> Option<Cha
 
 /// The names of the cancellations that withdraw the approval: those of the calls that led to this
 /// one, and that of the task which it continues.
-pub(crate) fn ancestors(interaction: &Interaction, agent: &Agent, call: &Call) -> Vec<String> {
-    let calls = &interaction.exchange.delegation.calls;
+pub(crate) fn ancestors(
+    calls: &OpenCalls,
+    context: &AuditContext,
+    agent: &Agent,
+    call: &Call,
+) -> Vec<String> {
     let continued = task_of(call).and_then(|task| calls.of_task(&agent.name, task));
-    let hop = interaction.context.trace.hop.iter();
-    (hop.flat_map(|hop| hop.ancestors.clone()))
-        .chain(continued.map(|it| cancellation_key(&agent.name, &it.hop.event)))
+    let hop = context.trace.hop.iter();
+    hop.flat_map(|hop| hop.ancestors.clone())
+        .chain(continued.map(|open| cancellation_key(&agent.name, &open.hop.event)))
         .collect()
 }
 
@@ -65,7 +69,7 @@ pub(crate) fn stored(call: &Call, message: &Message) -> Call {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_ports::delegation::{Flags, OpenCalls};
+    use kgents_ports::delegation::Flags;
 
     #[test]
     fn a_stored_message_keeps_its_baggage_but_not_the_token() {

@@ -1,37 +1,37 @@
-//! Holds a call that a policy with `@approval` matches, until a person decides.
-//!
-//! The wait is an interaction of its own, of the type `HOLD_CALL`. An approved call then runs as a
-//! new interaction, so policies, reflexes and the budget apply as they are by then. It finds its
-//! approval by the digest of `binding`, as does a repeated call.
-//! An MCP client waits in `held`, for a limited time; an A2A client in `task`.
+//! Decides whether a call that a policy with `@approval` matches may go on, or must wait for a person.
+//! A repeated or resumed call finds its approval by the digest of `binding`. `held` does the waiting.
 
 mod binding;
-mod held;
-mod task;
 
 use super::items::{Checked, needs_approval};
-use crate::request_path::{Done, Exchange, Interaction, input};
+use crate::request_path::{AuditContext, input};
 use crate::tools::Tool;
 use crate::tools::arguments::canonical;
-use held::Held;
 use kgents_approvals::{Approval, Approvals, Kind, NewApproval, REQUEST_BYTES_MAX, Status};
 use kgents_directory::Agent;
 use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL, REPEAT_HELD_CALL};
+use kgents_ports::clock::Clock;
+use kgents_ports::delegation::OpenCalls;
 use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_ports::{blocking, bug};
-use kgents_types::audit::ActionType;
-use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
+use kgents_types::caller::display_path;
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 
-/// Whether an authorized call goes on.
-pub(crate) enum Gate {
-    /// It does, and uses this approval if it needs one.
-    Open(Option<Grant>),
-    /// It does not; this is its response.
-    Answered(Done),
+/// The state of an approval that does not refuse its call.
+pub(crate) enum Decided {
+    /// The call goes on, and uses this approval.
+    Granted(Grant),
+    /// The call must wait.
+    Pending {
+        approvals: Arc<Approvals>,
+        id: String,
+        /// How often the call has been made, this time included.
+        requests: u64,
+    },
 }
 
 /// An approval that a call is about to use.
@@ -49,57 +49,44 @@ fn key(digest: &str, state: Option<&Payload>) -> String {
     hex::encode(Sha256::digest(json!([digest, state]).to_string()))
 }
 
-impl Exchange {
-    /// Lets a call pass, holds it, or has the nucleus decide what a sidecar cannot.
-    pub(super) async fn gate(
-        &self,
-        interaction: &mut Interaction,
+/// Whether a call cannot pass without the nucleus: it needs approval, or its tool is unknown here.
+pub(crate) fn is_needed(context: &AuditContext, checked: &Checked) -> bool {
+    checked.unknown_tool.is_some() || (!checked.is_passive && needs_approval(context))
+}
+
+/// The inputs of the approval step.
+pub(crate) struct Gate<'a> {
+    /// Only the nucleus has them.
+    pub approvals: Option<Arc<Approvals>>,
+    /// Knows the stopped requests, whose approvals are withdrawn.
+    pub calls: &'a Arc<OpenCalls>,
+    pub clock: &'a dyn Clock,
+}
+
+impl Gate<'_> {
+    /// Finds or requests the approval of a call for which [`is_needed`] holds.
+    pub async fn check(
+        self,
+        context: &mut AuditContext,
         principal: &Principal,
-        agent: &Arc<Agent>,
+        agent: &Agent,
         call: &Call,
         checked: &Checked,
-    ) -> Result<Gate, Failure> {
-        if checked.unknown_tool.is_none() && (checked.is_passive || !needs_approval(interaction)) {
-            return Ok(Gate::Open(None));
+    ) -> Result<Decided, Failure> {
+        if let Some(failure) = &checked.unknown_tool {
+            return Err(Failure::clone(failure));
         }
-        // Boxed, so that it does not enlarge every call's future.
-        Box::pin(async move {
-            let named = Call {
-                target: Target::Agent(agent.name.clone()),
-                ..call.clone()
-            };
-            // A routed question stays one until its tool is known to be read-only.
-            let relayed = checked.unknown_tool.as_ref().map_or(&named, |_| call);
-            if let Some(relaying) = self.control.relay(self, interaction, relayed) {
-                return relaying.await.map(Gate::Answered);
-            }
-            if let Some(failure) = &checked.unknown_tool {
-                return Err(Failure::clone(failure));
-            }
-            let tool = checked.tool.as_deref();
-            self.hold(interaction, principal, agent, named, tool).await
-        })
-        .await
-    }
-
-    async fn hold(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        agent: &Arc<Agent>,
-        call: Call,
-        tool: Option<&Tool>,
-    ) -> Result<Gate, Failure> {
-        let approvals = self.control.approvals().ok_or_else(|| {
+        let approvals = self.approvals.ok_or_else(|| {
             Failure::new(
                 FailureKind::Denied,
                 "this call needs approval, so it must go through the nucleus",
             )
         })?;
-        let (new, digest, state) = describe(interaction, principal, agent, &call, tool)?;
+        let tool = checked.tool.as_deref();
+        let (new, digest, state) = describe(self.calls, context, principal, agent, call, tool)?;
         let store = Arc::clone(&approvals);
         let now_ms = self.clock.now_ms();
-        let calls = Arc::clone(&self.delegation.calls);
+        let calls = Arc::clone(self.calls);
         let ticket = blocking(move || {
             // The periodic withdrawal may not have run since the last stop or cancellation.
             store.withdraw(|name| calls.is_stopped(name), now_ms)?;
@@ -107,48 +94,34 @@ impl Exchange {
         })
         .await?;
         let id = ticket.approval.id.clone();
-        interaction.context.action.approval = Some(id.clone());
+        context.action.approval = Some(id.clone());
         match ticket.approval.status {
-            Status::Approved => {
-                return Ok(Gate::Open(Some(Grant {
-                    approvals,
-                    id,
-                    digest,
-                    state,
-                })));
+            Status::Approved => Ok(Decided::Granted(Grant {
+                approvals,
+                id,
+                digest,
+                state,
+            })),
+            Status::Pending if context.action.push_config.is_some() => {
+                let failure = Failure::new(FailureKind::Denied, waiting(&ticket.approval));
+                Err(failure.hint(
+                    "send it again once it is approved, or without a push notification config",
+                ))
             }
-            Status::Pending => {}
-            _ => return Err(refusal(&ticket.approval)),
+            Status::Pending => Ok(Decided::Pending {
+                approvals,
+                id,
+                requests: ticket.requests,
+            }),
+            _ => Err(refusal(&ticket.approval)),
         }
-        if interaction.context.action.push_config.is_some() {
-            let failure = Failure::new(FailureKind::Denied, waiting(&ticket.approval));
-            return Err(failure
-                .hint("send it again once it is approved, or without a push notification config"));
-        }
-        (
-            interaction.context.action.kind,
-            interaction.context.action.is_message,
-        ) = (ActionType::HoldCall, false);
-        self.intend(interaction).await?;
-        interaction
-            .reauthorization
-            .calls_agent(&call, agent, &interaction.context.action.items);
-        let held = Held::new(interaction, approvals, principal, id);
-        Ok(Gate::Answered(match &call.operation {
-            Operation::Mcp(_) => {
-                // The wait has no event until it ends, so a request's tree needs this entry.
-                self.open_chain(interaction, &call, agent);
-                (interaction.open_call.iter()).for_each(|open| open.call.set_held());
-                Done::Events(held.wait_with_progress(call, ticket.requests))
-            }
-            operation => held.wait_in_task(operation.streams()).await?,
-        }))
     }
 }
 
 /// Returns the request for approval, the digest of the call, and its `requestState`.
 fn describe(
-    interaction: &Interaction,
+    calls: &OpenCalls,
+    context: &AuditContext,
     principal: &Principal,
     agent: &Agent,
     call: &Call,
@@ -203,12 +176,7 @@ fn describe(
         )
     })?;
     let digest = binding::digest(principal, agent, tool, &arguments);
-    let decision = interaction
-        .context
-        .decision
-        .judgement
-        .as_ref()
-        .ok_or_else(|| bug())?;
+    let decision = context.decision.judgement.as_ref().ok_or_else(|| bug())?;
     let cluster = principal
         .home_cluster()
         .map(|home| format!("cluster/{}", home.name));
@@ -217,20 +185,20 @@ fn describe(
         key: key(&digest, state.as_ref()),
         group: cluster.unwrap_or_else(|| principal.namespace().unwrap_or_default().to_owned()),
         caller: caller(principal),
-        chain: binding::chain(&interaction.context, principal),
+        chain: binding::chain(context, principal),
         agent: agent.name.clone(),
         tool: tool.map(|tool| tool.name.clone()),
         policy: decision.policy.to_string(),
         reason: decision.approval.as_deref().unwrap_or_default().to_owned(),
         arguments: Some(Payload::trusted(arguments.into())),
         diff: None,
-        ancestors: binding::ancestors(interaction, agent, call),
+        ancestors: binding::ancestors(calls, context, agent, call),
         message,
     };
     Ok((new, digest, state))
 }
 
-fn waiting(approval: &Approval) -> String {
+pub(crate) fn waiting(approval: &Approval) -> String {
     let reason = match approval.reason.as_str() {
         "" => String::new(),
         reason => format!(": {reason}"),
@@ -239,9 +207,9 @@ fn waiting(approval: &Approval) -> String {
 }
 
 /// The failure of a call whose approval is neither pending nor approved.
-fn refusal(approval: &Approval) -> Failure {
+pub(crate) fn refusal(approval: &Approval) -> Failure {
     let id = &approval.id;
-    let by = approval.decided_by.as_deref().unwrap_or_default();
+    let by = display_path(approval.decided_by.as_deref().unwrap_or_default());
     let message = match (approval.status, &approval.comment) {
         (Status::Denied, Some(comment)) => format!("`{by}` denied approval `{id}`: {comment}"),
         (Status::Denied, None) => format!("`{by}` denied approval `{id}`"),
@@ -254,7 +222,7 @@ fn refusal(approval: &Approval) -> Failure {
 
 /// The failure of an MCP request that has waited for as long as it may. The call is undelivered, so a
 /// cluster that sent it here keeps its own approval for the repeated call.
-fn undecided(approval: &Approval) -> Failure {
+pub(crate) fn undecided(approval: &Approval) -> Failure {
     let failure = Failure::new(FailureKind::TimedOut, waiting(approval));
     about(approval, failure.hint(REPEAT_HELD_CALL).undelivered())
 }
@@ -277,9 +245,9 @@ fn asks_for_input(result: &Payload) -> bool {
 
 impl Grant {
     /// Uses the approval up, durably. It must directly precede forwarding.
-    pub async fn consume(&self, exchange: &Exchange) -> Result<(), Failure> {
+    pub async fn consume(&self, clock: &dyn Clock) -> Result<(), Failure> {
         let Self { approvals, id, .. } = self.clone();
-        let now_ms = exchange.clock.now_ms();
+        let now_ms = clock.now_ms();
         blocking(move || {
             if approvals
                 .consume(&id, now_ms)
@@ -296,7 +264,7 @@ impl Grant {
     }
 
     /// Keeps the approval valid if the call never left, or if the server asks for more input.
-    pub async fn settle(&self, exchange: &Exchange, result: Result<&Payload, &Failure>) {
+    pub async fn settle(&self, clock: &dyn Clock, result: Result<&Payload, &Failure>) {
         let state = match result {
             Err(failure) if failure.is_undelivered => self.state.clone(),
             Ok(event) => match event.member("result").filter(asks_for_input) {
@@ -308,8 +276,75 @@ impl Grant {
         let approvals = Arc::clone(&self.approvals);
         let id = self.id.clone();
         let key = key(&self.digest, state.as_ref());
-        let now_ms = exchange.clock.now_ms();
+        let now_ms = clock.now_ms();
         // The store logs a failure, and the caller then needs a new approval.
         let _ = blocking(move || approvals.renew(&id, key, now_ms)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_path::admission::fakes::*;
+    use kgents_ports::PolicyDecision;
+    use kgents_ports::clock::SystemClock;
+    use std::time::Duration;
+
+    /// Checks a message for which a policy demands approval.
+    async fn check(approvals: Option<&Arc<Approvals>>) -> Result<Decided, Failure> {
+        let call = send(message());
+        let mut context = context(&call, &[ada()]);
+        let checked = Checked::default();
+        assert!(!is_needed(&context, &checked));
+        context.decision.judgement = Some(PolicyDecision {
+            allowed: true,
+            approval: Some("it is costly".into()),
+            ..PolicyDecision::none()
+        });
+        assert!(is_needed(&context, &checked));
+        let gate = Gate {
+            approvals: approvals.cloned(),
+            calls: &Arc::new(OpenCalls::new().unwrap()),
+            clock: &SystemClock,
+        };
+        gate.check(&mut context, &ada(), &agent(), &call, &checked)
+            .await
+    }
+
+    /// Makes a call, has it decided, and makes it again.
+    async fn check_after(status: Status) -> Result<Decided, Failure> {
+        let folder = tempfile::tempdir().unwrap();
+        let approvals =
+            Arc::new(Approvals::open(folder.path(), Duration::from_secs(3_600)).unwrap());
+        let Ok(Decided::Pending { id, .. }) = check(Some(&approvals)).await else {
+            panic!("the first call must wait");
+        };
+        let reviewer = caller(&user("bob@example.com"));
+        approvals
+            .decide(&id, status, Some(&reviewer), None, SystemClock.now_ms())
+            .unwrap();
+        check(Some(&approvals)).await
+    }
+
+    #[tokio::test]
+    async fn an_approved_call_passes() {
+        assert!(matches!(
+            check_after(Status::Approved).await,
+            Ok(Decided::Granted(_))
+        ));
+    }
+
+    #[tokio::test]
+    async fn a_denial_names_its_reviewer_as_people_know_him() {
+        let message = check_after(Status::Denied).await.err().unwrap().message;
+        assert!(
+            message.starts_with("`user/bob@example.com` denied"),
+            "{message}"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_process_without_approvals_refuses() {
+        assert_eq!(check(None).await.err().unwrap().kind, FailureKind::Denied);
     }
 }

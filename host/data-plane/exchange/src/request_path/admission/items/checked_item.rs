@@ -1,19 +1,19 @@
 //! Describes a call as policies would see it, without making it.
 
+use super::Items;
 use super::params::{checked_arguments, checked_prompt_arguments};
-use crate::request_path::Exchange;
 use kgents_directory::Agent;
 use kgents_ports::{Item, PolicyDecision};
 use kgents_types::Failure;
 
-impl Exchange {
+impl Items<'_> {
     /// Returns the item with the server's own annotations, and with the arguments that
     /// `on_name` depends on checked and completed by the input schema. Uses the cached list of tools.
     ///
     /// # Errors
     /// The failure that a call would get: for an unknown tool or invalid arguments, and
     /// `Unavailable` until the server's tools are listed.
-    pub fn checked_item(
+    pub(crate) fn checked_item(
         &self,
         server: &Agent,
         item: &Item,

@@ -1,8 +1,8 @@
 //! Authorizes the tool that an A2A message to an MCP server selects.
 
 use super::params::{invalid_arguments, recorded};
-use super::{Checked, is_governed};
-use crate::request_path::{Exchange, Interaction};
+use super::{Checked, Items, is_governed};
+use crate::request_path::AuditContext;
 use crate::tools::arguments::canonical;
 use kgents_directory::Agent;
 use kgents_mcp::{Object, message_to_tool_call};
@@ -10,12 +10,12 @@ use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, Message, Operation, Payload, Target};
 use serde_json::json;
 
-impl Exchange {
+impl Items<'_> {
     /// Authorizes the tool that an A2A message selects. Also returns the call to forward instead,
     /// which names the checked tool and arguments, so that no later hop chooses again.
     pub(super) async fn check_message(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         principal: &Principal,
         server: &Agent,
         call: &Call,
@@ -29,8 +29,8 @@ impl Exchange {
             _ => None,
         };
         let name = message_to_tool_call::named_tool(message).or_else(only);
-        interaction.context.action.tool = name.as_deref().map(recorded);
-        if !is_governed(interaction, server) {
+        context.action.tool = name.as_deref().map(recorded);
+        if !is_governed(context, server) {
             return Ok((Checked::default(), selected.map(rewritten)));
         }
         let Some(name) = name else {
@@ -41,11 +41,10 @@ impl Exchange {
                 skill: name,
                 ..message.clone()
             };
-            return Box::pin(self.check_message(interaction, principal, server, call, &message))
-                .await;
+            return Box::pin(self.check_message(context, principal, server, call, &message)).await;
         };
         let checked = self
-            .check_tool(interaction, principal, server, &name, None)
+            .check_tool(context, principal, server, &name, None)
             .await?;
         let Some(tool) = checked.tool else {
             return Ok((checked, None));
@@ -59,7 +58,7 @@ impl Exchange {
         let arguments = Payload::of(&arguments);
         let text = String::from_utf8_lossy(arguments.as_bytes()).into_owned();
         let checked = self
-            .check_tool(interaction, principal, server, &name, Some(&text))
+            .check_tool(context, principal, server, &name, Some(&text))
             .await?;
         let data = tool_data(&name, arguments);
         Ok((checked, Some(rewritten(with_only_data(message, data)))))
@@ -69,7 +68,7 @@ impl Exchange {
     /// reflexes see what the server will get.
     pub(crate) async fn name_tool(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         principal: &Principal,
         server: &Agent,
         call: &Call,
@@ -81,7 +80,7 @@ impl Exchange {
         if named.is_none_or(|name| self.tool(server, &name).is_none()) {
             self.refresh_tools(server).await?;
         }
-        let tools = if is_governed(interaction, server) {
+        let tools = if is_governed(context, server) {
             self.permitted_tools(principal, server)?
         } else {
             Vec::from_iter(self.tools(server).unwrap_or_default().values().cloned())
@@ -100,7 +99,7 @@ impl Exchange {
             Ok(data) => Ok(with_message(call, with_only_data(selected, data))),
             Err(failure) => {
                 // A policy's denial takes precedence, and is audited as one.
-                self.check_message(interaction, principal, server, call, message)
+                self.check_message(context, principal, server, call, message)
                     .await?;
                 Err(failure)
             }

@@ -4,19 +4,20 @@
 //! unless the server is pinned or a policy in scope reads the call.
 
 mod checked_item;
+pub(crate) mod lists;
 mod message;
 mod params;
 
-use super::policy::{denied, denied_caller};
+use super::policy::{Authorizer, denied, denied_caller};
 use crate::request_path::operation_facts::message_of;
-use crate::request_path::{Exchange, Interaction, Refusal};
+use crate::request_path::{AuditContext, Refusal};
 use crate::tools::arguments::misspelt_field;
-use crate::tools::{Tool, Tools};
+use crate::tools::{Tool, ToolCache, Tools};
 use kgents_directory::Agent;
 use kgents_mcp::Object;
 use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyRequest, bug};
+use kgents_ports::{Action, Annotations, Catalog, DependsOn, Item, PolicyRequest, Upstream, bug};
 use kgents_types::spelling::similar;
 use kgents_types::{Call, Failure, FailureKind, McpCall, Operation};
 use params::{
@@ -41,9 +42,21 @@ const ITEMLESS: [&str; 9] = [
     "tasks/cancel",
 ];
 
+/// The inputs of the items step.
+#[derive(Clone, Copy)]
+pub(crate) struct Items<'a> {
+    pub authorizer: Authorizer<'a>,
+    pub catalog: &'a dyn Catalog,
+    /// Lists a server's tools.
+    pub upstream: &'a dyn Upstream,
+    pub cache: &'a ToolCache,
+    /// How long a server that is a program may take to start and list its tools.
+    pub start_timeout: Duration,
+}
+
 /// The result of a check that did not refuse the request.
 #[derive(Default)]
-pub(super) struct Checked {
+pub(crate) struct Checked {
     /// The tool that it calls, if the mesh knows its definition.
     pub tool: Option<Arc<Tool>>,
     /// The tools, prompts or resources that were authorized.
@@ -54,11 +67,11 @@ pub(super) struct Checked {
     pub unknown_tool: Option<Box<Failure>>,
 }
 
-impl Exchange {
+impl Items<'_> {
     /// Authorizes what a call asks of `agent`. Also returns the call to forward instead, if any.
-    pub(super) async fn check_items(
+    pub(super) async fn check(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         principal: &Principal,
         agent: &Agent,
         call: &Call,
@@ -66,29 +79,28 @@ impl Exchange {
         // Boxed, so that they do not enlarge the future of every message.
         let checked = match (&call.operation, message_of(call)) {
             (Operation::Mcp(request), _) => {
-                let checking = self.check_request(interaction, principal, agent, request);
+                let checking = self.check_request(context, principal, agent, request);
                 Box::pin(checking).await.map(|checked| (checked, None))
             }
             (_, Some(message)) if agent.card.is_server() => {
-                Box::pin(self.check_message(interaction, principal, agent, call, message)).await
+                Box::pin(self.check_message(context, principal, agent, call, message)).await
             }
             (_, Some(message)) => {
                 let is_on_card =
                     |id: &String| agent.card.skills.iter().any(|skill| skill.id == *id);
-                interaction.context.action.skill = message.skill.clone().filter(is_on_card);
+                context.action.skill = message.skill.clone().filter(is_on_card);
                 Ok((Checked::default(), None))
             }
             _ => Err(bug()),
         };
-        checked.map_err(Refusal::not_forwarded)
+        checked.map_err(|failure| Refusal::not_forwarded(context.refusal(failure)))
     }
 
     /// The known tools of a server; `None` until they have been listed.
     pub(crate) fn tools(&self, server: &Agent) -> Option<Arc<Tools>> {
         let exists = |name: &str| self.catalog.directory().agent(name).is_some();
         Some(
-            self.0
-                .tools
+            self.cache
                 .of(&server.name, self.upstream.offer(server)?, exists),
         )
     }
@@ -100,12 +112,12 @@ impl Exchange {
     /// Lists a server's tools again, since the wanted one may be new.
     async fn refresh_tools(&self, server: &Agent) -> Result<(), Failure> {
         let is_known = self.tools(server).is_some();
-        if is_known && !self.0.tools.may_refresh(&server.name, Instant::now()) {
+        if is_known && !self.cache.may_refresh(&server.name, Instant::now()) {
             return Ok(());
         }
         // Each new leader starts the program again, which can take long.
         let timeout = if !is_known && server.card.program.is_some() {
-            self.limits.answer
+            self.start_timeout
         } else {
             REFRESH_TIMEOUT
         };
@@ -117,30 +129,15 @@ impl Exchange {
         }
     }
 
-    /// Names the item of an MCP request in the audit event, also if the request is refused later.
-    pub(crate) fn note_item(interaction: &mut Interaction, request: &McpCall) {
-        let text =
-            |name| serde_json::from_slice::<String>(request.params.member(name)?.as_bytes()).ok();
-        let action = &mut interaction.context.action;
-        match request.method.as_str() {
-            "tools/call" => action.tool = text("name").map(|name| recorded(&name)),
-            "prompts/get" => action.prompt = text("name").map(|name| recorded(&name)),
-            "resources/read" => {
-                action.resource = text("uri").map(|uri| recorded(&without_secrets(&uri)))
-            }
-            _ => {}
-        }
-    }
-
     /// Authorizes the items of an MCP request.
     async fn check_request(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         principal: &Principal,
         server: &Agent,
         request: &McpCall,
     ) -> Result<Checked, Failure> {
-        let is_governed = is_governed(interaction, server);
+        let is_governed = is_governed(context, server);
         if ITEMLESS.contains(&request.method.as_str()) {
             return Ok(Checked {
                 is_passive: true,
@@ -163,7 +160,7 @@ impl Exchange {
         if request.acts() {
             let name = params.text("name").unwrap_or_default();
             return self
-                .check_tool(interaction, principal, server, &name, Some(arguments))
+                .check_tool(context, principal, server, &name, Some(arguments))
                 .await;
         }
         // These may name several items, and nobody could wait for their approval.
@@ -171,19 +168,19 @@ impl Exchange {
         let mut permitted = Vec::new();
         for mut item in items(request, &params) {
             if is_governed {
-                self.authorize_item(interaction, principal, server, &item)?;
+                self.authorize_item(context, principal, server, &item)?;
             }
             if let Item::Prompt {
                 arguments: checked, ..
             } = &mut item
                 && !is_passive
-                && depends_on(interaction) == DependsOn::Arguments
+                && depends_on(context) == DependsOn::Arguments
             {
-                let on_name = interaction.context.decision.judgement.as_ref();
+                let on_name = context.decision.judgement.as_ref();
                 *checked = Some(checked_prompt_arguments(arguments, on_name)?);
-                self.authorize_item(interaction, principal, server, &item)?;
+                self.authorize_item(context, principal, server, &item)?;
             }
-            if is_passive && needs_approval(interaction) {
+            if is_passive && needs_approval(context) {
                 let message = "this needs approval, so it cannot be watched or completed";
                 return Err(Failure::new(FailureKind::Denied, message).fact(REFUSED_ITEM, ""));
             }
@@ -199,14 +196,14 @@ impl Exchange {
     /// Authorizes a tool, and then its arguments if they are given.
     async fn check_tool(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         principal: &Principal,
         server: &Agent,
         name: &str,
         arguments: Option<&str>,
     ) -> Result<Checked, Failure> {
         let mut tool = self.tool(server, name);
-        if !is_governed(interaction, server) {
+        if !is_governed(context, server) {
             // A policy that is added while the call runs still needs its item.
             let unknown = || Item::Tool {
                 name: name.to_owned(),
@@ -237,17 +234,13 @@ impl Exchange {
             });
         };
         let mut item = tool.item();
-        self.authorize_item(interaction, principal, server, &item)?;
-        if let Some(given) = arguments.filter(|_| depends_on(interaction) == DependsOn::Arguments) {
-            let checked = checked_arguments(
-                &tool,
-                given,
-                interaction.context.decision.judgement.as_ref(),
-            )?;
+        self.authorize_item(context, principal, server, &item)?;
+        if let Some(given) = arguments.filter(|_| depends_on(context) == DependsOn::Arguments) {
+            let checked = checked_arguments(&tool, given, context.decision.judgement.as_ref())?;
             if let Item::Tool { arguments, .. } = &mut item {
                 *arguments = Some(checked);
             }
-            self.authorize_item(interaction, principal, server, &item)?;
+            self.authorize_item(context, principal, server, &item)?;
         }
         Ok(Checked {
             tool: Some(tool),
@@ -278,19 +271,17 @@ impl Exchange {
 
     fn authorize_item(
         &self,
-        interaction: &mut Interaction,
+        context: &mut AuditContext,
         principal: &Principal,
         server: &Agent,
         item: &Item,
     ) -> Result<(), Failure> {
-        if self.judge(
-            interaction,
-            principal,
-            PolicyRequest::for_item(server, item),
-        )? {
+        let request = PolicyRequest::for_item(server, item);
+        let [decision] = self.authorizer.evaluate(context, principal, [request])?;
+        if context.decision.judgement.insert(decision).allowed {
             return Ok(());
         }
-        let decision = interaction.context.decision.judgement.as_ref();
+        let decision = context.decision.judgement.as_ref();
         let mut failure = denied(principal, Action::Invoke, &server.name, decision);
         let (what, fact, name) = match item {
             Item::Tool { name, .. } => ("call the tool", REFUSED_TOOL, recorded(name)),
@@ -299,7 +290,7 @@ impl Exchange {
             Item::AnyResource | Item::Other => (
                 "use the method",
                 REFUSED_ITEM,
-                interaction.context.action.method.to_string(),
+                context.action.method.to_string(),
             ),
         };
         let how = match item {
@@ -329,9 +320,23 @@ impl Exchange {
     }
 }
 
-fn depends_on(interaction: &Interaction) -> DependsOn {
-    interaction
-        .context
+/// Names the item of an MCP request in the audit event, also if the request is refused later.
+pub(crate) fn note_item(context: &mut AuditContext, request: &McpCall) {
+    let text =
+        |name| serde_json::from_slice::<String>(request.params.member(name)?.as_bytes()).ok();
+    let action = &mut context.action;
+    match request.method.as_str() {
+        "tools/call" => action.tool = text("name").map(|name| recorded(&name)),
+        "prompts/get" => action.prompt = text("name").map(|name| recorded(&name)),
+        "resources/read" => {
+            action.resource = text("uri").map(|uri| recorded(&without_secrets(&uri)))
+        }
+        _ => {}
+    }
+}
+
+fn depends_on(context: &AuditContext) -> DependsOn {
+    context
         .decision
         .judgement
         .as_ref()
@@ -340,9 +345,8 @@ fn depends_on(interaction: &Interaction) -> DependsOn {
 }
 
 /// Whether the latest policy decision holds the call for approval.
-pub(crate) fn needs_approval(interaction: &Interaction) -> bool {
-    interaction
-        .context
+pub(crate) fn needs_approval(context: &AuditContext) -> bool {
+    context
         .decision
         .judgement
         .as_ref()
@@ -350,6 +354,53 @@ pub(crate) fn needs_approval(interaction: &Interaction) -> bool {
 }
 
 /// Whether the request's item must be checked. The server's own authorization must precede this.
-pub(crate) fn is_governed(interaction: &Interaction, server: &Agent) -> bool {
-    depends_on(interaction) != DependsOn::Agent || server.card.is_pinned()
+pub(crate) fn is_governed(context: &AuditContext, server: &Agent) -> bool {
+    depends_on(context) != DependsOn::Agent || server.card.is_pinned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request_path::admission::fakes::*;
+    use kgents_ports::PolicyDecision;
+    use serde_json::json;
+
+    /// Checks a call of `tool` at a server whose policies read the tool.
+    async fn check(tool: &str, forbidden: Option<Action>) -> Result<Checked, Refusal> {
+        let ports = ItemPorts {
+            policy: FakePolicy(forbidden),
+            ..ItemPorts::default()
+        };
+        let call = call_tool(&json!({ "name": tool }));
+        let mut context = context(&call, &[ada()]);
+        context.decision.judgement = Some(PolicyDecision {
+            allowed: true,
+            depends_on: DependsOn::Item,
+            ..PolicyDecision::none()
+        });
+        let (checked, _) = ports
+            .items()
+            .check(&mut context, &ada(), &agent(), &call)
+            .await?;
+        Ok(checked)
+    }
+
+    #[tokio::test]
+    async fn a_tool_is_authorized_by_its_definition() {
+        assert_eq!(
+            check("fold", None).await.unwrap().tool.unwrap().name,
+            "fold"
+        );
+        assert!(check("cut", None).await.unwrap().unknown_tool.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_forbidden_tool_is_refused_with_its_policy() {
+        let refusal = check("fold", Some(Action::Invoke)).await.err().unwrap();
+        assert_eq!(refusal.policy(), Some("no"));
+        assert_eq!(
+            refusal.failure.message,
+            "`ada@example.com` may not call the tool `fold` of `helper`"
+        );
+    }
 }

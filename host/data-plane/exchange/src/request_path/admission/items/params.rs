@@ -2,6 +2,7 @@
 
 use crate::tools::Tool;
 use crate::tools::arguments::canonical;
+use crate::tools::error::InvalidArguments;
 use crate::tools::input_schema::prepare;
 use kgents_mcp::Object;
 use kgents_mcp::exchange_adapter::REFUSED_TOOL;
@@ -54,9 +55,9 @@ fn checked(
     schema: &Value,
     given: &str,
     on_name: Option<&PolicyDecision>,
-) -> Result<String, String> {
+) -> Result<String, InvalidArguments> {
     if !given.starts_with('{') {
-        return Err("they are not an object".to_owned());
+        return Err(InvalidArguments::NotObject);
     }
     let paths = on_name.and_then(|decision| decision.arguments_read.as_deref());
     prepare(
@@ -82,7 +83,7 @@ pub(super) fn checked_prompt_arguments(
         .map_err(|why| invalid(format!("invalid arguments: {why}")))
 }
 
-pub(super) fn invalid_arguments(tool: &Tool, why: &str) -> Failure {
+pub(super) fn invalid_arguments(tool: &Tool, why: &InvalidArguments) -> Failure {
     Failure::new(
         FailureKind::InvalidParams,
         format!("invalid arguments for `{}`: {why}", tool.name),

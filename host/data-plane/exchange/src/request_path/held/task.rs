@@ -3,8 +3,8 @@
 //! The message is sent when its caller next reads the approved task, so it runs with a credential
 //! that is valid then, also after a restart. If the agent starts a task, that one takes over.
 
-use super::held::Held;
-use super::{refusal, waiting};
+use super::wait::Held;
+use crate::request_path::admission::approval::{refusal, waiting};
 use crate::request_path::response::Events;
 use crate::request_path::tasks::not_found;
 use crate::request_path::{Done, Exchange, Interaction, ReplyBody};

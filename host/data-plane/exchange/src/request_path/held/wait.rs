@@ -1,6 +1,6 @@
 //! Waits for the decision about a held call, and then runs it.
 
-use super::{refusal, undecided, waiting};
+use crate::request_path::admission::approval::{refusal, undecided, waiting};
 use crate::request_path::arrival::declared::with_data_class;
 use crate::request_path::response::Events;
 use crate::request_path::{Exchange, Interaction, Reply, ReplyBody};

@@ -2,7 +2,7 @@
 //!
 //! An offer is the mesh's cached copy of a server's lists of them.
 
-use crate::request_path::Exchange;
+use super::Items;
 use crate::tools::Tool;
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
@@ -27,14 +27,14 @@ pub(crate) fn list_field(method: &str) -> Option<&'static str> {
         .map(|(_, field)| *field)
 }
 
-impl Exchange {
+impl Items<'_> {
     /// Whether a policy for this caller and server reads the tool, prompt or resource.
     fn has_item_policies(&self, principal: &Principal, server: &Agent) -> Result<bool, Failure> {
-        if !self.policy.has_tool_rules() {
+        if !self.authorizer.has_tool_rules() {
             return Ok(false);
         }
         let request = PolicyRequest::new(Action::Invoke, Resource::Agent(server));
-        let decisions = self.evaluate_all(principal, &[request])?;
+        let decisions = self.authorizer.evaluate_all(principal, &[request])?;
         Ok(decisions
             .iter()
             .any(|decision| decision.depends_on != DependsOn::Agent))
@@ -50,7 +50,7 @@ impl Exchange {
             .iter()
             .map(|(item, _)| PolicyRequest::for_item(server, item))
             .collect();
-        let decisions = self.evaluate_all(principal, &requests)?;
+        let decisions = self.authorizer.evaluate_all(principal, &requests)?;
         let permitted = entries
             .into_iter()
             .zip(decisions)
