@@ -14,6 +14,7 @@ use kgents_ports::delegation::{Amount, Token};
 use kgents_ports::primary::Primary;
 use kgents_ports::principal::{HomeCluster, Principal};
 use kgents_ports::{Action, Answer, CallContext};
+use kgents_types::audit::Reason;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 use kgents_upstream::dial::AgentTransport;
 use std::sync::atomic::Ordering;
@@ -94,14 +95,17 @@ impl ToClusters {
 /// Rewords a member's failure for the caller.
 fn explain(member: &Member, caller: &Principal, failure: Failure) -> Failure {
     let cluster = &member.name;
+    let name = caller.display_name();
     let caller = caller.svid();
     match failure.kind {
         // The caller can already see the agent here, so a denial reveals nothing.
         FailureKind::UnknownAgent => Failure::new(
             FailureKind::Denied,
-            format!("`{cluster}` does not let `{caller}` use that agent"),
+            format!("`{cluster}` does not let `{name}` use that agent"),
         )
-        .hint(format!("permit it in a policy of `{cluster}`")),
+        .hint(format!(
+            "permit it in a policy of `{cluster}`, where the caller is `{caller}`"
+        )),
         FailureKind::Denied if !failure.message.contains(&member.endpoint.id) => Failure::new(
             FailureKind::Denied,
             format!("`{cluster}` refused: {}", failure.message),
@@ -205,7 +209,9 @@ impl Federation {
             return self.check_call(member, &message.caller.unwrap_or_default(), message.call);
         };
         // Opened first, so that a refusal also returns the share.
-        let share = (chain.cap).map(|cap| self.open_share(member, chain.ticket, cap));
+        let share = chain
+            .cap
+            .map(|cap| self.open_share(member, chain.ticket, cap));
         let caller = chain.callers.pop().unwrap_or_default();
         let (mut peer, mut call) = self.check_call(member, &caller.svid, message.call)?;
         let mut hop = self.continue_chain(member, chain).await?;
@@ -215,9 +221,12 @@ impl Federation {
         Ok((peer, call))
     }
 
-    fn refuse_call(&self, member: &Member, svid: &str, target: &str, reason: &str) {
+    fn refuse_call(&self, member: &Member, svid: &str, target: &str, reason: Reason) {
         let operation = format!("a call from `{}`", member.name);
-        (self.services.exchange).refuse_peer(svid, target, &operation, reason);
+        tracing::debug!(member = member.name, target, %reason, "refusing a call from another cluster");
+        self.services
+            .exchange
+            .refuse_peer(svid, target, &operation, reason);
     }
 
     /// The principal of a caller that a member names, if it is of that member's trust domain.
@@ -226,7 +235,7 @@ impl Federation {
         let Some(principal) =
             principal.filter(|principal| principal.trust_domain() == member.trust_domain)
         else {
-            self.refuse_call(member, &member.endpoint.id, "mesh", "WRONG_IDENTITY");
+            self.refuse_call(member, &member.endpoint.id, "mesh", Reason::WrongIdentity);
             return Err(Failure::new(
                 FailureKind::Denied,
                 "a cluster speaks only for callers of its own trust domain",
@@ -300,7 +309,7 @@ impl Federation {
                 member,
                 peer.who.svid(),
                 agent.map_or("mesh", |agent| &agent.name),
-                "NOT_EXPORTED",
+                Reason::NotExported,
             );
             return Err(unknown(name));
         }
@@ -325,11 +334,12 @@ fn count_hop(propagated: &mut Vec<(String, String)>) -> Result<(), Failure> {
         .iter()
         .flat_map(|(_, value)| value.split(','))
         .map(str::trim)
-        .filter(|one| !one.is_empty());
-    let (ours, others): (Vec<&str>, Vec<&str>) = members.partition(|one| one.starts_with(HOPS_KEY));
+        .filter(|entry| !entry.is_empty());
+    let (ours, others): (Vec<&str>, Vec<&str>) =
+        members.partition(|entry| entry.starts_with(HOPS_KEY));
     let hops = ours
         .iter()
-        .filter_map(|one| one.strip_prefix(HOPS_KEY)?.parse::<u32>().ok())
+        .filter_map(|entry| entry.strip_prefix(HOPS_KEY)?.parse::<u32>().ok())
         .max()
         .unwrap_or(0);
     if hops >= HOPS_MAX {

@@ -9,8 +9,9 @@ use crate::messages::{Caller, Chain, ClusterCall};
 use crate::view::Member;
 use kgents_peer::call::PeerCall;
 use kgents_ports::delegation::Hop;
-use kgents_ports::principal::{Principal, is_segment};
+use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
+use kgents_types::caller::is_segment;
 use kgents_types::{
     DATA_CLASS_HEADER, Failure, FailureKind, McpCall, Operation, SUBJECT_HEADER, is_label,
 };
@@ -24,9 +25,14 @@ const CALLERS_MAX: usize = 64;
 impl Caller {
     /// Puts its own class in `headers`, if an earlier caller already has the request's.
     pub fn keep_class(self, hop: &Hop, headers: &mut [(String, String)]) {
-        let header = (headers.iter_mut()).find(|(name, _)| name == DATA_CLASS_HEADER);
+        let header = headers
+            .iter_mut()
+            .find(|(name, _)| name == DATA_CLASS_HEADER);
         if let (Some(own), Some((_, class))) = (self.data_class, header)
-            && (hop.callers.iter()).any(|one| one.data_class() == Some(class.as_str()))
+            && hop
+                .callers
+                .iter()
+                .any(|caller| caller.data_class() == Some(class.as_str()))
         {
             *class = own;
         }
@@ -35,7 +41,8 @@ impl Caller {
 
 impl ClusterCall {
     pub(crate) fn new(caller: &Principal, chain: Option<Chain>, call: PeerCall) -> Self {
-        let is_binding = |it: &Chain| it.cap.is_some() || (it.is_enforced && it.ticket.is_some());
+        let is_binding =
+            |chain: &Chain| chain.cap.is_some() || (chain.is_enforced && chain.ticket.is_some());
         let needs_chain = chain.as_ref().is_some_and(is_binding);
         Self {
             caller: (!needs_chain).then(|| caller.svid().to_owned()),
@@ -58,14 +65,17 @@ impl Federation {
         let Some(hop) = trace.hop.as_deref().filter(is_callers) else {
             return Ok(None);
         };
-        let is_theirs = |one: &Principal| one.trust_domain() == member.trust_domain;
+        let is_theirs = |caller: &Principal| caller.trust_domain() == member.trust_domain;
         let since = hop.callers.rsplit(is_theirs).next().unwrap_or_default();
-        let callers = (since.iter())
-            .filter(|one| one.is_identified() && one.trust_domain() == self.settings.trust_domain)
-            .map(|one| Caller {
-                svid: one.svid().to_owned(),
-                data_class: one.data_class().map(str::to_owned),
-                conversation: one.conversation().map(str::to_owned),
+        let callers = since
+            .iter()
+            .filter(|caller| {
+                caller.is_identified() && caller.trust_domain() == self.settings.trust_domain
+            })
+            .map(|caller| Caller {
+                svid: caller.svid().to_owned(),
+                data_class: caller.data_class().map(str::to_owned),
+                conversation: caller.conversation().map(str::to_owned),
             });
         let share = trace.token.zip(hop.account.as_ref());
         let cap = share.map(|(ticket, account)| self.reserve_share(member, ticket, account));
@@ -112,7 +122,8 @@ impl Federation {
             let visitor = self.visitor(member, &caller.svid)?;
             let visitor = visitor.in_conversation(caller.conversation.as_deref());
             let classes = caller.data_class.iter();
-            (hop.callers).push(classes.fold(visitor, |it, class| it.declaring(class)));
+            hop.callers
+                .push(classes.fold(visitor, |visitor, class| visitor.declaring(class)));
         }
         let earlier = u32::try_from(hop.callers.len()).unwrap_or(u32::MAX);
         hop.depth = hop.depth.max(chain.depth).max(earlier);
@@ -134,7 +145,10 @@ impl Chain {
             && self.parent.as_deref().is_none_or(is_segment)
             && self.callers.len().max(self.ancestors.len()) <= CALLERS_MAX
             && self.ancestors.iter().all(|name| is_segment(name))
-            && (self.callers.iter()).all(|one| one.data_class.as_deref().is_none_or(is_label))
+            && self
+                .callers
+                .iter()
+                .all(|caller| caller.data_class.as_deref().is_none_or(is_label))
     }
 }
 

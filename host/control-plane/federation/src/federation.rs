@@ -13,9 +13,11 @@ use kgents_peer::Peers;
 use kgents_ports::delegation::{Reserved, Token};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Effects, PolicyRequest, Resource};
-use kgents_replication::gossip::{Digest, Id, Node, Timing};
+use kgents_replication::gossip::{Digest, Id, Node, Reachability, Timing};
 use kgents_storage_api::Documents;
-use kgents_svid::{Credentials, nucleus_id};
+use kgents_svid::Credentials;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::{CallerId, PrincipalKind, nucleus_id};
 use kgents_types::{Failure, Payload};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
@@ -109,6 +111,8 @@ pub(crate) struct Derived {
     pub candidates: HashMap<(Id, Digest), Result<Arc<Candidate>, String>>,
     /// The agents in the directory, each with the health that its cluster reports.
     pub mirrored: BTreeMap<String, (Arc<Candidate>, Id, u8)>,
+    /// The reachability of each member, as it was last logged.
+    pub reachability: BTreeMap<Id, Reachability>,
     pub parsed: u64,
     pub stops: Stops,
     pub is_leaving: bool,
@@ -133,8 +137,9 @@ impl Federation {
         let folder = Folder::of(root);
         let (secrets, node, checkpoints) = folder.load()?;
         let home = &settings.trust_domain;
-        let gateway = Principal::parse(&format!("spiffe://{home}/gateways/federation"), home)
-            .map_err(unavailable)?;
+        let gateway =
+            CallerId::new(home, PrincipalKind::Gateway, "federation").map_err(unavailable)?;
+        let gateway = Principal::new(gateway.parts(), home);
         Ok(Self {
             uptime: Mutex::new((services.clock.instant(), Duration::ZERO)),
             services,
@@ -189,7 +194,7 @@ impl Federation {
                     .exchange
                     .evaluate_all(&self.gateway, &requests)?
                     .iter()
-                    .map(|one| one.allowed),
+                    .map(|decision| decision.allowed),
             );
         }
         Ok(permitted)
@@ -199,7 +204,9 @@ impl Federation {
     pub(crate) fn note(&self, topic: Topic, problem: Option<String>) {
         let mut problems = self.problems.lock();
         let Some(problem) = problem else {
-            problems.remove(&topic);
+            if problems.remove(&topic).is_some() {
+                tracing::debug!(?topic, "a federation problem has ended");
+            }
             return;
         };
         if problems.insert(topic, problem.clone()).is_none() {
@@ -211,14 +218,14 @@ impl Federation {
     pub(crate) fn record(&self, cluster: &str, operation: &str) {
         let exchange = &self.services.exchange;
         let mut event = exchange.event(Notice {
-            kind: "FEDERATION",
+            kind: ActionType::Federation,
             svid: &nucleus_id(&self.settings.trust_domain),
             target: &format!("cluster:{cluster}"),
             operation,
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        event.spec.action.method = "Federation".into();
+        event.spec.action.method = Method::Federation;
         tracing::info!(cluster, operation, "federation");
         // The audit adapter logs a failure, and the change cannot be undone.
         let _ = exchange.audit.conclude(event, Effects::default());

@@ -11,6 +11,7 @@ use kgents_types::Failure;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tracing::debug;
 
 type Imports = BTreeMap<String, (Arc<Candidate>, Id, u8)>;
 
@@ -28,12 +29,28 @@ impl Federation {
                     .collect(),
             )
         };
-        let is_present = |id: &&Id| {
-            contacts.get(id).is_some_and(|entry| {
-                entry.reachability(self.settings.timing, now_ms) != Reachability::Expired
-            })
-        };
-        let present: Vec<Id> = view.members.keys().filter(is_present).copied().collect();
+        let mut present = Vec::new();
+        derived
+            .reachability
+            .retain(|id, _| view.members.contains_key(id));
+        for (id, member) in &view.members {
+            let Some(contact) = contacts.get(id) else {
+                continue;
+            };
+            let reachability = contact.reachability(self.settings.timing, now_ms);
+            let before = derived.reachability.insert(*id, reachability);
+            if before != Some(reachability) {
+                debug!(
+                    member = member.name,
+                    ?before,
+                    ?reachability,
+                    "a member's reachability changed"
+                );
+            }
+            if reachability != Reachability::Expired {
+                present.push(*id);
+            }
+        }
         let inputs = (
             [
                 changes,
@@ -143,6 +160,14 @@ impl Federation {
         derived.candidates = candidates;
         let agents: Vec<&Agent> = offered.iter().map(|(entry, ..)| &entry.agent).collect();
         let permitted = self.permits(Action::Import, &agents)?;
+        debug!(
+            offered = agents.len(),
+            denied = permitted
+                .iter()
+                .filter(|is_permitted| !**is_permitted)
+                .count(),
+            "asked the policies which agents to import"
+        );
         let directory = self.services.registry.directory();
         let mut importable = Imports::new();
         for (entry, _) in offered
@@ -245,7 +270,9 @@ fn candidate(item: &[u8], member: &Member, revision: u64) -> Result<Candidate, S
         .map_err(|failure| format!("`{name}` is not imported: {}", failure.message))?
         .card;
     // The mesh then polls the agent's tasks, instead of giving it a webhook.
-    (card.pushes, card.has_extended, card.program) = (false, false, None);
+    card.pushes = false;
+    card.has_extended = false;
+    card.program = None;
     card.credentials.clear();
     let mut agent = Agent::new(
         name,

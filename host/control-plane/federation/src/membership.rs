@@ -7,6 +7,8 @@ use crate::stored::{Secrets, StoredInvitation, random, unavailable};
 use bytes::Bytes;
 use kgents_peer::server::json;
 use kgents_replication::gossip::{Fault, Head, Node, Snapshot, Verified, digest};
+use kgents_types::audit::Reason;
+use kgents_types::caller::nucleus_id;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
@@ -20,7 +22,9 @@ impl Federation {
         let now_ms = self.wall_ms();
         let expires_ms = now_ms.saturating_add(ttl_ms);
         let cluster = self.change_secrets(|secrets| {
-            secrets.invited.retain(|one| one.expires_ms > now_ms);
+            secrets
+                .invited
+                .retain(|invitation| invitation.expires_ms > now_ms);
             secrets.invited.push(StoredInvitation {
                 digest: digest(&secret),
                 expires_ms,
@@ -66,7 +70,7 @@ impl Federation {
             .accept(Arc::clone(&entry), 0)
             .map_err(|fault| not_admitted(head, fault))?;
         let bundle = details.certificates();
-        let server_id = kgents_svid::nucleus_id(&head.trust_domain);
+        let server_id = nucleus_id(&head.trust_domain);
         let request = json(&Join {
             secret,
             head: own.entry.clone(),
@@ -95,11 +99,12 @@ impl Federation {
         let secret = digest(&join.secret);
         let now_ms = self.wall_ms();
         let unusable = || {
+            tracing::debug!("refusing a cluster: its invitation is unknown, expired or used");
             self.services.exchange.refuse_peer(
                 "",
                 "mesh",
                 "a cluster's request to join",
-                "INVALID_INVITATION",
+                Reason::InvalidInvitation,
             );
             Failure::new(
                 FailureKind::Denied,
@@ -112,7 +117,9 @@ impl Federation {
                 let invited = secrets
                     .invited
                     .iter_mut()
-                    .find(|one| one.digest == secret && one.expires_ms > now_ms)
+                    .find(|invitation| {
+                        invitation.digest == secret && invitation.expires_ms > now_ms
+                    })
                     .ok_or_else(unusable)?;
                 let entry = join
                     .head
@@ -127,6 +134,10 @@ impl Federation {
                     .cluster(&entry.subject())
                     .is_some_and(|known| known.entry.member().is_none())
                 {
+                    tracing::debug!(
+                        cluster = head.name,
+                        "refusing a cluster that has left or was evicted"
+                    );
                     return Err(evicted());
                 }
                 node.accept(Arc::clone(&entry), 0)
@@ -170,12 +181,10 @@ impl Federation {
             .count();
         tokio::task::block_in_place(|| {
             let mut derived = self.derived.lock();
-            (
-                derived.is_leaving,
-                derived.last_export,
-                derived.imported,
-                derived.viewed,
-            ) = (false, None, None, Some(u64::MAX));
+            derived.is_leaving = false;
+            derived.last_export = None;
+            derived.imported = None;
+            derived.viewed = Some(u64::MAX);
             let fresh = Secrets::generate()?;
             // Save the table first: no member of the old table would recognize the new key.
             self.folder.save_table(&Snapshot::default())?;
@@ -199,7 +208,7 @@ impl Federation {
             let mut node = self.node.lock();
             let found = node
                 .peers()
-                .find(|(_, one)| one.entry.member().is_some() && one.entry.name() == name)
+                .find(|(_, peer)| peer.entry.member().is_some() && peer.entry.name() == name)
                 .map(|(id, _)| *id);
             let id = found.ok_or_else(|| {
                 refused(&format!("no other member is called `{name}`"))
@@ -299,6 +308,11 @@ fn parse_member(entry: &Verified) -> Result<(&Head, Details), Failure> {
 }
 
 fn not_admitted(head: &Head, fault: Fault) -> Failure {
+    tracing::debug!(
+        cluster = head.name,
+        ?fault,
+        "refusing the head of a cluster"
+    );
     match fault {
         Fault::NameTaken => refused(&format!("the name `{}` or the trust domain `{}` is taken", head.name, head.trust_domain))
             .hint("each cluster needs its own `cluster` and `trust_domain`; docs/operate/federation.md says how to rename one. A former self is removed with `kgents federation evict NAME`"),

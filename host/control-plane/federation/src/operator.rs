@@ -9,8 +9,9 @@ use bytes::Bytes;
 use kgents_peer::server::json;
 use kgents_peer::{Endpoint, Peers};
 use kgents_storage_api::Documents;
-use kgents_svid::{Authorities, Credentials, KeyRequest, Subject, nucleus_id};
+use kgents_svid::{Authorities, Credentials, KeyRequest, Subject};
 use kgents_types::Failure;
+use kgents_types::caller::nucleus_id;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -65,7 +66,7 @@ pub async fn send<T: DeserializeOwned>(
     let bundle = authorities
         .bundle(Duration::MAX, now_ms)
         .into_iter()
-        .map(|one| one.certificate)
+        .map(|authority| authority.certificate)
         .collect();
     let peers = Peers::default();
     peers.install(Arc::new(

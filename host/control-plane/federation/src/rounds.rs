@@ -16,6 +16,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tracing::debug;
 
 pub(crate) const ROUND: Duration = Duration::from_secs(1);
 /// The timeout of a peer's first response. Later ones may carry megabytes.
@@ -56,7 +57,7 @@ impl Federation {
                 credentials.federated(view.bundles()).map_err(unavailable)?,
             ));
             self.view.store(Arc::clone(&view));
-            let is_gone = |one: &Member| !view.members.contains_key(&one.id);
+            let is_gone = |member: &Member| !view.members.contains_key(&member.id);
             self.peers
                 .disconnect(|id| old.with_svid(id).is_some_and(is_gone));
         }
@@ -68,15 +69,16 @@ impl Federation {
                 let only = first
                     .members
                     .values()
-                    .filter(|one| !second.members.contains_key(&one.id));
-                only.for_each(|one| self.record(&one.name, operation));
+                    .filter(|member| !second.members.contains_key(&member.id));
+                only.for_each(|member| self.record(&member.name, operation));
             }
         }
-        (derived.credentials, derived.viewed) = (Some(credentials), Some(changes));
+        derived.credentials = Some(credentials);
+        derived.viewed = Some(changes);
         let listed = view
             .members
             .values()
-            .map(|one| one.details.stopped.as_slice());
+            .map(|member| member.details.stopped.as_slice());
         let calls = &self.services.exchange.delegation.calls;
         derived.stops.adopt(listed, calls, self.wall_ms());
         self.expire_shares();
@@ -127,11 +129,15 @@ impl Federation {
                 .lock()
                 .choose(self.now_ms(), || random().map_or(0, u64::from_le_bytes));
             let view = self.view.load_full();
-            for member in chosen
-                .iter()
-                .filter_map(|id| view.members.get(id))
-                .filter(|one| busy.insert(one.id))
-            {
+            for member in chosen.iter().filter_map(|id| view.members.get(id)) {
+                if !busy.insert(member.id) {
+                    debug!(
+                        member = member.name,
+                        "skipping a member: the last gossip exchange still runs"
+                    );
+                    continue;
+                }
+                debug!(member = member.name, "chose a member to gossip with");
                 let federation = Arc::clone(self);
                 let member = member.clone();
                 exchanges.spawn(async move {
@@ -149,11 +155,12 @@ impl Federation {
         let began_ms = self.now_ms();
         let result = within(EXCHANGE_TIMEOUT, member, self.exchange(member)).await;
         let is_done = result.is_ok();
-        self.node
-            .lock()
-            .contact(&member.id)
-            .into_iter()
-            .for_each(|contact| contact.ended(began_ms, is_done));
+        if let Err(failure) = &result {
+            debug!(member = member.name, kind = ?failure.kind, "gossip exchange failed");
+        }
+        if let Some(contact) = self.node.lock().contact(&member.id) {
+            contact.ended(began_ms, is_done);
+        }
         self.note(
             Topic::Contact(member.id),
             result.err().map(|failure| failure.message),
@@ -218,11 +225,10 @@ impl Federation {
     }
 
     pub(crate) fn record_fault(&self, id: &Id, fault: Fault) -> Failure {
-        self.node
-            .lock()
-            .contact(id)
-            .into_iter()
-            .for_each(|contact| contact.record_fault(fault));
+        debug!(peer = %id, ?fault, "rejected a message of a peer");
+        if let Some(contact) = self.node.lock().contact(id) {
+            contact.record_fault(fault);
+        }
         Failure::new(FailureKind::Malformed, format!("the peer {fault}"))
     }
 
@@ -230,11 +236,9 @@ impl Federation {
         let skew_ms = time_ms
             .checked_signed_diff(self.wall_ms())
             .unwrap_or(i64::MAX);
-        self.node
-            .lock()
-            .contact(id)
-            .into_iter()
-            .for_each(|contact| contact.skew_ms = skew_ms);
+        if let Some(contact) = self.node.lock().contact(id) {
+            contact.skew_ms = skew_ms;
+        }
     }
 }
 
@@ -261,7 +265,7 @@ pub(crate) async fn post_anonymously(
         let response = client.post(url.to_owned(), request).await;
         let response = response.map_err(|error| {
             let refusal = kgents_svid::Refusal::of(&error);
-            unreachable(&refusal.map_or_else(|| error.why(), |it| it.code().to_owned()))
+            unreachable(&refusal.map_or_else(|| error.why(), |refusal| refusal.code().to_string()))
         })?;
         body(response, SMALL_BYTES_MAX).await
     };
@@ -282,7 +286,7 @@ pub(crate) async fn body(response: MtlsResponse, bytes_max: usize) -> Result<Byt
     let body = response
         .body(if status.is_success() { bytes_max } else { 4096 })
         .await
-        .map_err(broken)?;
+        .map_err(|error| broken(error.to_string()))?;
     if status.is_success() {
         Ok(body)
     } else {

@@ -42,7 +42,9 @@ impl Federation {
     pub(crate) fn expire_shares(&self) {
         let age_ms_max = self.services.exchange.delegation.settings.age_ms_max;
         let oldest_ms = self.wall_ms().saturating_sub(age_ms_max);
-        (self.shares.lock()).retain(|_, (_, sent_ms)| *sent_ms >= oldest_ms);
+        self.shares
+            .lock()
+            .retain(|_, (_, sent_ms)| *sent_ms >= oldest_ms);
     }
 
     /// Opens the account of a share that `member` has sent, and reports its usage at its end.
@@ -72,7 +74,9 @@ impl Federation {
         let Some(member) = view.members.get(&id) else {
             return;
         };
-        let posting = (self.peers).post(&member.endpoint, messages::SETTLE, json(&settlement));
+        let posting = self
+            .peers
+            .post(&member.endpoint, messages::SETTLE, json(&settlement));
         let reporting = async { read_body(posting.await?).await };
         if let Err(failure) = within(ANSWER_TIMEOUT, member, reporting).await {
             tracing::warn!(

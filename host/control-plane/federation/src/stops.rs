@@ -2,7 +2,8 @@
 //! stored and relayed with it.
 
 use kgents_ports::delegation::{OpenCalls, is_cancellation};
-use kgents_ports::principal::{is_segment, quota_key};
+use kgents_ports::principal::quota_key;
+use kgents_types::caller::is_segment;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most entries in one head; about 36 KB. Members cancel a request's tasks within seconds.
@@ -46,11 +47,16 @@ impl Stops {
         let listed: BTreeSet<&String> = listed.filter(|request| is_segment(request)).collect();
         calls.change_stopped(|stopped| {
             // A stop with another time has been repeated in this cluster, and is now its own.
-            (self.0).retain(|request, at_ms| stopped.get(request) == Some(&*at_ms));
+            self.0
+                .retain(|request, at_ms| stopped.get(request) == Some(&*at_ms));
             stopped
                 .retain(|request, _| listed.contains(request) || self.0.remove(request).is_none());
             for request in listed {
                 if !stopped.contains_key(request) {
+                    tracing::debug!(
+                        request,
+                        "stopping a request that another cluster has stopped"
+                    );
                     stopped.insert(request.clone(), now_ms);
                     self.0.insert(request.clone(), now_ms);
                 }
@@ -79,13 +85,14 @@ mod tests {
     #[test]
     fn many_newer_stops_displace_no_entry_of_the_operator_or_of_another_caller() {
         let calls = OpenCalls::new().unwrap();
-        let ada = Some("spiffe://a/users/ada");
-        assert!(calls.stop("operator", None, 0) && calls.stop("ada", ada, 0));
-        calls.cancel_below("planner", &["event".to_owned()], ada, 0);
+        let caller = |id: &str| kgents_ports::principal::Principal::parse(id, "a").unwrap();
+        let ada = caller("spiffe://a/users/ada");
+        assert!(calls.stop("operator", None, 0) && calls.stop("ada", Some(&ada), 0));
+        calls.cancel_below("planner", &["event".to_owned()], Some(ada.svid()), 0);
         let earlier = calls.stopped();
         for number in 0..2 * STOPS_MAX {
             let pod = format!("spiffe://a/agents/{number}.team-{}", number % 5);
-            assert!(calls.stop(&number.to_string(), Some(&pod), 1));
+            assert!(calls.stop(&number.to_string(), Some(&caller(&pod)), 1));
         }
         let mut listed = Stops::default().own(&calls);
         assert_eq!(listed.len(), STOPS_MAX);

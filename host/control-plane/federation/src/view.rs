@@ -3,7 +3,8 @@
 use crate::messages::Details;
 use kgents_peer::Endpoint;
 use kgents_replication::gossip::{Id, Node};
-use kgents_svid::{Bundles, nucleus_id};
+use kgents_svid::Bundles;
+use kgents_types::caller::nucleus_id;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +76,7 @@ impl View {
     pub fn bundles(&self) -> Bundles {
         self.members
             .values()
-            .map(|one| (one.trust_domain.clone(), one.details.certificates()))
+            .map(|member| (member.trust_domain.clone(), member.details.certificates()))
             .collect()
     }
 }

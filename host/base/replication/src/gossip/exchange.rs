@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tracing::debug;
 
 use super::contact::Fault;
 use super::entry::{Digest, Entry, ITEMS_MAX, Id, Version, digest};
@@ -79,6 +80,7 @@ impl Node {
     /// as the peer's fault, and the other entries are still applied.
     pub fn receive(&mut self, from: &Id, message: Message, now_ms: u64) -> Message {
         let Some(contact) = self.contact(from) else {
+            debug!(peer = %from, "ignoring a gossip message: one side is not a member");
             return Message::default();
         };
         contact.last_message_ms = Some(now_ms);
@@ -86,10 +88,12 @@ impl Node {
         for entry in message.entries {
             match entry.verify().and_then(|entry| self.accept(entry, now_ms)) {
                 Ok(is_new) => may_have_more |= is_new,
-                Err(fault) => self
-                    .contact(from)
-                    .into_iter()
-                    .for_each(|contact| contact.record_fault(fault)),
+                Err(fault) => {
+                    debug!(peer = self.name_of(from), ?fault, "rejected a gossip entry");
+                    if let Some(contact) = self.contact(from) {
+                        contact.record_fault(fault);
+                    }
+                }
             }
         }
         may_have_more |= self.take_items(message.items);
@@ -140,10 +144,14 @@ impl Node {
         answer
     }
 
+    fn name_of(&self, id: &Id) -> Option<&str> {
+        Some(self.cluster(id)?.entry.name())
+    }
+
     fn versions(&self, buckets: u32) -> impl Iterator<Item = (Id, Version)> {
         let all = self.clusters.iter().take_while(move |_| buckets != 0);
         all.filter(move |(id, _)| buckets >> bucket(id) & 1 == 1)
-            .map(|(id, one)| (*id, one.entry.version))
+            .map(|(id, cluster)| (*id, cluster.entry.version))
     }
 
     /// Lists missing items, the peer's first, so a cluster that withholds items blocks no other.
@@ -154,7 +162,7 @@ impl Node {
             .chain(self.incomplete.range(..from));
         clusters
             .flat_map(|id| self.missing(id))
-            .map(|one| one.digest)
+            .map(|listing| listing.digest)
             .take(ITEMS_MAX)
             .collect()
     }
@@ -166,14 +174,22 @@ impl Node {
         }
         let missing = self.incomplete.iter().flat_map(|id| self.missing(id));
         let missing: HashSet<(Digest, usize)> = missing
-            .map(|one| (one.digest, one.bytes as usize))
+            .map(|listing| (listing.digest, listing.bytes as usize))
             .collect();
         let before = self.items.len();
+        let received = items.len();
         let items = items.into_iter().map(|item| (digest(&item), item));
         self.items
             .extend(items.filter(|(digest, item)| missing.contains(&(*digest, item.len()))));
         self.check_incomplete();
-        self.items.len() > before
+        let stored = self.items.len() - before;
+        debug!(
+            received,
+            stored,
+            incomplete_clusters = self.incomplete.len(),
+            "received gossip items"
+        );
+        stored > 0
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tracing::debug;
 
 use super::contact::{Contact, Fault};
 use super::entry::{
@@ -65,7 +66,10 @@ impl Snapshot {
                 known.insert(entry.subject(), entry);
             }
         }
-        self.entries = known.values().map(|one| one.entry.clone()).collect();
+        self.entries = known
+            .values()
+            .map(|verified| verified.entry.clone())
+            .collect();
         Ok(names)
     }
 }
@@ -114,7 +118,7 @@ impl Node {
         }
         node.clusters
             .values_mut()
-            .for_each(|one| one.contact.is_unconfirmed = true);
+            .for_each(|cluster| cluster.contact.is_unconfirmed = true);
         Ok(node)
     }
 
@@ -124,7 +128,7 @@ impl Node {
             entries: self
                 .clusters
                 .values()
-                .map(|one| one.entry.entry.clone())
+                .map(|cluster| cluster.entry.entry.clone())
                 .collect(),
             items: self.items.values().cloned().collect(),
         }
@@ -158,7 +162,7 @@ impl Node {
         let cluster = self
             .clusters
             .get_mut(id)
-            .filter(|one| is_member && one.entry.member().is_some());
+            .filter(|cluster| is_member && cluster.entry.member().is_some());
         Some(&mut cluster?.contact)
     }
 
@@ -257,6 +261,7 @@ impl Node {
             && new.entry.rotations.len() > self.identity.rotations.len()
             && new.entry.rotations.starts_with(&self.identity.rotations)
         {
+            debug!("ignoring a head of this cluster that a later key has signed");
             self.has_void_key = true;
             return Ok(false);
         }
@@ -284,11 +289,19 @@ impl Node {
         match &new.content {
             // The author is unknown. Ignore the eviction until a later exchange resends it.
             Content::Eviction(..) if !self.clusters.contains_key(&new.author()) => {
+                debug!(
+                    cluster = new.name(),
+                    "ignoring an eviction by an unknown cluster"
+                );
                 return Ok(false);
             }
             // A peer has a newer head of this cluster, so this cluster was restored from a backup.
             // Sign the current head again with a higher sequence number.
             Content::Head(sequence, _) if id == self.identity.id() => {
+                debug!(
+                    sequence,
+                    "a peer has a newer head of this cluster; signing the current one again"
+                );
                 let head = self.own().and_then(|own| own.member()).cloned();
                 return head
                     .map_or(Ok(()), |head| self.sign_after(*sequence, head))
@@ -297,6 +310,12 @@ impl Node {
             Content::Head(_, head) if !head.has_left => self.check_room(id, head)?,
             _ => {}
         }
+        debug!(
+            cluster = new.name(),
+            sequence = new.version.sequence,
+            is_member = new.member().is_some(),
+            "accepted a gossip entry"
+        );
         self.insert(new, now_ms);
         Ok(true)
     }
@@ -305,7 +324,10 @@ impl Node {
     pub fn choose(&mut self, now_ms: u64, mut random: impl FnMut() -> u64) -> Vec<Id> {
         let mut chosen = Vec::new();
         let mut silent = Vec::new();
-        let members = || self.peers().filter(|(_, one)| one.entry.member().is_some());
+        let members = || {
+            self.peers()
+                .filter(|(_, cluster)| cluster.entry.member().is_some())
+        };
         for (id, Cluster { contact, .. }) in members() {
             silent.extend(
                 (contact.failing_since_ms.is_some() || contact.is_unconfirmed)
@@ -338,26 +360,29 @@ impl Node {
         let entries = self
             .clusters
             .values()
-            .flat_map(|one| one.complete.iter().chain([&one.entry]));
+            .flat_map(|cluster| cluster.complete.iter().chain([&cluster.entry]));
         let listed: HashSet<&Digest> = entries
             .filter_map(|entry| entry.member())
             .flat_map(|head| &head.listing)
-            .map(|one| &one.digest)
+            .map(|listing| &listing.digest)
             .collect();
         self.items.retain(|digest, _| listed.contains(digest));
     }
 
     /// The items of a cluster's newest head that have not been received.
     pub(super) fn missing(&self, id: &Id) -> impl Iterator<Item = &Listing> {
-        let head = self.clusters.get(id).and_then(|one| one.entry.member());
-        let is_here = |one: &Listing| {
+        let head = self
+            .clusters
+            .get(id)
+            .and_then(|cluster| cluster.entry.member());
+        let is_here = |listing: &Listing| {
             self.items
-                .get(&one.digest)
-                .is_some_and(|item| item.len() == one.bytes as usize)
+                .get(&listing.digest)
+                .is_some_and(|item| item.len() == listing.bytes as usize)
         };
         head.into_iter()
             .flat_map(|head| &head.listing)
-            .filter(move |one| !is_here(one))
+            .filter(move |listing| !is_here(listing))
     }
 
     /// Checks every head that lacked items. Call it after storing an item.
@@ -401,6 +426,11 @@ impl Node {
         let entry = self
             .identity
             .sign(&Content::Head(sequence.saturating_add(1), head))?;
+        debug!(
+            sequence = entry.version.sequence,
+            items = entry.member().map(|head| head.listing.len()),
+            "signed a new head of this cluster"
+        );
         self.insert(entry, u64::MAX);
         Ok(())
     }
