@@ -123,7 +123,7 @@ impl SingleSignOn {
         let mut own = self.scopes(metadata.as_ref().map(|(server, _)| server), false);
         if !scopes.is_empty() {
             let has_groups = own.iter().any(|scope| scope == GROUPS);
-            own.retain(|it| has_groups && [OPENID, GROUPS].contains(&it.as_str()));
+            own.retain(|scope| has_groups && [OPENID, GROUPS].contains(&scope.as_str()));
             own.retain(|scope| !scopes.contains(scope));
         }
         scopes.extend(own);
@@ -204,7 +204,10 @@ impl SingleSignOn {
         };
         let client = self.client(base_url, None).await?;
         match self.renew(&client, request.refresh_token).await {
-            Ok(tokens) => (self.session(&client, tokens).await).map_err(|it| ended(&it.message)),
+            Ok(tokens) => self
+                .session(&client, tokens)
+                .await
+                .map_err(|failure| ended(&failure.message)),
             Err(error @ Error::Refused { .. }) if !error.is_invalid_client() => Err(ended(&error)),
             Err(error) => Err(self.failure(&error)),
         }
@@ -238,11 +241,11 @@ impl SingleSignOn {
         self.has_access_tokens.store(is_usable, Ordering::Relaxed);
         // If neither is for the mesh, the refusal of a JWT access token names its audience.
         let is_better =
-            |it: &&String| verifier.is_addressed(it) || !verifier.is_claimed(access_token);
+            |token: &&String| verifier.is_addressed(token) || !verifier.is_claimed(access_token);
         let id_token = tokens
             .id_token
             .as_ref()
-            .filter(|it| !is_usable && is_better(it));
+            .filter(|token| !is_usable && is_better(token));
         let mut token = id_token.unwrap_or(access_token).clone();
         let mut lifetime_ms = tokens.lifetime_ms.unwrap_or(DEFAULT_LIFETIME_MS);
         // `expires_in` says nothing about an ID token.
@@ -254,7 +257,10 @@ impl SingleSignOn {
         match verified.and_then(|_| self.identity.identify(Some(&token), now_ms)) {
             Err(failure) if failure.kind == FailureKind::Unauthenticated => return Err(failure),
             Ok(user) if user.has_unknown_groups() => {
-                token = (self.with_groups(client, &tokens, &user, &token).await).unwrap_or(token);
+                token = self
+                    .with_groups(client, &tokens, &user, &token)
+                    .await
+                    .unwrap_or(token);
                 lifetime_ms = lifetime_ms.min(TTL_MAX.as_secs() * 1000);
             }
             _ => {}
@@ -289,7 +295,7 @@ impl SingleSignOn {
         let now_ms = self.clock.now_ms();
         let ttl = Duration::from_secs(seconds(token, "exp")?.saturating_sub(now_ms / 1000));
         let grant = Grant {
-            path: format!("/users/{}", user.name()),
+            subject: user.id()?.to_id(),
             audience: self.authority.trust_domain().to_owned(),
             ttl: ttl.min(TTL_MAX),
         };
@@ -315,7 +321,7 @@ impl SingleSignOn {
         client.resource.clone_from(&self.settings.resource);
         let file = self.settings.secret_file.as_deref();
         let read = file.map(|file| secret(Some(file), None)).transpose();
-        client.secret = read.map_err(|why| self.failure(&Error::Invalid(why)))?;
+        client.secret = read.map_err(|failure| self.failure(&Error::Invalid(failure.message)))?;
         Ok(client)
     }
 

@@ -113,7 +113,11 @@ impl Connections {
             }
         };
         let default = needs_resource(server, &found).then_some(found.resource);
-        oauth.resource = (settings.resource.clone().or(default)).filter(|it| !it.is_empty());
+        oauth.resource = settings
+            .resource
+            .clone()
+            .or(default)
+            .filter(|it| !it.is_empty());
         Ok(BoundClient {
             target: Target::of(server),
             oauth,
@@ -168,7 +172,9 @@ impl Connections {
         let in_use = grants.filter(|grant| !grant.has_expired(now_ms));
         let attempts = records.iter().flat_map(|record| &record.attempts);
         let is_new = |client: &&BoundClient| {
-            (client.registered_ms).is_some_and(|at_ms| now_ms.abs_diff(at_ms) < ATTEMPT_TTL_MS)
+            client
+                .registered_ms
+                .is_some_and(|at_ms| now_ms.abs_diff(at_ms) < ATTEMPT_TTL_MS)
         };
         let new = attempts.map(|attempt| &attempt.client).filter(is_new);
         let fits = |client: &&BoundClient| {
@@ -179,7 +185,8 @@ impl Connections {
                 && oauth.redirect_uri == redirect_uri
                 && oauth.server.issuer == issuer.issuer
                 && oauth.server.endpoints().eq(issuer.endpoints())
-                && (oauth.secret_expires_ms)
+                && oauth
+                    .secret_expires_ms
                     .is_none_or(|at_ms| at_ms > now_ms + SECRET_LIFETIME_MS_MIN)
         };
         in_use
@@ -235,7 +242,7 @@ pub(super) fn with_secret(client: &BoundClient, server: &LoginServer) -> Result<
     let env = server.settings.secret_env.as_deref();
     let mut oauth = client.oauth.clone();
     if file.or(env).is_some() {
-        oauth.secret = Some(secret(file, env).map_err(Error::Invalid)?);
+        oauth.secret = Some(secret(file, env).map_err(|failure| Error::Invalid(failure.message))?);
     }
     Ok(oauth)
 }

@@ -62,7 +62,10 @@ impl Connections {
         redirect: LoginRedirect,
         identity: Arc<dyn Identity>,
     ) -> Result<Connection, Failure> {
-        let message = format!("this login was not begun by `{}`, or is over", user.name());
+        let message = format!(
+            "this login was not begun by `{}`, or is over",
+            user.display_name()
+        );
         let unknown = Failure::new(FailureKind::Denied, message).hint("connect from your own page");
         let server = server.ok_or_else(|| unknown.clone())?;
         let key = self.key(&server.name, &user).map_err(|_| unknown.clone())?;
@@ -100,7 +103,8 @@ impl Connections {
             writer.record.grant = Some(grant);
             writer.save().await?;
             self.store.notes(&key, |notes| {
-                (notes.failure, notes.rejected_ms) = (None, None);
+                notes.failure = None;
+notes.rejected_ms = None;
                 notes.missing_scopes.clear();
             });
             self.describe(&server, &user)
@@ -131,7 +135,9 @@ impl Connections {
     pub fn of_users(&self, matches: impl Fn(&str) -> bool) -> Vec<(String, String)> {
         let records = self.store.records(|key| matches(&key.user));
         let records = records.iter().filter(|record| !record.is_empty());
-        Vec::from_iter(records.map(|it| (it.key.user.clone(), it.key.server.clone())))
+        records
+            .map(|record| (record.key.user.clone(), record.key.server.clone()))
+            .collect()
     }
 
     /// Deletes all connections of the user with this SPIFFE ID, and returns their number.

@@ -22,8 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_ports::clock::Clock;
-use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::Principal;
 use kgents_storage_api::Documents;
+use kgents_types::caller::PrincipalKind;
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::{Allow, InternalHttpClient, LoginServer};
 
@@ -141,7 +142,7 @@ impl Connections {
         }
         let message = format!(
             "this link was made for another user than `{}`, or is incomplete",
-            user.name()
+            user.display_name()
         );
         Err(Failure::new(FailureKind::Denied, message)
             .hint("log in as the user of your MCP client, or connect from your own page"))

@@ -99,7 +99,9 @@ impl Record {
 
     /// The grant, unless it was for another server of that name.
     pub fn grant_for(&self, server: &LoginServer) -> Option<&Grant> {
-        (self.grant.as_ref()).filter(|grant| grant.client.target == Target::of(server))
+        self.grant
+            .as_ref()
+            .filter(|grant| grant.client.target == Target::of(server))
     }
 
     pub fn add_attempt(&mut self, attempt: Attempt) {
@@ -162,7 +164,8 @@ impl Grant {
 
     fn has_lasted(&self, quarters: u64, now_ms: u64) -> bool {
         let age_ms = now_ms.saturating_sub(self.issued_ms);
-        (self.lifetime_ms).is_some_and(|lifetime_ms| age_ms >= lifetime_ms / 4 * quarters)
+        self.lifetime_ms
+            .is_some_and(|lifetime_ms| age_ms >= lifetime_ms / 4 * quarters)
     }
 }
 

@@ -193,7 +193,8 @@ impl Writer<'_> {
 
     fn publish(&self, is_unsaved: bool) {
         if let Some(slot) = self.store.slots.lock().get_mut(&self.record.key) {
-            (slot.record, slot.notes.is_unsaved) = (Arc::new(self.record.clone()), is_unsaved);
+            slot.record = Arc::new(self.record.clone());
+            slot.notes.is_unsaved = is_unsaved;
         }
     }
 }

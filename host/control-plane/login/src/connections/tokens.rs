@@ -9,6 +9,7 @@ use http::{HeaderMap, StatusCode};
 use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_oauth::{Challenge, Error};
 use kgents_ports::principal::Principal;
+use kgents_types::caller::{CallerName, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT};
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::{LoginServer, UserTokens};
 
@@ -108,7 +109,7 @@ impl UserTokens for Connections {
         let mut eligible = records.iter().filter_map(|record| {
             let user = Principal::parse(&record.key.user, &self.settings.trust_domain).ok()?;
             let is_eligible = match (chosen, &record.grant.as_ref()?.permitted_groups) {
-                (Some(name), _) => name == user.entity(),
+                (Some(name), _) => is_named(&user, name),
                 (None, Some(groups)) => self.is_permitted(&record.key, groups).unwrap_or(false),
                 // She uses the server through an agent, and has no permission that she could lose.
                 (None, None) => true,
@@ -224,5 +225,36 @@ impl Connections {
         self.link(key)
             .map_or_else(|failure| failure, with_link)
             .undelivered()
+    }
+}
+
+/// Whether `name`, the value of `listAs`, names this user.
+fn is_named(user: &Principal, name: &str) -> bool {
+    let (Some(user), Ok(name)) = (user.id(), name.parse::<CallerName>()) else {
+        return false;
+    };
+    name.matches(user, &[OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_as_takes_an_email_address() {
+        let id = "spiffe://home/users/oauth.ada_40example.com";
+        let user = Principal::parse(id, "home").unwrap();
+        for name in [
+            "ada@example.com",
+            "Ada@Example.com",
+            "oauth.ada@example.com",
+            "oauth.ada_40example.com",
+            id,
+        ] {
+            assert!(is_named(&user, name), "{name}");
+        }
+        for name in ["ada", "bob@example.com", ""] {
+            assert!(!is_named(&user, name), "{name}");
+        }
     }
 }
