@@ -44,8 +44,16 @@ impl Versions {
         for (rule, owner) in rules {
             let name = rule.manifest().name.clone();
             self.rules.insert(name.clone(), Arc::clone(&rule));
-            if !(before.remove(&name)).is_some_and(|known| Arc::ptr_eq(&known, &rule)) {
+            if !before
+                .remove(&name)
+                .is_some_and(|known| Arc::ptr_eq(&known, &rule))
+            {
                 let item = item(&*rule, may_run(rule.manifest()));
+                tracing::debug!(
+                    reflex = name,
+                    has_code = item.as_ref().is_some_and(|item| item.code.is_some()),
+                    "publishing a changed reflex to followers"
+                );
                 changes.push((name, item.map(|item| ChangedRule { item, owner, rule })));
             }
         }

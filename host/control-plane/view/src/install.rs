@@ -10,6 +10,7 @@ use kgents_reflex_host::reflexes::{Owner, Reflexes};
 use kgents_replication::Update;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use tracing::debug;
 
 /// Instances of reflexes at once. They cost only address space.
 const INSTANCES_MAX: u32 = 2048;
@@ -74,14 +75,29 @@ impl Installed {
         }
         let gone = update.removed(self.keys.iter().map(String::as_str));
         let set = update.items.iter().filter(|(_, value)| value.is_some());
-        (self.keys).extend(set.clone().map(|(key, _)| (*key).to_owned()));
+        self.keys
+            .extend(set.clone().map(|(key, _)| (*key).to_owned()));
         let removed = gone.iter().map(|key| (key.as_str(), None));
-        let (removed_agents, others) = (removed.chain(set.copied()))
+        let (removed_agents, others) = removed
+            .chain(set.copied())
             .partition(|(key, value)| value.is_none() && key.starts_with(F::AGENT));
         let changes = Changes(others);
+        debug!(
+            epoch = update.cursor.epoch,
+            sequence = update.cursor.sequence,
+            is_snapshot = update.is_snapshot,
+            items = update.items.len(),
+            removed = gone.len(),
+            "installing an update of the view"
+        );
         view.set_agents(&Changes(removed_agents))?;
         for (name, value) in changes.below(F::POLICIES) {
             let set: Option<PolicySources> = parse(value).context("cannot read policies")?;
+            debug!(
+                namespace = name,
+                sources = set.as_ref().map(|set| set.sources.len()),
+                "policies of the view changed"
+            );
             match set.map(|set| (set.namespace, set.sources)) {
                 Some((None, sources)) => store.reload(&sources)?,
                 Some((Some((scope, _)), sources)) => {
@@ -106,8 +122,11 @@ impl Installed {
     /// Also removes the policies of the namespace's earlier scope, unless that is still in use.
     fn set_scope(&mut self, store: &PolicyStore, name: &str, scope: Option<Scope>) {
         let before = self.scopes.remove(name);
-        (self.scopes).extend(scope.map(|scope| (name.to_owned(), scope)));
-        if let Some(unused) = before.filter(|before| !self.scopes.values().any(|it| it == before)) {
+        self.scopes
+            .extend(scope.map(|scope| (name.to_owned(), scope)));
+        if let Some(unused) =
+            before.filter(|before| !self.scopes.values().any(|scope| scope == before))
+        {
             store.install(unused, None);
         }
     }
@@ -125,11 +144,16 @@ impl ReflexInstaller {
             instances_max: INSTANCES_MAX,
             ..ReflexConfig::default()
         };
-        let engine = match (slot.take()).filter(|it| it.compatibility() == reflex.compatibility) {
+        let engine = match slot
+            .take()
+            .filter(|engine| engine.compatibility() == reflex.compatibility)
+        {
             Some(engine) => engine,
             None => ReflexEngine::without_compiler(config, &reflex.compatibility)?,
         };
-        let rule = (slot.insert(engine)).load(&reflex.component, Some(&reflex.code))?;
+        let rule = slot
+            .insert(engine)
+            .load(&reflex.component, Some(&reflex.code))?;
         Ok(reflexes.deploy(Arc::new(rule), owner).map(drop)?)
     }
 }

@@ -11,13 +11,14 @@ use hyper::body::Incoming;
 use kgents_client::sync::{self, Inventory, Login, LoginRequest, Token};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_identity::Grant;
-use kgents_identity::kubernetes::{PREFIX, user_path};
+use kgents_identity::kubernetes::user_id;
 use kgents_kubernetes_api::{Client, injection, login};
 use kgents_listener::http_handler::{self, Body};
 use kgents_ports::blocking;
-use kgents_ports::principal::PrincipalKind;
+
 use kgents_reflex_host::cluster::ClusterActions;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::caller::{self, CallerId, KUBERNETES_PREFIX, PrincipalKind};
+use kgents_types::{Failure, FailureKind, error_chain};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -78,9 +79,9 @@ impl Cluster {
             documents: state.documents(),
         };
         if !keys.restore(&services)
-            && let Err(why) = keys.refresh(&client, &services).await
+            && let Err(error) = keys.refresh(&client, &services).await
         {
-            tracing::warn!(why, "pods cannot authenticate yet");
+            tracing::warn!(why = error_chain(&error), "pods cannot authenticate yet");
         }
         Ok(Self {
             resources: Arc::new(Mutex::new(resources)),
@@ -124,7 +125,7 @@ impl Cluster {
                 let resources = Arc::clone(&self.resources);
                 let _ = tokio::task::spawn_blocking(move || {
                     let offloaded = resources.lock().offloaded();
-                    offloaded.iter().for_each(|one| one.probe());
+                    offloaded.iter().for_each(|reflex| reflex.probe());
                 })
                 .await;
                 clock.sleep(PROBE_EVERY).await;
@@ -208,7 +209,7 @@ impl Cluster {
             }
             (&Method::POST, sync::GATEWAY_TOKEN_PATH) => {
                 let ttl = kgents_identity::TTL_MAX;
-                Ok(json!(self.issue("/gateways/spinkube", Vec::new(), ttl)?))
+                Ok(json!(self.issue_to_gateway("spinkube", ttl)?))
             }
             _ => Err(Failure::new(FailureKind::UnknownMethod, "no such route")),
         }
@@ -224,7 +225,7 @@ impl Cluster {
         }
         let message = format!(
             "`{}` is not the controller, `{controller}`",
-            principal.name()
+            principal.display_name()
         );
         Err(Failure::new(FailureKind::Denied, message))
     }
@@ -239,23 +240,40 @@ impl Cluster {
             Failure::new(FailureKind::Unauthenticated, message)
         })?;
         tracing::info!(user = user.name, user.is_admin, "login");
-        let groups = user.groups.iter().map(|group| format!("{PREFIX}{group}"));
+        let groups = user
+            .groups
+            .iter()
+            .map(|group| format!("{KUBERNETES_PREFIX}{group}"));
         let groups = groups.chain(user.is_admin.then(|| login::ADMINS.to_owned()));
         let gateway = self
             .gateway_only
-            .then(|| self.issue("/gateways/cli", Vec::new(), LOGIN_TTL));
+            .then(|| self.issue_to_gateway("cli", LOGIN_TTL));
+        let trust_domain = self.services.authority.trust_domain();
+        let id = user_id(trust_domain, &user.name).map_err(invalid_subject)?;
         Ok(Login {
-            user: self.issue(&user_path(&user.name), groups.collect(), LOGIN_TTL)?,
+            user: self.issue(id, groups.collect(), LOGIN_TTL)?,
             gateway: gateway.transpose()?.map(|issued| issued.token),
-            trust_domain: self.services.authority.trust_domain().to_owned(),
+            trust_domain: trust_domain.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         })
     }
 
-    fn issue(&self, path: &str, groups: Vec<String>, ttl: Duration) -> Result<Token, Failure> {
+    fn issue_to_gateway(&self, name: &str, ttl: Duration) -> Result<Token, Failure> {
+        let trust_domain = self.services.authority.trust_domain();
+        let id =
+            CallerId::new(trust_domain, PrincipalKind::Gateway, name).map_err(invalid_subject)?;
+        self.issue(id, Vec::new(), ttl)
+    }
+
+    fn issue(
+        &self,
+        subject: CallerId,
+        groups: Vec<String>,
+        ttl: Duration,
+    ) -> Result<Token, Failure> {
         let authority = &self.services.authority;
         let grant = Grant {
-            path: path.to_owned(),
+            subject,
             audience: authority.trust_domain().to_owned(),
             ttl,
         };
@@ -263,7 +281,7 @@ impl Cluster {
         let token = authority.issue_in_groups(&grant, groups, now_ms);
         Ok(Token {
             token: token.map_err(|error| Failure::new(FailureKind::Refused, error.to_string()))?,
-            subject: format!("spiffe://{}{path}", grant.audience),
+            subject: grant.subject.into(),
             expires_ms: now_ms.saturating_add(ttl.as_secs().saturating_mul(1000)),
         })
     }
@@ -271,6 +289,10 @@ impl Cluster {
     fn now_ms(&self) -> u64 {
         self.services.clock.now_ms()
     }
+}
+
+fn invalid_subject(error: caller::Error) -> Failure {
+    Failure::new(FailureKind::Refused, error.to_string())
 }
 
 async fn read<T: DeserializeOwned>(body: Incoming, bytes_max: usize) -> Result<T, Failure> {

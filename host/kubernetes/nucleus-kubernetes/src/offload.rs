@@ -11,7 +11,7 @@ use kgents_engine::reflexes::{
 use kgents_reflex_host::reflexes::Rule;
 
 /// Makes a client, with a short timeout, for the application at a URL.
-pub type Connect = fn(&str) -> Result<Arc<dyn Remote>, String>;
+pub type Connect = fn(&str) -> Result<Arc<dyn Remote>, Box<dyn std::error::Error + Send + Sync>>;
 
 pub(crate) struct Offloaded {
     local: Deployed,
@@ -36,7 +36,9 @@ impl Offloaded {
     pub fn probe(&self) {
         let served = RemoteReflex::all(Arc::clone(&self.remote)).unwrap_or_default();
         let version = &self.local.manifest().version;
-        let is_up = served.iter().any(|one| one.manifest().version == *version);
+        let is_up = served
+            .iter()
+            .any(|reflex| reflex.manifest().version == *version);
         self.is_up.store(is_up, Ordering::Relaxed);
     }
 }

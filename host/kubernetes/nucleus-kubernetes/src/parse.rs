@@ -45,7 +45,7 @@ pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, 
     }
     budget
         .check()
-        .map_err(|(field, message)| Problem::invalid(format!("{field}: {message}")))?;
+        .map_err(|error| Problem::invalid(format!("{}: {error}", error.field())))?;
     let mut budget = Budget {
         account: tenancy.qualify(account),
         ..budget.for_ledger()
@@ -69,7 +69,9 @@ pub(crate) fn pheromone(
     tenancy: Tenancy<'_>,
 ) -> Result<Declared, Problem> {
     let pheromone: resources::Pheromone = parse_node(node(content)?).map_err(invalid_fields)?;
-    let declared = pheromone.declared(created_ms).map_err(Problem::invalid)?;
+    let declared = pheromone
+        .declared(created_ms)
+        .map_err(|error| Problem::invalid(error.to_string()))?;
     Ok(Declared {
         source: tenancy.qualify(&declared.source),
         ..declared

@@ -147,7 +147,7 @@ impl Pods {
                 settings: &self.settings,
                 namespace: &key.namespace,
             };
-            let allowed = |one: &&ServicePods| tenancy.may_have_pods(&one.authority);
+            let allowed = |pods: &&ServicePods| tenancy.may_have_pods(&pods.authority);
             agents.insert(
                 &key.name,
                 services.iter().filter(allowed).cloned().collect(),
@@ -161,7 +161,8 @@ impl Pods {
         for (name, services) in agents {
             endpoints.set(name, services);
         }
-        (state.installed, state.revision) = (installed, directory.revision);
+        state.installed = installed;
+        state.revision = directory.revision;
     }
 
     fn save(&self, state: &State) {

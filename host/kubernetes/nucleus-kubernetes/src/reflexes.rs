@@ -66,7 +66,8 @@ impl Reflexes {
         let rule = self.cache.deploy(&component, None);
         let rule = rule.map_err(|error| unusable(&error))?;
         let name = key.reflex_name(settings.namespace.get());
-        if rule.manifest().name != name.map_err(Problem::invalid)? {
+        let name = name.map_err(|error| Problem::invalid(error.to_string()))?;
+        if rule.manifest().name != name {
             return Err(Problem::invalid("the component has another name"));
         }
         Ok((rule, app.clone()))
@@ -109,7 +110,7 @@ impl Reflexes {
                 Ok(active) => {
                     let kept = before.remove(key);
                     self.active
-                        .extend(active.or(kept).map(|one| (key.clone(), one)));
+                        .extend(active.or(kept).map(|active| (key.clone(), active)));
                 }
                 Err(problem) => drop(problems.insert(key.clone(), problem)),
             }
@@ -179,7 +180,11 @@ impl Reflexes {
     /// Deletes the cached code of versions that are not deployed. Call it at the start only,
     /// since a running reflex can be rolled back to its previous version.
     pub fn prune(&self) -> Result<(), reflexes::Error> {
-        let is_used = |digest: &Digest| self.active.values().any(|one| one.component == *digest);
+        let is_used = |digest: &Digest| {
+            self.active
+                .values()
+                .any(|active| active.component == *digest)
+        };
         self.cache.retain(is_used)
     }
 
@@ -196,19 +201,20 @@ impl Reflexes {
         let version = rule.manifest().version.clone();
         let component = *rule.digest();
         let holder = services.reflexes.owner(&name);
-        let is_built_in = Shipped::ALL.iter().any(|one| one.name() == name);
+        let is_built_in = Shipped::ALL.iter().any(|shipped| shipped.name() == name);
         if is_built_in || holder.as_ref().is_some_and(|holder| *holder != owner) {
             let message = format!("the name `{name}` is taken by a built-in or mesh-folder reflex");
             return Err(Problem::new("NameConflict", message));
         }
-        let same_version = current.filter(|one| holder.is_some() && one.version == version);
+        let same_version = current.filter(|active| holder.is_some() && active.version == version);
         if same_version.is_some_and(|current| current.app == app) {
             return Ok(None);
         }
         let failed = |why: String| Problem::new("NotDeployed", why);
         let (rule, offloaded): (Arc<dyn Rule>, _) = match &app {
             Some(app) => {
-                let remote = (self.connect)(&app.url).map_err(failed)?;
+                let remote = (self.connect)(&app.url)
+                    .map_err(|error| failed(kgents_types::error_chain(&*error)))?;
                 let offloaded = Arc::new(Offloaded::new(rule, remote));
                 (Arc::clone(&offloaded) as _, Some(offloaded))
             }
@@ -241,7 +247,10 @@ impl Reflexes {
         let Some(active) = self.active.get(key) else {
             return;
         };
-        let is_remote = active.offloaded.as_ref().is_some_and(|one| one.is_up());
+        let is_remote = active
+            .offloaded
+            .as_ref()
+            .is_some_and(|offloaded| offloaded.is_up());
         let runtime = if is_remote { "spinkube" } else { "embedded" };
         to.is_active = true;
         to.app.clone_from(&active.app);
@@ -270,5 +279,8 @@ impl Reflexes {
 }
 
 fn is_on_responses(manifest: &reflexes::Manifest) -> bool {
-    (manifest.calls.as_ref()).is_some_and(|calls| calls.phase == reflexes::Phase::Response)
+    manifest
+        .calls
+        .as_ref()
+        .is_some_and(|calls| calls.phase == reflexes::Phase::Response)
 }

@@ -91,7 +91,7 @@ impl Stored {
         let others = self.folder.budgets.iter();
         budgets.extend(
             others
-                .filter(|one| !accounts.contains(&one.account))
+                .filter(|budget| !accounts.contains(&budget.account))
                 .cloned(),
         );
         (budgets, problems)
@@ -107,7 +107,10 @@ impl Stored {
 
     /// The records of a kind, oldest first.
     fn of_kind(&self, kind: Kind) -> Vec<&Record> {
-        let records = self.records.values().filter(|one| one.key.kind == kind);
+        let records = self
+            .records
+            .values()
+            .filter(|record| record.key.kind == kind);
         let mut records: Vec<&Record> = records.collect();
         records.sort_by_key(|record| record.created_ms);
         records
@@ -191,7 +194,8 @@ impl Resources {
     fn accept(&self, desired: Desired) -> Record {
         let known = self.stored.records.get(&desired.key);
         // The Service behind the last good version may be the one that is forbidden.
-        let is_forbidden = matches!(&desired.content, Err(one) if one.reason == Problem::FORBIDDEN);
+        let is_forbidden =
+            matches!(&desired.content, Err(problem) if problem.reason == Problem::FORBIDDEN);
         let known = known.filter(|known| known.uid == desired.uid && !is_forbidden);
         let mut record = Record {
             key: desired.key,
@@ -232,13 +236,13 @@ impl Resources {
                 let admitted = card
                     .interfaces
                     .iter()
-                    .try_for_each(|one| upstream.admits(&one.url).map(drop));
+                    .try_for_each(|interface| upstream.admits(&interface.url).map(drop));
                 admitted.map_err(|failure| parse::invalid(&failure))
             }
             Kind::Pheromone => {
-                let one = parse::pheromone(content, record.created_ms, tenancy)?;
+                let declared = parse::pheromone(content, record.created_ms, tenancy)?;
                 let pheromones = &self.services.pheromones;
-                let accepted = pheromones.accept_declared(&one);
+                let accepted = pheromones.accept_declared(&declared);
                 accepted
                     .map(drop)
                     .map_err(|failure| parse::invalid(&failure))
@@ -262,7 +266,11 @@ impl Resources {
             records.sort_by_key(|record| record.created_ms);
             let set = policies::settle(&self.services.policies, &namespace, &mut records)
                 .map_err(|error| format!("cannot load the policies of `{namespace}`: {error}"))?;
-            changes.extend(records.into_iter().map(|one| (one.key.clone(), Some(one))));
+            changes.extend(
+                records
+                    .into_iter()
+                    .map(|record| (record.key.clone(), Some(record))),
+            );
             sets.push(if self.stored.tenancy(&namespace).is_tenant() {
                 (Scope::Tenant(namespace), set)
             } else {
@@ -275,6 +283,11 @@ impl Resources {
         }
         let changed = changes.keys().cloned().collect();
         for (key, record) in changes {
+            if let Some(record) = &record
+                && self.stored.records.get(&key) != Some(record)
+            {
+                log_verdict(record);
+            }
             match record {
                 Some(record) => self.stored.records.insert(key, record),
                 None => self.stored.records.remove(&key),
@@ -373,7 +386,13 @@ impl Resources {
                 (Kind::AgentCard, _) if cards::is_held(&directory, key) => {
                     if let Some(agent) = directory.agent(&key.name) {
                         detail("health", agent.status().name());
-                        detail("url", agent.card.interface().map_or("", |one| &one.url));
+                        detail(
+                            "url",
+                            agent
+                                .card
+                                .interface()
+                                .map_or("", |interface| &interface.url),
+                        );
                     }
                 }
                 (Kind::Budget, Some(good)) => {
@@ -387,5 +406,17 @@ impl Resources {
             (key.clone(), observed)
         };
         self.stored.records.values().map(observe).collect()
+    }
+}
+
+/// Logs whether the latest version of a resource was accepted.
+fn log_verdict(record: &Record) {
+    let resource = &record.key;
+    let digest = &record.digest;
+    match &record.problem {
+        None => tracing::debug!(%resource, digest, "accepted a resource"),
+        Some(problem) => {
+            tracing::debug!(%resource, digest, reason = %problem.reason, keeps_last_good = record.good.is_some(), "refused a resource")
+        }
     }
 }

@@ -36,9 +36,7 @@ pub enum Error {
 
 impl Error {
     fn new(file: Option<&Path>, cause: &dyn std::error::Error) -> Self {
-        let why = cause
-            .source()
-            .map_or_else(|| cause.to_string(), |source| format!("{cause}: {source}"));
+        let why = kgents_types::error_chain(cause);
         match file {
             Some(path) => Self::File {
                 path: path.display().to_string(),
