@@ -199,7 +199,7 @@ impl Members {
                     .parse::<http::uri::Authority>()
                     .is_ok_and(|member| member.port().is_some() && !address.contains('@'))
         };
-        let is_segment = kgents_ports::principal::is_segment;
+        let is_segment = kgents_types::caller::is_segment;
         let is_own = status
             .id
             .strip_prefix(principal.name())

@@ -105,25 +105,6 @@ macro_rules! open_enum {
                 Ok(Self::from(text.as_str()))
             }
         }
-
-        // MIGRATION-BEGIN
-        impl PartialEq<str> for $name {
-            fn eq(&self, other: &str) -> bool {
-                self.as_str() == other
-            }
-        }
-        impl PartialEq<&str> for $name {
-            fn eq(&self, other: &&str) -> bool {
-                self.as_str() == *other
-            }
-        }
-        impl ::std::ops::Deref for $name {
-            type Target = str;
-            fn deref(&self) -> &str {
-                self.as_str()
-            }
-        }
-        // MIGRATION-END
     };
 }
 

@@ -1,7 +1,7 @@
 //! Matches text against patterns in which `*` stands for any text. No other character is special.
 //!
-//! Matching takes linear time and does not allocate. The crates `wildmatch`, `wildcard` and `glob`
-//! backtrack, so a caller's long text could cost them its length times the pattern's.
+//! Matching takes linear time and does not allocate. A matcher that backtracks, such as
+//! `wildmatch`, can spend the length of a caller's text times that of the pattern.
 //! No dependencies; builds for WebAssembly.
 
 /// Whether the whole of `text` matches `pattern`. Case matters.

@@ -27,7 +27,7 @@ pub(super) fn record(record: &Record, bytes: &mut Vec<u8>) -> Result<()> {
             json.text(r#"{"intent":{"event":"#, event)?;
             json.value(r#","timestamp_ms":"#, timestamp_ms)?;
             json.text(r#","svid":"#, svid)?;
-            json.text(r#","action":"#, action)?;
+            json.text(r#","action":"#, action.as_str())?;
             json.text(r#","target":"#, target)?;
             carried
         }
@@ -126,7 +126,7 @@ impl Json<'_> {
             rule,
         }) = routing
         {
-            self.text(r#","routing":{"method":"#, method)?;
+            self.text(r#","routing":{"method":"#, method.as_str())?;
             self.value(r#","confidence":"#, confidence)?;
             self.value(r#","fallback":"#, fallback)?;
             self.optional(r#","latency_us":"#, *latency_us)?;
@@ -158,9 +158,9 @@ impl Json<'_> {
             diff,
             input_hash,
         } = action;
-        self.text(r#","action":{"type":"#, kind)?;
+        self.text(r#","action":{"type":"#, kind.as_str())?;
         self.text(r#","target":"#, target)?;
-        self.text(r#","method":"#, method)?;
+        self.text(r#","method":"#, method.as_str())?;
         self.optional(r#","operation":"#, operation.as_ref())?;
         self.optional(r#","tool":"#, tool.as_ref())?;
         self.optional(r#","prompt":"#, prompt.as_ref())?;

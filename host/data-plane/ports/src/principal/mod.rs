@@ -4,12 +4,9 @@ mod chain;
 mod quota;
 
 pub use chain::{Chain, Declarations, OriginCheck};
-pub use kgents_types::caller::{
-    Error, PrincipalKind, escape_name, is_segment, local_user, removal_id,
-};
 pub use quota::{namespace_key, quota_key};
 
-use kgents_types::caller::{self, ANONYMOUS, CallerRef};
+use kgents_types::caller::{self, ANONYMOUS, CallerRef, Error, PrincipalKind};
 use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;

@@ -203,7 +203,7 @@ pub struct AuthorizationCode {
     /// Further parameters of the authorization request, such as Google's `access_type`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, String>,
-    /// The user whose login the mesh uses to list the server's tools, named as in policies. By
+    /// The user whose login the mesh uses to list the server's tools, by name or email address. By
     /// default it uses the oldest login.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub list_as: Option<String>,
