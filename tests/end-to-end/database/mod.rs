@@ -6,6 +6,7 @@ mod faults;
 mod full_disk;
 mod handover;
 mod libpq;
+mod log_level;
 mod outages;
 mod owners;
 mod protection;
