@@ -9,6 +9,7 @@ use kgents_cli_args::{AccessCommand, GrantArgs, ShowAccessArgs};
 use kgents_cli_base::Context;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{Style, table, yaml};
+use kgents_types::caller::{CallerName, display_path};
 use kgents_types::json::escape_invisible;
 
 const COLUMNS: [&str; 5] = ["CALLER", "AGENT", "WHAT", "ACCESS", "POLICY"];
@@ -20,8 +21,8 @@ pub async fn run(command: AccessCommand, context: &Context) -> Result<Exit, Fail
         AccessCommand::Resume { id, all } => resume(&ResumeRequest { id, all }, context).await?,
         AccessCommand::Show(args) => show(args, context).await?,
         AccessCommand::Revoke { id } => revoke(&id, context).await?,
-        AccessCommand::RemoveUser { name, dry_run } => remove_user(name, dry_run, context).await?,
-        AccessCommand::ReadmitUser { name } => readmit_user(name, context).await?,
+        AccessCommand::RemoveUser { name, dry_run } => remove_user(&name, dry_run, context).await?,
+        AccessCommand::ReadmitUser { name } => readmit_user(&name, context).await?,
     }
     Ok(Exit::Done)
 }
@@ -29,9 +30,9 @@ pub async fn run(command: AccessCommand, context: &Context) -> Result<Exit, Fail
 async fn grant(args: GrantArgs, context: &Context) -> Result<(), Failure> {
     let trimmed = |names: Vec<String>| names.iter().map(|name| name.trim().to_owned()).collect();
     let request = NewGrant {
-        user: args.user,
+        user: args.user.map(|name| name.to_string()),
         group: args.group,
-        calling_agent: args.calling_agent,
+        calling_agent: args.calling_agent.map(|name| name.to_string()),
         reflex: args.reflex,
         agent: args.agent,
         tools: args.tools.map(trimmed),
@@ -76,12 +77,15 @@ async fn revoke(id: &str, context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn remove_user(user: String, dry_run: bool, context: &Context) -> Result<(), Failure> {
-    let request = UserToRemove { user, dry_run };
+async fn remove_user(user: &CallerName, dry_run: bool, context: &Context) -> Result<(), Failure> {
+    let request = UserToRemove {
+        user: user.to_string(),
+        dry_run,
+    };
     let mesh = context.mesh()?;
     let removed = mesh.call::<api::RemoveUser>("", &request).await?;
     let verb = if dry_run { "would remove" } else { "removed" };
-    let mut lines = vec![format!("{verb} {}", removed.users.join(", "))];
+    let mut lines = vec![format!("{verb} {}", user_list(&removed.users))];
     lines.push("  logins, tokens, sessions and streams: all".to_owned());
     lines.extend(removed.items().map(|(kind, names)| match names {
         [] => format!("  {kind}: none"),
@@ -103,11 +107,13 @@ async fn remove_user(user: String, dry_run: bool, context: &Context) -> Result<(
         .hint("fix the cause, and repeat the command"))
 }
 
-async fn readmit_user(user: String, context: &Context) -> Result<(), Failure> {
+async fn readmit_user(user: &CallerName, context: &Context) -> Result<(), Failure> {
     let mesh = context.mesh()?;
-    let request = UserToReadmit { user };
+    let request = UserToReadmit {
+        user: user.to_string(),
+    };
     let readmitted = mesh.call::<api::ReadmitUser>("", &request).await?;
-    let line = format!("readmitted {}", readmitted.users.join(", "));
+    let line = format!("readmitted {}", user_list(&readmitted.users));
     let text = |_: &Style| with_notes(&line, &readmitted.notes);
     context.output.show(&readmitted, text);
     Ok(())
@@ -127,11 +133,13 @@ async fn resume(request: &ResumeRequest, context: &Context) -> Result<(), Failur
 }
 
 async fn show(args: ShowAccessArgs, context: &Context) -> Result<(), Failure> {
-    let names = [&args.user, &args.calling_agent, &args.agent];
-    let is_question = names.iter().any(|name| name.is_some()) || !args.groups.is_empty();
+    let is_question = args.user.is_some()
+        || args.calling_agent.is_some()
+        || args.agent.is_some()
+        || !args.groups.is_empty();
     let question = AccessQuestion {
-        user: args.user,
-        calling_agent: args.calling_agent,
+        user: args.user.map(|name| name.to_string()),
+        calling_agent: args.calling_agent.map(|name| name.to_string()),
         groups: args.groups,
         agent: args.agent,
         all: false,
@@ -165,7 +173,7 @@ fn report_text(report: &AccessReport, is_question: bool, style: &Style) -> Strin
     if !report.removed_users.is_empty() {
         text = format!(
             "{text}\n\nremoved users: {}",
-            report.removed_users.join(", ")
+            user_list(&report.removed_users)
         );
     }
     with_notes(&text, &report.notes)
@@ -187,6 +195,12 @@ fn row(entry: &Entry) -> Vec<String> {
     let agent = entry.agent.as_deref().unwrap_or("-");
     let cells: [&str; 5] = [&caller, agent, &entry.subject(), access, &entry.policy];
     cells.map(escape_invisible).to_vec()
+}
+
+/// Joins the display names of users, who are given by their names in policies.
+fn user_list(users: &[String]) -> String {
+    let names: Vec<_> = users.iter().map(|user| display_path(user)).collect();
+    names.join(", ")
 }
 
 fn with_notes(text: &str, notes: &[String]) -> String {

@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kgents_types::error_chain;
 use serde::Deserialize;
 
-use kgents_cli_base::client::{Error, Mesh, chain};
+use kgents_cli_base::client::{Error, Mesh};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_config::folder::POLICIES;
@@ -53,7 +54,7 @@ pub fn write(policies: &Path, agent: &str) -> Result<PathBuf, Failure> {
     let (name, text) = templates::allow_policy(agent);
     let path = policies.join(name);
     templates::put(&path, &text)
-        .map_err(|error| Failure::new(Exit::Failed, "POLICY_FILE", chain(&error)))?;
+        .map_err(|error| Failure::new(Exit::Failed, "POLICY_FILE", error_chain(&error)))?;
     Ok(path)
 }
 

@@ -18,6 +18,7 @@ use kgents_cli_base::saved_login::{self, SavedLogin};
 use kgents_cli_base::{Context, browser, clock};
 use kgents_client::Client;
 use kgents_ports::principal::{UNKNOWN_GROUPS, UNKNOWN_GROUPS_HINT};
+use kgents_types::caller::display_name;
 use kgents_types::login::{Begin, Begun, Complete, Refresh};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -84,13 +85,19 @@ pub async fn login(
     let server = login.server;
     let result = json!({ "server": server, "user": member.name, "groups": member.groups });
     context.output.show(&result, |style| {
-        let name = style.bold(&safe(&member.name));
+        let name = style.bold(&safe(&display_name(&member.name)));
         let groups = safe(&member.groups.join(", "));
         let groups = if groups.is_empty() { "none" } else { &groups };
         format!("logged in to {server} as {name}\ngroups: {groups}")
     });
-    if member.groups.iter().any(|it| it.ends_with(UNKNOWN_GROUPS)) {
-        (context.output).note(&format!("warning: {UNKNOWN_GROUPS_HINT}"));
+    if member
+        .groups
+        .iter()
+        .any(|group| group.ends_with(UNKNOWN_GROUPS))
+    {
+        context
+            .output
+            .note(&format!("warning: {UNKNOWN_GROUPS_HINT}"));
     }
     if !saved_login::is_default(&context.data_dir) {
         context.output.note(&format!(

@@ -1,6 +1,7 @@
 //! `kgents route`: shows and explains a routing decision without calling the agent.
 
 use kgents_types::NucleusOperation;
+use kgents_types::audit::RoutingMethod;
 use serde::{Deserialize, Serialize};
 
 use super::{Context, message_text};
@@ -14,7 +15,7 @@ pub struct Route {
     id: String,
     agent: Option<String>,
     cluster: Option<String>,
-    method: String,
+    method: RoutingMethod,
     confidence: f64,
     fallback: bool,
     reason: String,
@@ -156,7 +157,7 @@ pub fn explanation(route: &Route, style: &Style) -> String {
     if let Some(why) = &route.degraded {
         let line = format!("degraded: {}", safe(why));
         lines.push(format!("  {}", style.yellow(&line)));
-    } else if route.encoder.is_none() && route.method == "search" {
+    } else if route.encoder.is_none() && route.method == RoutingMethod::Search {
         lines.push(format!(
             "  {}",
             style.yellow("keyword matching only: no sentence encoder (kgents encoder install)")
@@ -232,7 +233,7 @@ fn headline(route: &Route, style: &Style) -> String {
     }
     format!(
         "{agent_label}, found by {}, {} confidence",
-        safe(&route.method),
+        safe(route.method.as_str()),
         percent(route.confidence)
     )
 }

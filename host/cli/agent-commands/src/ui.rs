@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use kgents_cli_args::UiArgs;
-use kgents_cli_base::client::{ConnectError, authority};
+use kgents_cli_base::client::{CLI_GATEWAY, ConnectError, authority, issue_token};
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::remote::Target;
 use kgents_cli_base::{Context, browser, clock, signal};
 use kgents_config::run::Run;
-use kgents_identity::Grant;
+use kgents_types::caller::PrincipalKind;
 
 /// The console token's lifetime: one working day.
 const TOKEN_TTL: Duration = Duration::from_secs(8 * 3600);
@@ -36,21 +36,15 @@ pub async fn run(args: &UiArgs, context: &Context) -> Result<Exit, Failure> {
 
 /// The console's URL, with the user's token.
 pub(crate) fn console_url(run: &Run, context: &Context) -> Result<String, ConnectError> {
-    let issue = |path: String| -> Result<String, ConnectError> {
-        let grant = Grant {
-            path,
-            audience: run.trust_domain.clone(),
-            ttl: TOKEN_TTL,
-        };
-        authority(&context.data_dir, &run.trust_domain)?
-            .issue(&grant, clock::now_ms())
-            .map_err(ConnectError::Token)
+    let issue = |kind: PrincipalKind, name: &str| {
+        let authority = authority(&context.data_dir, &run.trust_domain)?;
+        issue_token(&authority, kind, name, TOKEN_TTL, clock::now_ms())
     };
     let token = match &context.remote {
         // The console could not refresh that token, so it logs in by itself.
         Some(remote) if matches!(remote.target, Target::LoggedIn { .. }) => String::new(),
         Some(remote) => remote.token()?.unwrap_or_default(),
-        None => issue(format!("/users/{}", context.environment.operator()))?,
+        None => issue(PrincipalKind::User, &context.environment.operator())?,
     };
     // Like the other commands, the console is its own gateway if the mesh serves only gateways.
     let gateway = match &context.remote {
@@ -58,7 +52,7 @@ pub(crate) fn console_url(run: &Run, context: &Context) -> Result<String, Connec
             .login
             .as_ref()
             .and_then(|login| login.gateway.clone()),
-        None if run.gateway_only => Some(issue("/gateways/cli".to_owned())?),
+        None if run.gateway_only => Some(issue(PrincipalKind::Gateway, CLI_GATEWAY)?),
         None => None,
     };
     let gateway = gateway.map_or_else(String::new, |token| format!("&gateway={token}"));

@@ -1,6 +1,7 @@
 //! The arguments of `kgents access`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use kgents_types::caller::CallerName;
 
 /// `kgents access …`
 #[derive(Debug, Subcommand)]
@@ -47,7 +48,7 @@ pub enum AccessCommand {
     )]
     RemoveUser {
         /// The user's name, email address or SPIFFE ID
-        name: String,
+        name: CallerName,
         /// List the items that would be revoked, and change nothing
         #[arg(long)]
         dry_run: bool,
@@ -56,7 +57,7 @@ pub enum AccessCommand {
     #[command(after_help = "Examples:\n  kgents access readmit-user ada@acme.example")]
     ReadmitUser {
         /// The user's name, email address or SPIFFE ID
-        name: String,
+        name: CallerName,
     },
 }
 
@@ -67,13 +68,13 @@ pub enum AccessCommand {
 pub struct GrantArgs {
     /// The user who gets access, by name or email address
     #[arg(long, value_name = "NAME")]
-    pub user: Option<String>,
+    pub user: Option<CallerName>,
     /// The group that gets access
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
     /// The agent that gets access
     #[arg(long, value_name = "NAME")]
-    pub calling_agent: Option<String>,
+    pub calling_agent: Option<CallerName>,
     /// The reflex that gets the permissions its actions need
     #[arg(long, value_name = "NAME", conflicts_with_all = ["tools", "approval"])]
     pub reflex: Option<String>,
@@ -110,13 +111,13 @@ pub struct GrantArgs {
 pub struct ShowAccessArgs {
     /// Show this user's access
     #[arg(long, value_name = "NAME", conflicts_with = "calling_agent")]
-    pub user: Option<String>,
+    pub user: Option<CallerName>,
     /// Show this group's access, or add the group to the caller; repeatable
     #[arg(long = "group", value_name = "NAME")]
     pub groups: Vec<String>,
     /// Show this agent's access to others
     #[arg(long, value_name = "NAME")]
-    pub calling_agent: Option<String>,
+    pub calling_agent: Option<CallerName>,
     /// Show the callers that can use this agent or MCP server
     #[arg(long, value_name = "NAME")]
     pub agent: Option<String>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use kgents_types::resources::{EnvValue, HeaderCredential};
 
-use kgents_config::values::{HttpUrl, Label};
+use kgents_config::values::{HttpUrl, Label, ValueError};
 
 /// A program may download its packages before it lists its tools.
 const START_TIMEOUT: &str = "3m";
@@ -141,9 +141,9 @@ pub enum Source {
 }
 
 impl std::str::FromStr for Source {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ValueError> {
         if text.contains("://") {
             return text.parse().map(Self::Url);
         }

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::{AddArgs, SpinArgs};
 use kgents_config::values::{Address, Label};
+use kgents_types::caller::CallerName;
 
 /// `kgents init`
 #[derive(Debug, Args)]
@@ -269,13 +270,13 @@ pub struct CallArgs {
 pub struct TokenArgs {
     /// Issue the token for this user [default: you]
     #[arg(long, value_name = "NAME", group = "subject")]
-    pub user: Option<String>,
+    pub user: Option<CallerName>,
     /// Issue the token for this agent
     #[arg(long, value_name = "NAME", group = "subject")]
-    pub agent: Option<String>,
+    pub agent: Option<CallerName>,
     /// Issue the token for this gateway
     #[arg(long, value_name = "NAME", group = "subject")]
-    pub gateway: Option<String>,
+    pub gateway: Option<CallerName>,
     /// A group that policies see the caller in; repeatable
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,

@@ -7,6 +7,8 @@ use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
 
 use kgents_config::values::Label;
 
+use crate::AnyName;
+
 /// `kgents compliance …`
 #[derive(Debug, Subcommand)]
 pub enum ComplianceCommand {
@@ -34,7 +36,7 @@ pub enum ComplianceCommand {
     Erase {
         /// The value of `x-kgents-subject`, or a caller's SPIFFE ID
         #[arg(long, value_name = "ID")]
-        subject: String,
+        subject: AnyName,
     },
     /// Place or release a legal hold, which suspends retention; without NAME, list them
     #[command(
@@ -113,9 +115,9 @@ pub struct FilterArgs {
     /// The time zone of the days, such as Europe/Berlin
     #[arg(long, default_value = "UTC", value_name = "ZONE")]
     pub tz: String,
-    /// The caller's name or SPIFFE ID
+    /// The caller's name, email address or SPIFFE ID
     #[arg(long, value_name = "NAME")]
-    pub caller: Option<String>,
+    pub caller: Option<AnyName>,
     /// The agent or other target
     #[arg(long, value_name = "NAME")]
     pub target: Option<String>,

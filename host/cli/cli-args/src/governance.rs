@@ -4,6 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use kgents_types::caller::CallerName;
+
+use crate::AnyName;
 
 /// `kgents budget …`
 #[derive(Debug, Subcommand)]
@@ -16,8 +19,8 @@ pub enum BudgetCommand {
         after_help = "Examples:\n  kgents budget show mesh\n  kgents budget show mesh --by model"
     )]
     Show {
-        /// The account
-        account: String,
+        /// The account, or its user's name or email address
+        account: AnyName,
         /// Group the model calls by one column
         #[arg(long, value_name = "COLUMN")]
         by: Option<BudgetGrouping>,
@@ -85,7 +88,7 @@ pub struct FolderArgs {
 pub struct ExplainArgs {
     /// NAME, user:NAME, agent:NAME, reflex:NAME, a SPIFFE ID or anonymous
     #[arg(long = "as", value_name = "PRINCIPAL")]
-    pub principal: String,
+    pub principal: CallerName,
     /// An action of the Cedar schema, such as invoke
     pub action: String,
     /// The agent, account, pheromone type, model or proposal target
@@ -95,7 +98,7 @@ pub struct ExplainArgs {
     pub groups: Vec<String>,
     /// The original caller, if the principal is an agent that calls for one
     #[arg(long, value_name = "USER")]
-    pub on_behalf_of: Option<String>,
+    pub on_behalf_of: Option<CallerName>,
     /// A group of the original caller; may be repeated
     #[arg(
         long = "on-behalf-of-group",
@@ -105,7 +108,7 @@ pub struct ExplainArgs {
     pub on_behalf_of_groups: Vec<String>,
     /// An agent between the original caller and the principal; may be repeated, in order
     #[arg(long, value_name = "AGENT", requires = "on_behalf_of")]
-    pub via: Vec<String>,
+    pub via: Vec<CallerName>,
     /// The class of the data in the request
     #[arg(long, value_name = "CLASS")]
     pub data_class: Option<String>,

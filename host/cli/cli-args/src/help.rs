@@ -39,6 +39,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
             "why",
             "status",
             "stats",
+            "log-level",
             "ui",
             "terrarium",
             "audit",

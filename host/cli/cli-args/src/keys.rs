@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use kgents_types::caller::CallerName;
 
 /// `kgents keys …`
 #[derive(Debug, Subcommand)]
@@ -13,7 +14,7 @@ pub enum KeysCommand {
     #[command(
         after_help = "Examples:\n  kgents keys create --user sam --group support --ttl 90d\n  kgents keys create --agent planner --description \"nightly job\""
     )]
-    Create(CreateKeyArgs),
+    Create(Box<CreateKeyArgs>),
     /// List API keys with their status and last use
     #[command(after_help = "Examples:\n  kgents keys list")]
     List,
@@ -31,13 +32,13 @@ pub enum KeysCommand {
 pub struct CreateKeyArgs {
     /// The user that the key authenticates as
     #[arg(long, value_name = "NAME")]
-    pub user: Option<String>,
+    pub user: Option<CallerName>,
     /// The agent that the key authenticates as
     #[arg(long, value_name = "NAME")]
-    pub agent: Option<String>,
+    pub agent: Option<CallerName>,
     /// The gateway that the key authenticates as
     #[arg(long, value_name = "NAME")]
-    pub gateway: Option<String>,
+    pub gateway: Option<CallerName>,
     /// A group that policies see the caller in; repeatable
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,

@@ -3,6 +3,7 @@
 
 mod access;
 mod add;
+mod any_name;
 mod approvals;
 mod args;
 mod audit;
@@ -30,6 +31,7 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 pub use access::*;
 pub use add::*;
+pub use any_name::AnyName;
 pub use approvals::*;
 pub use args::*;
 pub use audit::*;
@@ -311,6 +313,15 @@ pub enum Command {
         after_help = "Examples:\n  kgents stats --by agent --since 7d\n  kgents stats --by group --since 7d --sort cost\n  kgents stats --by user,model --since 30d --step 1d --format csv > spending.csv"
     )]
     Stats(Box<StatsArgs>),
+    /// Show or change the log level of a running mesh
+    ///
+    /// The nucleus, its standbys and its sidecars follow within seconds. Only an administrator can
+    /// change the level.
+    #[command(after_help = "Examples:\n  kgents log-level debug\n  kgents log-level default")]
+    LogLevel {
+        /// error, warn, info, debug or trace; or `default`, for the filter that each process was started with
+        level: Option<kgents_logging::LogLevel>,
+    },
     /// Watch and operate the mesh in a terminal UI
     #[command(after_help = "Examples:\n  kgents terrarium")]
     Terrarium(StatusArgs),
@@ -408,11 +419,33 @@ pub enum Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kgents_types::caller::CallerName;
     use proptest::prelude::*;
+    use std::any::TypeId;
 
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_argument_that_names_a_user_is_parsed_as_a_callers_name() {
+        fn check(command: &clap::Command) -> usize {
+            let ids = ["user", "caller", "principal", "on_behalf_of", "account"];
+            let is_name = |argument: &&clap::Arg| ids.contains(&argument.get_id().as_str());
+            let names: Vec<_> = command.get_arguments().filter(is_name).collect();
+            for argument in &names {
+                let parsed = argument.get_value_parser().type_id();
+                assert!(
+                    parsed == TypeId::of::<CallerName>() || parsed == TypeId::of::<AnyName>(),
+                    "{}: {}",
+                    command.get_name(),
+                    argument.get_id()
+                );
+            }
+            names.len() + command.get_subcommands().map(check).sum::<usize>()
+        }
+        assert!(check(&Cli::command()) > 0);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use kgents_types::caller::CallerName;
 
 use kgents_config::values::{Example, Label};
 
@@ -97,8 +98,10 @@ pub enum RouterCommand {
     /// Erase a caller's question text from the routing history and from feedback
     ///
     /// Destroys the key that encrypts the history's text, and deletes the caller's feedback.
-    /// CALLER is a SPIFFE ID, or its path in this mesh, such as /users/ada.
-    #[command(after_help = "Examples:\n  kgents router forget /users/ada")]
+    /// An email address stands for its user under every identity provider, in any case.
+    #[command(
+        after_help = "Examples:\n  kgents router forget ada@example.com\n  kgents router forget /agents/planner"
+    )]
     Forget(ForgetArgs),
 }
 
@@ -180,8 +183,8 @@ pub struct ReplayArgs {
 /// `kgents router forget`
 #[derive(Debug, Args)]
 pub struct ForgetArgs {
-    /// A user name, a path such as /agents/planner, or a SPIFFE ID
-    pub caller: String,
+    /// A user's name or email address, a path such as /agents/planner, or a SPIFFE ID
+    pub caller: CallerName,
 }
 
 /// `kgents router feedback`

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::LogFormat;
-use kgents_config::values::Label;
+use kgents_config::values::{Label, ValueError};
 
 /// `kgents sidecar`
 #[derive(Debug, Args)]
@@ -70,7 +70,7 @@ pub enum IdentityCommand {
     },
 }
 
-fn identity_name(text: &str) -> Result<String, String> {
+fn identity_name(text: &str) -> Result<String, ValueError> {
     let mut labels = text.split('.').map(str::parse::<Label>);
     labels.try_for_each(|label| label.map(drop))?;
     Ok(text.to_owned())

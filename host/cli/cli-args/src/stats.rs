@@ -2,6 +2,8 @@
 
 use clap::{Args, ValueEnum};
 
+use crate::AnyName;
+
 /// `kgents stats`
 #[derive(Debug, Args)]
 pub struct StatsArgs {
@@ -25,10 +27,10 @@ pub struct StatsArgs {
     pub tz: String,
     /// Only calls that this user or agent made itself
     #[arg(long, value_name = "NAME")]
-    pub caller: Option<String>,
+    pub caller: Option<AnyName>,
     /// Only the requests that this user began, with the calls that agents made for them
     #[arg(long, value_name = "NAME")]
-    pub user: Option<String>,
+    pub user: Option<AnyName>,
     /// Only the requests that this group's members began
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,

@@ -9,10 +9,11 @@ use std::time::Duration;
 use kgents_client::Client;
 pub use kgents_client::{
     Answer, Body, Error, Events, Head, MCP_PATH, Message, MessageId, Refusal, ReplyTo, Stream,
-    chain,
 };
 use kgents_identity::{Authority, Grant};
 use kgents_types::FailureKind;
+use kgents_types::caller::{CallerId, PrincipalKind};
+use kgents_types::error_chain;
 
 use crate::exit::{Exit, Failure};
 use kgents_config::paths::make_data_dir;
@@ -23,6 +24,9 @@ use kgents_config::run::{self, Found, LISTEN_ERROR_FILE, RUN_FILE, Run};
 const TOKEN_TTL: Duration = Duration::from_secs(5 * 60);
 /// The folder of documents that holds the token signing key.
 const IDENTITY_DIR: &str = "identity";
+
+/// The gateway that commands and the console act as, if the mesh serves only gateways.
+pub const CLI_GATEWAY: &str = "cli";
 
 const CHECK: &str = "run `kgents check`";
 const START: &str = "start one with `kgents up my-mesh --init`; if one is running, select its data \
@@ -110,12 +114,39 @@ pub fn authority(data_dir: &Path, trust_domain: &str) -> Result<Arc<Authority>, 
     Ok(authority)
 }
 
+/// Issues a token that every listener of a mesh accepts, for the caller with this name in policies.
+///
+/// # Errors
+/// When no caller can have the name, or signing fails.
+pub fn issue_token(
+    authority: &Authority,
+    kind: PrincipalKind,
+    name: &str,
+    ttl: Duration,
+    now_ms: u64,
+) -> Result<String, ConnectError> {
+    let trust_domain = authority.trust_domain();
+    let subject = CallerId::new(trust_domain, kind, name)
+        .map_err(|error| ConnectError::Token(error.into()))?;
+    let grant = Grant {
+        subject,
+        audience: trust_domain.to_owned(),
+        ttl,
+    };
+    authority.issue(&grant, now_ms).map_err(ConnectError::Token)
+}
+
 impl Mesh {
-    /// Connects to the mesh that runs on `data_dir` as `principal`, a SPIFFE path.
+    /// Connects to the mesh that runs on `data_dir`, as the caller with this name in policies.
     ///
     /// # Errors
     /// When no mesh is running, or a token cannot be issued.
-    pub fn find(data_dir: &Path, principal: &str, now_ms: u64) -> Result<Self, ConnectError> {
+    pub fn find(
+        data_dir: &Path,
+        kind: PrincipalKind,
+        name: &str,
+        now_ms: u64,
+    ) -> Result<Self, ConnectError> {
         let run = match run::find(data_dir) {
             Found::Running(run) => run,
             Found::Stopped => return Err(ConnectError::NotRunning(data_dir.to_owned())),
@@ -133,16 +164,11 @@ impl Mesh {
             }
         };
         let authority = authority(data_dir, &run.trust_domain)?;
-        let issue = |path: &str| {
-            let grant = Grant {
-                path: path.to_owned(),
-                audience: run.trust_domain.clone(),
-                ttl: TOKEN_TTL,
-            };
-            authority.issue(&grant, now_ms).map_err(ConnectError::Token)
-        };
-        let gateway = run.gateway_only.then(|| issue("/gateways/cli"));
-        let token = issue(principal)?;
+        let issue = |kind, name| issue_token(&authority, kind, name, TOKEN_TTL, now_ms);
+        let gateway = run
+            .gateway_only
+            .then(|| issue(PrincipalKind::Gateway, CLI_GATEWAY));
+        let token = issue(kind, name)?;
         let gateway = gateway.transpose()?;
         Self::new(run, Some(token), gateway)
     }
@@ -265,7 +291,7 @@ fn last_start_error(data_dir: &Path) -> Option<String> {
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
-        let message = chain(&error);
+        let message = error_chain(&error);
         match error {
             ConnectError::NotRunning(data_dir) => {
                 Self::new(Exit::Unavailable, "NOT_RUNNING", message)
@@ -292,7 +318,7 @@ impl From<ConnectError> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let message = chain(&error);
+        let message = error_chain(&error);
         match error {
             Error::Unreachable { .. } => {
                 Self::new(Exit::Unavailable, "MESH_UNREACHABLE", message).hint(CHECK)

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use kgents_config::Environment;
+use kgents_types::caller::PrincipalKind;
 
 use crate::client::{self, Mesh};
 use crate::clock;
@@ -27,7 +28,12 @@ impl Context {
         if let Some(remote) = &self.remote {
             return remote.mesh();
         }
-        let operator = format!("/users/{}", self.environment.operator());
-        Mesh::find(&self.data_dir, &operator, clock::now_ms())
+        let operator = self.environment.operator();
+        Mesh::find(
+            &self.data_dir,
+            PrincipalKind::User,
+            &operator,
+            clock::now_ms(),
+        )
     }
 }

@@ -20,12 +20,12 @@ mod terminate;
 
 use std::time::Instant;
 
+use kgents_types::error_chain;
 use serde::Serialize;
 
 use folder::Folder;
 use kgents_cli_args::DemoArgs;
 use kgents_cli_base::Context;
-use kgents_cli_base::client::chain;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{Format, Style};
 use kgents_cli_base::signal::shutdown_signal;
@@ -134,7 +134,7 @@ async fn one_mesh(
         Some(listen) => listen,
         None => LISTEN
             .parse::<Address>()
-            .map_err(|error| Failure::new(Exit::Failed, "DEMO_START", error))?,
+            .map_err(|error| Failure::new(Exit::Failed, "DEMO_START", error.to_string()))?,
     };
     let demo_context = Context {
         output: context.output,
@@ -178,7 +178,7 @@ fn write_mesh(folder: &Folder, operator: &str) -> Result<(), Failure> {
     let (name, text) = VISITORS;
     templates::write(&folder.mesh(), operator, false)
         .and_then(|_| templates::put(&folder.mesh().join("policies").join(name), text))
-        .map_err(|error| Failure::new(Exit::Failed, "DEMO_FOLDER", chain(&error)))
+        .map_err(|error| Failure::new(Exit::Failed, "DEMO_FOLDER", error_chain(&error)))
 }
 
 fn interrupted() -> Failure {

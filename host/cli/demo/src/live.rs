@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kgents_types::caller::PrincipalKind;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -32,7 +33,11 @@ const BUDGETS: [(&str, u32, u32, &str); 2] = [
 ];
 /// The cluster that has the history, the models and the agents of a refund.
 const FIRST: &str = "us-west";
-const CALLERS: [&str; 3] = ["/agents/planner", "/users/ada", "/agents/support-bot"];
+const CALLERS: [(PrincipalKind, &str); 3] = [
+    (PrincipalKind::Agent, "planner"),
+    (PrincipalKind::User, "ada"),
+    (PrincipalKind::Agent, "support-bot"),
+];
 const QUESTIONS: [&str; 7] = [
     "What is the sum of 12 and 30?",
     "Do we need consent under the GDPR?",
@@ -171,7 +176,7 @@ async fn run_traffic(clusters: &[Cluster], spare: AgentServer, address: std::net
 
 /// Sends a request that passes through two agents, a model and a tool.
 async fn refund(folder: &Folder, order: u32) -> Result<(), Failure> {
-    let mesh = Mesh::find(&folder.data(), "/users/ada", clock::now_ms())?;
+    let mesh = Mesh::find(&folder.data(), PrincipalKind::User, "ada", clock::now_ms())?;
     let text = format!("refund order {order}");
     mesh.send(Some("planner"), &new_message(&text, false))
         .await?;
@@ -184,15 +189,12 @@ async fn send(folder: &Folder, turn: u32) -> Result<(), Failure> {
             .copied()
             .unwrap_or_default()
     };
-    let mesh = Mesh::find(
-        &folder.data(),
-        if turn % 97 == 50 {
-            "/users/eve"
-        } else {
-            pick(&CALLERS, turn)
-        },
-        clock::now_ms(),
-    )?;
+    // Now and then a user without access calls.
+    let usual = CALLERS
+        .get(turn as usize % CALLERS.len())
+        .filter(|_| turn % 97 != 50);
+    let (kind, name) = usual.copied().unwrap_or((PrincipalKind::User, "eve"));
+    let mesh = Mesh::find(&folder.data(), kind, name, clock::now_ms())?;
     if turn % 10 == 1 {
         let draft = json!({ "type": pick(&PHEROMONES, turn / 10), "target": pick(&["calc", "b-gent", "spare"], turn / 10), "halfLifeMinutes": 0.15 });
         mesh.post::<Value>("/v1/pheromones", draft.to_string().into())
@@ -209,8 +211,13 @@ async fn propose(folder: &Folder) -> Result<(), Failure> {
     let budget = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata:\n  name: planner\nspec:\n  account: planner\n  parent: mesh\n  tokens: 500000\n";
     // Retry until the mesh has reloaded its folder and the demo's policy is active.
     super::commands::eventually(async || {
-        let mesh = Mesh::find(&folder.data(), "/agents/planner", clock::now_ms())
-            .map_err(|error| error.to_string())?;
+        let mesh = Mesh::find(
+            &folder.data(),
+            PrincipalKind::Agent,
+            "planner",
+            clock::now_ms(),
+        )
+        .map_err(|error| error.to_string())?;
         for (target, content, reason) in [
             (
                 "RoutingExamples/calc",

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
+use kgents_types::audit::Method;
 use serde::Serialize;
 
 use kgents_agent_commands::route::Route;
@@ -95,7 +96,7 @@ impl Reporter {
 
     /// Counts the events of calls. The mesh makes its gateway's key, and loads policies, without one.
     pub fn calls(&self) -> usize {
-        let is_own = |method: &str| matches!(method, "GatewayKey" | "PolicyChange");
+        let is_own = |method: &Method| matches!(method, Method::GatewayKey | Method::PolicyChange);
         let is_call = |entry: &&Entry| !matches!(entry, Entry::Ended(event) if is_own(&event.spec.action.method));
         let entries = self.steps.iter().flat_map(|step| &step.events);
         entries.filter(is_call).count()

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use kgents_types::FailureKind;
+use kgents_types::audit::RoutingMethod;
 use serde_json::json;
 
 use super::commands::eventually;
@@ -32,7 +34,7 @@ pub struct ExpectedRefusal {
     /// The HTTP status.
     pub status: u16,
     /// The error code.
-    pub reason: &'static str,
+    pub reason: FailureKind,
 }
 
 /// A message to an agent by its name.
@@ -136,7 +138,7 @@ async fn route_and_send(
             .map_err(message)?;
         expect_agent(&head, request.agent)?;
         expect_text(&content.text, &[request.expected])?;
-        if head.method.as_deref() == Some("cache") {
+        if head.method.as_deref().map(RoutingMethod::from) == Some(RoutingMethod::Cache) {
             return Ok(());
         }
         let note = "not from the cache, which is cleared when the mesh finishes training";
@@ -180,7 +182,7 @@ pub async fn unroutable(reporter: &mut Reporter, Caller { prompt, mesh }: Caller
         text,
         ExpectedRefusal {
             status: 200,
-            reason: "NOBODY_FOUND",
+            reason: FailureKind::NobodyFound,
         },
     )
     .await;
@@ -215,11 +217,14 @@ pub async fn refused(
             refusal.reason, refusal.status
         )),
     ));
-    let is_expected = refusal.reason == reason && refusal.status == status;
+    let is_expected = refusal.kind() == Some(reason) && refusal.status == status;
     let actual = format!("{} with HTTP {}", refusal.reason, refusal.status);
     step.refusal = Some(Failure::from(Error::Refused(refusal)));
     ensure(is_expected, || {
-        format!("expected {reason} with HTTP {status}, got {actual}")
+        format!(
+            "expected {} with HTTP {status}, got {actual}",
+            reason.code()
+        )
     })
 }
 

@@ -9,6 +9,7 @@ mod trail;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kgents_types::caller::PrincipalKind;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -138,7 +139,7 @@ async fn start(
     ));
     let now_ms = clock::now_ms();
     let operator = context.mesh()?;
-    let visitor = Mesh::find(&context.data_dir, "/users/visitor", now_ms)?;
+    let visitor = Mesh::find(&context.data_dir, PrincipalKind::User, "visitor", now_ms)?;
     let anonymous = operator.without_identity();
     reporter.watch_trail(audit::dir(&context.data_dir));
     step.found = Some(json!({ "pid": run.pid, "listen": run.listen }));

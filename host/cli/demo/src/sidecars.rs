@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use kgents_client::{Client, Message, MessageId};
+use kgents_types::error_chain;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -18,7 +19,6 @@ use super::reporter::{Outcome, Reporter, Step, ensure};
 use super::scenario::RunInfo;
 use kgents_cli_base::Context;
 use kgents_cli_base::audit;
-use kgents_cli_base::client::chain;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::content_of;
@@ -51,7 +51,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     let mut step = reporter.begin("Start the nucleus, and a sidecar for each of two agents");
     templates::put(&folder.mesh().join("policies/agents.cedar"), POLICY)
-        .map_err(|error| failed(chain(&error)))?;
+        .map_err(|error| failed(error_chain(&error)))?;
     let run = mesh.listening().await?;
     let meshed = [
         MeshedAgent::start(
@@ -201,7 +201,7 @@ impl MeshedAgent {
             .client
             .send(Some(other.name), &message)
             .await
-            .map_err(|error| chain(&error))?;
+            .map_err(|error| error_chain(&error))?;
         Ok((
             answer.head.event.unwrap_or_default(),
             content_of(&answer.result).text,
@@ -237,7 +237,7 @@ fn in_trail(context: &Context, events: &[String]) -> Outcome {
     let mut latest = audit::Latest::new(usize::MAX);
     latest
         .read(&audit::dir(&context.data_dir))
-        .map_err(|error| chain(&error))?;
+        .map_err(|error| error_chain(&error))?;
     let entries = latest.take();
     let events = events.iter().map(String::as_str).collect::<BTreeSet<_>>();
     let found = entries

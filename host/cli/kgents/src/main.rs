@@ -40,8 +40,8 @@ fn main() -> ExitCode {
     let output = output(&cli.global, &environment);
     let data_dir = match environment.data_dir(cli.data_dir()) {
         Ok(data_dir) => data_dir,
-        Err(message) => {
-            let failure = Failure::new(Exit::Failed, "NO_DATA_DIR", message)
+        Err(error) => {
+            let failure = Failure::new(Exit::Failed, "NO_DATA_DIR", error.to_string())
                 .hint("choose a folder with --data or KGENTS_DATA");
             return output.fail(&failure).into();
         }

@@ -12,6 +12,7 @@ mod rows;
 mod state;
 
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use ratatui::crossterm::event::{self, Event, KeyEventKind};
@@ -40,8 +41,8 @@ impl Drop for Restore {
 ///
 /// # Errors
 /// When the terminal fails.
-pub async fn run(
-    call: impl AsyncFn(String, Option<Value>) -> Result<Value, String>,
+pub async fn run<E: Display>(
+    call: impl AsyncFn(String, Option<Value>) -> Result<Value, E>,
     all_clusters: bool,
     stop: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
@@ -59,7 +60,7 @@ pub async fn run(
         loop {
             let paths = state.borrow().paths();
             for (feed, path) in paths {
-                let result = call(path, None).await;
+                let result = call(path, None).await.map_err(|error| error.to_string());
                 state.borrow_mut().receive(feed, result, Instant::now());
                 redraw.notify_one();
             }
@@ -71,7 +72,7 @@ pub async fn run(
     };
     let acting = async {
         while let Some((path, body)) = requests.recv().await {
-            let result = call(path, body).await;
+            let result = call(path, body).await.map_err(|error| error.to_string());
             state.borrow_mut().show_result(result);
             refresh.notify_one();
             redraw.notify_one();

@@ -1,6 +1,7 @@
 //! The table of each view.
 
 use kgents_status::{AgentCalls, number};
+use kgents_types::caller::display_path;
 use kgents_types::json::escape_invisible;
 use ratatui::layout::Constraint::{self, Fill, Length};
 use ratatui::style::{Color, Stylize as _};
@@ -98,6 +99,7 @@ pub(crate) fn matching<'a>(
 
 pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
     let plain = |pointer: &str| Line::from(text(item, pointer));
+    let name = |pointer: &str| Line::from(display_path(&text(item, pointer)).into_owned());
     let count = |name: &str| item.get(name).and_then(Value::as_u64);
     let amount = |name: &str| Line::from(count(name).map_or_else(|| "-".to_owned(), number));
     match view {
@@ -129,7 +131,7 @@ pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
                 "─".repeat(12 - filled).dim(),
             ]);
             vec![
-                plain("/account").bold(),
+                name("/account").bold(),
                 plain("/window"),
                 bar,
                 amount("used"),
@@ -148,7 +150,9 @@ pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
             plain("/id").dim(),
             plain("/kind"),
             Line::from(approval_target(item)).bold(),
-            escaped(item, "/caller").unwrap_or_default().into(),
+            display_path(&escaped(item, "/caller").unwrap_or_default())
+                .into_owned()
+                .into(),
             escaped(item, "/reason").unwrap_or_default().into(),
         ],
         View::Clusters => vec![
@@ -174,8 +178,8 @@ pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
                 .find_map(|name| escaped(item, &format!("/spec/action/{name}")));
             vec![
                 Line::from(time).dim(),
-                plain("/spec/agent/name"),
-                plain("/spec/action/target").bold(),
+                name("/spec/agent/name"),
+                name("/spec/action/target").bold(),
                 Line::from(tool.unwrap_or_default()),
                 plain("/spec/routing/method").dim(),
                 plain("/spec/decision/latency_ms").dim(),

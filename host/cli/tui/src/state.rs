@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 use kgents_status::Status;
+use kgents_types::caller::display_path;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, json};
 
@@ -88,7 +89,9 @@ pub(crate) fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
 /// Whether any string in `value` contains `filter`, which must be in lower case.
 pub(crate) fn contains(value: &Value, filter: &str) -> bool {
     match value {
-        Value::String(text) => text.to_lowercase().contains(filter),
+        Value::String(text) => [text.as_str(), &*display_path(text)]
+            .iter()
+            .any(|form| form.to_lowercase().contains(filter)),
         Value::Array(items) => items.iter().any(|item| contains(item, filter)),
         Value::Object(fields) => fields.values().any(|field| contains(field, filter)),
         _ => false,
@@ -156,7 +159,7 @@ impl State {
         paths
     }
 
-    pub fn receive(&mut self, feed: View, result: Result<Value, String>, now: Instant) {
+    pub(crate) fn receive(&mut self, feed: View, result: Result<Value, String>, now: Instant) {
         let mut value = match result {
             Ok(value) => value,
             Err(error) => return drop(self.errors.insert(feed, error)),
@@ -217,7 +220,7 @@ impl State {
     }
 
     /// Shows the result of a request that the user made, unless they have closed its window.
-    pub fn show_result(&mut self, result: Result<Value, String>) {
+    pub(crate) fn show_result(&mut self, result: Result<Value, String>) {
         if let Mode::Detail(shown, _) = &mut self.mode {
             *shown = match result {
                 Ok(answer @ Value::String(_)) => text(&answer, ""),
@@ -335,7 +338,7 @@ fn describe_proposal(proposal: &Value) -> String {
     let each = |pointer, line: fn(&Value) -> String| {
         items(proposal, pointer)
             .iter()
-            .map(|one| line(one) + "\n")
+            .map(|item| line(item) + "\n")
             .collect::<String>()
     };
     format!(
@@ -343,7 +346,7 @@ fn describe_proposal(proposal: &Value) -> String {
         field("/id"),
         field("/target"),
         field("/phase"),
-        field("/proposer"),
+        display_path(&field("/proposer")),
         field("/reason"),
         field("/diff"),
         each("/checks", |check| format!(

@@ -9,9 +9,9 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use indicatif::ProgressBar;
 use kgents_encoder::Pinned;
 use kgents_http_client::Roots;
+use kgents_types::error_chain;
 use reqwest::{Client, Response, Url};
 
-use kgents_cli_base::client::chain;
 use kgents_cli_base::exit::Failure;
 
 /// The default hub; `HF_ENDPOINT` overrides it.
@@ -24,6 +24,35 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The download size limit. The multilingual weights are 471 MB.
 const BYTES_MAX: usize = 512 * 1024 * 1024;
+
+/// A file cannot be downloaded. No message has a URL that a redirect gave, which can be signed.
+#[derive(Debug, thiserror::Error)]
+enum DownloadError {
+    #[error("invalid URL")]
+    Url(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("cannot load the system's root certificates")]
+    Roots(#[source] std::io::Error),
+    #[error("unsupported proxy {0}: its URL must begin with http://")]
+    Proxy(Uri),
+    #[error(transparent)]
+    Request(reqwest::Error),
+    #[error("timed out waiting for a response")]
+    Timeout,
+    #[error("the server returned {0}")]
+    Status(StatusCode),
+    #[error("invalid redirect URL")]
+    RedirectUrl(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("refused a redirect from HTTPS to HTTP")]
+    InsecureRedirect,
+    #[error("too many redirects")]
+    TooManyRedirects,
+    #[error("the download stalled")]
+    Stalled,
+    #[error("the download was interrupted")]
+    Interrupted(#[source] reqwest::Error),
+    #[error("the file is larger than the sentence encoder")]
+    TooLarge,
+}
 
 /// A model, and the optional hub settings from the environment.
 #[derive(Clone, Copy)]
@@ -60,7 +89,7 @@ pub async fn probe(access: Access<'_>, name: &str) -> Result<(), Failure> {
     let token = access.token;
     let problem = match tokio::time::timeout(PROBE_TIMEOUT, follow(&url, token)).await {
         Ok(Ok(_)) => return Ok(()),
-        Ok(Err(problem)) => problem,
+        Ok(Err(error)) => error_chain(&error),
         Err(_) => format!("no response within {} s", PROBE_TIMEOUT.as_secs()),
     };
     Err(super::failed(format!(
@@ -76,8 +105,8 @@ pub async fn fetch(access: Access<'_>, name: &str, bar: &ProgressBar) -> Result<
         let response = follow(&url, token).await?;
         read(response, bar).await
     };
-    fetching.await.map_err(|problem| {
-        super::failed(format!("`{url}`: {problem}")).hint(format!(
+    fetching.await.map_err(|error| {
+        super::failed(format!("`{url}`: {}", error_chain(&error))).hint(format!(
             "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
              model.safetensors and {} elsewhere and use --from DIR",
             access.model.vocabulary_file
@@ -87,8 +116,8 @@ pub async fn fetch(access: Access<'_>, name: &str, bar: &ProgressBar) -> Result<
 
 /// Gets `url` and follows its redirects. They are followed here because each hop has its own
 /// proxy, and only the first origin gets the token.
-async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, String> {
-    let mut url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
+async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, DownloadError> {
+    let mut url = Url::parse(url).map_err(|error| DownloadError::Url(error.into()))?;
     let is_secure = url.scheme() == "https";
     let hub = url.origin();
     for _ in 0..=REDIRECTS_MAX {
@@ -99,9 +128,9 @@ async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, Stri
         let response = request.send().await;
         let response = response.map_err(|error| {
             if error.is_timeout() {
-                "timed out waiting for a response".to_owned()
+                DownloadError::Timeout
             } else {
-                chain(&error.without_url())
+                DownloadError::Request(error.without_url())
             }
         })?;
         if response.status() == StatusCode::OK {
@@ -110,64 +139,60 @@ async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, Stri
         let next = response.headers().get(header::LOCATION);
         let next = next.filter(|_| response.status().is_redirection());
         let Some(next) = next.and_then(|next| next.to_str().ok()) else {
-            return Err(format!("the server returned {}", response.status()));
+            return Err(DownloadError::Status(response.status()));
         };
         url = url
             .join(next)
-            .map_err(|error| format!("invalid redirect URL: {error}"))?;
+            .map_err(|error| DownloadError::RedirectUrl(error.into()))?;
         if is_secure && url.scheme() != "https" {
-            return Err("refused a redirect from HTTPS to HTTP".to_owned());
+            return Err(DownloadError::InsecureRedirect);
         }
     }
-    Err("too many redirects".to_owned())
+    Err(DownloadError::TooManyRedirects)
 }
 
-fn client(url: &Url) -> Result<Client, String> {
+fn client(url: &Url) -> Result<Client, DownloadError> {
     let mut builder = kgents_http_client::builder(Roots::System)
-        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?
+        .map_err(DownloadError::Roots)?
         .user_agent(concat!("kgents/", env!("CARGO_PKG_VERSION")))
         .read_timeout(IDLE_TIMEOUT);
     let uri = url
         .as_str()
-        .parse()
-        .map_err(|error| format!("invalid URL: {error}"))?;
+        .parse::<Uri>()
+        .map_err(|error| DownloadError::Url(error.into()))?;
     // Otherwise reqwest finds the same proxy in the environment.
     if proxy(&Matcher::from_env(), &uri)?.is_none() {
         builder = builder.no_proxy();
     }
-    builder.build().map_err(|error| chain(&error))
+    builder.build().map_err(DownloadError::Request)
 }
 
 /// Returns the proxy for `url`. A plain HTTP mirror is assumed to be local, and is not proxied.
-fn proxy(matcher: &Matcher, url: &Uri) -> Result<Option<Intercept>, String> {
+fn proxy(matcher: &Matcher, url: &Uri) -> Result<Option<Intercept>, DownloadError> {
     let proxy = matcher.intercept(url);
     let proxy = proxy.filter(|_| url.scheme_str() == Some("https"));
     match proxy {
-        Some(proxy) if proxy.uri().scheme_str() != Some("http") => Err(format!(
-            "unsupported proxy {}: its URL must begin with http://",
-            proxy.uri()
-        )),
+        Some(proxy) if proxy.uri().scheme_str() != Some("http") => {
+            Err(DownloadError::Proxy(proxy.uri().clone()))
+        }
         proxy => Ok(proxy),
     }
 }
 
-async fn read(mut response: Response, bar: &ProgressBar) -> Result<Bytes, String> {
+async fn read(mut response: Response, bar: &ProgressBar) -> Result<Bytes, DownloadError> {
     let length = response.content_length().unwrap_or(0);
     bar.set_length(length);
     let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0).min(BYTES_MAX));
     let failed = |error: reqwest::Error| {
         if error.is_timeout() {
-            "the download stalled".to_owned()
+            DownloadError::Stalled
         } else {
-            format!(
-                "the download was interrupted: {}",
-                chain(&error.without_url())
-            )
+            DownloadError::Interrupted(error.without_url())
         }
     };
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         if bytes.len() + chunk.len() > BYTES_MAX {
-            return Err("the file is larger than the sentence encoder".to_owned());
+            return Err(DownloadError::TooLarge);
         }
         bytes.extend_from_slice(&chunk);
         bar.set_position(bytes.len() as u64);
@@ -282,7 +307,7 @@ mod tests {
     fn an_unsupported_proxy_is_reported_without_its_password() {
         let proxy_for = |through: &str, to: &str| {
             let matcher = Matcher::builder().all(through).build_lossy();
-            let proxy = proxy(&matcher, &to.parse().unwrap())?;
+            let proxy = proxy(&matcher, &to.parse().unwrap()).map_err(|error| error.to_string())?;
             Ok::<_, String>(proxy.map(|proxy| proxy.uri().to_string()))
         };
         let hub = "https://hub.example/a";

@@ -10,12 +10,12 @@ use std::time::Duration;
 use hyper::body::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
 use kgents_encoder::{ENGLISH, Encoder, MULTILINGUAL, Pinned};
+use kgents_types::error_chain;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
 use super::Context;
 use kgents_cli_args::{ModelCommand, ModelInstallArgs};
-use kgents_cli_base::client::chain;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{one_line, print_stderr};
 use kgents_cli_base::signal::shutdown_signal;
@@ -91,7 +91,7 @@ pub fn status(path: Option<PathBuf>) -> Status {
         .and_then(|path| path.metadata().ok())
         .map(|metadata| metadata.len());
     let problem = match (&path, bytes) {
-        (Some(path), Some(_)) => Encoder::open(path).err().map(|error| chain(&error)),
+        (Some(path), Some(_)) => Encoder::open(path).err().map(|error| error_chain(&error)),
         _ => None,
     };
     let is_multilingual = path
@@ -253,7 +253,7 @@ async fn pack_and_write(
             .map_err(|_| wrong_model(&format!("{vocabulary_file} is not UTF-8")))?;
         model
             .pack(&weights, vocabulary)
-            .map_err(|error| wrong_model(&chain(&error)))
+            .map_err(|error| wrong_model(&error_chain(&error)))
     });
     let packed = packing.await.map_err(|error| failed(error.to_string()))??;
     write(temp_file(target).map_err(unwritable)?, &packed, target).map_err(unwritable)

@@ -9,14 +9,14 @@ const LOCATION: &str = "https://kgents.invalid/input";
 const DETAIL_CHARS_MAX: usize = 400;
 
 /// A tool's input schema.
-pub struct InputSchema {
+pub(super) struct InputSchema {
     schemas: Schemas,
     index: SchemaIndex,
 }
 
 impl InputSchema {
     /// Compiles a schema. It reads no file or URL.
-    pub fn compile(json: &Value) -> Result<Self, String> {
+    pub(super) fn compile(json: &Value) -> Result<Self, String> {
         let compile = |draft| {
             let mut compiler = Compiler::new();
             let mut schemas = Schemas::new();
@@ -39,7 +39,7 @@ impl InputSchema {
     }
 
     /// Explains why the arguments are invalid.
-    pub fn check(&self, arguments: &Value) -> Result<(), String> {
+    pub(super) fn check(&self, arguments: &Value) -> Result<(), String> {
         self.schemas
             .validate(arguments, self.index)
             .map_err(|error| {

@@ -82,7 +82,11 @@ impl<'a> Parameter<'a> {
     }
 
     /// Reads a typed line. `None` leaves the argument out.
-    pub fn parse(&self, line: &str, validator: &InputSchema) -> Result<Option<Value>, String> {
+    pub(super) fn parse(
+        &self,
+        line: &str,
+        validator: &InputSchema,
+    ) -> Result<Option<Value>, String> {
         if line.is_empty() {
             return match self.get("default") {
                 None if self.is_required => Err("a value is required".to_owned()),

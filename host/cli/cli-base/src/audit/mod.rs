@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use kgents_audit::restores::Restore;
 use kgents_audit::{Report, Trail, VerifierKey, verify_disk};
+use kgents_types::error_chain;
 
-use crate::client::chain;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe};
 
@@ -118,7 +118,7 @@ pub fn key(file: &Path) -> Result<VerifierKey, Failure> {
 /// Converts an error of the audit trail, with a hint.
 pub fn failure(error: kgents_audit::Error) -> Failure {
     let code = error.code().to_uppercase().replace('-', "_");
-    let failure = Failure::new(Exit::Failed, &code, chain(&error));
+    let failure = Failure::new(Exit::Failed, &code, error_chain(&error));
     match error {
         kgents_audit::Error::Absent { .. } => failure.hint(
             "the first `kgents up` creates the audit trail; check that --data is the right \

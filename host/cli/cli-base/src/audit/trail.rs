@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kgents_audit::calls::{Calls, Pairing};
-use kgents_audit::{AgentAuditEvent, Cursor, DecisionOutcome, Error, Record, Trail, timestamp};
+use kgents_audit::{
+    ActionType, AgentAuditEvent, Cursor, DecisionOutcome, Error, Record, Trail, timestamp,
+};
+use kgents_types::caller::{display, display_name, display_path};
 use serde::Serialize;
 
 use crate::output::{Style, ago, parse_rfc3339, percent, safe};
@@ -61,7 +64,7 @@ pub struct Unknown {
     /// The caller's SPIFFE id.
     svid: String,
     /// The operation.
-    action: String,
+    action: ActionType,
     /// The operation's target.
     target: String,
 }
@@ -116,7 +119,7 @@ impl Latest {
                     event: intent.event.to_string(),
                     timestamp: timestamp(intent.timestamp_ms),
                     svid: intent.svid.into(),
-                    action: intent.action.into(),
+                    action: intent.action,
                     target: intent.target.into(),
                 };
                 self.open.insert(intent.event.into(), (index, unknown));
@@ -128,7 +131,7 @@ impl Latest {
                     Pairing::Repeats => return,
                     Pairing::Replaces(name) => {
                         let mut shown = self.ended.iter_mut().rev();
-                        if let Some((_, entry)) = shown.find(|(_, one)| one.event() == name) {
+                        if let Some((_, entry)) = shown.find(|(_, entry)| entry.event() == name) {
                             *entry = Entry::Ended(outcome.event);
                         }
                         return;
@@ -170,8 +173,8 @@ pub fn line(entry: &Entry, now_ms: Option<u64>, style: &Style) -> String {
             let summary = format!(
                 "{} {} → {}",
                 unknown.action,
-                last_segment(&unknown.svid),
-                unknown.target
+                display(&unknown.svid),
+                display_path(&unknown.target)
             );
             format!("{time}  {}  {}", style.yellow("unknown"), safe(&summary))
         }
@@ -197,16 +200,18 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
         DecisionOutcome::Denied => style.red("denied "),
         DecisionOutcome::Failed => style.red("failed "),
     };
-    let mut caller = spec.agent.name.clone();
+    let mut caller = display_name(&spec.agent.name);
     if spec.processing.to_cluster.is_some() {
         caller = format!("{caller}@{}", spec.agent.cluster).into();
     }
-    let mut summary = format!("{} {caller} → {}", spec.action.kind, spec.action.target);
+    // The target of an administrator's action can be a user or her account.
+    let target = display_path(&spec.action.target);
+    let mut summary = format!("{} {caller} → {target}", spec.action.kind);
     for (field, value) in spec.action.details() {
         summary = format!("{summary}, {field} {value}");
     }
     let mut facts = Vec::new();
-    facts.extend(spec.decision.reason.clone());
+    facts.extend(spec.decision.reason.as_ref().map(ToString::to_string));
     if let Some(routing) = &spec.routing {
         facts.push(if routing.fallback {
             "fallback".to_owned()
@@ -248,11 +253,6 @@ fn format_time(timestamp: &str, now_ms: Option<u64>) -> String {
             .get(11..19)
             .map_or_else(|| safe(timestamp), |time| format!("{}Z", safe(time))),
     }
-}
-
-/// The last segment of a SPIFFE ID.
-fn last_segment(svid: &str) -> &str {
-    svid.rsplit('/').next().unwrap_or(svid)
 }
 
 #[cfg(test)]
@@ -334,6 +334,20 @@ mod tests {
         let lines: Vec<&str> = text.lines().map(str::trim_start).collect();
         assert!(lines[0].contains("→ b-gent, tool re fund  "), "{text}");
         assert_eq!(lines[1..], ["| -old", "| +new"]);
+    }
+
+    #[test]
+    fn an_entry_shows_email_addresses() {
+        let mut entries = latest(1, vec![outcome("evt-1", "ALLOWED")]).take();
+        if let Entry::Ended(event) = &mut entries[0] {
+            event.spec.agent.name = "ada_40example.com".into();
+            event.spec.action.target = "users/bob_40example.com".into();
+        }
+        let text = line(&entries[0], None, &Style::plain());
+        assert!(
+            text.contains("ada@example.com → users/bob@example.com"),
+            "{text}"
+        );
     }
 
     #[test]

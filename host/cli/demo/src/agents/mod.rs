@@ -15,7 +15,7 @@ pub use server::{AgentServer, open, open_on};
 pub use text_stats::TextStats;
 
 /// A demo agent: its card and its logic.
-pub trait Agent: Send + Sync + 'static {
+pub(crate) trait Agent: Send + Sync + 'static {
     /// Its name, an RFC 1123 label.
     fn name(&self) -> &'static str;
 

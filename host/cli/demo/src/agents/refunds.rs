@@ -13,6 +13,7 @@ use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::content_of;
 use kgents_client::Client;
+use kgents_types::caller::PrincipalKind;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -80,7 +81,7 @@ async fn delegate(
     baggage: Option<String>,
     text: &str,
 ) -> Result<String, Failure> {
-    let mesh = Mesh::find(data_dir, &format!("/agents/{name}"), clock::now_ms())?;
+    let mesh = Mesh::find(data_dir, PrincipalKind::Agent, name, clock::now_ms())?;
     let client = Client::clone(&mesh).with_baggage(baggage);
     let (target, part) = if name == "planner" {
         let messages = [json!({"role": "user", "content": text})];

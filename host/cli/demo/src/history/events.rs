@@ -5,6 +5,9 @@ use kgents_audit::{
     Action, Agent, AgentAuditEvent, Cause, Chain, Decision, DecisionOutcome, Inference, Processing,
     ReflexMatch, Trace, event_name, timestamp,
 };
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::{CallerId, PrincipalKind};
+use kgents_types::{FailureKind, InferenceApi};
 
 use super::traffic::{Call, MODELS, PERCENT_BY_HOUR, PROVIDER, ROUTINE, TRAINEE, Target, USERS};
 
@@ -29,7 +32,12 @@ pub fn week(cluster: &str, now_ms: u64) -> Vec<AgentAuditEvent> {
     for minute_ms in (first_ms..now_ms.saturating_sub(3 * MINUTE_MS)).step_by(MINUTE_MS as usize) {
         let start_ms = minute_ms + week.random.u64(..MINUTE_MS);
         if minute_ms % (10 * MINUTE_MS) == 0 {
-            week.request(("agents", "support-bot"), "support", &ROUTINE, start_ms);
+            week.request(
+                (PrincipalKind::Agent, "support-bot"),
+                "support",
+                &ROUTINE,
+                start_ms,
+            );
         }
         let percent = PERCENT_BY_HOUR.get((minute_ms % DAY_MS / HOUR_MS) as usize);
         // The Unix epoch was a Thursday.
@@ -38,7 +46,7 @@ pub fn week(cluster: &str, now_ms: u64) -> Vec<AgentAuditEvent> {
             && let Some((user, group, calls)) = week.random.choice(USERS)
             && let Some(call) = week.random.choice(calls)
         {
-            week.request(("users", user), group, call, start_ms);
+            week.request((PrincipalKind::User, user), group, call, start_ms);
         }
     }
     week.events.sort_by_key(|(end_ms, _)| *end_ms);
@@ -62,16 +70,22 @@ struct Source {
 }
 
 impl Week<'_> {
-    fn principal(&self, kind: &str, name: &str) -> Agent {
-        let svid = format!("spiffe://{}.example/{kind}/{name}", self.cluster);
+    fn principal(&self, kind: PrincipalKind, name: &str) -> Agent {
+        let id = CallerId::new(&format!("{}.example", self.cluster), kind, name);
         Agent {
             name: name.into(),
-            svid: svid.into(),
+            svid: id.map(Into::into).unwrap_or_default(),
             cluster: self.cluster.into(),
         }
     }
 
-    fn request(&mut self, (kind, name): (&str, &str), group: &str, call: &Call, start_ms: u64) {
+    fn request(
+        &mut self,
+        (kind, name): (PrincipalKind, &str),
+        group: &str,
+        call: &Call,
+        start_ms: u64,
+    ) {
         let source = Source {
             caller: self.principal(kind, name),
             groups: vec![group.to_owned()],
@@ -97,7 +111,7 @@ impl Week<'_> {
         let mut event = self.allowed(source, *target, start_ms);
         let mut end_ms = start_ms + self.vary(*usual_ms) / 2;
         if let Target::Agent(name) = target {
-            let callee = self.principal("agents", name);
+            let callee = self.principal(PrincipalKind::Agent, name);
             let mut chain = source.chain.clone().unwrap_or_else(|| Chain {
                 request: event.metadata.name.to_string(),
                 on_behalf_of: Some(source.caller.clone()),
@@ -124,25 +138,28 @@ impl Week<'_> {
         let decision = &mut event.spec.decision;
         let processing = &mut event.spec.processing;
         if matches!(target, Target::Tool(..)) && origin.is_some_and(|user| user.name == TRAINEE) {
-            (decision.outcome, decision.policy) = (DecisionOutcome::Denied, "default-deny".into());
-            decision.reason = Some("DENIED".to_owned());
+            decision.outcome = DecisionOutcome::Denied;
+            decision.policy = "default-deny".into();
+            decision.reason = Some(FailureKind::Denied.into());
             let action = Some("invoke".to_owned());
             decision.cause = Some(Box::new(Cause {
                 action,
                 denies_origin: true,
                 ..Cause::default()
             }));
-            (*processing, end_ms) = (Processing::default(), start_ms + 2);
+            *processing = Processing::default();
+            end_ms = start_ms + 2;
         } else if *target == ROUTINE.0 && OUTAGE_AGO_MS.contains(&(self.now_ms - start_ms)) {
-            (decision.outcome, decision.fault) =
-                (DecisionOutcome::Failed, Some("UNREACHABLE".into()));
-            decision.reason = Some("UNREACHABLE".to_owned());
+            decision.outcome = DecisionOutcome::Failed;
+            decision.fault = Some(FailureKind::Unreachable.code().into());
+            decision.reason = Some(FailureKind::Unreachable.into());
             let code = Some("CONNECTION_REFUSED".to_owned());
             decision.cause = Some(Box::new(Cause {
                 code,
                 ..Cause::default()
             }));
-            (processing.tokens, end_ms) = (None, start_ms + 3);
+            processing.tokens = None;
+            end_ms = start_ms + 3;
         }
         decision.latency_ms = end_ms - start_ms;
         self.events.push((end_ms, event));
@@ -152,8 +169,8 @@ impl Week<'_> {
     /// Builds the event of a call that succeeds, without its latency.
     fn allowed(&mut self, source: &Source, target: Target, start_ms: u64) -> AgentAuditEvent {
         let mut action = Action {
-            kind: "INVOKE".into(),
-            method: "SendMessage".into(),
+            kind: ActionType::Invoke,
+            method: Method::SendMessage,
             input_hash: GENERATED.into(),
             ..Action::default()
         };
@@ -163,13 +180,16 @@ impl Week<'_> {
         };
         match target {
             Target::Agent(name) => {
-                (action.target, processing.tokens) = (name.into(), Some(self.vary(40)))
+                action.target = name.into();
+                processing.tokens = Some(self.vary(40));
             }
             Target::Tool(server, tool) => {
-                (action.target, action.tool) = (server.into(), Some(tool.to_owned()))
+                action.target = server.into();
+                action.tool = Some(tool.to_owned());
             }
             Target::Model(model, usual_tokens) => {
-                (action.kind, action.method) = ("INFER".into(), "CreateChatCompletion".into());
+                action.kind = ActionType::Infer;
+                action.method = Method::Inference(InferenceApi::Chat);
                 action.target = format!("model:{model}").into();
                 let input = self.vary(usual_tokens);
                 let output = self.vary(usual_tokens / 8);

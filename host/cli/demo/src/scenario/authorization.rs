@@ -1,5 +1,7 @@
 //! Steps that show refusals: by policy, without a token, and for a stopped agent.
 
+use kgents_types::FailureKind;
+
 use super::Callers;
 use crate::reporter::Reporter;
 use crate::requests::{self, Caller, DirectCall, ExpectedRefusal, RoutedRequest, refused};
@@ -29,7 +31,7 @@ pub async fn show(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
     reporter.command(&mut step, format!("{VISITOR} call b-gent \"{text}\""));
     let expected = ExpectedRefusal {
         status: 403,
-        reason: "DENIED",
+        reason: FailureKind::Denied,
     };
     let outcome = refused(
         reporter,
@@ -47,7 +49,7 @@ pub async fn show(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
     reporter.command(&mut step, format!("{VISITOR} call l-gent \"{text}\""));
     let expected = ExpectedRefusal {
         status: 404,
-        reason: "UNKNOWN_AGENT",
+        reason: FailureKind::UnknownAgent,
     };
     let outcome = refused(
         reporter,
@@ -78,7 +80,7 @@ pub async fn show(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
     );
     let expected = ExpectedRefusal {
         status: 401,
-        reason: "UNAUTHENTICATED",
+        reason: FailureKind::Unauthenticated,
     };
     let outcome = refused(
         reporter,
@@ -99,7 +101,7 @@ pub async fn unreachable(reporter: &mut Reporter, callers: &Callers) {
     reporter.command(&mut step, format!("$ kgents call text-stats '{text}'"));
     let expected = ExpectedRefusal {
         status: 200,
-        reason: "UNREACHABLE",
+        reason: FailureKind::Unreachable,
     };
     let outcome = refused(
         reporter,

@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use kgents_types::FailureKind;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -34,7 +35,7 @@ pub async fn reflex_denies(reporter: &mut Reporter, callers: &Callers) {
     reporter.command(&mut step, format!("$ kgents call calc \"{text}\""));
     let expected = ExpectedRefusal {
         status: 403,
-        reason: "DENIED",
+        reason: FailureKind::Denied,
     };
     let outcome = refused(
         reporter,

@@ -1,5 +1,6 @@
 //! Steps that follow a request through two agents, a model and a tool, for two users.
 
+use kgents_types::error_chain;
 use serde_json::{Value, json};
 
 use super::Callers;
@@ -9,7 +10,6 @@ use crate::commands::{failed, kgents};
 use crate::folder::Folder;
 use crate::reporter::{Outcome, Reporter, Step, ensure};
 use crate::requests::{self, Caller};
-use kgents_cli_base::client::chain;
 use kgents_cli_base::exit::Failure;
 use kgents_config::{MESH_FILE, templates};
 
@@ -28,7 +28,7 @@ pub async fn prepare(folder: &Folder) -> Result<AgentServer, Failure> {
     let settings = format!("{settings}\nproviders:\n  stand-in: {provider}\n");
     templates::put(&folder.mesh().join(MESH_FILE), &settings)
         .and_then(|()| templates::put(&folder.mesh().join("policies/refunds.cedar"), POLICIES))
-        .map_err(|error| failed(chain(&error)))?;
+        .map_err(|error| failed(error_chain(&error)))?;
     Ok(services)
 }
 

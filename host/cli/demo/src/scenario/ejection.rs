@@ -1,5 +1,6 @@
 //! Steps in which an agent starts to fail, its questions move to a copy, and it returns.
 
+use kgents_types::FailureKind;
 use serde_json::{Value, json};
 
 use super::Callers;
@@ -72,7 +73,7 @@ async fn fail_calls(reporter: &Reporter, step: &mut Step, mesh: &Mesh) -> Outcom
         reporter.command(step, format!("$ kgents {command} \"{QUESTION}\""));
         let expected = ExpectedRefusal {
             status: 200,
-            reason: "UNREACHABLE",
+            reason: FailureKind::Unreachable,
         };
         requests::refused(reporter, step, mesh, agent, QUESTION, expected).await?;
     }

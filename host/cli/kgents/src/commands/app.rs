@@ -5,6 +5,7 @@ use std::str::FromStr as _;
 
 use kgents_oci::{Credentials, OciError, Reference, Settings};
 use kgents_spin_app::{AppError, Digest, PackOptions, Packed};
+use kgents_types::error_chain;
 use serde::Serialize;
 
 use super::Context;
@@ -201,21 +202,6 @@ fn failure_of_registry(error: &OciError) -> Failure {
         ),
         _ => failure,
     }
-}
-
-/// Joins an error's message with those of its sources, skipping repeats.
-pub fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(source) = next {
-        let message = source.to_string();
-        if !text.contains(&message) {
-            text.push_str(": ");
-            text.push_str(&message);
-        }
-        next = source.source();
-    }
-    text
 }
 
 fn settings(insecure: bool, context: &Context) -> Settings {

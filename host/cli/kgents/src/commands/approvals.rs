@@ -3,6 +3,7 @@
 use kgents_admin::api;
 use kgents_approvals::{Approval, Decision, Kind};
 use kgents_types::admin::queries::ApprovalQuery;
+use kgents_types::caller::display_path;
 use kgents_types::json::{escape_invisible, indented};
 use kgents_types::{Payload, TypedOperation};
 
@@ -64,8 +65,12 @@ async fn list(all: bool, context: &Context) -> Result<Exit, Failure> {
     let row = |approval: &Approval| {
         let created = ago(approval.created_ms, clock::now_ms());
         let caller = match approval.on_behalf_of() {
-            Some(origin) => format!("{} for {origin}", approval.caller),
-            None => approval.caller.clone(),
+            Some(origin) => format!(
+                "{} for {}",
+                display_path(&approval.caller),
+                display_path(origin)
+            ),
+            None => display_path(&approval.caller).into_owned(),
         };
         let cells: [&str; 6] = [
             &approval.id,
@@ -121,9 +126,10 @@ pub(super) fn text(approval: &Approval, style: &Style) -> String {
     );
     let mut lines = vec![style.bold(&escape_invisible(&title))];
     let chain = approval.chain.as_ref();
+    let shown = |owner: &str| display_path(owner).into_owned();
     let fields = [
-        ("caller", Some(approval.caller.clone())),
-        ("for", chain.map(|chain| chain.on_behalf_of.clone())),
+        ("caller", Some(shown(&approval.caller))),
+        ("for", chain.map(|chain| shown(&chain.on_behalf_of))),
         ("via", chain.map(|chain| chain.via.join(", "))),
         ("request", chain.map(|chain| chain.request.clone())),
         ("policy", Some(approval.policy.clone())),
@@ -133,7 +139,7 @@ pub(super) fn text(approval: &Approval, style: &Style) -> String {
             Some(kgents_audit::timestamp(approval.created_ms)),
         ),
         ("expires", approval.expires_ms.map(kgents_audit::timestamp)),
-        ("decided by", approval.decided_by.clone()),
+        ("decided by", approval.decided_by.as_deref().map(shown)),
         ("comment", approval.comment.clone()),
     ];
     for (name, value) in fields {
@@ -172,7 +178,7 @@ mod tests {
     #[test]
     fn a_reviewer_sees_exact_arguments_and_no_control_characters() {
         let approval: Approval = serde_json::from_str(
-            r#"{"id":"apr-1","kind":"call","status":"pending","caller":"user/ada","agent":"bank",
+            r#"{"id":"apr-1","kind":"call","status":"pending","caller":"user/ada_40example.com","agent":"bank",
                 "tool":"pay\u001b[2J","policy":"large","reason":"one\ntwo","createdMs":0,
                 "arguments":{"amount":100.000000000000000001,"to":"a\u202eb"},"diff":"+x\u200b\n"}"#,
         )
@@ -180,6 +186,7 @@ mod tests {
         let shown = text(&approval, &Style::plain());
         for expected in [
             r"apr-1 Call/bank/pay\u001b[2J: pending",
+            "user/ada@example.com",
             r"one\u000atwo",
             r#""amount": 100.000000000000000001,"#,
             r#""to": "a\u202eb""#,

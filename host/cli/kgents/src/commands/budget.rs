@@ -2,12 +2,15 @@
 
 use kgents_admin::api;
 use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetList, BudgetView};
-use kgents_ports::principal::{local_user, removal_id};
 use kgents_status::number;
+use kgents_types::caller::{
+    CallerName, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind, USER_ACCOUNT_PREFIX,
+    display_account, display_path, removal_id,
+};
 use kgents_types::spelling::{similar, suggest};
 
 use super::Context;
-use crate::cli::{BudgetCommand, BudgetGrouping};
+use crate::cli::{AnyName, BudgetCommand, BudgetGrouping};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, one_line, table};
 
@@ -46,7 +49,11 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
     let list = context.mesh()?.call::<api::ListBudgets>("", &()).await?;
     let currency = list.currency.as_str();
     let BudgetCommand::Show { account, by } = command else {
-        let rows: Vec<_> = list.budgets.iter().map(|it| row(it, currency)).collect();
+        let rows: Vec<_> = list
+            .budgets
+            .iter()
+            .map(|view| row(view, currency))
+            .collect();
         context.output.show(&list, |style| {
             let text = table(style, context.output.columns, &HEAD, &rows, |_, _, cell| {
                 cell.to_owned()
@@ -72,12 +79,13 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
         let consumers = view.top_consumers.iter().map(|(name, tokens)| {
             (
                 "consumer".to_owned(),
-                format!("{name}: {}", number(*tokens)),
+                format!("{}: {}", display_path(name), number(*tokens)),
             )
         });
         let breakdown = view.breakdown.as_ref();
-        let models =
-            breakdown.and_then(|it| breakdown_table(it, currency, style, context.output.columns));
+        let models = breakdown.and_then(|breakdown| {
+            breakdown_table(breakdown, currency, style, context.output.columns)
+        });
         fields
             .chain(consumers)
             .map(|(label, value)| {
@@ -94,17 +102,46 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
     Ok(Exit::Done)
 }
 
+/// The name in policies of the user whose account this is.
+fn user_of(view: &BudgetView) -> Option<&str> {
+    view.user
+        .as_deref()
+        .or_else(|| view.account.strip_prefix(USER_ACCOUNT_PREFIX))
+}
+
+/// Finds the account of a user. A local user comes before an identity provider's, and the Budget
+/// that names her before her default one.
+fn find_by_user<'a>(list: &'a BudgetList, user: &CallerName) -> Option<&'a BudgetView> {
+    // Accounts have no trust domain, so any will do.
+    let ids = user
+        .ids("any", &[OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX])
+        .ok()?;
+    let mut users = ids.iter().filter(|id| id.kind() == PrincipalKind::User);
+    users.find_map(|id| {
+        let wanted = removal_id(id.name());
+        list.budgets
+            .iter()
+            .filter(|view| user_of(view).is_some_and(|user| removal_id(user) == wanted))
+            .min_by_key(|view| view.user.is_none())
+    })
+}
+
 /// Finds an account by its name, or by its user's name or email address.
-fn find<'a>(list: &'a BudgetList, account: &str) -> Result<&'a BudgetView, Failure> {
-    let named = |name: &str| list.budgets.iter().find(|view| view.account == name);
-    let user = removal_id(&local_user(account)).into_owned();
-    let is_hers = |view: &&BudgetView| view.user.as_ref().is_some_and(|it| removal_id(it) == user);
-    let found = named(account)
-        .or_else(|| list.budgets.iter().find(is_hers))
-        .or_else(|| named(&format!("users/{user}")));
+fn find<'a>(list: &'a BudgetList, account: &AnyName) -> Result<&'a BudgetView, Failure> {
+    let is_named = |view: &&BudgetView| {
+        view.account == account.as_str() || display_account(&view.account) == account.as_str()
+    };
+    let named = list.budgets.iter().find(is_named);
+    let found = named.or_else(|| find_by_user(list, account.caller()?));
     found.ok_or_else(|| {
-        let accounts = list.budgets.iter().map(|view| view.account.as_str());
-        let meant = similar(account, accounts).first().copied();
+        let accounts: Vec<_> = list
+            .budgets
+            .iter()
+            .map(|view| display_account(&view.account))
+            .collect();
+        let meant = similar(account.as_str(), accounts.iter().map(|name| &**name))
+            .first()
+            .copied();
         let otherwise = if list.budgets.iter().any(|view| view.per_user.is_some()) {
             "`kgents budget list` has the users who have used most of their default budget"
         } else {
@@ -118,19 +155,21 @@ fn find<'a>(list: &'a BudgetList, account: &str) -> Result<&'a BudgetView, Failu
 /// The lines that `show` adds to the columns of `list`.
 fn details(view: &BudgetView, currency: &str) -> impl Iterator<Item = (&'static str, String)> {
     let time = |ms: u64| format!("{:.16} UTC", kgents_audit::timestamp(ms).replace('T', " "));
-    let forecast = view.forecast.map(|it| {
-        let tokens = number(it.tokens);
-        let cost = it.cost;
-        let end = time(it.at_ms);
+    let forecast = view.forecast.map(|forecast| {
+        let tokens = number(forecast.tokens);
+        let cost = forecast.cost;
+        let end = time(forecast.at_ms);
         format!("{tokens} tokens and {cost:.4} {currency} by {end}")
     });
-    let runs_out = view.forecast.and_then(|it| it.exhausted_at_ms);
-    let per_user = view.per_user.map(|it| {
-        let cost = it.cost_limit.map(|cost| format!(" and {cost} {currency}"));
-        let note = if it.warn_only { " (warn only)" } else { "" };
+    let runs_out = view.forecast.and_then(|forecast| forecast.exhausted_at_ms);
+    let per_user = view.per_user.map(|terms| {
+        let cost = terms
+            .cost_limit
+            .map(|cost| format!(" and {cost} {currency}"));
+        let note = if terms.warn_only { " (warn only)" } else { "" };
         format!(
             "{} tokens{}{note}",
-            number(it.limit),
+            number(terms.limit),
             cost.unwrap_or_default()
         )
     });
@@ -153,7 +192,7 @@ fn group(view: &mut BudgetView, by: BudgetGrouping) -> Result<(), Failure> {
     let Some(breakdown) = &mut view.breakdown else {
         let message = format!(
             "the mesh did not send the model calls of `{}`",
-            view.account
+            display_account(&view.account)
         );
         let failure = Failure::new(Exit::Failed, "NO_BREAKDOWN", message);
         return Err(failure.hint("reading them needs the action `top-consumers` on the account"));
@@ -184,7 +223,7 @@ fn breakdown_table(
     let rows: Vec<_> = breakdown
         .rows
         .iter()
-        .map(|it| breakdown_row(it, currency))
+        .map(|row| breakdown_row(row, currency))
         .collect();
     let text = table(style, columns, &head, &rows, |_, _, cell| cell.to_owned());
     let tokens = number(breakdown.other_tokens);
@@ -199,7 +238,11 @@ fn breakdown_table(
 }
 
 fn breakdown_row(row: &BreakdownRow, currency: &str) -> Vec<String> {
-    let names = [&row.caller, &row.model, &row.provider];
+    let caller = row
+        .caller
+        .as_deref()
+        .map(|name| display_path(name).into_owned());
+    let names = [caller, row.model.clone(), row.provider.clone()];
     let counts = [
         row.calls,
         row.failed_calls,
@@ -214,7 +257,6 @@ fn breakdown_row(row: &BreakdownRow, currency: &str) -> Vec<String> {
     names
         .into_iter()
         .flatten()
-        .cloned()
         .chain(counts.map(number))
         .chain([format!("{:.4} {currency}", row.cost), first_token])
         .collect()
@@ -223,7 +265,7 @@ fn breakdown_row(row: &BreakdownRow, currency: &str) -> Vec<String> {
 fn row(view: &BudgetView, currency: &str) -> Vec<String> {
     let or_dash = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     vec![
-        view.account.clone(),
+        display_account(&view.account).into_owned(),
         or_dash(view.parent.clone()),
         view.window.name().to_owned(),
         format!(

@@ -7,6 +7,7 @@ use kgents_compliance::proof::{Inclusion, verify_report};
 use kgents_compliance::{Cache, Settings, Trails, render};
 use kgents_types::AdminOperation as O;
 use kgents_types::admin::queries::ReportQuery;
+use kgents_types::caller::display_path;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -24,7 +25,7 @@ pub async fn run(command: ComplianceCommand, context: &Context) -> Result<Exit, 
         ComplianceCommand::Verify { file, key, trails } => {
             verify(&file, key.as_deref(), &trails, context).await
         }
-        ComplianceCommand::Erase { subject } => return erase(&subject, context).await,
+        ComplianceCommand::Erase { subject } => return erase(subject.as_str(), context).await,
         ComplianceCommand::Hold { name, reason, .. } => {
             hold(name.as_ref().map(|name| name.get()), reason, context).await
         }
@@ -232,9 +233,12 @@ async fn hold(
     };
     let rows: Vec<Vec<String>> = items(&holds, "holds")
         .map(|hold| {
-            ["name", "since", "by", "reason"]
-                .map(|name| field(hold, name))
-                .into()
+            vec![
+                field(hold, "name"),
+                field(hold, "since"),
+                display_path(&field(hold, "by")).into_owned(),
+                field(hold, "reason"),
+            ]
         })
         .collect();
     context.output.show(&holds, |style| {

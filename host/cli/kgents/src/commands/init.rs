@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use kgents_agent_commands::{model, quoted};
+use kgents_types::error_chain;
 use serde::Serialize;
 
 use super::Context;
 use crate::cli::InitArgs;
-use crate::client::chain;
 use crate::exit::{Exit, Failure};
 use crate::templates;
 
@@ -38,7 +38,7 @@ async fn create(args: &InitArgs, context: &Context) -> Result<Vec<PathBuf>, Fail
     let operator = context.environment.operator();
     let dir = context.environment.current_dir.join(&args.dir);
     let files = templates::write(&dir, &operator, args.force).map_err(|error| {
-        let failure = Failure::new(Exit::Failed, "INIT", chain(&error));
+        let failure = Failure::new(Exit::Failed, "INIT", error_chain(&error));
         match error {
             templates::Error::Exists(_) => {
                 failure.hint("choose another folder, or overwrite existing files with --force")

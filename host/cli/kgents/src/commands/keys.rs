@@ -3,6 +3,7 @@
 use kgents_admin::api;
 use kgents_api_keys::{ApiKey, NewKey, is_key_id};
 use kgents_audit::timestamp;
+use kgents_types::caller::CallerRef;
 use kgents_types::json::escape_invisible;
 
 use super::Context;
@@ -23,7 +24,7 @@ const COLUMNS: [&str; 7] = [
 
 pub async fn run(command: KeysCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
-        KeysCommand::Create(args) => create(args, context).await?,
+        KeysCommand::Create(args) => create(*args, context).await?,
         KeysCommand::List => list(context).await?,
         KeysCommand::Revoke { id } => revoke(&id, context).await?,
     }
@@ -32,9 +33,9 @@ pub async fn run(command: KeysCommand, context: &Context) -> Result<Exit, Failur
 
 async fn create(args: CreateKeyArgs, context: &Context) -> Result<(), Failure> {
     let request = NewKey {
-        user: args.user,
-        agent: args.agent,
-        gateway: args.gateway,
+        user: args.user.map(|name| name.to_string()),
+        agent: args.agent.map(|name| name.to_string()),
+        gateway: args.gateway.map(|name| name.to_string()),
         groups: args.groups,
         ttl_seconds: Some(args.ttl.as_secs()),
         description: args.description,
@@ -68,13 +69,16 @@ async fn list(context: &Context) -> Result<(), Failure> {
 }
 
 fn row(key: &ApiKey) -> Vec<String> {
-    let path = key.subject.splitn(4, '/').last().unwrap_or_default();
+    let subject = match CallerRef::of(&key.subject) {
+        Some(caller) => format!("{}/{}", caller.kind().collection(), caller.display_name()),
+        None => key.subject.clone(),
+    };
     let expires = timestamp(key.expires_ms);
     let last_used = key.last_used_ms.map(|ms| ago(ms, clock::now_ms()));
     let cells: [&str; 7] = [
         &key.id,
         key.status.name(),
-        path,
+        &subject,
         &key.groups.join(","),
         expires.split('T').next().unwrap_or_default(),
         last_used.as_deref().unwrap_or("never"),

@@ -15,13 +15,14 @@ use kgents_mcp::legacy::SESSION;
 use kgents_mcp::message::{self, Id, Message};
 use kgents_mcp::reply::one_line;
 use kgents_mcp::{Fault, Object, fault, header_params, modern, version};
+use kgents_types::error_chain;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Stdout};
 use tokio::sync::{Mutex, oneshot};
 
 use super::Context;
 use crate::cli::{McpCommand, McpServeArgs, ToolsMode};
-use crate::client::{Body, ConnectError, Events, MCP_PATH, chain};
+use crate::client::{Body, ConnectError, Events, MCP_PATH};
 use crate::exit::{Exit, Failure};
 
 /// The delay before reopening a notification stream that ended.
@@ -192,7 +193,7 @@ impl<'a> StdioProxy<'a> {
         }
         let relayed = match response {
             Ok(answer) => self.relay_response(answer, is_request).await,
-            Err(error) => Err(chain(&error)),
+            Err(error) => Err(error_chain(&error)),
         };
         if let (Err(why), true) = (relayed, is_request) {
             let fault = Fault::new(fault::INTERNAL, why);
@@ -242,7 +243,7 @@ impl<'a> StdioProxy<'a> {
             let body = body
                 .collect()
                 .await
-                .map_err(|error| chain(&error))?
+                .map_err(|error| error_chain(&error))?
                 .to_bytes();
             // A cancelled request has no response either.
             if !is_request || status == StatusCode::ACCEPTED {
@@ -262,7 +263,7 @@ impl<'a> StdioProxy<'a> {
         }
         let mut events = Events::default();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| chain(&error))?;
+            let frame = frame.map_err(|error| error_chain(&error))?;
             for event in events.push(frame.data_ref().map_or(&[], |data| data))? {
                 self.write_message(&event).await;
             }

@@ -15,6 +15,7 @@ mod identity;
 pub mod init;
 mod inject;
 mod keys;
+mod log_level;
 mod mcp;
 mod pheromones;
 mod policy;
@@ -77,6 +78,7 @@ pub const fn mesh_access(command: &Command) -> MeshAccess {
         | Command::Compliance(_)
         | Command::Status(_)
         | Command::Stats(_)
+        | Command::LogLevel { .. }
         | Command::Terrarium(_)
         | Command::Ui(_)
         | Command::Budget(_)
@@ -159,6 +161,7 @@ pub async fn run(
         Command::Federation(command) => federation::run(command, context).await,
         Command::Compliance(command) => compliance::run(command, context).await,
         Command::Status(args) => status::show(&args, context).await,
+        Command::LogLevel { level } => log_level::run(level, context).await,
         Command::Stats(args) => stats::run(*args, context).await,
         Command::Terrarium(args) => status::terrarium(&args, context).await,
         Command::Ui(args) => ui::run(&args, context).await,

@@ -1,5 +1,6 @@
 //! `kgents pheromones`: emits and lists pheromones (decaying signals).
 
+use kgents_types::caller::display_path;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -60,10 +61,11 @@ fn list_text(listing: &Value, now_ms: u64, columns: Option<usize>, style: &Style
             let payload = pheromone
                 .get("payload")
                 .filter(|payload| !payload.is_null());
+            let source = text(pheromone, "source").unwrap_or_default();
             vec![
                 text(pheromone, "type").unwrap_or_default(),
                 strength.map(percent).unwrap_or_default(),
-                text(pheromone, "source").unwrap_or_default(),
+                display_path(&source).into_owned(),
                 text(pheromone, "target").unwrap_or_else(|| "all".to_owned()),
                 emitted.map(|at| ago(at, now_ms)).unwrap_or_default(),
                 payload.map(ToString::to_string).unwrap_or_default(),

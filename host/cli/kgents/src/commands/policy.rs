@@ -9,7 +9,9 @@ use kgents_admin::api::ExplainPolicy;
 use kgents_admin::review::{ReplayRequest, policies};
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Origin, SignatureStatus};
+use kgents_engine::FormatError;
 use kgents_types::AdminOperation::ReplayPolicies;
+use kgents_types::caller::{CallerName, display_account, display_path};
 use serde_json::{Value, json};
 
 use super::{Context, failure_of, read_text};
@@ -55,7 +57,7 @@ fn read(dir: &Path) -> Result<Vec<PolicyFile>, Failure> {
 }
 
 fn validate(files: &[PolicyFile]) -> Result<Vec<String>, Failure> {
-    up::validate_policies(files).map_err(|problems| invalid(problems.join("\n  ")))
+    up::validate_policies(files).map_err(|problems| invalid(problems.lines().join("\n  ")))
 }
 
 async fn check(dir: &Path, context: &Context) -> Result<Exit, Failure> {
@@ -95,8 +97,11 @@ fn format(dir: &Path, only_checks: bool, context: &Context) -> Result<Exit, Fail
         let path = dir.join(&file);
         let name = file.display().to_string();
         let text = read_text(&path, context)?;
-        let formatted = decider.format(&text).map_err(invalid)?.map_err(|why| {
-            invalid(format!("{name}: {why}")).hint("`kgents policy check` names the line")
+        let formatted = decider.format(&text).map_err(|error| match error {
+            FormatError::Invalid { message } => {
+                invalid(format!("{name}: {message}")).hint("`kgents policy check` names the line")
+            }
+            FormatError::Engine(error) => invalid(error),
         })?;
         if formatted.matches("//").count() < text.matches("//").count() {
             return Err(invalid(format!("{name}: formatting would drop a comment"))
@@ -183,6 +188,7 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
         agents: Box::new(|name| agents.get(name).cloned()),
         trust_domain,
         cluster,
+        user_prefixes: &kgents_admin::context::user_prefixes(&content.mesh),
         exchange: None,
         models: None,
         enforces_delegation: content.mesh.delegation.enforce,
@@ -254,13 +260,13 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
         Failure::new(Exit::Usage, "USAGE", message).hint(r#"write it like '{"amount": 5}'"#)
     })?;
     let question = Question {
-        principal,
+        principal: principal.to_string(),
         action,
         resource: resource.unwrap_or_default(),
         groups,
-        on_behalf_of,
+        on_behalf_of: on_behalf_of.map(|name| name.to_string()),
         on_behalf_of_groups,
-        via,
+        via: via.iter().map(CallerName::to_string).collect(),
         data_class,
         region,
         amount,
@@ -307,12 +313,16 @@ async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, 
         .await?;
     context.output.show(&found, |style| {
         let cell = |value: &Value, name: &str| match value.get(name).unwrap_or(&Value::Null) {
+            Value::String(caller) if name == "caller" => {
+                let caller = display_path(caller);
+                match value.get("on_behalf_of").and_then(Value::as_str) {
+                    Some(origin) => safe(&format!("{caller} for {}", display_path(origin))),
+                    None => caller.into_owned(),
+                }
+            }
             Value::String(text) => match value.get("item").and_then(Value::as_str) {
                 Some(item) if name == "resource" => safe(&format!("{text}, {item}")),
-                _ => match value.get("on_behalf_of").and_then(Value::as_str) {
-                    Some(origin) if name == "caller" => safe(&format!("{text} for {origin}")),
-                    _ => text.clone(),
-                },
+                _ => display_account(text).into_owned(),
             },
             Value::Bool(_) if value.get("approval") == Some(&Value::Bool(true)) => {
                 "held for approval".to_owned()

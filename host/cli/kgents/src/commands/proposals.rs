@@ -2,6 +2,7 @@
 
 use kgents_proposals::{Phase, Proposal};
 use kgents_types::AdminOperation as O;
+use kgents_types::caller::display;
 use serde_json::{Value, json};
 
 use super::{Context, read_text};
@@ -69,15 +70,19 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
         .mesh()?
         .call_route(O::ListProposals.route(), "", &())
         .await?;
-    let row = |one: &Value| {
+    let row = |proposal: &Value| {
         let text = |pointer: &str| {
-            one.pointer(pointer)
+            proposal
+                .pointer(pointer)
                 .and_then(Value::as_str)
                 .unwrap_or("-")
                 .to_owned()
         };
         let created = ago(
-            one.get("created_ms").and_then(Value::as_u64).unwrap_or(0),
+            proposal
+                .get("created_ms")
+                .and_then(Value::as_u64)
+                .unwrap_or(0),
             clock::now_ms(),
         );
         vec![
@@ -85,7 +90,7 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
             text("/target"),
             text("/phase"),
             text("/risk/level"),
-            short(&text("/proposer")).to_owned(),
+            display(&text("/proposer")).into_owned(),
             created,
             text("/reason"),
         ]
@@ -115,10 +120,6 @@ async fn list(context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn short(svid: &str) -> &str {
-    svid.rsplit('/').next().unwrap_or(svid)
-}
-
 fn text(proposal: &Proposal, style: &Style) -> String {
     let mut lines = vec![
         format!(
@@ -129,7 +130,7 @@ fn text(proposal: &Proposal, style: &Style) -> String {
         ),
         one_line(&format!(
             "{}: {}",
-            short(&proposal.proposer),
+            display(&proposal.proposer),
             proposal.reason
         )),
         String::new(),
@@ -184,7 +185,7 @@ fn text(proposal: &Proposal, style: &Style) -> String {
             format!("{:?}", step.phase),
             one_line(&format!(
                 "{}: {}",
-                step.by.as_deref().map_or("mesh", short),
+                step.by.as_deref().map_or("mesh".into(), display),
                 step.message
             ))
         )

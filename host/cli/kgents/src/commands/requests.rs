@@ -6,8 +6,8 @@ use kgents_cli_base::Context;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{Style, one_line, safe};
 use kgents_compliance::tree::{CallOutcome, Node, Tree};
-use kgents_ports::principal::is_segment;
 use kgents_types::admin::queries::WhyQuery;
+use kgents_types::caller::{display_path, is_segment};
 use kgents_types::json::escape_invisible;
 
 const COLUMNS: [&str; 6] = ["OUTCOME", "TIME", "TOKENS", "COST", "EVENT", "DETAILS"];
@@ -120,11 +120,12 @@ fn flatten(
     rows: &mut Vec<Vec<String>>,
 ) {
     let prefixed = |prefix: &str, text: &Option<String>| {
-        (text.as_ref()).map_or_else(String::new, |text| format!("{prefix}{text}"))
+        text.as_ref()
+            .map_or_else(String::new, |text| format!("{prefix}{text}"))
     };
     let tool = prefixed("/", &node.tool);
     let cluster = prefixed("in ", &node.cluster);
-    let call = format!("{} → {}{tool}", node.caller, node.target);
+    let call = format!("{} → {}{tool}", display_path(&node.caller), node.target);
     calls.push(format!("{branch}{}", escape_invisible(&call)));
     let outcome = match node.outcome {
         CallOutcome::Allowed => "allowed",
@@ -139,7 +140,8 @@ fn flatten(
     let policy = prefixed("by ", &node.policy);
     rows.push(vec![
         outcome.to_owned(),
-        (node.duration_ms).map_or_else(String::new, |ms| format!("{ms} ms")),
+        node.duration_ms
+            .map_or_else(String::new, |ms| format!("{ms} ms")),
         unless_zero(node.tokens.to_string()),
         unless_zero(node.cost.to_string()),
         node.event.clone(),

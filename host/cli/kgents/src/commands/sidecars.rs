@@ -1,6 +1,7 @@
 //! `kgents sidecar` runs a sidecar, and `kgents sidecars` lists a mesh's sidecars.
 
 use kgents_sidecar_api::SidecarView;
+use kgents_types::caller::is_segment;
 use serde::{Deserialize, Serialize};
 
 use super::Context;
@@ -27,10 +28,7 @@ pub fn run(args: &SidecarArgs, global: &Global, context: &Context) -> Result<Exi
         global.verbose,
         context.output.error_style.is_coloured(),
     );
-    let name = args
-        .sidecar
-        .agent_name()
-        .filter(|name| kgents_ports::principal::is_segment(name));
+    let name = args.sidecar.agent_name().filter(|name| is_segment(name));
     let data = match (&global.data, name) {
         (Some(_), _) => context.data_dir.clone(),
         (None, name) => context

@@ -13,6 +13,7 @@ use kgents_listener::serve::close_after;
 use kgents_oci::Reference;
 use kgents_spin_app::{App, Packed, Route, RuntimeConfig};
 use kgents_spin_runtime::{Engine, EngineSettings, RunError, Runner, RunnerSettings};
+use kgents_types::error_chain;
 use serde::Serialize;
 use sha2::Digest as _;
 use tokio::sync::watch as signal;
@@ -251,7 +252,7 @@ fn folder_name(name: &str) -> String {
 }
 
 fn failure(error: &RunError) -> Failure {
-    let failure = Failure::new(Exit::Failed, "APP_RUN", app::error_chain(error));
+    let failure = Failure::new(Exit::Failed, "APP_RUN", error_chain(error));
     match error {
         RunError::Cache { .. } => failure.hint("choose a writable data folder with --data DIR"),
         RunError::Store { .. } => failure.hint(

@@ -49,54 +49,47 @@ pub async fn terrarium(args: &StatusArgs, context: &Context) -> Result<Exit, Fai
     let query = ClusterQuery::default();
     context.mesh()?.call::<GetStatus>("", &query).await?;
     // A new client each time: tokens expire, and a restarted mesh may have another port.
-    let call = async |path: String, body: Option<Value>| {
-        let answer: Result<Value, Failure> = async {
-            let mesh = context.mesh()?;
-            match (path.as_str(), body) {
-                (kgents_tui::ASK, Some(Value::String(text))) => {
-                    let id = crate::client::MessageId::new(
-                        crate::clock::now_ms(),
-                        std::process::id(),
-                        1,
-                    );
-                    let answer = mesh
-                        .send(
-                            None,
-                            &crate::client::Message {
-                                text: &text,
-                                data: None,
-                                reply_to: None,
-                                id,
-                                stream: false,
-                            },
-                        )
-                        .await?;
-                    let content = crate::output::content_of(&answer.result);
-                    Ok(format!(
-                        "{}\n\n{}",
-                        content.text,
-                        crate::output::attribution(
-                            &answer.head,
-                            &content,
-                            &crate::output::Style::new(false)
-                        )
+    let call = async |path: String, body: Option<Value>| -> Result<Value, Failure> {
+        let mesh = context.mesh()?;
+        match (path.as_str(), body) {
+            (kgents_tui::ASK, Some(Value::String(text))) => {
+                let id =
+                    crate::client::MessageId::new(crate::clock::now_ms(), std::process::id(), 1);
+                let answer = mesh
+                    .send(
+                        None,
+                        &crate::client::Message {
+                            text: &text,
+                            data: None,
+                            reply_to: None,
+                            id,
+                            stream: false,
+                        },
                     )
-                    .into())
-                }
-                // Rendered here, because a `Value` would round the numbers in the arguments.
-                (_, body) if path.starts_with("/v1/approvals/") => {
-                    let approval: kgents_approvals::Approval = match body {
-                        Some(body) => mesh.post(&path, body.to_string().into()).await?,
-                        None => mesh.get(&path).await?,
-                    };
-                    Ok(super::approvals::text(&approval, &crate::output::Style::plain()).into())
-                }
-                (_, Some(body)) => Ok(mesh.post(&path, body.to_string().into()).await?),
-                (_, None) => Ok(mesh.get(&path).await?),
+                    .await?;
+                let content = crate::output::content_of(&answer.result);
+                Ok(format!(
+                    "{}\n\n{}",
+                    content.text,
+                    crate::output::attribution(
+                        &answer.head,
+                        &content,
+                        &crate::output::Style::new(false)
+                    )
+                )
+                .into())
             }
+            // Rendered here, because a `Value` would round the numbers in the arguments.
+            (_, body) if path.starts_with("/v1/approvals/") => {
+                let approval: kgents_approvals::Approval = match body {
+                    Some(body) => mesh.post(&path, body.to_string().into()).await?,
+                    None => mesh.get(&path).await?,
+                };
+                Ok(super::approvals::text(&approval, &crate::output::Style::plain()).into())
+            }
+            (_, Some(body)) => Ok(mesh.post(&path, body.to_string().into()).await?),
+            (_, None) => Ok(mesh.get(&path).await?),
         }
-        .await;
-        answer.map_err(|failure| failure.message)
     };
     let ended = kgents_tui::run(call, args.all_clusters, crate::up::shutdown_signal()).await;
     ended.map(|()| Exit::Done).map_err(|error| {

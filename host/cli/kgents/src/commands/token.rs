@@ -4,17 +4,20 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use kgents_identity::{Grant, TTL_MAX};
-use kgents_ports::principal::local_user;
+use kgents_types::caller::{self, CallerId, CallerName, PrincipalKind};
+use kgents_types::error_chain;
 use serde::Serialize;
 
 use super::Context;
 use crate::cli::TokenArgs;
-use crate::client::{authority, chain};
+use crate::client::authority;
 use crate::clock;
 use crate::config::run::{self, Found};
 use crate::config::{self, MeshFile, folder};
 use crate::exit::{Exit, Failure};
 use crate::remote::{Remote, Target};
+
+const HELP: &str = "see `kgents token --help`";
 
 #[derive(Serialize)]
 struct Token {
@@ -37,19 +40,19 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
     }
     let now_ms = clock::now_ms();
     let trust_domain = trust_domain(context)?;
-    let path = match (&args.user, &args.agent, &args.gateway) {
-        (_, Some(agent), _) => format!("/agents/{agent}"),
-        (_, _, Some(gateway)) => format!("/gateways/{gateway}"),
-        (Some(user), _, _) => format!("/users/{}", local_user(user)),
-        (None, None, None) => format!("/users/{}", context.environment.operator()),
+    let subject = match chosen_subject(args) {
+        Some((kind, name)) => subject_id(kind, name, &trust_domain)?,
+        None => {
+            let operator = context.environment.operator();
+            CallerId::new(&trust_domain, PrincipalKind::User, &operator).map_err(invalid_subject)?
+        }
     };
     let audience = args
         .audience
         .clone()
         .unwrap_or_else(|| trust_domain.clone());
-    let subject = format!("spiffe://{trust_domain}{path}");
     let grant = Grant {
-        path,
+        subject: subject.clone(),
         audience: audience.clone(),
         ttl: args.ttl,
     };
@@ -61,21 +64,58 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
     let token = issued.map_err(|error| {
         use kgents_identity::Error;
         let exit = match error {
-            Error::Ttl | Error::Subject(_) => Exit::Usage,
+            Error::Ttl | Error::Subject(_) | Error::ForeignSubject(..) => Exit::Usage,
             Error::Key { .. } | Error::NotAKey { .. } | Error::Sign(_) => Exit::Failed,
         };
-        Failure::new(exit, "TOKEN", chain(&error)).hint("see `kgents token --help`")
+        Failure::new(exit, "TOKEN", error_chain(&error)).hint(HELP)
     })?;
     let expires = UNIX_EPOCH + Duration::from_millis(now_ms) + args.ttl;
     let expires_at = humantime::format_rfc3339_seconds(expires).to_string();
     let token = Token {
         token,
-        subject,
+        subject: subject.into(),
         audience,
         expires_at,
     };
     context.output.show(&token, |_| token.token.clone());
     Ok(Exit::Done)
+}
+
+/// The caller that `--user`, `--agent` or `--gateway` names.
+fn chosen_subject(args: &TokenArgs) -> Option<(PrincipalKind, &CallerName)> {
+    let options = [
+        (PrincipalKind::User, &args.user),
+        (PrincipalKind::Agent, &args.agent),
+        (PrincipalKind::Gateway, &args.gateway),
+    ];
+    options
+        .into_iter()
+        .find_map(|(kind, name)| Some((kind, name.as_ref()?)))
+}
+
+/// Resolves the value of the option for `kind`. A path or SPIFFE ID must be of that kind, and in
+/// this mesh.
+fn subject_id(
+    kind: PrincipalKind,
+    name: &CallerName,
+    trust_domain: &str,
+) -> Result<CallerId, Failure> {
+    let id = if name.kind().is_none() && kind != PrincipalKind::User {
+        CallerId::new(trust_domain, kind, name.as_str())
+    } else {
+        name.id(trust_domain, &[])
+    };
+    let id = id.map_err(invalid_subject)?;
+    if id.kind() != kind || id.parts().trust_domain() != trust_domain {
+        let message = format!("`{name}` is not one of this mesh's {}", kind.collection());
+        return Err(Failure::new(Exit::Usage, "TOKEN", message).hint(HELP));
+    }
+    Ok(id)
+}
+
+fn invalid_subject(error: caller::Error) -> Failure {
+    let message = error_chain(&kgents_identity::Error::from(error));
+    Failure::new(Exit::Usage, "TOKEN", message).hint(HELP)
 }
 
 /// Prints the user's login token. A remote mesh issues no tokens for other subjects.
@@ -84,8 +124,8 @@ fn print_login_token(
     remote: &Remote,
     context: &Context,
 ) -> Result<Exit, Failure> {
-    let chosen = [&args.user, &args.agent, &args.gateway, &args.audience];
-    let is_own = chosen.iter().all(|one| one.is_none()) && args.groups.is_empty();
+    let is_own =
+        chosen_subject(args).is_none() && args.audience.is_none() && args.groups.is_empty();
     if is_own && matches!(remote.target, Target::LoggedIn { .. }) {
         let token = remote.token()?.unwrap_or_default();
         context
@@ -133,4 +173,27 @@ fn trust_domain(context: &Context) -> Result<String, Failure> {
         None => MeshFile::default(),
     };
     Ok(mesh.trust_domain.get().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use PrincipalKind::{Agent, User};
+
+    #[test]
+    fn a_subject_is_of_the_options_kind_and_in_this_mesh() {
+        let ada = Some("spiffe://m/users/ada_40example.com");
+        for (kind, name, expected) in [
+            (User, "ada@example.com", ada),
+            (User, "ada_40example.com", ada),
+            (User, "spiffe://m/users/ada_40example.com", ada),
+            (Agent, "planner", Some("spiffe://m/agents/planner")),
+            (User, "/agents/planner", None),
+            (User, "spiffe://other/users/ada", None),
+            (User, "anonymous", None),
+        ] {
+            let id = subject_id(kind, &name.parse().unwrap(), "m").ok();
+            assert_eq!(id.as_ref().map(CallerId::as_str), expected, "{name}");
+        }
+    }
 }

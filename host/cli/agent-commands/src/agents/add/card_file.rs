@@ -8,6 +8,7 @@ use kgents_admin::api::{RetireAgent, Retirement};
 use kgents_admin::review::access::names_agent;
 use kgents_types::NucleusOperation::ListAgents;
 use kgents_types::Payload;
+use kgents_types::error_chain;
 use kgents_types::resources::{AgentCard, CredentialList, Credentials};
 use kgents_upstream::dial::NEEDS_CREDENTIALS;
 use serde_json::Value;
@@ -15,7 +16,7 @@ use serde_json::Value;
 use crate::agents::{Registered, server_status};
 use crate::allow::{POLL_INTERVAL, RELOAD_TIMEOUT_MS};
 use kgents_cli_base::Context;
-use kgents_cli_base::client::{Error, chain};
+use kgents_cli_base::client::Error;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_config::exposure::{FIX, Folders};
 use kgents_config::folder::{AGENTS, POLICIES, readable_policies};
@@ -81,7 +82,7 @@ async fn add_as_given(
         let why = format!("an agent named `{name}` already exists");
         return Err(usage_error(why).hint("remove it first, or choose another name"));
     }
-    templates::put_card(&path, card).map_err(|error| not_added(chain(&error)))?;
+    templates::put_card(&path, card).map_err(|error| not_added(error_chain(&error)))?;
     let startup = async {
         let agent = wait_for(name, true, context).await?.ok_or_else(|| {
             not_added(format!("the mesh did not load `{}`", path.display())).hint(

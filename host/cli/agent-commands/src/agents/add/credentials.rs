@@ -90,7 +90,7 @@ pub async fn fetch_card(
     credentials: &[Credentials],
     dir: &Path,
 ) -> Result<Card, Failure> {
-    let headers: Result<HeaderMap, String> = credentials.iter().map(stored_header).collect();
+    let headers: Result<HeaderMap, _> = credentials.iter().map(stored_header).collect();
     let headers = headers.map_err(|why| failed(format!("cannot fetch the card: {why}")))?;
     let given = args.url.as_ref().map(HttpUrl::get);
     let ca_file = args.ca_file.as_ref().map(|file| dir.join(file));

@@ -13,6 +13,7 @@ use std::path::Path;
 
 use kgents_types::NucleusOperation::RegisterAgent;
 use kgents_types::Registration;
+use kgents_types::error_chain;
 use kgents_types::resources::{AgentCard, CredentialList, Credentials};
 use serde::Serialize;
 
@@ -207,7 +208,8 @@ fn from_file(
         invalid(format!("`{shown}` {why}")).hint("pass an http:// or https:// URL, or a card file")
     })?;
     if let Some(settings) = mcp_settings::read(&text, &dir.join(file)) {
-        let entries = settings.map_err(|why| invalid(format!("`{shown}`: {why}")))?;
+        let entries =
+            settings.map_err(|error| invalid(format!("`{shown}`: {}", error_chain(&error))))?;
         return import_servers(entries, args, context);
     }
     if args.pin {
@@ -301,7 +303,7 @@ fn import_servers(
         };
         let name = kgents_types::slug(&entry.name).and_then(|slug| slug.parse().ok());
         let item = server
-            .map_err(usage)
+            .map_err(|error| usage(error_chain(&error)))
             .map(|server| Server {
                 pin: args.pin,
                 ..server

@@ -8,15 +8,17 @@ use kgents_audit::Trail;
 use kgents_audit::subjects::Subjects;
 use kgents_compliance::export::{self, Format};
 use kgents_compliance::proof::Inclusion;
-use kgents_compliance::{Checkpoint, Error, Filter, Period, Trails};
+use kgents_compliance::{CallerFilter, Checkpoint, Error, Filter, Period, Trails};
+use kgents_config::folder;
+use kgents_config::run::{self, Found};
+use kgents_types::error_chain;
 use serde_json::json;
 
 use tempfile::TempDir;
 
 use super::{Entry, copy, line};
-use kgents_cli_args::{ExportArgs, ExportFormat, FilterArgs, SearchArgs, TrailArgs};
+use kgents_cli_args::{AnyName, ExportArgs, ExportFormat, FilterArgs, SearchArgs, TrailArgs};
 use kgents_cli_base::Context;
-use kgents_cli_base::client::chain;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::safe;
@@ -90,7 +92,7 @@ pub fn failure(error: Error) -> Failure {
         Failure::new(
             exit,
             &error.code().to_uppercase().replace('-', "_"),
-            safe(&chain(&error)),
+            safe(&error_chain(&error)),
         )
     };
     match error {
@@ -100,6 +102,21 @@ pub fn failure(error: Error) -> Failure {
             .hint("no figure can be proven; run `kgents audit verify`, and use a backup"),
         Error::Unproven(_) | Error::Write(_) => with_exit(Exit::Failed),
     }
+}
+
+/// The filter knows the usual prefixes of issuers. The mesh.yaml of the running mesh, or else of
+/// the current folder, can add another.
+fn caller_filter(name: &AnyName, context: &Context) -> CallerFilter {
+    let mesh_dir = match run::find(&context.data_dir) {
+        Found::Running(run) | Found::Stale(run) if context.remote.is_none() => run.mesh_dir,
+        _ => None,
+    };
+    let mesh_dir = mesh_dir.unwrap_or_else(|| context.environment.current_dir.clone());
+    let oauth = folder::read_mesh(&mesh_dir)
+        .ok()
+        .and_then(|mesh| mesh.oauth);
+    let prefix = oauth.as_ref().map(|oauth| oauth.prefix.as_str());
+    CallerFilter::new(name.as_str(), prefix.as_slice())
 }
 
 fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
@@ -132,7 +149,10 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
         actions: Vec::new(),
         period: Period::parse(args.start.as_deref(), args.end.as_deref(), &args.tz)
             .map_err(failure)?,
-        caller: args.caller.clone(),
+        caller: args
+            .caller
+            .as_ref()
+            .map(|name| caller_filter(name, context)),
         key: args.key.clone(),
         target: args.target.clone(),
         tool: args.tool.clone(),

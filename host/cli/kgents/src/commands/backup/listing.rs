@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kgents_audit::timestamp;
 use kgents_backup::{Contents, KeptChanges, Plan, RevertedChanges};
+use kgents_types::caller::display_path;
 
 use crate::output::one_line;
 
@@ -134,9 +135,14 @@ fn undone_rows(undone: &RevertedChanges) -> Vec<String> {
 }
 
 fn kept_rows(kept: &KeptChanges) -> Vec<String> {
+    let users_removed = kept
+        .users_removed
+        .iter()
+        .map(|user| display_path(user).into_owned())
+        .collect();
     let named = [
         ("revoked API keys", &kept.keys_revoked),
-        ("removed users", &kept.users_removed),
+        ("removed users", &users_removed),
         ("revoked sidecars", &kept.revocations),
         ("retired keys", &kept.key_rotations),
         ("legal holds", &kept.holds_placed),
@@ -168,7 +174,8 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
         ("the Kubernetes resources", kept.kubernetes_resources),
     ];
     let whole = whole.into_iter().filter(|(_, is_kept)| *is_kept);
-    (named.map(|(label, all)| format!("  {label}: {}", names(all))))
+    named
+        .map(|(label, all)| format!("  {label}: {}", names(all)))
         .chain(counted.map(|(label, count)| format!("  {label}: {count}")))
         .chain(pending)
         .chain(whole.map(|(label, _)| format!("  {label}")))

@@ -227,11 +227,7 @@ fn describe(bytes: &[u8], from: &str) -> Result<Value, Failure> {
             Err(fault) => json!({ "code": fault.code(), "reason": fault.to_string() }),
         })
         .collect();
-    let left_out = signed(&json, Form::Sdk).map_err(|member| {
-        unreadable(format!(
-            "field `{member}` is ambiguous: it can be mistaken for another field"
-        ))
-    })?;
+    let left_out = signed(&json, Form::Sdk).map_err(|error| unreadable(error.to_string()))?;
     Ok(json!({ "signatures": signatures, "left_out_by_sdks": left_out.left_out, "card": json }))
 }
 

@@ -1,12 +1,13 @@
 //! Checks a remote mesh: its objects in Kubernetes, then the mesh itself.
 
 use kgents_kubernetes_api::{CONTROLLER, Client, Error, NUCLEUS_POD, injection, kinds, request};
+use kgents_types::caller::display_path;
+use kgents_types::error_chain;
 use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::Value;
 
 use super::{Finding, problems};
-use crate::client::chain;
 use crate::clock;
 use crate::remote::Target;
 
@@ -325,12 +326,12 @@ async fn mesh(target: Target) -> Vec<Finding> {
             super::runtime::ready(&String::from_utf8_lossy(&body))
         }
         Ok((_, body)) => Finding::fail("readiness", String::from_utf8_lossy(&body).trim(), FIX),
-        Err(error) => Finding::fail("readiness", chain(&error), FIX),
+        Err(error) => Finding::fail("readiness", error_chain(&error), FIX),
     }];
     findings.push(match (mesh.get::<Value>("/v1/agents").await, &login) {
-        (Ok(_), Some(login)) => Finding::ok("login", &login.user.subject),
+        (Ok(_), Some(login)) => Finding::ok("login", display_path(&login.user.subject)),
         (Ok(_), None) => Finding::ok("login", "the mesh accepts the token"),
-        (Err(error), _) => Finding::fail("login", chain(&error), "check the token"),
+        (Err(error), _) => Finding::fail("login", error_chain(&error), "check the token"),
     });
     if let Some(login) = login {
         let cli_version = env!("CARGO_PKG_VERSION");

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use kgents_nucleus::HISTORY;
 use kgents_records::store::Store;
+use kgents_types::error_chain;
 
 use super::Finding;
-use crate::client::chain;
 use crate::commands::{Context, model};
 use crate::config::paths::{PRIVATE_DIRS, STATE_FILE};
 use crate::config::{Config, PolicyFile, Problems, Start, exposure, folder, run};
@@ -131,7 +131,7 @@ pub fn state(data_dir: &Path) -> Option<Finding> {
                 )
             };
             let fix = error.recovery_hint().unwrap_or_else(unusable);
-            Some(Finding::fail(subject, chain(&error), fix))
+            Some(Finding::fail(subject, error_chain(&error), fix))
         }
     }
 }
@@ -300,7 +300,10 @@ fn policies(files: &[PolicyFile]) -> (Finding, Option<Vec<String>>) {
         }
         Err(problems) => {
             let fix = "correct the policy; a running mesh reloads it on save";
-            (Finding::fail("policies", problems.join("\n"), fix), None)
+            (
+                Finding::fail("policies", problems.lines().join("\n"), fix),
+                None,
+            )
         }
     }
 }

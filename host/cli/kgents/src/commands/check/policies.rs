@@ -6,9 +6,10 @@ use kgents_admin::api::CheckPolicies;
 use kgents_admin::review::warnings::{PolicyCheck, PolicyWarning};
 use kgents_engine::deciders::policy::Mesh as Known;
 use kgents_mesh::reflexes::KnownNames;
+use kgents_types::error_chain;
 
 use super::Finding;
-use crate::client::{Mesh, chain};
+use crate::client::Mesh;
 use crate::commands::Context;
 use crate::config::run::{self, Found};
 use crate::config::{Config, PolicyFile, Start};
@@ -28,7 +29,7 @@ pub async fn in_folder(context: &Context, dir: &Path, files: &[PolicyFile]) -> V
         };
         let asked = match context.mesh() {
             Ok(mesh) => ask(&mesh, &request).await,
-            Err(error) => Err(chain(&error)),
+            Err(error) => Err(error_chain(&error)),
         };
         match asked {
             Ok(found) => return found,
@@ -76,7 +77,7 @@ pub async fn in_force(mesh: &Mesh) -> Vec<Finding> {
 async fn ask(mesh: &Mesh, request: &PolicyCheck) -> Result<Vec<Finding>, String> {
     match mesh.call::<CheckPolicies>("", request).await {
         Ok(found) => Ok(found.warnings.into_iter().map(finding).collect()),
-        Err(error) => Err(chain(&error)),
+        Err(error) => Err(error_chain(&error)),
     }
 }
 

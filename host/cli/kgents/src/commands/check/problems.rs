@@ -1,14 +1,16 @@
 //! Turns the problems that the running mesh reports into findings.
 
+use kgents_types::error_chain;
+
 use super::Finding;
-use crate::client::{Mesh, chain};
+use crate::client::Mesh;
 use crate::up::{Problem, Subject};
 
 /// One finding for each problem on the admin listener's `/problems`.
 pub async fn known(mesh: &Mesh) -> Vec<Finding> {
     let problems = match mesh.admin("/problems").await {
         Ok(page) => serde_json::from_str::<Vec<Problem>>(&page).map_err(|error| error.to_string()),
-        Err(error) => Err(chain(&error)),
+        Err(error) => Err(error_chain(&error)),
     };
     match problems {
         Ok(problems) => problems.into_iter().map(finding).collect(),

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 
 use kgents_engine::reflexes::{Error, ReflexConfig, ReflexEngine};
 use kgents_reflex_compiler::{Checked, Mistake};
+use kgents_types::error_chain;
 use serde::Deserialize;
 
 use super::Finding;
-use crate::client::{Mesh, chain};
+use crate::client::Mesh;
 use crate::config::folder::{self, RuleFile};
 
 pub(super) const SUBJECT: &str = "reflexes";
@@ -45,7 +46,12 @@ type Engine = LazyCell<Result<ReflexEngine, Error>>;
 pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBuf>) {
     let mut files = match folder::read_rules(mesh_dir) {
         Ok(files) => files,
-        Err(why) => return (vec![Finding::fail(SUBJECT, why, FIX)], Vec::new()),
+        Err(problems) => {
+            return (
+                vec![Finding::fail(SUBJECT, problems.to_string(), FIX)],
+                Vec::new(),
+            );
+        }
     };
     files.retain(|file| !(is_running && file.is_component && file.read.is_ok()));
     let engine = Engine::new(|| ReflexEngine::new(ReflexConfig::default()));
@@ -126,7 +132,7 @@ pub(super) fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
 pub async fn in_running_mesh(mesh: &Mesh, invalid_files: &[PathBuf]) -> Vec<Finding> {
     let status = match mesh.admin("/reflexes").await {
         Ok(page) => serde_json::from_str::<ReflexStatus>(&page).map_err(|error| error.to_string()),
-        Err(error) => Err(chain(&error)),
+        Err(error) => Err(error_chain(&error)),
     };
     match status {
         Ok(status) => found(status, invalid_files),

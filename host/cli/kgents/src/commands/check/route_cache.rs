@@ -1,15 +1,15 @@
 //! Checks that the shared Redis route cache (`decisions.shared` in mesh.yaml) is reachable.
 
 use kgents_routing::route_cache::{Redis, RedisUrl};
+use kgents_types::error_chain;
 
 use super::Finding;
 use super::files::Folder;
-use crate::client::chain;
 
 /// Probes the Redis server. Returns `None` if the route cache is in memory only.
 pub fn shared(folder: &Folder) -> Option<Finding> {
     let server = folder.config.mesh.decisions.shared.as_ref()?.get();
-    let opened = Redis::new(server).map_err(|error| chain(&error));
+    let opened = Redis::new(server).map_err(|error| error_chain(&error));
     let probe = opened.and_then(|redis| redis.check().map_err(str::to_owned));
     Some(to_finding(server, probe))
 }

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use kgents_types::error_chain;
 use serde::Deserialize;
 
 use super::Finding;
-use crate::client::{Mesh, chain};
+use crate::client::Mesh;
 
 const SUBJECT: &str = "routing";
 
@@ -34,7 +35,7 @@ struct RoutingStatus {
 pub async fn in_running_mesh(mesh: &Mesh, has_encoder: bool) -> Vec<Finding> {
     let status = match mesh.admin("/routing").await {
         Ok(page) => serde_json::from_str::<RoutingStatus>(&page).map_err(|error| error.to_string()),
-        Err(error) => Err(chain(&error)),
+        Err(error) => Err(error_chain(&error)),
     };
     match status {
         Ok(status) => to_findings(status, has_encoder),

@@ -8,6 +8,7 @@ use kgents_mesh::reflexes::{KnownNames, UNKNOWN_NAME_FIX};
 use kgents_reflex_compiler::Checked;
 use kgents_reflex_compiler::build::{Builder, Error};
 use kgents_reflex_compiler::examples::prove;
+use kgents_types::error_chain;
 
 use super::Finding;
 use super::reflexes::{SUBJECT, TOOLCHAIN_FIX, checked};
@@ -56,9 +57,12 @@ pub fn before_start(mesh_dir: &Path, data_dir: &Path, config: Option<&Config>) -
     for url in config.mesh.reflexes.elsewhere.iter().map(|url| url.get()) {
         match kgents_mesh::probe_application(url) {
             Ok(listed) => manifests.extend(listed),
-            Err(why) => found.push(Finding::fail(
+            Err(error) => found.push(Finding::fail(
                 SUBJECT,
-                format!("{url}: {why}\nuntil it has answered once, the mesh refuses all calls"),
+                format!(
+                    "{url}: {}\nuntil it has answered once, the mesh refuses all calls",
+                    error_chain(&error)
+                ),
                 super::reflexes::APPLICATION_FIX,
             )),
         }

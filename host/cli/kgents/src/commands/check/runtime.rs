@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use kgents_admin::api::ExplainAccess;
 use kgents_admin::review::access::AccessQuestion;
+use kgents_types::caller::PrincipalKind;
+use kgents_types::error_chain;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::files::Folder;
 use super::{Finding, learning, problems, reflexes, routing};
-use crate::client::{Mesh, chain};
+use crate::client::Mesh;
 use crate::clock;
 use crate::commands::Context;
 use crate::config::Config;
@@ -96,13 +98,18 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
             "restart the mesh with `kgents up`",
         ));
     }
-    let operator = format!("/users/{}", context.environment.operator());
-    let mesh = Mesh::find(&context.data_dir, &operator, clock::now_ms());
+    let operator = context.environment.operator();
+    let mesh = Mesh::find(
+        &context.data_dir,
+        PrincipalKind::User,
+        &operator,
+        clock::now_ms(),
+    );
     let probed = match &mesh {
         Ok(mesh) => mesh.probe("/readyz").await,
         Err(error) => {
             let fix = format!("check the state of process {}", run.pid);
-            findings.push(Finding::fail("readiness", chain(error), fix));
+            findings.push(Finding::fail("readiness", error_chain(error), fix));
             return findings;
         }
     };
@@ -118,7 +125,7 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
         }
         Err(error) => Finding::fail(
             "readiness",
-            chain(&error),
+            error_chain(&error),
             format!("check the state of process {}", run.pid),
         ),
     });
@@ -157,7 +164,7 @@ async fn active_policies(mesh: &Mesh, ids: &[String]) -> Finding {
     loop {
         let page = match mesh.admin("/policies").await {
             Ok(page) => page,
-            Err(error) => return unknown(&chain(&error)),
+            Err(error) => return unknown(&error_chain(&error)),
         };
         let active: ActivePolicies = match serde_json::from_str(&page) {
             Ok(active) => active,

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::build_env::{BuildEnv, write_failure};
 use super::rule::{Code, Rule};
-use super::{ReflexFile, counted, spin};
+use super::{ReflexFile, counted};
 use crate::cli::{Emit, ReflexBuildArgs};
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
@@ -28,10 +28,7 @@ struct BuildReport {
     out: Option<String>,
 }
 
-pub async fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
-    if let Some(folder) = &args.spin {
-        return spin::run(folder, args, context).await;
-    }
+pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
     let [file] = &args.files[..] else {
         let message = "only one reflex can be built at a time";
         return Err(Failure::new(Exit::Usage, "REFLEX_FILES", message).hint(

@@ -76,7 +76,7 @@ pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Fa
     let path = context.environment.current_dir.join(file);
     let is_file = is_yaml(file) || path.is_file();
     // A crate's bare name means the running reflex, and `NAME/` its folder.
-    if !is_file && kgents_reflex_compiler::formats::check("kgents-label", &args.what).is_ok() {
+    if !is_file && kgents_reflex_compiler::formats::label(&args.what).is_ok() {
         return live(&args.what, context).await;
     }
     let explained = if is_yaml(file) || is_rust_reflex(&path) {

@@ -32,7 +32,10 @@ pub async fn run(command: ReflexCommand, context: &Context) -> Result<Exit, Fail
         ReflexCommand::New(args) => new::run(&args, context),
         ReflexCommand::Check(args) => check::run(&args, context),
         ReflexCommand::Test(args) => test::run(&args, context),
-        ReflexCommand::Build(args) => build::run(&args, context).await,
+        ReflexCommand::Build(args) => match &args.spin {
+            Some(folder) => spin::run(folder, &args, context).await,
+            None => build::run(&args, context),
+        },
         ReflexCommand::Run(args) => run::run(&args, context),
         ReflexCommand::Replay(args) => replay::run(&args, context),
         ReflexCommand::Explain(args) => explain::run(&args, context).await,

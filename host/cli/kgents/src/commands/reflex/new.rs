@@ -49,8 +49,8 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
         Some(name) => name.clone(),
         None => prompt(context, "Reflex name (a-z, 0-9 and `-`):", "NAME")?,
     };
-    kgents_reflex_compiler::formats::check("kgents-label", &name)
-        .map_err(|message| Failure::new(Exit::Usage, "REFLEX_NAME", message))?;
+    kgents_reflex_compiler::formats::label(&name)
+        .map_err(|error| Failure::new(Exit::Usage, "REFLEX_NAME", error.to_string()))?;
     if args.rust {
         return write_crate(&name, args.description.as_deref(), context);
     }

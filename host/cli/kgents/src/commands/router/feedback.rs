@@ -1,6 +1,7 @@
 //! `kgents router feedback`: records, lists and withdraws feedback on routing decisions.
 
 use kgents_types::NucleusOperation::{GiveFeedback, ListFeedback, UndoFeedback};
+use kgents_types::caller::display;
 use kgents_types::{FeedbackDraft, Verdict};
 use serde_json::Value;
 
@@ -92,7 +93,7 @@ fn list_text(listing: &Value, now_ms: u64, columns: Option<usize>, style: &Style
             vec![
                 text(feedback, "id"),
                 when.map(|at| ago(at, now_ms)).unwrap_or_default(),
-                author.rsplit('/').next().unwrap_or_default().to_owned(),
+                display(&author).into_owned(),
                 sentence(feedback),
             ]
         })
@@ -144,12 +145,12 @@ mod tests {
     #[test]
     fn the_feedback_table_has_no_control_characters() {
         let listing = json!({"feedback": [{
-            "id": "e-1", "whenMs": 0, "who": "spiffe://mesh.local/users/ada",
+            "id": "e-1", "whenMs": 0, "who": "spiffe://mesh.local/users/ada_40example.com",
             "verdict": "right", "agent": "a", "text": "\u{1b}[31mred",
         }]});
         let shown = list_text(&listing, 60_000, None, &Style::plain());
         assert!(
-            shown.contains("ada") && shown.contains("is for a"),
+            shown.contains("ada@example.com") && shown.contains("is for a"),
             "{shown}"
         );
         assert!(!shown.contains('\u{1b}'));

@@ -24,12 +24,13 @@ use kgents_evaluation::{AllowAll, Error, LINES_MAX, Plan, Tier, TrainingInput, T
 use kgents_registry::Encode;
 use kgents_types::NucleusOperation::{ListAgents, ListFeedback};
 use kgents_types::Payload;
+use kgents_types::error_chain;
 use serde_json::Value;
 
 use super::Context;
 use super::progress::Progress;
 use crate::cli::{self, RouterCommand, RoutesArgs};
-use crate::client::{self, chain};
+use crate::client::{self};
 use crate::config::Problems;
 use crate::config::encoder::EncoderFile;
 use crate::config::folder::{read_examples, read_mesh};
@@ -253,7 +254,7 @@ async fn training_input(mesh: &client::Mesh, context: &Context) -> TrainingInput
     }
     let listed: Result<Value, client::Error> = mesh.call_route(ListFeedback.route(), "", &()).await;
     let listed = listed
-        .map_err(|error| chain(&error))
+        .map_err(|error| error_chain(&error))
         .and_then(|mut listed| {
             let all = listed.get_mut("feedback").map(Value::take);
             serde_json::from_value(all.unwrap_or_default()).map_err(|error| error.to_string())
@@ -327,7 +328,7 @@ fn installed(context: &Context) -> Option<Arc<dyn Encode>> {
     match Encoder::open(&path) {
         Ok(encoder) => Some(Arc::new(encoder)),
         Err(error) => {
-            let why = chain(&error);
+            let why = error_chain(&error);
             context.output.note(&format!(
                 "continuing without the sentence encoder, which failed to load: {why}; reinstall \
                  it with `kgents encoder install`"
@@ -350,7 +351,7 @@ const fn tier(tier: cli::Tier) -> Tier {
 }
 
 fn failed(error: &Error) -> Failure {
-    let failure = Failure::new(Exit::Failed, error.code(), chain(error));
+    let failure = Failure::new(Exit::Failed, error.code(), error_chain(error));
     match error.fix() {
         Some(fix) => failure.hint(fix),
         None => failure,

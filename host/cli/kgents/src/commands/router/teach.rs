@@ -7,11 +7,11 @@ use std::path::Path;
 use kgents_learning::ExampleFile;
 use kgents_learning::operator_examples::normalise_example;
 use kgents_types::NucleusOperation::DescribeAgent;
+use kgents_types::error_chain;
 use serde_json::{Value, json};
 
 use super::{Context, count};
 use crate::cli::TeachArgs;
-use crate::client::chain;
 use crate::config::examples::parse_examples;
 use crate::config::folder::ROUTING;
 use crate::exit::{Exit, Failure};
@@ -32,7 +32,7 @@ pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
     let examples = args.examples.iter().cloned().map(String::from);
     add_examples(&mut example_file, examples, args.not);
     templates::put(&folder.join(&file), &to_yaml(&example_file))
-        .map_err(|error| Failure::new(Exit::Failed, "EXAMPLES_FILE", chain(&error)))?;
+        .map_err(|error| Failure::new(Exit::Failed, "EXAMPLES_FILE", error_chain(&error)))?;
     let result = json!({
         "agent": agent, "file": file,
         "examples": example_file.examples, "counterExamples": example_file.counter_examples,

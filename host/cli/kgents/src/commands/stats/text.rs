@@ -2,6 +2,7 @@
 
 use kgents_cli_base::output::{Style, one_line, table};
 use kgents_stats::{Figures, Labels, Series};
+use kgents_types::caller::{CallerRef, PrincipalKind, display_path};
 
 use super::View;
 
@@ -40,13 +41,9 @@ fn rows(view: &View<'_>, style: &Style, width: Option<usize>) -> String {
         cells
     };
     let mut lines = Vec::from_iter(stats.rows.iter().map(|row| {
-        let names = columns.iter().map(|(name, value)| {
-            let kind = if is_agent(name, &row.labels) {
-                " (agent)"
-            } else {
-                ""
-            };
-            format!("{}{kind}", value(&row.labels).as_deref().unwrap_or("-"))
+        let names = columns.iter().map(|(column, value)| {
+            let value = value(&row.labels).as_deref().unwrap_or("-");
+            label_cell(column, value, &row.labels)
         });
         line(names.collect(), &row.figures, row.series.as_ref())
     }));
@@ -77,14 +74,17 @@ fn rows(view: &View<'_>, style: &Style, width: Option<usize>) -> String {
     )
 }
 
-/// Whether the user or caller in `column` is an agent, which can have the name of a user.
-fn is_agent(column: &str, labels: &Labels) -> bool {
+/// Formats a label's value. An agent that calls is marked, since it can have the name of a user.
+fn label_cell(column: &str, value: &str, labels: &Labels) -> String {
     let id = match column {
         "user" => labels.user_id.as_deref(),
         "caller" => labels.caller_id.as_deref(),
-        _ => None,
+        _ => return value.to_owned(),
     };
-    id.is_some_and(|id| id.contains("/agents/"))
+    match id.and_then(CallerRef::of).map(CallerRef::kind) {
+        Some(PrincipalKind::Agent) => format!("{value} (agent)"),
+        _ => display_path(value).into_owned(),
+    }
 }
 
 /// Each figure with its title. Tokens and cost are left out if the `total` has none.

@@ -77,7 +77,7 @@ impl Process {
     }
 
     /// Waits until the process serves, or returns how it ended. Compiling may take minutes.
-    pub async fn serving(&mut self) -> Result<(), String> {
+    pub(super) async fn serving(&mut self) -> Result<(), String> {
         let url = format!("http://{}", reachable(self.address));
         let client = kgents_client::Client::new(&url).map_err(|error| error.to_string())?;
         let probe = async {
