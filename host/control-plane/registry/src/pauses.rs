@@ -71,7 +71,7 @@ impl Registry {
             current.set_paused(false);
         }
         pauses.agents = agents;
-        pauses.changes = pauses.changes + 1;
+        pauses.changes += 1;
         pauses.apply(&directory);
         drop(pauses);
         self.listeners.lock().iter().for_each(|listener| listener());

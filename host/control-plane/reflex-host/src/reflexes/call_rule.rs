@@ -251,14 +251,16 @@ pub(super) fn apply(
     masks: &mut Option<Arc<Masks>>,
 ) -> Result<Changed, content::Error> {
     let call = seen.call;
-    let mut changed = Changed::default();
     // The offsets are those of the text that the rule saw, so redactions come first.
-    changed.call = redact(manifest, seen, &mut changes, masks)?;
+    let mut changed = Changed {
+        call: redact(manifest, seen, &mut changes, masks)?,
+        ..Changed::default()
+    };
     for change in changes {
         let call = changed.call.as_ref().unwrap_or(call);
         let next = match change {
-            Change::SetArgument(it) => {
-                content::set_argument(call, &it.name, &it.value, it.is_default)?
+            Change::SetArgument(argument) => {
+                content::set_argument(call, &argument.name, &argument.value, argument.is_default)?
             }
             Change::CapOutput(cap) => content::cap_output(call, cap.tokens, cap.is_default),
             Change::RouteModel(model) => content::set_model(call, changed.model.insert(model)),
