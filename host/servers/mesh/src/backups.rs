@@ -7,6 +7,8 @@ use kgents_exchange::Notice;
 use kgents_ports::Effects;
 use kgents_storage_backend::State;
 use kgents_storage_backend::postgres::Lease;
+use kgents_types::audit::{ActionType, Method, Reason};
+use kgents_types::caller::nucleus_id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,23 +30,24 @@ pub(crate) async fn record_restore(
     let gap = marker.description();
     tracing::warn!(gap, "the data folder was restored");
     let exchange = &layers.nucleus.exchange;
+    let svid = nucleus_id(trust_domain);
     let mut event = exchange.event(Notice {
-        kind: "GAP",
-        svid: &format!("spiffe://{trust_domain}/nucleus"),
+        kind: ActionType::Gap,
+        svid: &svid,
         target: restores::TARGET,
         operation: &gap,
         outcome: DecisionOutcome::Failed,
-        reason: Some(restores::REASON),
+        reason: Some(Reason::NucleusRestored),
     });
-    event.spec.action.method = "Recovery".into();
+    event.spec.action.method = Method::Recovery;
     event.spec.action.diff = Some(marker.summary).filter(|summary| !summary.is_empty());
     let position = exchange.audit.conclude(event, Effects::default())?;
     exchange.audit.durable(position).await?;
     // Otherwise any caller could take over those conversations.
     for owners in marker.owners.chunks(OWNERS_PER_EVENT) {
         let mut event = exchange.event(Notice {
-            kind: "RESTORE_OWNERS",
-            svid: &format!("spiffe://{trust_domain}/nucleus"),
+            kind: ActionType::RestoreOwners,
+            svid: &svid,
             target: "audit:log",
             operation: &format!(
                 "kept the owners of {} tasks and conversations",
@@ -53,7 +56,7 @@ pub(crate) async fn record_restore(
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        event.spec.action.method = "Recovery".into();
+        event.spec.action.method = Method::Recovery;
         let effects = Effects {
             conversations: owners.to_vec(),
             ..Effects::default()
@@ -85,19 +88,19 @@ pub(crate) fn record_losses(
     trust_domain: &str,
 ) -> impl Future<Output = ()> + use<> {
     let exchange = layers.nucleus.exchange.clone();
-    let svid = format!("spiffe://{trust_domain}/nucleus");
+    let svid = nucleus_id(trust_domain);
     async move {
         loop {
             lease.loss_reported().await;
             let mut event = exchange.event(Notice {
-                kind: "GAP",
+                kind: ActionType::Gap,
                 svid: &svid,
                 target: "audit:log",
                 operation: "the database lost writes that it had acknowledged; records before this one are missing",
                 outcome: DecisionOutcome::Failed,
-                reason: Some("DATABASE_LOST_WRITES"),
+                reason: Some(Reason::DatabaseLostWrites),
             });
-            event.spec.action.method = "Recovery".into();
+            event.spec.action.method = Method::Recovery;
             // A failure is logged, and the report then stays for the next round.
             if let Ok(position) = exchange.audit.conclude(event, Effects::default())
                 && exchange.audit.durable(position).await.is_ok()

@@ -106,6 +106,9 @@ impl Candidacy {
             self.telling
                 .spawn(async move { link.report_stop(copied).await });
         } else if leader.seeks_successor && is_candidate {
+            if self.offered.is_none() {
+                tracing::debug!(leader = ?leader.records, "offering to lead next");
+            }
             self.offered = Some(Instant::now());
             self.telling
                 .spawn(async move { link.offer_to_lead().await });
@@ -150,6 +153,7 @@ pub(crate) fn delay_after_failure(data_dir: &Path) -> Duration {
         .metadata()
         .and_then(|file| file.modified());
     if failed.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < FAILURE_COUNTS_FOR)) {
+        tracing::debug!(delay = ?DELAY_AFTER_FAILURE, "letting other replicas go first, since this one has failed to lead");
         DELAY_AFTER_FAILURE
     } else {
         Duration::ZERO

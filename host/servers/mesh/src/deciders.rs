@@ -1,8 +1,11 @@
 //! Loads the deciders: those embedded in this binary, or remote ones.
 
+mod error;
 mod remote;
 mod remote_decider;
 
+pub(crate) use error::TransportError;
+pub use error::{ClientError, InvalidPolicies};
 pub use remote::HttpRemote;
 pub use remote_decider::RemoteDecider;
 
@@ -58,7 +61,6 @@ pub(crate) fn with_remotes(
     for (name, url) in remote.into_iter().flat_map(RemoteDeciders::urls) {
         let remote = RemoteDecider::new(name, url)
             .and_then(RemoteDecider::keep_probing)
-            .map_err(anyhow::Error::msg)
             .with_context(|| format!("`deciders`: cannot use `{url}`"))?;
         tracing::info!(decider = name, url, "using a remote decider");
         remotes.push(remote);
@@ -199,15 +201,11 @@ fn single_instance() -> EngineConfig {
     }
 }
 
-/// Validates policy files. Returns their policy IDs, or one line for each problem.
-pub fn validate_policies(files: &[PolicyFile]) -> Result<Vec<String>, Vec<String>> {
-    let line = |error: &dyn std::fmt::Display| vec![error.to_string()];
-    match policy().map_err(|e| line(&e))?.load(&sources(files)) {
-        Ok(set) => Ok(set.ids().to_vec()),
-        Err(LoadError::Problems(problems)) => Err(problems
-            .iter()
-            .map(kgents_authorization::describe)
-            .collect()),
-        Err(LoadError::Engine(error)) => Err(line(&error)),
-    }
+/// Validates policy files, and returns their policy IDs.
+///
+/// # Errors
+/// If a policy is invalid, or the decider fails.
+pub fn validate_policies(files: &[PolicyFile]) -> Result<Vec<String>, InvalidPolicies> {
+    let decider = policy().map_err(LoadError::Engine)?;
+    Ok(decider.load(&sources(files))?.ids().to_vec())
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use kgents_listener::forward::{Destination, Forwarder, Local};
 use kgents_standby::{Key, Link, Server};
 use kgents_storage_backend::postgres::Leader;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
@@ -25,6 +26,8 @@ pub(crate) struct Front {
     pub link: Arc<Link>,
     /// `None` if it forwards every call.
     pub server: Option<Arc<Server>>,
+    /// Why it is not ready, as last logged.
+    problem: Mutex<Option<&'static str>>,
 }
 
 impl Front {
@@ -35,6 +38,7 @@ impl Front {
             clusters: Forwarder::new(hold_max),
             link: Arc::new(Link::new(hold_max)?),
             server: None,
+            problem: Mutex::default(),
         })
     }
 
@@ -58,11 +62,17 @@ impl Front {
     }
 
     pub fn set_problem(&self, problem: Option<&'static str>) {
+        if std::mem::replace(&mut *self.problem.lock(), problem) != problem {
+            match problem {
+                Some(problem) => tracing::debug!(problem = problem.trim_end(), "not ready"),
+                None => tracing::debug!("ready again"),
+            }
+        }
         self.callers.set_problem(problem);
     }
 
     pub fn local(&self) -> Option<Arc<dyn Local>> {
-        self.server.clone().map(|it| it as _)
+        self.server.clone().map(|server| server as _)
     }
 
     pub async fn accept(

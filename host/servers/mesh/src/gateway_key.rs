@@ -11,6 +11,8 @@ use kgents_nucleus::Nucleus;
 use kgents_ports::Effects;
 use kgents_ports::principal::Principal;
 use kgents_storage_api::Documents;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::{CallerId, PrincipalKind, nucleus_id};
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, spawn_blocking};
 
@@ -46,25 +48,25 @@ impl GatewayKey {
             return Ok(key);
         }
         let trust_domain = nucleus.authority.trust_domain();
-        let creator = format!("spiffe://{trust_domain}/gateways/{GATEWAY}");
+        let creator = CallerId::new(trust_domain, PrincipalKind::Gateway, GATEWAY)?;
         let request = NewKey {
             gateway: Some(GATEWAY.to_owned()),
             ttl_seconds: Some(TTL_SECONDS_MAX),
             description: Some("made by `kgents up`".to_owned()),
             ..NewKey::default()
         };
-        let principal = Principal::parse(&creator, trust_domain)?;
+        let principal = Principal::new(creator.parts(), trust_domain);
         let mut created = nucleus.api_keys.generate(&request, &principal, now_ms)?;
-        created.details.created_by = format!("spiffe://{trust_domain}/nucleus");
+        created.details.created_by = nucleus_id(trust_domain);
         let mut event = exchange.event(Notice {
-            kind: "CREATE_KEY",
+            kind: ActionType::CreateKey,
             svid: &created.details.created_by,
             target: &created.details.id,
             operation: &created.details.subject,
             outcome: DecisionOutcome::Allowed,
             reason: None,
         });
-        event.spec.action.method = "GatewayKey".into();
+        event.spec.action.method = Method::GatewayKey;
         let position = exchange.audit.conclude(event, Effects::default())?;
         exchange.audit.durable(position).await?;
         block_in_place(|| nucleus.api_keys.add(&created))?;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use kgents_admin::context::{AdminContext, Peer, Peers};
+use kgents_admin::context::{AdminContext, Peer, Peers, user_prefixes};
 use kgents_admin::governance::Governance;
 use kgents_admin::monitor::ListComponents;
-use kgents_admin::review::MeshFolder;
+use kgents_admin::review::{FolderError, MeshFolder};
 use kgents_engine::Agents;
 use kgents_engine::deciders::agents::Inquiry;
 use kgents_exchange::Interaction;
@@ -16,6 +16,7 @@ use kgents_nucleus::{HISTORY, Nucleus};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Answer, CallContext};
 use kgents_reflex_compiler::Example;
+use kgents_types::error_chain;
 use kgents_types::{AdminCall, Operation, Payload};
 
 use crate::Failure;
@@ -35,20 +36,23 @@ impl MeshFolder for Folder {
         &self.dir
     }
 
-    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String> {
-        self.reflex_loader.test_specification(text, others)
+    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, FolderError> {
+        Ok(self.reflex_loader.test_specification(text, others)?)
     }
 
-    fn refresh(&self, file: &Path) -> Result<(), String> {
+    fn refresh(&self, file: &Path) -> Result<(), FolderError> {
         let Some(shared) = &self.reloader.shared else {
             return Ok(());
         };
-        let refreshed = shared.replica.lock().refresh(&file.to_string_lossy());
-        refreshed.map_err(|error| format!("cannot update `{}`: {error:#}", file.display()))
+        Ok(shared.replica.lock().refresh(&file.to_string_lossy())?)
     }
 
     fn reload_cards(&self) {
-        let _unchanging = self.reloader.shared.as_ref().map(|it| it.replica.lock());
+        let _unchanging = self
+            .reloader
+            .shared
+            .as_ref()
+            .map(|shared| shared.replica.lock());
         self.reloader.reload_cards(&self.dir, &self.mesh);
     }
 
@@ -158,6 +162,7 @@ pub async fn start(
         nucleus.exchange.clone(),
         nucleus.state.clone(),
         nucleus.authority.trust_domain(),
+        user_prefixes(&config.mesh),
         federation.map(|federation| Arc::new(FederationPeers(federation)) as _),
     );
     let monitor = kgents_admin::monitor::Handles {
@@ -225,5 +230,5 @@ pub async fn start(
         webhook.map(|url| url.get().to_owned()),
     )
     .await
-    .map_err(|message| Failure::new("UP", message).into())
+    .map_err(|error| Failure::new("UP", error_chain(&error)).into())
 }

@@ -17,6 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::debug;
 
 use crate::candidacy::Candidacy;
 use crate::front::{DRAIN_EXTENSION_MAX, Front};
@@ -76,14 +77,21 @@ impl Leadership {
         else {
             return;
         };
-        if self.lease.is_lost()
-            || self.lease.seek_successor().is_err()
-            || !self.lead_until_relieved(*until).await
-        {
+        if self.lease.is_lost() {
+            debug!("not handing over: the lease is lost");
+            return;
+        }
+        if self.lease.seek_successor().is_err() {
+            debug!("not handing over: cannot ask for a successor");
+            return;
+        }
+        debug!("waiting for a replica that offers to lead");
+        if !self.lead_until_relieved(*until).await {
             return;
         }
         // A slow issuer must be waited for now, while this replica still serves all other calls.
         if self.nucleus.connections.is_writing() {
+            debug!("waiting for token refreshes before the handover");
             let began = Instant::now();
             self.nucleus.connections.close().await;
             *until += began.elapsed();
@@ -96,7 +104,10 @@ impl Leadership {
         let accepting = async move { match front.accept(&listen, federation.as_ref()).await {} };
         self.handed_over.accepting.spawn(accepting);
         sleep(SETTLE_TIME).await;
-        let _ = timeout(CHANGES_WAIT_MAX, wait_until(|| !self.needs_lease())).await;
+        let changes = timeout(CHANGES_WAIT_MAX, wait_until(|| !self.needs_lease())).await;
+        if changes.is_err() {
+            debug!("handing over while a request still needs the lease");
+        }
 
         let link = Arc::clone(&self.front.link);
         let sessions = self.handler.mcp.sessions.clone();
@@ -111,7 +122,9 @@ impl Leadership {
         tracing::info!("handed over; waiting for the calls in flight");
         candidacy.withdraw();
         let front = Arc::clone(&self.front);
-        (self.handed_over.following).spawn(async move { drop(candidacy.run(&front).await) });
+        self.handed_over
+            .following
+            .spawn(async move { drop(candidacy.run(&front).await) });
     }
 
     /// Serves all requests as before. Returns true once this replica can hand over.
@@ -121,10 +134,13 @@ impl Leadership {
         let mut has_withdrawn = false;
         while !self.lease.is_lost() && Instant::now() < until {
             if self.routes.has_candidate() {
-                if !self.needs_lease() || Instant::now() > patient_until {
+                let needs_lease = self.needs_lease();
+                if !needs_lease || Instant::now() > patient_until {
+                    debug!(needs_lease, "accepting a replica's offer to lead");
                     return true;
                 }
             } else if !has_withdrawn {
+                debug!("no replica offers to lead; leading until the calls have ended");
                 has_withdrawn = true;
                 // After a failure, standbys of earlier releases only go on forwarding.
                 let _ = self.lease.withdraw();
@@ -133,10 +149,15 @@ impl Leadership {
             } else if !self.routes.has_stopping_replica()
                 && pin!(self.idle()).now_or_never().is_some()
             {
-                break;
+                debug!("not handing over: no calls are left");
+                return false;
             }
             sleep(CHECK_EVERY).await;
         }
+        debug!(
+            is_lease_lost = self.lease.is_lost(),
+            "not handing over: no replica has offered in time"
+        );
         false
     }
 

@@ -43,8 +43,7 @@ pub fn catalog(config: &Config) -> anyhow::Result<Catalog> {
         .aliases
         .iter()
         .map(|(name, alias)| (name.clone(), alias.0.clone()));
-    let catalog =
-        Catalog::new(providers.collect(), aliases.collect()).map_err(anyhow::Error::msg)?;
+    let catalog = Catalog::new(providers.collect(), aliases.collect())?;
     Ok(catalog.with_mode(match config.mesh.reservations {
         Reservations::WorstCase => Mode::WorstCase,
         Reservations::Estimate => Mode::Estimate,

@@ -67,7 +67,8 @@ pub async fn start(
     };
     let services = Arc::new(services);
     let data_dir = &config.data_dir;
-    let start = || stored.start(Arc::clone(&services), data_dir, remote_reflexes::client);
+    let connect = |url: &str| Ok(remote_reflexes::client(url)?);
+    let start = || stored.start(Arc::clone(&services), data_dir, connect);
     let resources = tokio::task::block_in_place(start).map_err(anyhow::Error::from_boxed)?;
     let cluster = Cluster::connect(services, resources, settings, state, gateway_only).await;
     Ok(Some(Arc::new(cluster?)))

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
 use kgents_audit::{DecisionOutcome, Log, Position, Record};
 use kgents_backup::unaudited::{Command, Entry};
 use kgents_exchange::{Exchange, Notice};
 use kgents_nucleus::Nucleus;
 use kgents_ports::Effects;
 use kgents_storage_api::Documents;
+use kgents_types::caller::nucleus_id;
 use tokio::task::{block_in_place, spawn_blocking};
 
 /// As often as the nucleus reads the revocations themselves.
@@ -30,7 +30,7 @@ pub(crate) async fn start(nucleus: &Nucleus) -> impl Future<Output = ()> + use<>
         exchange: nucleus.exchange.clone(),
         log: nucleus.log.clone(),
         documents: nucleus.state.documents(),
-        svid: format!("spiffe://{}/nucleus", nucleus.authority.trust_domain()),
+        svid: nucleus_id(nucleus.authority.trust_domain()),
     };
     // A full disk must not stop the start. The task tries again, and logs the failure.
     let _ = recorder.record_all().await;
@@ -56,7 +56,7 @@ impl Recorder {
         for entry in entries {
             let recorded = match entry {
                 Ok(entry) => self.record(entry).await,
-                Err(place) => Err(anyhow!("`{place}` is damaged; delete it")),
+                Err(damaged) => Err(damaged.into()),
             };
             result = result.and(recorded);
         }
@@ -76,7 +76,7 @@ impl Recorder {
                 outcome: DecisionOutcome::Allowed,
                 reason: None,
             });
-            event.spec.action.method = command.method().into();
+            event.spec.action.method = command.method();
             event.spec.action.diff = Some(serde_json::to_string(command)?);
             let audit = &self.exchange.audit;
             let position = audit.conclude(event, Effects::default())?;

@@ -47,7 +47,7 @@ impl Options {
             return Ok(mesh.deciders.clone());
         };
         let url = format!("http://{address}").parse();
-        Ok(Some(RemoteDeciders::All(url.map_err(anyhow::Error::msg)?)))
+        Ok(Some(RemoteDeciders::All(url?)))
     }
 }
 

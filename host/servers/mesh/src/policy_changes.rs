@@ -7,6 +7,8 @@ use kgents_exchange::{Exchange, Notice};
 use kgents_nucleus::Nucleus;
 use kgents_ports::Effects;
 use kgents_storage_api::Documents;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::nucleus_id;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::task::block_in_place;
@@ -41,7 +43,7 @@ pub(crate) async fn start(nucleus: &Nucleus) -> anyhow::Result<impl Future<Outpu
     let mut recorder = Recorder {
         exchange: nucleus.exchange.clone(),
         documents,
-        svid: format!("spiffe://{}/nucleus", nucleus.authority.trust_domain()),
+        svid: nucleus_id(nucleus.authority.trust_domain()),
         is_stored: stored.is_some(),
         // A mesh's first policies are not a change.
         audited: stored.map_or_else(
@@ -74,20 +76,21 @@ impl Recorder {
     async fn record(&mut self, active: &PolicyDigests) -> anyhow::Result<()> {
         if self.audited.digest != active.digest {
             let mut event = self.exchange.event(Notice {
-                kind: "POLICY_CHANGE",
+                kind: ActionType::PolicyChange,
                 svid: &self.svid,
                 target: "mesh:policies",
                 operation: &format!("from {} to {}", self.audited.digest, active.digest),
                 outcome: DecisionOutcome::Allowed,
                 reason: None,
             });
-            event.spec.action.method = "PolicyChange".into();
+            event.spec.action.method = Method::PolicyChange;
             event.spec.action.diff = Some(diff(&self.audited, active));
             let audit = &self.exchange.audit;
             audit
                 .durable(audit.conclude(event, Effects::default())?)
                 .await?;
-            (self.audited, self.is_stored) = (active.clone(), false);
+            self.audited = active.clone();
+            self.is_stored = false;
         }
         if !self.is_stored {
             let json = serde_json::to_vec(active)?;

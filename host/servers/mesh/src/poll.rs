@@ -19,8 +19,11 @@ pub async fn run(dir: PathBuf, changed: UnboundedSender<()>) {
         let Ok(now) = tokio::task::spawn_blocking(move || fingerprint(&dir)).await else {
             return;
         };
-        if previous.replace(now).is_some_and(|before| before != now) && changed.send(()).is_err() {
-            return;
+        if previous.replace(now).is_some_and(|before| before != now) {
+            tracing::debug!("a scan has found changes in the mesh folder");
+            if changed.send(()).is_err() {
+                return;
+            }
         }
         tokio::time::sleep(SCAN_INTERVAL).await;
     }

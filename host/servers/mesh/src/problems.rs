@@ -388,6 +388,7 @@ fn unset_variable(credentials: &Credentials) -> Option<String> {
         std::env::var(name).ok().filter(|value| !value.is_empty())
     })
     .err()
+    .map(|unset| unset.to_string())
 }
 
 fn warning(subject: Subject, message: String, fix: &str) -> Problem {

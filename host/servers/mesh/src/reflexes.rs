@@ -24,6 +24,7 @@ use kgents_reflex_compiler::build::Builder;
 use kgents_reflex_compiler::examples::prove;
 use kgents_reflex_host::reflexes::{Deployment, Owner, Reflexes, Rule};
 use kgents_storage_backend::State;
+use kgents_types::error_chain;
 use parking_lot::Mutex;
 pub use references::{KnownNames, UNKNOWN_NAME_FIX};
 use std::collections::BTreeSet;
@@ -117,7 +118,7 @@ impl ReflexLoader {
     pub fn reload(&self, dir: &Path) {
         let mut files = self.files.lock();
         // If the folder cannot be listed, treat the known files as present but unreadable.
-        let listed = folder::read_rules(dir);
+        let listed = folder::read_rules(dir).map_err(|problems| problems.to_string());
         let listing_error = listed.as_ref().err().cloned();
         let mut read = listed.unwrap_or_else(|why| {
             tracing::error!(
@@ -190,6 +191,7 @@ impl ReflexLoader {
         if known.read == read {
             return known;
         }
+        tracing::debug!(file = %file.path.display(), is_component = file.is_component, "loading a new or changed reflex");
         let compile = self.compile(file, bytes);
         match compile.and_then(|component| self.deploy(file, &component, files)) {
             Ok(good) => FileState {
@@ -301,6 +303,7 @@ impl ReflexLoader {
         if let Some(good) = restore
             && let Err(error) = self.restore(good)
         {
+            let error = error_chain(&*error);
             tracing::error!(%path, reflex = good.reflex, error, "cannot restore the last good version of a reflex");
             self.is_complete.store(false, Ordering::Relaxed);
             known.good = None;
@@ -326,17 +329,16 @@ impl ReflexLoader {
     }
 
     /// Deploys the version that was active before the restart.
-    fn restore(&self, good: &ActiveVersion) -> Result<(), String> {
+    fn restore(&self, good: &ActiveVersion) -> anyhow::Result<()> {
         // A remote reflex is deployed by its poller.
         let Some(component) = &good.component else {
             return Ok(());
         };
-        let digest = component.parse()?;
-        let rule = self.component_cache.find(&digest);
-        let rule = rule.map_err(|error| error.to_string())?;
-        let rule = rule.ok_or("its component is no longer stored")?;
-        let deployed = self.reflexes.deploy(Arc::new(rule), Owner::Folder);
-        deployed.map(drop).map_err(|error| error.to_string())
+        let digest = component.parse().map_err(anyhow::Error::msg)?;
+        let rule = self.component_cache.find(&digest)?;
+        let rule = rule.context("its component is no longer stored")?;
+        self.reflexes.deploy(Arc::new(rule), Owner::Folder)?;
+        Ok(())
     }
 
     /// Removes a reflex that its file no longer defines.

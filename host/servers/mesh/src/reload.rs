@@ -15,6 +15,7 @@ use kgents_records::journal::Journal;
 use kgents_registry::Registry;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tracing::debug;
 
 /// Applies the mesh folder to a running mesh.
 pub struct Reloader {
@@ -49,9 +50,12 @@ impl Reloader {
             return;
         }
         let dir = &self.rules_dir;
+        debug!(dir = %dir.display(), in_cluster = cluster.is_some(), "reloading the mesh folder");
         self.declare_pheromones(dir);
         self.reload_policies(dir);
-        match (folder::read_budgets(dir), cluster) {
+        let budget_files = folder::read_budgets(dir)
+            .inspect(|files| debug!(count = files.len(), "applying the budgets"));
+        match (budget_files, cluster) {
             (Ok(files), Some(cluster)) => {
                 cluster.update_folder(|folder| folder.budgets = budgets(&files))
             }
@@ -62,7 +66,9 @@ impl Reloader {
             ),
         }
         self.reload_cards(mesh_dir, mesh);
-        match (folder::read_examples(dir), cluster) {
+        let example_files = folder::read_examples(dir)
+            .inspect(|files| debug!(count = files.len(), "applying the routing examples"));
+        match (example_files, cluster) {
             (Ok(files), Some(cluster)) => cluster.update_folder(|folder| folder.examples = files),
             (Ok(files), None) => self.trainer.set_example_files(files),
             (Err(errors), _) => tracing::error!(
@@ -86,6 +92,7 @@ impl Reloader {
     pub fn reload_cards(&self, mesh_dir: &Path, mesh: &MeshFile) {
         match folder::read_copied_cards(&self.rules_dir, mesh, mesh_dir) {
             Ok(cards) => {
+                debug!(count = cards.len(), "registering the cards");
                 log_warnings(mesh_dir, mesh, &cards);
                 self.card_loader.register_files(&cards);
             }
@@ -108,7 +115,7 @@ impl Reloader {
                 for problem in self.policies.status().problems {
                     tracing::error!(problem, "invalid policies; keeping the active ones");
                 }
-                tracing::debug!(code = error.code(), "policies");
+                debug!(code = error.code(), "refused the policies");
             }
             Err(mistakes) => {
                 self.policies.unreadable(mistakes.clone());
@@ -125,6 +132,7 @@ impl Reloader {
         let result = folder::read_pheromones(dir)
             .map_err(|errors| join(&errors))
             .and_then(|pheromones| {
+                debug!(count = pheromones.len(), "declaring the pheromones");
                 self.pheromones
                     .declare(DeclaredBy::Folder, &pheromones)
                     .map_err(|failure| failure.message)

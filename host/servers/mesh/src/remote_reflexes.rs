@@ -13,14 +13,15 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use kgents_engine::Remote;
 use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{Manifest, RemoteReflex};
+use kgents_engine::{Remote, RemoteError};
 use kgents_reflex_host::reflexes::{GuardedCalls, MissingGuard, Owner, Reflexes};
 use kgents_storage_api::Documents;
+use kgents_types::error_chain;
 use parking_lot::Mutex;
 
-use crate::deciders::HttpRemote;
+use crate::deciders::{ClientError, HttpRemote, TransportError};
 use kgents_config::values::HttpUrl;
 
 /// How often an application's health and list of reflexes are polled.
@@ -44,7 +45,7 @@ struct CircuitBreaker {
 }
 
 impl CircuitBreaker {
-    fn new(url: &str) -> Result<Self, String> {
+    fn new(url: &str) -> Result<Self, ClientError> {
         Ok(Self {
             http: HttpRemote::new(url)?,
             is_silent: AtomicBool::new(false),
@@ -58,16 +59,14 @@ impl Remote for CircuitBreaker {
         self.http.url()
     }
 
-    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError> {
         if body.is_none() {
             let list = self.http.ask(path, None)?;
             self.is_silent.store(false, Ordering::Relaxed);
             return Ok(list);
         }
         if self.is_silent() {
-            return Err(
-                "the application timed out, and is skipped until it responds again".to_owned(),
-            );
+            return Err(TransportError::ApplicationSilent.into());
         }
         let started = Instant::now();
         let answer = self.http.ask_with_timeout(REACTION_TIMEOUT, path, body);
@@ -84,17 +83,20 @@ impl Remote for CircuitBreaker {
 }
 
 /// Creates a client for the application at `url`, with a short timeout for reactions.
-pub fn client(url: &str) -> Result<Arc<dyn Remote>, String> {
+pub fn client(url: &str) -> Result<Arc<dyn Remote>, ClientError> {
     Ok(Arc::new(CircuitBreaker::new(url)?))
 }
 
 /// Asks the application at `url` for its reflexes. Blocks.
 ///
 /// # Errors
-/// Why it does not list them.
-pub fn probe_application(url: &str) -> Result<Vec<Manifest>, String> {
-    let listed = RemoteReflex::all(client(url)?).map_err(|error| error.to_string())?;
-    Ok(listed.iter().map(|it| it.manifest().clone()).collect())
+/// If it does not list them.
+pub fn probe_application(url: &str) -> Result<Vec<Manifest>, ClientError> {
+    let listed = RemoteReflex::all(client(url)?).map_err(ClientError::Reflexes)?;
+    Ok(listed
+        .iter()
+        .map(|reflex| reflex.manifest().clone())
+        .collect())
 }
 
 /// The state of a remote application as of its last poll.
@@ -124,8 +126,8 @@ pub fn watch(
     let problems = Problems::default();
     let mut threads = Vec::new();
     for url in urls.iter().map(HttpUrl::get) {
-        let remote = CircuitBreaker::new(url).map_err(anyhow::Error::msg);
-        let remote = remote.with_context(|| format!("`reflexes.elsewhere`: cannot use `{url}`"))?;
+        let remote = CircuitBreaker::new(url)
+            .with_context(|| format!("`reflexes.elsewhere`: cannot use `{url}`"))?;
         let remote = Arc::new(remote);
         let name = format!("{}.json", Digest::of(remote.url().as_bytes()));
         let folder = documents.folder(FOLDER);
@@ -180,7 +182,7 @@ impl Application {
         let (listed, mut problem) = match found {
             Ok(listed) => {
                 let problem = self.store_deny_rules(&listed).err();
-                (listed, problem)
+                (listed, problem.map(|error| error_chain(&*error)))
             }
             Err(error) => {
                 let known = self.deny_rules.iter().flatten().cloned();
@@ -209,9 +211,10 @@ impl Application {
             let name = reflex.manifest().name.clone();
             let version = reflex.manifest().version.clone();
             let calls = GuardedCalls::of_manifest(reflex.manifest());
-            let Err(reason) = self.deploy(&reflexes, reflex, is_down) else {
+            let Err(error) = self.deploy(&reflexes, reflex, is_down) else {
                 continue;
             };
+            let reason = error_chain(&*error);
             // A local rule replaces a remote guard. Another application's rule does not, unless it is
             // the same rule, and an older version of this application's own stays in force.
             let is_replaced = reflexes.owner(&name).is_some_and(|owner| match owner {
@@ -246,16 +249,17 @@ impl Application {
     }
 
     /// Stores the deny rules among the listed reflexes.
-    fn store_deny_rules(&mut self, listed: &[RemoteReflex]) -> Result<(), String> {
+    fn store_deny_rules(&mut self, listed: &[RemoteReflex]) -> anyhow::Result<()> {
         let manifests = listed.iter().map(RemoteReflex::manifest);
         let deny_rules = manifests.filter(|item| item.is_guard());
         let deny_rules = Some(deny_rules.cloned().collect());
         if deny_rules != self.deny_rules || !self.is_saved {
-            (self.deny_rules, self.is_saved) = (deny_rules, false);
-            let text = serde_json::to_string(&self.deny_rules).map_err(|e| e.to_string())?;
+            self.deny_rules = deny_rules;
+            self.is_saved = false;
+            let text = serde_json::to_string(&self.deny_rules)?;
             self.folder
                 .write(&self.name, text.as_bytes())
-                .map_err(|error| format!("cannot store its deny rules: {error}"))?;
+                .context("cannot store its deny rules")?;
             self.is_saved = true;
         }
         Ok(())
@@ -266,7 +270,7 @@ impl Application {
         reflexes: &Reflexes,
         reflex: RemoteReflex,
         is_down: bool,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let (name, version) = {
             let manifest = reflex.manifest();
             (manifest.name.clone(), manifest.version.clone())
@@ -279,9 +283,9 @@ impl Application {
                 .owner(&name)
                 .is_some_and(|item| item.tenant().is_none())
         {
-            return Err(format!(
+            anyhow::bail!(
                 "`{name}` is already active in this mesh, so the remote one is ignored; rename one of them"
-            ));
+            );
         }
         let deployed = if !is_down {
             reflexes.deploy(Arc::new(reflex), Owner::Application)
@@ -290,7 +294,7 @@ impl Application {
         } else {
             reflexes.redeploy(Arc::new(reflex), Owner::Application)
         };
-        deployed.map_err(|error| format!("cannot deploy `{name}`: {error}"))?;
+        deployed.with_context(|| format!("cannot deploy `{name}`"))?;
         versions_by_name.insert(version);
         Ok(())
     }
@@ -323,7 +327,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let remote =
             CircuitBreaker::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
-        let react = || remote.ask("/reflexes/a", Some(b"{}".to_vec())).unwrap_err();
+        let react = || error_chain(&remote.ask("/reflexes/a", Some(b"{}".to_vec())).unwrap_err());
         // The kernel accepts the connection, but the test never reads from it.
         assert_eq!(react(), "timed out after 1s");
         assert!(remote.is_silent());
@@ -342,7 +346,7 @@ mod tests {
             stream.write_all(answer).unwrap();
             request
         });
-        assert_eq!(remote.ask("/reflexes", None), Ok(b"{}".to_vec()));
+        assert_eq!(remote.ask("/reflexes", None).unwrap(), b"{}");
         assert!(serving.join().unwrap().starts_with(b"GET /reflexes "));
         assert!(!remote.is_silent());
     }

@@ -351,7 +351,10 @@ impl Mesh {
         let _ = self.stop.send(true);
         self.handler.mcp.close();
         let exchange = &self.nucleus.exchange;
-        let front = self.leadership.as_ref().map(|it| Arc::clone(&it.front));
+        let front = self
+            .leadership
+            .as_ref()
+            .map(|leadership| Arc::clone(&leadership.front));
         let drain = async {
             let served = async { while self.servers.join_next().await.is_some() {} };
             match &mut self.leadership {
@@ -364,6 +367,7 @@ impl Mesh {
             }
         };
         let has_handed_over = self.nucleus.journal.successor().is_some();
+        tracing::debug!(calls = exchange.metrics.active.get(), has_handed_over, time_left = ?until.saturating_duration_since(Instant::now()), "draining");
         let expired = async {
             match front.as_ref().filter(|_| has_handed_over) {
                 Some(front) => front.drain_expired(until).await,
@@ -385,7 +389,7 @@ impl Mesh {
             tokio::time::sleep(serve::FAREWELL).await;
         };
         tokio::select! {
-            () = drain => {}
+            () = drain => tracing::debug!("all calls have ended"),
             () = deadline => {}
         }
     }

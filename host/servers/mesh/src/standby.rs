@@ -22,6 +22,7 @@ use prometheus_client::registry::Registry as Metrics;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
+use tracing::debug;
 
 use crate::candidacy::{self, Candidacy};
 use crate::front::Front;
@@ -121,7 +122,7 @@ impl Standby {
             let telemetry = options
                 .export_traces
                 .then(|| Telemetry::start("kgents", config.mesh.cluster.get(), &mut metrics));
-            let telemetry = telemetry.transpose().map_err(anyhow::Error::msg)?;
+            let telemetry = telemetry.transpose()?;
             Ok(Self {
                 run: handler::describe(&config, addresses, &options),
                 state,
@@ -180,6 +181,7 @@ impl Standby {
         };
         let prepared = block_in_place(|| candidacy.preflight.prepare());
         if prepared.is_err() {
+            debug!("not standing for election: a setting is unusable");
             candidacy.election.defer(Duration::MAX);
         }
         let polled = block_in_place(|| candidacy.election.poll());
@@ -203,7 +205,9 @@ impl Standby {
         block_in_place(|| self.preloaded.load_model(config));
         let mut metrics = Metrics::default();
         register_role(&mut metrics, false);
-        if standby_calls::are_served(config, &self.options) {
+        let serves_calls = standby_calls::are_served(config, &self.options);
+        debug!(serves_calls, "another replica leads; starting as a standby");
+        if serves_calls {
             let starting = || {
                 let replica = standby_calls::Replica {
                     state: &self.state,
@@ -264,6 +268,7 @@ impl Standby {
     /// handed over on its offer.
     pub async fn must_lead(&mut self) -> bool {
         if let Some(until) = self.candidacy.as_mut().and_then(Candidacy::end_offers) {
+            debug!("delaying the stop: the leader may hand over on this replica's offer");
             let _ = tokio::time::timeout_at(until, self.elected()).await;
         }
         self.lease.is_some()
@@ -285,9 +290,11 @@ impl Standby {
             let _ = tokio::time::timeout(CLOSING_TIME, accepting).await;
             drop(listeners);
             tokio::select! {
-                () = front.drain() => {}
-                () = front.drain_expired(tokio::time::Instant::now() + self.drain_timeout) => {}
+                            () = front.drain() => debug!("all calls have ended"),
+                            () = front.drain_expired(tokio::time::Instant::now() + self.drain_timeout) => {
+            debug!("the drain has timed out; aborting calls in flight");
             }
+                        }
         };
         let stopped = async {
             tokio::select! {

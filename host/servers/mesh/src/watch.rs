@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tracing::debug;
 
 /// Editors save in several steps, which should cause one reload.
 const DEBOUNCE: Duration = Duration::from_millis(150);
@@ -37,12 +38,17 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
         tasks.spawn(async move {
             loop {
                 shared.changed.notified().await;
+                debug!("the stored configuration has changed");
                 let _ = changed.send(());
             }
         });
     }
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        if event.is_ok_and(|event| watched.is_changed(&event)) {
+        // Other events are not logged: the log may be in the folder, and each line would cause one.
+        if let Ok(event) = event
+            && watched.is_changed(&event)
+        {
+            debug!(kind = ?event.kind, paths = ?event.paths, "a watched file has changed");
             let _ = changed.send(());
         }
     })?;

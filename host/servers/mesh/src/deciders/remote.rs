@@ -10,15 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
-use kgents_engine::Remote;
-use kgents_engine::deciders::ERROR_STATUS;
+use kgents_engine::{Remote, RemoteError};
 use kgents_http_client::Roots;
 use reqwest::{Client, redirect};
 use serde::Deserialize;
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use kgents_client::chain;
+use super::error::{ClientError, TransportError};
 
 /// Short, since remote deciders run in the same cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,7 +28,7 @@ const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How much of an error response is quoted in a message.
 const QUOTED_CHARS_MAX: usize = 200;
 
-type Answer = Result<Bytes, String>;
+type Answer = Result<Bytes, RemoteError>;
 
 /// A client of a server that hosts deciders or reflexes.
 pub struct HttpRemote {
@@ -55,20 +54,20 @@ impl HttpRemote {
     /// # Errors
     /// If the URL has a query or fragment, root certificates cannot be read for `https`, or the thread
     /// cannot be started.
-    pub fn new(url: &str) -> Result<Self, String> {
+    pub fn new(url: &str) -> Result<Self, ClientError> {
         if url.contains(['?', '#']) {
-            return Err("the URL must not contain `?` or `#`".to_owned());
+            return Err(ClientError::InvalidUrl);
         }
         let http = client(url.starts_with("https:"))?;
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|error| error.to_string())?;
+            .map_err(ClientError::Thread)?;
         let (jobs, receiver) = unbounded_channel();
         std::thread::Builder::new()
             .name("deciders".to_owned())
             .spawn(move || runtime.block_on(run_jobs(http, receiver)))
-            .map_err(|error| error.to_string())?;
+            .map_err(ClientError::Thread)?;
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
             attempts: 1,
@@ -88,7 +87,7 @@ impl HttpRemote {
         timeout: Duration,
         path: &str,
         body: Option<Vec<u8>>,
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, RemoteError> {
         let (answer, response_receiver) = sync_channel(1);
         let job = Job {
             method: body.as_ref().map_or(Method::GET, |_| Method::POST),
@@ -98,7 +97,7 @@ impl HttpRemote {
             attempts: self.attempts,
             answer,
         };
-        let stopped = || "the HTTP client thread has stopped".to_owned();
+        let stopped = || RemoteError::from(TransportError::Stopped);
         self.jobs.send(job).map_err(|_| stopped())?;
         let wait = || response_receiver.recv().unwrap_or_else(|_| Err(stopped()));
         let answer = match Handle::try_current().map(|handle| handle.runtime_flavor()) {
@@ -115,7 +114,7 @@ impl Remote for HttpRemote {
         &self.url
     }
 
-    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError> {
         self.ask_with_timeout(REQUEST_TIMEOUT, path, body)
     }
 }
@@ -131,16 +130,16 @@ struct ErrorDetail {
     message: String,
 }
 
-fn client(tls: bool) -> Result<Client, String> {
+fn client(tls: bool) -> Result<Client, ClientError> {
     let tls = kgents_http_client::client_config(if tls { Roots::System } else { Roots::Empty })
-        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?;
+        .map_err(ClientError::RootCertificates)?;
     Client::builder()
         .tls_backend_preconfigured(tls)
         .no_proxy()
         .redirect(redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
         .build()
-        .map_err(|error| chain(&error))
+        .map_err(ClientError::Setup)
 }
 
 /// Runs requests concurrently until the client is dropped.
@@ -150,7 +149,7 @@ async fn run_jobs(http: Client, mut receiver: UnboundedReceiver<Job>) {
         tokio::spawn(async move {
             let request = send(&http, &job);
             let answer = tokio::time::timeout(job.timeout, request).await;
-            let timed_out = || Err(format!("timed out after {}", format_duration(job.timeout)));
+            let timed_out = || Err(RemoteError::Timeout(job.timeout));
             // Fails only if the caller has stopped waiting.
             let _ = job.answer.send(answer.unwrap_or_else(|_| timed_out()));
         });
@@ -173,33 +172,35 @@ async fn send(http: &Client, job: &Job) -> Answer {
         Err(_) => String::from_utf8_lossy(&body).into_owned(),
     };
     let message: String = message.chars().take(QUOTED_CHARS_MAX).collect();
-    Err(format!("{ERROR_STATUS}{status}: {}", message.trim()))
+    Err(RemoteError::Status {
+        code: status.as_u16(),
+        reason: status.canonical_reason().unwrap_or("<unknown status code>"),
+        message: message.trim().to_owned(),
+    })
 }
 
 /// Sends a request once. Fails if no complete response arrives.
-async fn attempt(http: &Client, job: &Job) -> Result<(StatusCode, Bytes), String> {
+async fn attempt(http: &Client, job: &Job) -> Result<(StatusCode, Bytes), TransportError> {
     let request = http
         .request(job.method.clone(), &job.url)
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::ACCEPT, "application/json")
         .body(job.body.clone());
     let response = request.send().await;
-    let response = Response::from(response.map_err(|error| chain(&error.without_url()))?);
+    let response =
+        Response::from(response.map_err(|error| TransportError::Send(error.without_url()))?);
     let status = response.status();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
         .collect()
         .await
-        .map_err(|error| format!("cannot read the response: {}", chain(&*error)))?;
+        .map_err(TransportError::Read)?;
     Ok((status, body.to_bytes()))
-}
-
-fn format_duration(duration: Duration) -> String {
-    humantime::format_duration(duration).to_string()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kgents_types::error_chain;
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
     use std::sync::Arc;
@@ -231,8 +232,10 @@ mod tests {
         let (url, serving) = serve_once("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}");
         let remote = HttpRemote::new(&url).unwrap();
         assert_eq!(
-            remote.ask("/v1/decide/health", Some(b"{\"x\":1}".to_vec())),
-            Ok(b"{}".to_vec())
+            remote
+                .ask("/v1/decide/health", Some(b"{\"x\":1}".to_vec()))
+                .unwrap(),
+            b"{}"
         );
         let request = serving.join().unwrap();
         assert!(
@@ -276,7 +279,7 @@ mod tests {
             waits.send(()).unwrap();
             drop(lock.lock().unwrap());
         });
-        assert_eq!(first.await.unwrap(), Ok(b"{}".to_vec()));
+        assert_eq!(first.await.unwrap().unwrap(), b"{}");
         second.await.unwrap();
         serving.join().unwrap();
     }
@@ -290,7 +293,7 @@ mod tests {
             .unwrap()
             .ask("/v1/decide/router", Some(b"{}".to_vec()));
         assert_eq!(
-            message.unwrap_err(),
+            error_chain(&message.unwrap_err()),
             "the server returned 413 Payload Too Large: the body is above 1048576 bytes"
         );
         serving.join().unwrap();
@@ -299,7 +302,7 @@ mod tests {
     #[test]
     fn a_refused_connection_is_reported() {
         let url = format!("http://{}", kgents_free_port::free_address());
-        let message = HttpRemote::new(&url).unwrap().ask("/", None).unwrap_err();
+        let message = error_chain(&HttpRemote::new(&url).unwrap().ask("/", None).unwrap_err());
         assert!(message.contains("refused"), "{message}");
     }
 
@@ -309,7 +312,7 @@ mod tests {
         let message = HttpRemote::new(&url)
             .unwrap()
             .ask("/v1/decide/router", Some(b"{}".to_vec()));
-        assert!(message.unwrap_err().starts_with("cannot read the response"));
+        assert!(error_chain(&message.unwrap_err()).starts_with("cannot read the response: "));
         serving.join().unwrap();
     }
 
@@ -325,7 +328,7 @@ mod tests {
             }
         });
         let remote = HttpRemote::new(&url).unwrap().with_attempts(2);
-        assert_eq!(remote.ask("/", None), Ok(b"{}".to_vec()));
+        assert_eq!(remote.ask("/", None).unwrap(), b"{}");
         serving.join().unwrap();
     }
 

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kgents_decide_wire::{DigestResponse, from_json, path};
-use kgents_engine::Remote;
+use kgents_engine::{Remote, RemoteError};
 use kgents_status::Component;
+use kgents_types::error_chain;
 use parking_lot::Mutex;
 
+use super::error::{ClientError, TransportError};
 use super::remote::{HttpRemote, REQUEST_TIMEOUT};
 
 /// Deciders are pure, so a request may be repeated. With one of a Service's two pods gone but still
@@ -37,7 +39,7 @@ impl RemoteDecider {
     ///
     /// # Errors
     /// As [`HttpRemote::new`].
-    pub fn new(name: &'static str, url: &str) -> Result<Self, String> {
+    pub fn new(name: &'static str, url: &str) -> Result<Self, ClientError> {
         // People copy the URL of the list of deciders.
         let url = url.trim_end_matches('/').trim_end_matches("/v1/decide");
         Ok(Self {
@@ -48,7 +50,7 @@ impl RemoteDecider {
     }
 
     /// Probes the decider on a thread, until it is dropped.
-    pub(super) fn keep_probing(self) -> Result<Arc<Self>, String> {
+    pub(super) fn keep_probing(self) -> Result<Arc<Self>, ClientError> {
         let decider = Arc::new(self);
         let weak = Arc::downgrade(&decider);
         let probe = move || {
@@ -61,7 +63,7 @@ impl RemoteDecider {
             }
         };
         let thread = std::thread::Builder::new().name("decider-probe".to_owned());
-        thread.spawn(probe).map_err(|error| error.to_string())?;
+        thread.spawn(probe).map_err(ClientError::Thread)?;
         Ok(decider)
     }
 
@@ -72,11 +74,11 @@ impl RemoteDecider {
     /// Checks that the decider answers, and returns its digest if it reports one. Blocks.
     ///
     /// # Errors
-    /// The cause, if it does not answer or is no decider.
-    pub fn probe(&self) -> Result<Option<String>, String> {
+    /// If it does not answer or is no decider.
+    pub fn probe(&self) -> Result<Option<String>, ClientError> {
         let get = |page| self.http.ask(&format!("{}/{page}", path(self.name)), None);
         if !String::from_utf8_lossy(&get("schema")?).contains("\"oneOf\"") {
-            return Err("the response is not from a decider".to_owned());
+            return Err(ClientError::NotADecider);
         }
         // Earlier releases do not have this page.
         let reported = get("digest").ok();
@@ -85,7 +87,7 @@ impl RemoteDecider {
 
     fn record_probe(&self) {
         let began = Instant::now();
-        let result = self.probe();
+        let result = self.probe().map_err(|error| error_chain(&error));
         let mut probed = self.probed.lock();
         let decider = self.name;
         let url = self.http.url();
@@ -124,9 +126,9 @@ impl Remote for RemoteDecider {
         self.http.url()
     }
 
-    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError> {
         if self.is_silent() {
-            Err("its latest probes timed out".to_owned())
+            Err(TransportError::DeciderSilent.into())
         } else {
             self.http.ask(path, body)
         }

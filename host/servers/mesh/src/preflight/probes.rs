@@ -12,6 +12,7 @@ use kgents_identity::{IssuerKeys, KeyEndpoint, key_set};
 use kgents_registry::Encode;
 use kgents_registry::trust::SignerKeys;
 use kgents_routing::route_cache::{Redis, RedisUrl};
+use kgents_types::error_chain;
 use kgents_types::resources::Credentials;
 use kgents_upstream::dial::{Allow, InternalHttpClient};
 use tokio::net::TcpStream;
@@ -206,7 +207,7 @@ impl Probe {
         let tested = tokio::time::timeout(TIMEOUT, self.test()).await;
         let result = tested
             .unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {} s", TIMEOUT.as_secs())));
-        result.map_err(|error| Fault::new(&self.setting, format!("{error:#}")))
+        result.map_err(|error| Fault::new(&self.setting, error_chain(&*error)))
     }
 
     async fn test(&self) -> anyhow::Result<()> {
@@ -230,7 +231,7 @@ impl Probe {
                 fetch_keys(&client, address, HeaderMap::new()).await
             }
             Method::ProtectedIssuerKeys(endpoint) => {
-                let (client, headers) = endpoint.client().map_err(anyhow::Error::msg)?;
+                let (client, headers) = endpoint.client()?;
                 fetch_keys(&client, address, headers).await
             }
             Method::WorkloadApi(settings) => settings
@@ -238,23 +239,12 @@ impl Probe {
                 .await
                 .map_err(anyhow::Error::from_boxed),
             Method::Decider(name) => {
-                blocking(move || RemoteDecider::new(name, &address)?.probe().map(drop)).await
+                blocking(move || Ok(RemoteDecider::new(name, &address)?.probe()?)).await
             }
-            Method::Reflexes => blocking(move || probe_application(&address).map(drop)).await,
-            Method::RouteCache(server) => {
-                blocking(move || {
-                    let redis =
-                        Redis::new(&server).map_err(|error| kgents_client::chain(&error))?;
-                    redis.check().map_err(str::to_owned)
-                })
-                .await
-            }
+            Method::Reflexes => blocking(move || Ok(probe_application(&address)?)).await,
+            Method::RouteCache(server) => blocking(move || Ok(Redis::new(&server)?.check()?)).await,
             Method::Encoder(endpoint) => {
-                blocking(move || {
-                    let vectors = endpoint.encode_within(&["name"], TIMEOUT);
-                    vectors.map(drop).map_err(|error| error.to_string())
-                })
-                .await
+                blocking(move || Ok(endpoint.encode_within(&["name"], TIMEOUT)?)).await
             }
         }
     }
@@ -267,13 +257,12 @@ async fn fetch_keys(
 ) -> anyhow::Result<()> {
     let (status, body) = client.get_with(url, headers, KEYS_BYTES_MAX).await?;
     anyhow::ensure!(status.is_success(), "the server returned {status}");
-    key_set(&body).map(drop).map_err(anyhow::Error::msg)
+    key_set(&body)?;
+    Ok(())
 }
 
-async fn blocking(
-    test: impl FnOnce() -> Result<(), String> + Send + 'static,
+async fn blocking<T: Send + 'static>(
+    test: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<()> {
-    tokio::task::spawn_blocking(test)
-        .await?
-        .map_err(anyhow::Error::msg)
+    tokio::task::spawn_blocking(test).await?.map(drop)
 }

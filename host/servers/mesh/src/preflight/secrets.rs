@@ -4,6 +4,7 @@ use std::path::Path;
 
 use kgents_config::{Card, Config, MESH_FILE};
 use kgents_types::Failure;
+use kgents_types::error_chain;
 use kgents_types::resources::Credentials;
 use kgents_upstream::dial::{check_credentials, check_program, secret_file, trusting_ca_file};
 
@@ -22,14 +23,14 @@ pub(super) fn faults(config: &Config) -> Vec<Fault> {
             let key = Credentials::BearerFile(dir.join(file).display().to_string());
             check(
                 format!("providers.{name}.key_file"),
-                check_credentials(&key),
+                check_credentials(&key).map_err(|failure| failure.message),
             );
         }
         for (header, value) in &provider.headers {
             let value = Credentials::Header(inference::header(header, value, dir));
             check(
                 format!("providers.{name}.headers.{header}"),
-                check_credentials(&value),
+                check_credentials(&value).map_err(|failure| failure.message),
             );
         }
     }
@@ -51,7 +52,7 @@ pub(super) fn faults(config: &Config) -> Vec<Fault> {
         for credentials in &card.credentials {
             check(
                 format!("{place}.{}", key_of(credentials)),
-                check_credentials(credentials),
+                check_credentials(credentials).map_err(|failure| failure.message),
             );
         }
         if let Some(file) = &card.call_settings.ca_file {
@@ -60,7 +61,10 @@ pub(super) fn faults(config: &Config) -> Vec<Fault> {
             check(format!("{place}.caFile"), read);
         }
         if let Some(program) = &card.program {
-            check(place, check_program(program));
+            check(
+                place,
+                check_program(program).map_err(|error| error_chain(&error)),
+            );
         }
     }
     faults

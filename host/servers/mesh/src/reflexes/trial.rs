@@ -10,16 +10,20 @@ use kgents_config::folder::RuleFile;
 impl ReflexLoader {
     /// Compiles a specification and runs its examples, without deploying it. Returns which of the
     /// `others` examples it passes, or its problems.
-    pub fn test_specification(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String> {
+    pub(crate) fn test_specification(
+        &self,
+        text: &str,
+        others: &[Example],
+    ) -> anyhow::Result<Vec<bool>> {
         let file = RuleFile {
             path: PathBuf::new(),
             is_component: false,
             read: Ok(Vec::new()),
         };
         let component = self.compile(&file, text.as_bytes());
-        let component = component.map_err(|failure| failure.problems.join("; "))?;
-        let reflex = self.engine.load(&component, None);
-        let reflex = reflex.map_err(|error| error.to_string())?;
+        let component =
+            component.map_err(|failure| anyhow::anyhow!(failure.problems.join("; ")))?;
+        let reflex = self.engine.load(&component, None)?;
         let passes = |example| prove(&reflex, std::slice::from_ref(example)).is_empty();
         Ok(others.iter().map(passes).collect())
     }

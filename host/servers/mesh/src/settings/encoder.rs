@@ -4,6 +4,7 @@ use crate::Failure;
 use kgents_config::encoder::EncoderFile;
 use kgents_config::{Config, MESH_FILE};
 use kgents_registry::{Embedder, Encode, Endpoint, EndpointError, EndpointSettings};
+use kgents_types::error_chain;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub fn open_endpoint(file: &EncoderFile, mesh_dir: Option<&Path>) -> Result<Endp
 }
 
 fn refused(error: &EndpointError) -> Failure {
-    let message = format!("{MESH_FILE}: {}", kgents_client::chain(error));
+    let message = format!("{MESH_FILE}: {}", error_chain(error));
     let failure = Failure::new("ENCODER", message);
     match error {
         EndpointError::Url(_) => failure.hint("use a URL like `http://127.0.0.1:11434/v1`"),

@@ -7,7 +7,8 @@ use kgents_config::values::KeySource;
 use kgents_config::{Config, MESH_FILE};
 use kgents_identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
 use kgents_login::single_sign_on;
-use kgents_ports::principal::is_segment;
+use kgents_types::caller::is_segment;
+use kgents_types::error_chain;
 use kgents_types::resources::{AuthorizationCode, Credentials};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -62,8 +63,10 @@ pub(crate) fn sign_on(config: &Config) -> Result<Option<single_sign_on::Settings
         return Err(refused("login.parameters", format!("cannot have `{name}`")));
     }
     let mesh_dir = config.mesh_dir.as_deref().unwrap_or(Path::new("."));
-    let secret_file =
-        (login.secret_file.as_ref()).map(|file| mesh_dir.join(file).display().to_string());
+    let secret_file = login
+        .secret_file
+        .as_ref()
+        .map(|file| mesh_dir.join(file).display().to_string());
     if let Some(file) = &secret_file {
         kgents_upstream::dial::secret_file(file).map_err(|error| {
             refused(
@@ -104,14 +107,16 @@ fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
             if let Some(file) = &token_file {
                 let token = Credentials::BearerFile(file.display().to_string());
                 kgents_upstream::dial::check_credentials(&token)
-                    .map_err(|why| refused("keys_token_file", why))?;
+                    .map_err(|failure| refused("keys_token_file", failure.message))?;
             }
             let endpoint = KeyEndpoint {
                 url: url.get().to_owned(),
                 ca_file,
                 token_file,
             };
-            endpoint.client().map_err(|why| refused("keys", why))?;
+            endpoint
+                .client()
+                .map_err(|error| refused("keys", error_chain(&error)))?;
             return Ok(IssuerKeys::Protected(endpoint));
         }
         KeySource::Url(url) => return Ok(IssuerKeys::At(url.get().to_owned())),

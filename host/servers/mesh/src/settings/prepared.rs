@@ -10,6 +10,7 @@ use kgents_identity::IssuerSettings;
 use kgents_login::single_sign_on;
 use kgents_registry::Encode;
 use kgents_sidecar_api::PemFiles;
+use kgents_types::error_chain;
 
 use crate::listener::Addresses;
 use crate::{Failure, inference, settings};
@@ -55,7 +56,8 @@ impl Prepared {
         };
         // These two clients depend on the environment, and their subsystems make their own.
         if let Some(url) = &mesh.audit.archive {
-            kgents_admin::retention::check_archive(url).map_err(|why| Failure::new("UP", why))?;
+            kgents_admin::retention::check_archive(url)
+                .map_err(|error| Failure::new("UP", error_chain(&error)))?;
         }
         if mesh.kubernetes.is_some() {
             tokio::runtime::Handle::current().block_on(kgents_kubernetes_api::connect(None))?;

@@ -5,6 +5,7 @@ use crate::Failure;
 use kgents_admin::monitor::upkeep::Certificates;
 use kgents_config::Config;
 use kgents_sidecar_api::{PemFiles, Settings};
+use kgents_types::error_chain;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -91,7 +92,7 @@ pub fn pem_files(settings: &Settings) -> Result<PemFiles, Failure> {
     PemFiles::read(settings).map_err(|error| {
         Failure::new(
             "MESH_FILE",
-            format!("mesh.yaml: {}", kgents_client::chain(&error)),
+            format!("mesh.yaml: {}", error_chain(&error)),
         )
         .hint("name readable PEM files, relative to the mesh folder; a key must belong to its certificate")
     })

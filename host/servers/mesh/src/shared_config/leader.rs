@@ -131,7 +131,8 @@ impl Replica {
         if !self.base.conflicts(self.sides()).is_empty() && self.is_folder_everywhere()? {
             let mut base = self.base.clone();
             base.accept_conflicts(self.sides());
-            (self.base, is_behind) = (base, true);
+            self.base = base;
+            is_behind = true;
         }
         if !is_behind {
             let head = &self.stored.head;
@@ -165,7 +166,10 @@ impl Replica {
     }
 
     fn has_all_guards(&self) -> bool {
-        let loader = (self.term.as_ref()).and_then(|term| term.reflex_loader.upgrade());
+        let loader = self
+            .term
+            .as_ref()
+            .and_then(|term| term.reflex_loader.upgrade());
         loader.map_or(self.stored.head.has_all_guards, |it| it.is_complete())
     }
 

@@ -327,10 +327,10 @@ impl Replica {
             Problems::Mistakes(all) => name_mistakes(all.get(..1).unwrap_or_default()),
             Problems::NotAMeshFolder(_) => problems.to_string(),
         })?;
-        folder::read_rules(dir)?;
+        folder::read_rules(dir).map_err(|problems| problems.to_string())?;
         if !self.folder().differences(&self.stored.files).is_empty() {
             deciders::validate_policies(&content.policies)
-                .map_err(|problems| problems.into_iter().next().unwrap_or_default())?;
+                .map_err(|invalid| invalid.lines().into_iter().next().unwrap_or_default())?;
         }
         let config = Config {
             mesh: content.mesh.with_replica_settings(&self.config.mesh),

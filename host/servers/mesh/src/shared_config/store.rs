@@ -41,7 +41,8 @@ impl Head {
         if !self.history.contains(&digest) {
             self.history.push(digest);
         }
-        (self.history).drain(..self.history.len().saturating_sub(HISTORY_MAX));
+        self.history
+            .drain(..self.history.len().saturating_sub(HISTORY_MAX));
     }
 }
 
