@@ -64,6 +64,7 @@ use kgents_registry::registrar::Registrar;
 use kgents_routing::pipeline;
 use kgents_routing::pipeline::{HistoryConfig, Routing};
 use kgents_routing::route_cache::RouteCache;
+use kgents_types::caller::nucleus_id;
 use kgents_upstream::dial::{UpstreamClient, WebhookClient};
 use sessions::Sessions;
 use state::State;
@@ -309,7 +310,7 @@ impl Nucleus {
             // A replica that no longer leads must not forward a call.
             strict: settings.strict || settings.state.database().is_some(),
         });
-        let svid = format!("spiffe://{}/nucleus", settings.trust_domain);
+        let svid = nucleus_id(&settings.trust_domain);
         exchange.note_interrupted(&svid, state.interrupted);
         Ok(Self {
             state: settings.state.clone(),

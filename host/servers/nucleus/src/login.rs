@@ -29,10 +29,14 @@ pub(super) fn open(
         Arc::clone(clock),
     );
     let connections = Arc::new(connections.map_err(Error::Connections)?);
-    let sign_on = (settings.sign_on.clone().zip(issuer.cloned())).map(|(sign_on, issuer)| {
-        let authority = Arc::clone(&state.authority);
-        SingleSignOn::new(sign_on, issuer, authority, identity, Arc::clone(clock))
-    });
+    let sign_on = settings
+        .sign_on
+        .clone()
+        .zip(issuer.cloned())
+        .map(|(sign_on, issuer)| {
+            let authority = Arc::clone(&state.authority);
+            SingleSignOn::new(sign_on, issuer, authority, identity, Arc::clone(clock))
+        });
     let sign_on = sign_on.transpose().map_err(Error::Tls)?;
     let routes = LoginRoutes::new(sign_on, Arc::clone(&connections));
     Ok((connections, Arc::new(routes)))

@@ -8,14 +8,14 @@ use kgents_exchange::Notice;
 use kgents_ports::blocking;
 use kgents_ports::{Effects, Upstream as _};
 use kgents_registry::registrar::with_tools;
+use kgents_types::audit::{ActionType, Method};
+use kgents_types::caller::nucleus_id;
 use kgents_types::json::clip;
 use kgents_types::{Failure, Payload};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The action type of the audit event.
-const TOOL_CHANGE: &str = "TOOL_CHANGE";
 /// The part of a diff that an event holds. An approval has all of it.
 const DIFF_CHARS_MAX: usize = 4_000;
 /// Changes of one list that get a diff, so that a server cannot fill the trail quickly.
@@ -60,7 +60,8 @@ impl Nucleus {
                         failure.message,
                         "failed to record the MCP server's tools"
                     );
-                    (offer, revisions) = (None, None);
+                    offer = None;
+                    revisions = None;
                 }
                 recorded.insert(name, (Arc::clone(server), offer));
             }
@@ -115,7 +116,7 @@ impl Nucleus {
     }
 
     async fn audit_changes(&self, server: &Agent, changes: &[ToolChange]) -> Result<(), Failure> {
-        let svid = format!("spiffe://{}/nucleus", self.authority.trust_domain());
+        let svid = nucleus_id(self.authority.trust_domain());
         let mut last = None;
         for (index, change) in changes.iter().enumerate() {
             let diff = if index < DIFFS_MAX {
@@ -124,7 +125,7 @@ impl Nucleus {
                 String::new()
             };
             let mut event = self.exchange.event(Notice {
-                kind: TOOL_CHANGE,
+                kind: ActionType::ToolChange,
                 svid: &svid,
                 target: &server.name,
                 operation: &change.summary,
@@ -132,11 +133,9 @@ impl Nucleus {
                 reason: None,
             });
             let action = &mut event.spec.action;
-            action.method = "ToolChange".into();
-            (action.tool, action.diff) = (
-                change.tool.as_deref().map(|tool| clip(tool, 256)),
-                Some(diff).filter(|diff| !diff.is_empty()),
-            );
+            action.method = Method::ToolChange;
+            action.tool = change.tool.as_deref().map(|tool| clip(tool, 256));
+            action.diff = Some(diff).filter(|diff| !diff.is_empty());
             last = Some(self.exchange.audit.conclude(event, Effects::default())?);
         }
         match last {

@@ -55,7 +55,7 @@ impl Admin {
         let text = task.to_owned();
         let principal = question.principal.clone();
         let scored = blocking(move || routing.look_up(&principal, &text)).await?;
-        let listings = scored.iter().map(|one| agents.listing(&one.agent));
+        let listings = scored.iter().map(|found| agents.listing(&found.agent));
         let found = Outcome::Found(listings.collect());
         match self.redact_listings(question.principal, found, Some(task))? {
             Outcome::Found(visible) => {
@@ -85,7 +85,7 @@ impl Admin {
                     principal,
                     action,
                     subject(operation),
-                    interaction.context().judgement.as_ref(),
+                    interaction.context().decision.judgement.as_ref(),
                 );
                 return Err(match operation {
                     Operation::Allocate(_) => failure.hint(

@@ -1,9 +1,9 @@
 //! Dispatches admin operations, and implements those on cards, routing without a call, the
 //! agent list and pheromones.
 
-use super::Admin;
-use super::Services;
+use super::rights::audited_decision;
 use super::views::AgentList;
+use super::{Admin, Services};
 use crate::admin::openapi;
 use kgents_codecs::Address;
 use kgents_directory::Agent;
@@ -17,8 +17,10 @@ use kgents_ports::RouteRequest;
 use kgents_ports::audience::Audience;
 use kgents_ports::blocking;
 use kgents_ports::bug;
-use kgents_ports::principal::{Principal, PrincipalKind};
-use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::caller::PrincipalKind;
+use kgents_types::error_chain;
 use kgents_types::{
     AdminCall, AdminOperation, Call, Failure, FailureKind, Operation, Payload, PheromoneDraft,
     RouteCall, SenseFilter, Target,
@@ -141,7 +143,7 @@ impl Admin {
     ) -> Result<Payload, Failure> {
         if principal.kind() == PrincipalKind::Reflex && draft.kind == kubernetes::PROPOSE {
             let call = AdminCall::new(AdminOperation::CreateProposal, draft.payload.clone());
-            interaction.set_action_type(kgents_exchange::ActionType::Admin(call.operation));
+            interaction.set_action_type(call.operation.route().kind.clone());
             return self
                 .governance()?
                 .perform(interaction, principal, &call)
@@ -153,7 +155,7 @@ impl Admin {
                 kubernetes::Operation::decode(&draft.kind, payload.unwrap_or_default())
         {
             let operation = operation
-                .map_err(|why| Failure::new(kgents_types::FailureKind::InvalidParams, why))?;
+                .map_err(|error| Failure::new(FailureKind::InvalidParams, error_chain(&error)))?;
             let agent = draft.target.as_deref().unwrap_or_default();
             return self
                 .act_in_kubernetes(interaction, principal, agent, &operation)
@@ -171,7 +173,7 @@ impl Admin {
             caller: principal.svid().to_owned(),
             subject: interaction.context().processing.subject.clone(),
         };
-        let mut lineage = interaction.context().lineage.clone();
+        let mut lineage = interaction.context().caller.lineage.clone();
         if lineage.is_empty() {
             lineage = lineage.steering(self.audience(principal, draft.target.as_deref())?);
         }
@@ -360,15 +362,7 @@ impl Admin {
             .map(|agent| PolicyRequest::new(Action::List, Resource::Agent(agent)))
             .collect();
         let decisions = self.evaluate_all(principal, &requests)?;
-        // The audit record names a permitting policy, if there is one.
-        interaction.set_decision(
-            decisions
-                .iter()
-                .find(|judgement| judgement.allowed)
-                .or_else(|| decisions.first())
-                .cloned()
-                .or_else(|| Some(PolicyDecision::none())),
-        );
+        interaction.set_decision(Some(audited_decision(&decisions)));
         let visible_agents = agents
             .into_iter()
             .zip(&decisions)

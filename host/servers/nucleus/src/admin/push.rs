@@ -109,7 +109,12 @@ impl Admin {
         let done = self
             .forward_with_failover(interaction, principal, &call)
             .await?;
-        let name = interaction.context().agent.as_deref().unwrap_or_default();
+        let name = interaction
+            .context()
+            .action
+            .agent
+            .as_deref()
+            .unwrap_or_default();
         let Some(agent) = self.catalog.directory().agent(name).cloned() else {
             return Ok(done);
         };

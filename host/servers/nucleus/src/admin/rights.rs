@@ -16,6 +16,15 @@ use std::sync::Arc;
 /// The number of accounts that are checked, to bound the cost of the report.
 const ACCOUNTS_MAX: usize = 256;
 
+/// The decision that the audit record of a listing names: a permitting one, if there is one.
+pub(super) fn audited_decision(decisions: &[PolicyDecision]) -> PolicyDecision {
+    let permitting = decisions.iter().find(|decision| decision.allowed);
+    permitting
+        .or(decisions.first())
+        .cloned()
+        .unwrap_or_else(PolicyDecision::none)
+}
+
 impl Admin {
     /// Reports the agents that the caller may see, which of them it may call, and its other permitted
     /// actions.
@@ -34,14 +43,7 @@ impl Admin {
             })
             .collect();
         let decisions = self.evaluate_all(principal, &requests)?;
-        interaction.set_decision(
-            decisions
-                .iter()
-                .find(|judgement| judgement.allowed)
-                .or_else(|| decisions.first())
-                .cloned()
-                .or_else(|| Some(PolicyDecision::none())),
-        );
+        interaction.set_decision(Some(audited_decision(&decisions)));
         let allowed =
             |judgement: Option<&PolicyDecision>| judgement.is_some_and(|decision| decision.allowed);
         let shown: Vec<_> = agents

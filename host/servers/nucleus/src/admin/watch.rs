@@ -190,8 +190,7 @@ impl Admin {
             self.services.identity.check_api_key(id, now_ms).ok()?;
         }
         let owner = self.services.push.who(watched)?;
-        let user = kgents_ports::principal::removal_id(owner.svid());
-        self.services.identity.check_user(&user).ok()?;
+        self.services.identity.check_user(&owner).ok()?;
         Some(owner)
     }
 

@@ -36,11 +36,11 @@ pub struct BuiltinAgents {
 
 /// Identifies the message that a reply belongs to.
 #[derive(Clone, Copy)]
-pub struct ReplyTo<'alternative> {
+pub struct ReplyTo<'a> {
     /// The ID of the audit event, which is also the reply's message ID.
-    pub event: &'alternative str,
+    pub event: &'a str,
     /// The caller's message.
-    pub message: &'alternative Message,
+    pub message: &'a Message,
 }
 
 /// The result of an operation.
@@ -169,15 +169,15 @@ impl BuiltinAgents {
     ) -> Result<Payload, Failure> {
         let mut scored = scored.iter();
         let candidates = listings.into_iter().filter_map(|listing| {
-            let one = scored.find(|one| one.agent.name == listing.name)?;
+            let found = scored.find(|found| found.agent.name == listing.name)?;
             Some(Candidate {
                 listing,
-                cluster: one.agent.cluster.to_string(),
-                is_copy: one.is_copy,
-                routed: one.routed,
-                alone: one.alone,
-                cosine: one.cosine,
-                coverage: one.coverage,
+                cluster: found.agent.cluster.to_string(),
+                is_copy: found.is_copy,
+                routed: found.routed,
+                alone: found.alone,
+                cosine: found.cosine,
+                coverage: found.coverage,
             })
         });
         let reply = self.agents.list_matches(&candidates.collect::<Vec<_>>());

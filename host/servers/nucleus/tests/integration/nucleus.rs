@@ -10,6 +10,7 @@ use kgents_identity::Grant;
 use kgents_nucleus::{Nucleus, Settings};
 use kgents_ports::clock::{Clock, SystemClock};
 use kgents_registry::Entry;
+use kgents_types::caller::{CallerId, PrincipalKind};
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 use kgents_upstream::dial::{Allow, Rule, Timeouts};
 use std::path::{Path, PathBuf};
@@ -98,7 +99,7 @@ async fn send_message(
     text: &str,
 ) -> Result<Payload, Failure> {
     let grant = Grant {
-        path: format!("/users/{principal}"),
+        subject: CallerId::new("mesh.local", PrincipalKind::User, principal).unwrap(),
         audience: "mesh.local".into(),
         ttl: Duration::from_secs(60),
     };

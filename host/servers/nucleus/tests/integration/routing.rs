@@ -25,6 +25,7 @@ use kgents_registry::{Embedder, EncodeError, Entry, Registry, Remote};
 use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_routing::pipeline::history_record::{IneligibleReason, RouteRecord};
 use kgents_routing::pipeline::{HistoryConfig, Parts, Routed, Routing, method_name};
+use kgents_routing::route_cache::SharedError;
 use kgents_routing::route_cache::{Encode, QuantizedVector, RouteCache, Shared, SharedCounts};
 use kgents_types::{FailureKind, FeedbackDraft, Payload, Verdict};
 use std::path::{Path, PathBuf};
@@ -1538,7 +1539,7 @@ impl Shared for Forging {
         *self.value.lock().unwrap() = Some(value.to_string().into_bytes());
     }
 
-    fn clear(&self) -> Result<(), &'static str> {
+    fn clear(&self) -> Result<(), SharedError> {
         *self.value.lock().unwrap() = None;
         Ok(())
     }

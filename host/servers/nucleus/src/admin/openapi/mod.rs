@@ -31,11 +31,22 @@ pub(crate) fn served() -> Payload {
     SERVED.clone()
 }
 
+/// Returns all operations, in the order of the document.
+fn all_operations() -> impl Iterator<Item = Operation> {
+    let groups = [
+        operations::cards(),
+        table::operations(),
+        operations::inference(),
+        operations::webhooks_and_probes(),
+    ];
+    groups.into_iter().flatten()
+}
+
 /// Builds the OpenAPI document.
 pub fn document() -> Value {
     let mut schemas = Schemas::new();
     let mut paths = Map::new();
-    for operation in operations::all() {
+    for operation in all_operations() {
         let described = operation.describe(&mut schemas);
         let path = paths.entry(operation.path).or_insert_with(|| json!({}));
         if let Some(methods) = path.as_object_mut() {

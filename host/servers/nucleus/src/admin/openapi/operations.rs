@@ -1,4 +1,4 @@
-//! The operations of the REST API: those of the table, and those that other specifications define.
+//! Describes an operation of the REST API, and lists those that other specifications define.
 
 use kgents_admin::api::{Empty, SchemaSource};
 use kgents_codecs::{ErrorBody, ingress};
@@ -59,18 +59,7 @@ pub(super) enum Access {
     Secret,
 }
 
-/// Returns all operations, in the order of the document.
-pub(super) fn all() -> impl Iterator<Item = Operation> {
-    let groups = [
-        cards(),
-        super::table::operations(),
-        inference(),
-        webhooks_and_probes(),
-    ];
-    groups.into_iter().flatten()
-}
-
-fn cards() -> Vec<Operation> {
+pub(super) fn cards() -> Vec<Operation> {
     vec![
         get("/.well-known/agent-card.json", "GetMeshCard")
             .summary("Get the mesh's agent card")
@@ -109,7 +98,7 @@ fn cards() -> Vec<Operation> {
     ]
 }
 
-fn inference() -> Vec<Operation> {
+pub(super) fn inference() -> Vec<Operation> {
     use InferenceApi as I;
     let base = |api: I, path, summary, response| Operation {
         error: Body::External("ModelError"),
@@ -154,7 +143,7 @@ fn inference() -> Vec<Operation> {
 }
 
 /// Webhooks and health probes.
-fn webhooks_and_probes() -> Vec<Operation> {
+pub(super) fn webhooks_and_probes() -> Vec<Operation> {
     vec![
         operation("POST", "/v1/notifications/{secret}", "Notify")
             .summary(

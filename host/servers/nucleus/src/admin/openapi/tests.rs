@@ -1,6 +1,6 @@
 //! Checks the OpenAPI document against the request decoder and itself.
 
-use super::{Schemas, document, operations};
+use super::{Schemas, all_operations, document};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method};
 use kgents_codecs::ingress::{HEALTH_PATH, READY_PATH};
@@ -90,7 +90,7 @@ fn operation_ids_match_the_audit_trail_and_query_parameters_are_accepted() {
         ("EmitPheromone", r#"{"type":"A"}"#),
         ("GiveFeedback", r#"{"decision":"a","verdict":"right"}"#),
     ];
-    for operation in operations::all() {
+    for operation in all_operations() {
         let body = bodies.iter().find(|(id, _)| *id == operation.id);
         let is_probe = [HEALTH_PATH, READY_PATH].contains(&operation.path);
         if is_probe || (operation.request.is_some() && body.is_none()) {
@@ -130,7 +130,7 @@ fn the_table_names_only_actions_that_exist() {
 #[test]
 fn references_resolve_and_schema_names_are_unique() {
     let mut schemas = Schemas::new();
-    for operation in operations::all() {
+    for operation in all_operations() {
         let has_parameter = operation.path.contains('{');
         assert_eq!(
             has_parameter,

@@ -160,7 +160,7 @@ impl Admin {
         let mut call = AdminCall::new(AdminOperation::ExplainRequest, None);
         call.query.extend(id.map(|id| ("id".to_owned(), id)));
         // The event keeps the decision that allowed the message.
-        let decision = interaction.context().judgement.clone();
+        let decision = interaction.context().decision.judgement.clone();
         let why = self
             .governance()?
             .perform(interaction, principal, &call)

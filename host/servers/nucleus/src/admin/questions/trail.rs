@@ -5,6 +5,7 @@ use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_engine::deciders::agents::{Event, EventOutcome, EventQuery, Events, Facts};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::audit::Reason;
 use kgents_types::{Failure, FailureKind};
 
 /// Limit of each field of an event. A sidecar writes its own events, and 2,000 of them must fit
@@ -61,8 +62,8 @@ fn reveals_nothing(event: &AgentAuditEvent) -> bool {
         FailureKind::TimedOut,
         FailureKind::Agent,
     ];
-    let reason = event.spec.decision.reason.as_deref();
-    reason.is_none_or(|reason| told.iter().any(|kind| kind.code() == reason))
+    let reason = event.spec.decision.reason.as_ref();
+    reason.is_none_or(|reason| matches!(reason, Reason::Failure(kind) if told.contains(kind)))
 }
 
 fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
@@ -83,8 +84,8 @@ fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
         timestamp: field(&event.spec.timestamp),
         caller: field(caller),
         is_own: svid == principal.svid(),
-        kind: field(&action.kind),
-        method: field(&action.method),
+        kind: field(action.kind.as_str()),
+        method: field(action.method.as_str()),
         target: field(&action.target),
         detail: detail.map(field),
         has_approval: action.approval.is_some(),
@@ -93,7 +94,10 @@ fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
             DecisionOutcome::Denied => EventOutcome::Denied,
             DecisionOutcome::Failed => EventOutcome::Failed,
         },
-        reason: decision.reason.as_deref().map(field),
+        reason: decision
+            .reason
+            .as_ref()
+            .map(|reason| field(reason.as_str())),
         policy: field(&decision.policy),
         latency_ms: decision.latency_ms,
         model: inference.map(|inference| field(&inference.model)),

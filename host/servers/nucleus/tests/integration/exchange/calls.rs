@@ -4,6 +4,7 @@ use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
 use kgents_exchange::InboundCall;
 use kgents_ports::Action;
+use kgents_types::audit::{ActionType, RoutingMethod};
 use kgents_types::{Failure, FailureKind, Operation};
 
 #[tokio::test]
@@ -19,7 +20,7 @@ async fn an_allowed_call_reserves_first_and_settles_on_its_usage() {
     assert!(matches!(records[0], Record::Intent(_)) && records.len() == 2);
     assert_eq!(records[0].event(), records[1].event());
     let event = world.ended(DecisionOutcome::Allowed, None).await;
-    assert_eq!(event.spec.action.kind, "INVOKE");
+    assert_eq!(event.spec.action.kind, ActionType::Invoke);
     assert_eq!(event.spec.action.target, "helper");
     assert_eq!(event.spec.agent.svid, "spiffe://mesh.local/users/ada");
     assert_eq!(event.spec.decision.policy, "all");
@@ -37,7 +38,7 @@ async fn a_query_is_routed_to_the_matching_agent() {
     assert_eq!(reply.head.method.as_deref(), Some("search"));
     once(reply).unwrap();
     let event = world.ended(DecisionOutcome::Allowed, None).await;
-    assert_eq!(event.spec.routing.unwrap().method, "search");
+    assert_eq!(event.spec.routing.unwrap().method, RoutingMethod::Search);
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use super::world::*;
 use kgents_audit::DecisionOutcome;
 use kgents_codecs::Card;
 use kgents_ports::Action;
+use kgents_types::audit::ActionType;
 use kgents_types::{FailureKind, FeedbackDraft, Operation, Verdict};
 use serde_json::Value;
 
@@ -67,7 +68,7 @@ async fn feedback_is_given_listed_undone_and_audited() {
     let teach_actions: Vec<(&str, &str)> = outcomes
         .iter()
         .map(|event| &event.spec.action)
-        .filter(|action| action.kind == "TEACH")
+        .filter(|action| action.kind == ActionType::Teach)
         .map(|action| (action.method.as_str(), action.target.as_str()))
         .collect();
     assert_eq!(

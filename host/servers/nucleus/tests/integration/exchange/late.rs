@@ -39,7 +39,7 @@ async fn assert_task_survives(world: &World, answer: oneshot::Sender<Payload>) {
     let event = world.outcomes().remove(1).spec;
     let actual = (
         &*event.agent.name,
-        &*event.action.kind,
+        event.action.kind.as_str(),
         &*event.action.target,
     );
     assert_eq!(actual, ("ada", "NOTIFY", "helper"));

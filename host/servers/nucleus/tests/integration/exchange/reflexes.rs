@@ -225,7 +225,7 @@ async fn an_emit_action_is_audited_under_the_reflexs_identity() {
     let event = world.ended(DecisionOutcome::Allowed, None).await;
     assert_eq!(event.spec.agent.svid, "spiffe://mesh.local/reflexes/warner");
     assert_eq!(
-        (&*event.spec.action.kind, &*event.spec.agent.name),
+        (event.spec.action.kind.as_str(), &*event.spec.agent.name),
         ("EMIT", "warner")
     );
     let status = Operation::DescribeReflex {
@@ -252,7 +252,7 @@ async fn a_call_action_does_not_wait_for_the_response() {
     world.tick(2);
     let event = world.ended(DecisionOutcome::Allowed, None).await;
     assert_eq!(
-        (&*event.spec.action.kind, &*event.spec.action.target),
+        (event.spec.action.kind.as_str(), &*event.spec.action.target),
         ("INVOKE", "helper")
     );
     assert_eq!(world.mesh().spent, 7);

@@ -34,6 +34,7 @@ use kgents_registry::{Embedder, Entry, Registry};
 use kgents_routing::pipeline;
 use kgents_routing::pipeline::Routing;
 use kgents_routing::route_cache::RouteCache;
+use kgents_types::audit::Reason;
 use kgents_types::{Call, Failure, Message, Operation, Payload, RouteCall, Target, TaskCall};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -312,7 +313,11 @@ impl World {
     pub async fn ended(&self, outcome: DecisionOutcome, reason: Option<&str>) -> AgentAuditEvent {
         let event = self.outcome().await;
         assert_eq!(event.spec.decision.outcome, outcome, "{event:?}");
-        assert_eq!(event.spec.decision.reason.as_deref(), reason, "{event:?}");
+        assert_eq!(
+            event.spec.decision.reason,
+            reason.map(Reason::from),
+            "{event:?}"
+        );
         self.is_quiet();
         event
     }
