@@ -10,6 +10,7 @@
 
 mod agents;
 mod ci_cache;
+mod conventions;
 mod decide;
 mod deciders;
 mod guarantees;
