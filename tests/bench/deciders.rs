@@ -323,7 +323,7 @@ impl Results {
                 &suite::UNUSED_VARIABLES,
                 &only,
             );
-            let remote = HttpRemote::new(app.url()).map_err(anyhow::Error::msg)?;
+            let remote = HttpRemote::new(app.url())?;
             let set = policy
                 .clone()
                 .with_remote(Arc::new(remote))

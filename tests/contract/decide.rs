@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use kgents_decide_wire::{from_json, to_json};
 use kgents_engine::deciders::{health, pheromone, policy, router};
-use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig, LoadError, Remote};
+use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig, LoadError, Remote, RemoteError};
 use kgents_tests::{App, Client, Runtime, components, root, suite};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -336,12 +336,16 @@ impl Remote for TestTransport {
         &self.1
     }
 
-    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError> {
         let body = body.unwrap_or_default();
         let answer = self.0.request("POST", path).body(body).send();
         match answer.status {
             200 => Ok(answer.body),
-            status => Err(format!("{status}: {}", answer.text())),
+            code => Err(RemoteError::Status {
+                code,
+                reason: "error",
+                message: answer.text().to_string(),
+            }),
         }
     }
 }
@@ -369,7 +373,7 @@ impl Remote for Recorder {
         "http://decide.example"
     }
 
-    fn ask(&self, _: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+    fn ask(&self, _: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError> {
         let request = serde_json::from_slice(&body.unwrap()).unwrap();
         self.1.lock().unwrap().push(request);
         Ok(self.0.into())

@@ -415,6 +415,33 @@ fn loaded(text: &str) -> PolicySet {
     DECIDERS.policy.load(&[source(text)]).unwrap()
 }
 
+#[test]
+fn a_policy_file_is_split_into_statements_with_their_scopes() {
+    let text = "permit (principal, action, resource);\n\
+        forbid (principal is Agent in Group::\"g\", // why\n\
+        action == Action::\"invoke\", resource == Agent::\"a\");";
+    let statements = DECIDERS.policy.split(&[source(text)]).unwrap();
+    assert_eq!(statements.len(), 2);
+    let forbid = &statements[1];
+    assert_eq!(forbid.source, "test.cedar");
+    assert_eq!(
+        forbid.text,
+        "@id(\"test#2\") forbid (principal is Agent in Group::\"g\", \n\
+         action == Action::\"invoke\", resource == Agent::\"a\");"
+    );
+    assert_eq!(forbid.actions, ["invoke"]);
+    for (constraint, id, group) in [
+        (&forbid.principal, None, Some("g")),
+        (&forbid.resource, Some("a"), None),
+    ] {
+        assert_eq!(constraint.entity_type, Some(policy::EntityType::Agent));
+        assert_eq!(constraint.id.as_deref(), id);
+        assert_eq!(constraint.group.as_deref(), group);
+    }
+    let unfinished = DECIDERS.policy.split(&[source("forbid (")]);
+    assert!(matches!(unfinished, Err(LoadError::Problems(_))));
+}
+
 fn invoke(set: &PolicySet, agent: &str) -> policy::Verdict {
     let subject = policy::Subject {
         kind: policy::Kind::User,

@@ -127,7 +127,7 @@ fn the_policy_decider_loads_evaluates_lints_and_formats_the_deepest_policies() {
     for text in deepest_policies() {
         let sources = [source(&text)];
         let request = evaluate(&text);
-        DECIDERS.policy.format(&text).expect(&text).expect(&text);
+        DECIDERS.policy.format(&text).expect(&text);
         DECIDERS.policy.lint(&sources, &mesh).expect(&text);
         DECIDERS.policy.tool_rules(&sources).expect(&text);
         let Ok(set) = DECIDERS.policy.load(&sources) else {

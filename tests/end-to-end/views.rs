@@ -516,4 +516,9 @@ fn the_console_passes_the_linter_and_the_type_checker() {
         "tests/clients",
     ]));
     run_ok(tool("tsc").args(["--project", "host/data-plane/listener/console"]));
+    run_ok(
+        Command::new(node::program(&folder))
+            .current_dir(root())
+            .arg("host/data-plane/listener/console/display.test.mjs"),
+    );
 }

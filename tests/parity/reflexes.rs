@@ -6,11 +6,11 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use kgents_engine::Remote;
 use kgents_engine::reflexes::{
     Cause, Entry, Moment, Pheromone, Reflex, ReflexConfig, ReflexEngine, RemoteReflex, Request,
     Stimulus, Value, call,
 };
+use kgents_engine::{Remote, RemoteError};
 use kgents_tests::http::Client;
 use kgents_tests::{Agent, App, Mesh, Runtime, Setup, binary, root, until};
 
@@ -193,14 +193,18 @@ impl Remote for TestTransport {
         &self.1
     }
 
-    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, RemoteError> {
         let answer = match body {
             Some(body) => self.0.request("POST", path).body(body).send(),
             None => self.0.get(path),
         };
         match answer.status {
             200 => Ok(answer.body),
-            status => Err(format!("{status}: {}", answer.text())),
+            code => Err(RemoteError::Status {
+                code,
+                reason: "error",
+                message: answer.text().to_string(),
+            }),
         }
     }
 }

@@ -181,6 +181,6 @@ impl TrailWriter {
 
 /// Marks a call as denied.
 pub fn deny(spec: &mut Spec) {
-    (spec.decision.outcome, spec.decision.reason) =
-        (DecisionOutcome::Denied, Some("DENIED".to_owned()));
+    spec.decision.outcome = DecisionOutcome::Denied;
+    spec.decision.reason = Some("DENIED".into());
 }

@@ -45,7 +45,8 @@ impl TestReport {
                     b"testcase" => {
                         let value = tag.try_get_attribute("name")?.map(|name| name.value);
                         name = String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
-                        (output, has_failed) = (String::new(), false);
+                        output = String::new();
+                        has_failed = false;
                     }
                     b"failure" | b"error" => {
                         has_failed = true;

@@ -124,7 +124,7 @@ impl Mesh {
 
     fn warn(&self, intensity: f64) -> Result<()> {
         let grant = Grant {
-            path: "/users/ada".into(),
+            subject: "spiffe://mesh.local/users/ada".parse()?,
             audience: "mesh.local".into(),
             ttl: Duration::from_secs(60),
         };

@@ -79,7 +79,7 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
     write(&mesh, ("mesh", &spec("{tokens: 1000}")), &ada, json!(1000));
     assert!(spend(&ada, 1000));
     let refused = client(&mesh, 1).say("/agents/parrot", "hello").text();
-    assert_has(&refused, "`users/ada_40example.com` has 0 tokens available");
+    assert_has(&refused, "`users/ada@example.com` has 0 tokens available");
     assert_has(&refused, "limit is 1000 tokens: raise `perUser`");
     assert!(spend(&mesh.client_of("newcomer"), 7));
 

@@ -75,7 +75,7 @@ fn a_grant_counts_at_once_is_audited_and_survives_a_crash() {
     let line = "access grant --user ada@acme.example --agent shop --tools refund --approval";
     assert_has(
         run(&mesh, line),
-        "no API key has the user ada_40acme.example yet",
+        "no API key has the user ada@acme.example yet",
     );
     assert_has(
         run(&mesh, "access show --user ada@acme.example"),

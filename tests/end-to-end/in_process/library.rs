@@ -6,6 +6,7 @@ use kgents_identity::{Authority, Grant};
 use kgents_mesh::Error;
 use kgents_ports::clock::Clock as _;
 use kgents_tests::{Agent, Client, Mesh, Setup, keep_state_in_folder, until};
+use kgents_types::caller::{CallerId, PrincipalKind};
 
 use super::{TestClock, config};
 
@@ -18,7 +19,12 @@ fn token(mesh: &Mesh, clock: &TestClock) -> String {
     let state = kgents_storage_backend::State::of(&mesh.data()).unwrap();
     let authority = Authority::open(state.documents().folder("identity"), "mesh.local").unwrap();
     let grant = Grant {
-        path: format!("/users/{}", kgents_tests::mesh::OPERATOR),
+        subject: CallerId::new(
+            "mesh.local",
+            PrincipalKind::User,
+            kgents_tests::mesh::OPERATOR,
+        )
+        .unwrap(),
         audience: "mesh.local".to_owned(),
         ttl: HOUR,
     };
