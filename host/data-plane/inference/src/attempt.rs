@@ -281,9 +281,13 @@ impl Attempt<'_> {
             return fault;
         }
         let url = bare_url(&provider.url);
-        let detail = (fault.failure.detail.take()).map_or(url.clone(), |it| format!("{url}: {it}"));
-        fault.failure =
-            (fault.failure).with_detail(&fault::mask(&detail, &self.progress.secrets.all));
+        let detail = match fault.failure.detail.take() {
+            Some(detail) => format!("{url}: {detail}"),
+            None => url,
+        };
+        fault.failure = fault
+            .failure
+            .with_detail(&fault::mask(&detail, &self.progress.secrets.all));
         kgents_upstream::log_failure(&provider.name, &fault.failure);
         fault
     }
@@ -366,11 +370,11 @@ impl Attempt<'_> {
     fn not_json(&self, body: &[u8]) -> Fault {
         let mut fault = self.invalid("sent a response that is not JSON");
         let said = fault::mask(&excerpt(body), &self.progress.secrets.all);
-        fault.failure = (fault
+        fault.failure = fault
             .failure
             .caused_by(Cause::WrongProtocol)
-            .with_detail(&said))
-        .hint("check its `url`, which often ends in `/v1`");
+            .with_detail(&said)
+            .hint("check its `url`, which often ends in `/v1`");
         fault
     }
 

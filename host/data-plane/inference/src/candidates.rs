@@ -93,9 +93,12 @@ pub(crate) fn candidates(
         }
     }
     admitted.sort_by_cached_key(|candidate: &Candidate| {
-        let bound = request.references.iter().filter(|it| it.prefers_issuer);
+        let bound = request
+            .references
+            .iter()
+            .filter(|reference| reference.prefers_issuer);
         bound
-            .filter(|it| candidate.foreign_ids.contains(&it.id))
+            .filter(|reference| candidate.foreign_ids.contains(&reference.id))
             .count()
     });
     match refusal {
@@ -132,7 +135,11 @@ fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
     } = &offer.target;
     let mut stored = Stored::default();
     let mut has_unsized = false;
-    for reference in request.references.iter().filter(|it| !it.has_content) {
+    for reference in request
+        .references
+        .iter()
+        .filter(|reference| !reference.has_content)
+    {
         match offer.owned.get(&reference.id).copied().flatten() {
             Some(tokens) if reference.path == "previous_response_id" => stored.continued = tokens,
             Some(tokens) => stored.other = stored.other.saturating_add(tokens),

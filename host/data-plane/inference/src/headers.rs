@@ -84,7 +84,7 @@ pub(crate) fn sessions(
 #[error("`{header}`: {failure}")]
 pub(crate) struct MissingValue {
     header: String,
-    failure: Failure,
+    failure: Box<Failure>,
 }
 
 /// Adds all other headers but the key's. Returns the operator's values, which may be secrets.
@@ -112,7 +112,7 @@ pub(crate) fn add(
             stored_header(&Credentials::Header(header.clone())).map_err(|failure| {
                 MissingValue {
                     header: header.name.clone(),
-                    failure,
+                    failure: Box::new(failure),
                 }
             })?;
         let text = String::from_utf8_lossy(value.as_bytes()).into_owned();

@@ -36,13 +36,16 @@ pub(crate) fn decide<'a>(
     let with_regions = |name: &'a String| (name, regions(&catalog.targets(name)));
     let models: Vec<_> = names.into_iter().map(with_regions).collect();
     let requests = models.iter().flat_map(|(name, regions)| {
-        (regions.iter()).map(move |region| PolicyRequest::for_model(name, region.as_deref()))
+        regions
+            .iter()
+            .map(move |region| PolicyRequest::for_model(name, region.as_deref()))
     });
     let requests: Vec<_> = requests.collect();
     let mut decisions = exchange.evaluate_all(principal, &requests)?.into_iter();
     let best = models.iter().map(|(_, regions)| {
         let own = decisions.by_ref().take(regions.len());
-        (own.min_by_key(|decision| !decision.allowed)).unwrap_or_else(PolicyDecision::none)
+        own.min_by_key(|decision| !decision.allowed)
+            .unwrap_or_else(PolicyDecision::none)
     });
     Ok(best.collect())
 }
@@ -64,7 +67,7 @@ impl Listing<'_> {
         let all = self.models(is_anthropic, &mut missing).await;
         interaction.set_missing(missing);
         let decisions = decide(self.catalog, interaction.exchange(), principal, all.keys())?;
-        interaction.set_decision(decisions.iter().find(|one| one.allowed).cloned());
+        interaction.set_decision(decisions.iter().find(|decision| decision.allowed).cloned());
         let allowed = all
             .iter()
             .zip(&decisions)

@@ -204,7 +204,8 @@ impl Meter {
         };
         let mut usage = self.reported;
         if usage.input == 0 {
-            (usage.input, usage.cached) = (guess.input, guess.cached);
+            usage.input = guess.input;
+            usage.cached = guess.cached;
         }
         // A stream's first usage cannot have the results of its tools.
         if bound.estimate.is_some() && !is_reported {

@@ -91,7 +91,8 @@ impl Precedent {
             let scale = ratio(damped(seen.reported), damped(seen.counted));
             known = (shared * ratio(seen.reported, seen.counted)) as u64;
             fresh = ((counted as f64 - shared) * scale.clamp(1.0 / SCALE_MAX, SCALE_MAX)) as u64;
-            (is_recent, misses_left) = (now - seen.at < CACHED_FOR, seen.misses_left);
+            is_recent = now - seen.at < CACHED_FOR;
+            misses_left = seen.misses_left;
         }
         // A continued response already has the instructions and tools that the request repeats.
         let earlier = known.max(stored.continued);

@@ -46,7 +46,7 @@ pub(crate) fn find(
     principal
 }
 
-/// The request in which an agent gave `origin` this new `contextId`. Sidecars do not know record.
+/// The request in which an agent gave `origin` this new `contextId`. Sidecars do not know it.
 fn first_request(
     catalog: &dyn Catalog,
     role: Role,

@@ -11,10 +11,13 @@ use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_types::{Call, Failure, FailureKind};
 
 use super::declared;
+use super::follow_up::continue_task;
 use crate::request_path::response::reauthorize::Credential;
+use kgents_ports::Catalog;
+use kgents_ports::clock::Clock;
 use kgents_ports::delegation::{
-    Account, Amount, CAP_HEADER, End, Ended, Hop, Invalid, OpenCall, PROOF_TTL_MS, Role, Token,
-    UserToken,
+    Account, Amount, CAP_HEADER, Delegation, End, Ended, Hop, Invalid, OpenCall, PROOF_TTL_MS,
+    Role, Settings, Token, UserToken,
 };
 use kgents_ports::principal::{Declarations, OriginCheck, Principal};
 use kgents_types::caller::PrincipalKind;
@@ -64,9 +67,17 @@ impl Exchange {
             let token = credential.token.as_deref();
             hop.user_token = token.map(|token| UserToken(token.into()));
         }
-        let sent = credential.peer.as_ref().and_then(|it| it.hop.as_ref());
+        let sent = credential.peer.as_ref().and_then(|peer| peer.hop.as_ref());
         presented.has_own_references = matches!(sent, Some(Ok(sent)) if sent.has_own_references);
-        self.continue_task(principal, call, &mut hop, &mut presented);
+        continue_task(
+            &self.delegation,
+            &*self.router,
+            &*self.catalog,
+            principal,
+            call,
+            &mut hop,
+            &mut presented,
+        );
         (hop, presented)
     }
 
@@ -86,7 +97,10 @@ impl Exchange {
                 // Boxed, so that it does not enlarge every call's future.
                 match Box::pin(self.open_call(token, principal)).await {
                     Ok(parent) => presented.parent = Some(parent),
-                    Err((invalid, known)) => (presented.invalid, ended) = (Some(invalid), known),
+                    Err((invalid, known)) => {
+                        presented.invalid = Some(invalid);
+                        ended = known;
+                    }
                 }
             }
             Err(invalid) => presented.invalid = Some(invalid),
@@ -95,7 +109,8 @@ impl Exchange {
             return (parent.next_hop(), presented);
         }
         let forwarded = credential.peer.as_ref().and_then(|peer| peer.hop.clone());
-        let forwarded = forwarded.map(|hop| self.recognise(Hop::clone(&*hop?)));
+        let forwarded =
+            forwarded.map(|hop| recognise(&self.delegation, &*self.clock, Hop::clone(&*hop?)));
         let mut hop = match forwarded {
             Some(Ok(mut hop)) if !hop.callers.is_empty() => {
                 presented.invalid = hop.invalid.take();
@@ -114,11 +129,13 @@ impl Exchange {
         if let Some(token) = presented.token {
             let ended = ended.or_else(|| self.delegation.calls.ended(token).map(Box::new));
             if presented.invalid == Some(Invalid::Ended) {
-                hop.depth = hop.depth.max(ended.as_ref().map_or(0, |it| it.depth) + 1);
+                hop.depth = hop
+                    .depth
+                    .max(ended.as_ref().map_or(0, |ended| ended.depth) + 1);
             }
             presented.inherited = ended
                 .as_ref()
-                .map(|it| it.declarations.clone())
+                .map(|ended| ended.declarations.clone())
                 .unwrap_or_default();
             presented.ended = ended;
         }
@@ -185,109 +202,109 @@ impl Exchange {
         self.delegation.calls.close_as(call.token, end);
         Err(Invalid::Ended)
     }
+}
 
-    /// Adds what only this nucleus knows to a chain from a sidecar, and checks the age of its proof.
-    fn recognise(&self, mut hop: Hop) -> Result<Hop, Invalid> {
-        let (Some(proven_ms), Some(origin)) = (hop.proven_ms, hop.origin()) else {
-            return Ok(hop);
-        };
-        let age_ms = self.clock.now_ms().saturating_sub(proven_ms);
-        if self.delegation.role != Role::Nucleus {
-            return (age_ms <= PROOF_TTL_MS)
-                .then_some(hop)
-                .ok_or(Invalid::Ended);
-        }
-        let tickets = hop.tickets.iter().rev();
-        let mut known = tickets.filter_map(|ticket| self.delegation.calls.get(*ticket));
-        let known = known.find(|call| {
-            call.hop.request == hop.request && hop.callers.starts_with(&call.hop.callers)
+/// Adds what only this nucleus knows to a chain from a sidecar, and checks the age of its proof.
+fn recognise(delegation: &Delegation, clock: &dyn Clock, mut hop: Hop) -> Result<Hop, Invalid> {
+    let (Some(proven_ms), Some(origin)) = (hop.proven_ms, hop.origin()) else {
+        return Ok(hop);
+    };
+    let age_ms = clock.now_ms().saturating_sub(proven_ms);
+    if delegation.role != Role::Nucleus {
+        return (age_ms <= PROOF_TTL_MS)
+            .then_some(hop)
+            .ok_or(Invalid::Ended);
+    }
+    let tickets = hop.tickets.iter().rev();
+    let mut known = tickets.filter_map(|ticket| delegation.calls.get(*ticket));
+    let known = known
+        .find(|call| call.hop.request == hop.request && hop.callers.starts_with(&call.hop.callers));
+    let is_current =
+        age_ms <= PROOF_TTL_MS || known.is_some() || origin.kind() == PrincipalKind::Agent;
+    if !is_current || age_ms > delegation.settings.age_ms_max {
+        return Err(Invalid::Ended);
+    }
+    hop.user_token = known.and_then(|call| call.user_token());
+    Ok(hop)
+}
+
+/// Adds the enforcement that the caller's card asks for, and the caps of the mesh and the call.
+pub(crate) fn constrain(
+    settings: &Settings,
+    catalog: &dyn Catalog,
+    hop: &mut Hop,
+    principal: &Principal,
+    call: &Call,
+) -> Result<(), Failure> {
+    if principal.kind() == PrincipalKind::Agent && !hop.is_enforced {
+        let directory = catalog.directory();
+        let card = directory.agent(principal.agent_name());
+        hop.is_enforced = card.is_some_and(|agent| {
+            enforces_delegation(&agent.card.labels) && principal.serves(agent)
         });
-        let is_current =
-            age_ms <= PROOF_TTL_MS || known.is_some() || origin.kind() == PrincipalKind::Agent;
-        if !is_current || age_ms > self.delegation.settings.age_ms_max {
-            return Err(Invalid::Ended);
-        }
-        hop.user_token = known.and_then(|call| call.user_token());
-        Ok(hop)
     }
-
-    /// Adds the enforcement that the caller's card asks for, and the caps of the mesh and the call.
-    pub(crate) fn constrain(
-        &self,
-        hop: &mut Hop,
-        principal: &Principal,
-        call: &Call,
-    ) -> Result<(), Failure> {
-        if principal.kind() == PrincipalKind::Agent && !hop.is_enforced {
-            let directory = self.catalog.directory();
-            let card = directory.agent(principal.agent_name());
-            hop.is_enforced = card.is_some_and(|agent| {
-                enforces_delegation(&agent.card.labels) && principal.serves(agent)
-            });
-        }
-        let own = declared::header(call, CAP_HEADER).map(Amount::parse);
-        let of_mesh = self.delegation.settings.cap;
-        let is_new_here = hop.account.is_none() || principal.home_cluster().is_some();
-        for cap in of_mesh
-            .filter(|_| is_new_here)
-            .into_iter()
-            .chain(own.transpose()?)
-        {
-            // A client that sends its cap with every message would otherwise nest an account each time.
-            if let Some(outer) = &hop.account {
-                if cap.covers(outer.left().unspent) {
-                    continue;
-                }
-                if outer.records().len() >= CAPS_MAX {
-                    let message = format!("this request has lowered its cap {CAPS_MAX} times");
-                    let failure = Failure::new(FailureKind::InvalidParams, message);
-                    return Err(
-                        failure.hint(format!("send `{CAP_HEADER}` only with its first message"))
-                    );
-                }
+    let own = declared::header(call, CAP_HEADER).map(Amount::parse);
+    let of_mesh = settings.cap;
+    let is_new_here = hop.account.is_none() || principal.home_cluster().is_some();
+    for cap in of_mesh
+        .filter(|_| is_new_here)
+        .into_iter()
+        .chain(own.transpose()?)
+    {
+        // A client that sends its cap with every message would otherwise nest an account each time.
+        if let Some(outer) = &hop.account {
+            if cap.covers(outer.left().unspent) {
+                continue;
             }
-            hop.account = Some(Account::new(cap, hop.account.take()));
+            if outer.records().len() >= CAPS_MAX {
+                let message = format!("this request has lowered its cap {CAPS_MAX} times");
+                let failure = Failure::new(FailureKind::InvalidParams, message);
+                return Err(
+                    failure.hint(format!("send `{CAP_HEADER}` only with its first message"))
+                );
+            }
         }
-        Ok(())
+        hop.account = Some(Account::new(cap, hop.account.take()));
     }
+    Ok(())
+}
 
-    /// The caller, on behalf of the earlier callers of `hop`.
-    pub(crate) fn acting(&self, principal: Principal, hop: &Hop) -> Principal {
-        let check = match self.delegation.role {
-            Role::Outbound => OriginCheck::Elsewhere,
-            _ if self.delegation.settings.is_enforced || hop.is_enforced => OriginCheck::Always,
-            _ => OriginCheck::IfLabelled,
-        };
-        principal.acting_for(&hop.callers, check)
-    }
+/// The caller, on behalf of the earlier callers of `hop`.
+pub(crate) fn acting(delegation: &Delegation, principal: Principal, hop: &Hop) -> Principal {
+    let check = match delegation.role {
+        Role::Outbound => OriginCheck::Elsewhere,
+        _ if delegation.settings.is_enforced || hop.is_enforced => OriginCheck::Always,
+        _ => OriginCheck::IfLabelled,
+    };
+    principal.acting_for(&hop.callers, check)
+}
 
-    /// Completes the hop with its caller and event, and keeps it for the rest of the call.
-    pub(crate) fn join(
-        &self,
-        context: &mut AuditContext,
-        (mut hop, caller): (Hop, Principal),
-        presented: Presented,
-    ) {
-        // The sender's event may have a receipt after its name.
-        let event = match &context.caller.event {
-            Some(event) => event.split('.').next().unwrap_or_default().into(),
-            None => context.event.clone(),
-        };
-        hop.traceparent = Some(context.trace.traceparent());
-        context.trace.hop = Some(Arc::new(hop.made_by(caller, event)));
-        if self.delegation.role == Role::Outbound {
-            // The nucleus needs it if the call is relayed. It cannot know the restrictions of a sidecar's
-            // ended call, so the call declares them in its headers.
-            let end = presented
-                .ended
-                .as_ref()
-                .map(|it| it.end)
-                .filter(|_| !presented.needs_nucleus);
-            context.trace.token = presented.token.map(|token| match end {
-                Some(end) if !token.flags().is_from_nucleus => token.relayed(end == End::Finished),
-                _ => token,
-            });
-        }
-        context.caller.presented = presented;
+/// Completes the hop with its caller and event, and keeps it for the rest of the call.
+pub(crate) fn join(
+    role: Role,
+    context: &mut AuditContext,
+    (mut hop, caller): (Hop, Principal),
+    presented: Presented,
+) {
+    // The sender's event may have a receipt after its name.
+    let event = match &context.caller.event {
+        Some(event) => event.split('.').next().unwrap_or_default().into(),
+        None => context.event.clone(),
+    };
+    hop.traceparent = Some(context.trace.traceparent());
+    context.trace.hop = Some(Arc::new(hop.made_by(caller, event)));
+    if role == Role::Outbound {
+        // The nucleus needs it if the call is relayed. It cannot know the restrictions of a sidecar's
+        // ended call, so the call declares them in its headers.
+        let end = presented
+            .ended
+            .as_ref()
+            .map(|ended| ended.end)
+            .filter(|_| !presented.needs_nucleus);
+        context.trace.token = presented.token.map(|token| match end {
+            Some(end) if !token.flags().is_from_nucleus => token.relayed(end == End::Finished),
+            _ => token,
+        });
     }
+    context.caller.presented = presented;
 }

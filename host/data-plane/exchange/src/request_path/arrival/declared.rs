@@ -1,12 +1,13 @@
 //! Records the data class, purpose and subject that requests and cards declare.
 
 use crate::request_path::operation_facts::input;
-use crate::request_path::{AuditContext, Exchange};
+use crate::request_path::{AuditContext, ControlPlane};
 use kgents_audit::Processing;
 use kgents_codecs::card::declarations::{
     DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_RULE, is_subject,
 };
 use kgents_directory::Agent;
+use kgents_ports::Audit;
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER, is_label};
 
@@ -51,60 +52,60 @@ pub(crate) fn purpose(call: &Call) -> Option<String> {
         .map(str::to_owned)
 }
 
-impl Exchange {
-    /// Records that the request is sent to `agent`, with its data class, purpose and regions.
-    pub(crate) fn note_sent(
-        &self,
-        processing: &mut Processing,
-        principal: &Principal,
-        agent: &Agent,
-    ) {
-        let home = principal.home_cluster();
-        let label = |name| agent.card.labels.get(name).cloned();
-        *processing = Processing {
-            data_class: processing
-                .data_class
-                .take()
-                .or_else(|| label(DATA_CLASS_LABEL)),
-            purpose: processing.purpose.take().or_else(|| label(PURPOSE_LABEL)),
-            from_region: home.map_or(&self.region, |home| &home.region).clone(),
-            to_region: if agent.is_remote() {
-                &agent.region
-            } else {
-                &self.region
-            }
-            .clone(),
-            to_cluster: agent.is_remote().then(|| agent.cluster.to_string()),
-            sent: true,
-            tokens: None,
-            ..std::mem::take(processing)
-        };
-    }
-
-    /// Pseudonymizes the event with the data subject's key. A sidecar has no such keys, so it
-    /// records no hash of the input.
-    pub(crate) async fn note_subject(
-        &self,
-        audit_context: &mut AuditContext,
-        subject: &str,
-        call: &Call,
-    ) -> Result<(), Failure> {
-        audit_context.action.input_hash = self.audit.input_hash(&[]);
-        if let Some(subjects) = self.control.subjects().cloned() {
-            let subject = subject.trim().to_owned();
-            let key = kgents_ports::blocking(move || {
-                subjects.get_or_create(&subject).map_err(|error| {
-                    tracing::error!(%error, "cannot open the key of a data subject");
-                    Failure::new(
-                        FailureKind::Unavailable,
-                        "cannot open the key of the data subject",
-                    )
-                })
-            });
-            let key = key.await?;
-            audit_context.processing.subject = Some(key.pseudonym());
-            audit_context.action.input_hash = key.input_hash(input(&call.operation));
+/// Records that the request is sent to `agent`, with its data class, purpose and regions.
+/// `region` is that of this cluster.
+pub(crate) fn note_sent(
+    region: &Option<String>,
+    processing: &mut Processing,
+    principal: &Principal,
+    agent: &Agent,
+) {
+    let home = principal.home_cluster();
+    let label = |name| agent.card.labels.get(name).cloned();
+    *processing = Processing {
+        data_class: processing
+            .data_class
+            .take()
+            .or_else(|| label(DATA_CLASS_LABEL)),
+        purpose: processing.purpose.take().or_else(|| label(PURPOSE_LABEL)),
+        from_region: home.map_or(region, |home| &home.region).clone(),
+        to_region: if agent.is_remote() {
+            &agent.region
+        } else {
+            region
         }
-        Ok(())
+        .clone(),
+        to_cluster: agent.is_remote().then(|| agent.cluster.to_string()),
+        sent: true,
+        tokens: None,
+        ..std::mem::take(processing)
+    };
+}
+
+/// Pseudonymizes the event with the data subject's key. A sidecar has no such keys, so it
+/// records no hash of the input.
+pub(crate) async fn note_subject(
+    audit: &dyn Audit,
+    control: &dyn ControlPlane,
+    audit_context: &mut AuditContext,
+    subject: &str,
+    call: &Call,
+) -> Result<(), Failure> {
+    audit_context.action.input_hash = audit.input_hash(&[]);
+    if let Some(subjects) = control.subjects().cloned() {
+        let subject = subject.trim().to_owned();
+        let key = kgents_ports::blocking(move || {
+            subjects.get_or_create(&subject).map_err(|error| {
+                tracing::error!(%error, "cannot open the key of a data subject");
+                Failure::new(
+                    FailureKind::Unavailable,
+                    "cannot open the key of the data subject",
+                )
+            })
+        });
+        let key = key.await?;
+        audit_context.processing.subject = Some(key.pseudonym());
+        audit_context.action.input_hash = key.input_hash(input(&call.operation));
     }
+    Ok(())
 }

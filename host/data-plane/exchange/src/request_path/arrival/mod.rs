@@ -152,7 +152,8 @@ impl Exchange {
             return Box::pin(self.refuse_at_rate(Some(principal), call, failure)).await;
         }
         let (mut hop, mut presented) = self.find_chain(&principal, &credential, call).await;
-        let (caller, declaring) = self.inherit(principal, call, &mut presented);
+        let (caller, declaring) =
+            follow_up::inherit(self.delegation.role, principal, call, &mut presented);
         let call = declaring.as_deref().unwrap_or(call);
         let caller = conversation::find(
             &*self.catalog,
@@ -162,26 +163,39 @@ impl Exchange {
             &mut hop,
             presented.conversation.as_deref(),
         );
-        let constrained = self.constrain(&mut hop, &caller, call);
-        let principal = self.acting(caller.clone(), &hop);
+        let constrained = chain::constrain(
+            &self.delegation.settings,
+            &*self.catalog,
+            &mut hop,
+            &caller,
+            call,
+        );
+        let principal = chain::acting(&self.delegation, caller.clone(), &hop);
         hop.has_own_references = self.delegation.role == Role::Outbound
             && owner::has_own_references(&*self.catalog, &principal, call);
         let mut interaction = self.begin(&principal, call, &hop);
         interaction.context.caller.lineage = lineage;
         interaction.context.caller.event = caller_event;
-        self.join(&mut interaction.context, (hop, caller), presented);
+        chain::join(
+            self.delegation.role,
+            &mut interaction.context,
+            (hop, caller),
+            presented,
+        );
         log_authenticated(&interaction.context, &principal, &credential);
         let mut ready = self
             .check_arrival(&mut interaction, credential, call)
             .and(constrained);
         let span = interaction.context.log_span();
         if let Some(subject) = principal.subject() {
-            ready = ready.and(
-                self.note_subject(&mut interaction.context, subject, call)
-                    .await,
-            );
+            let context = &mut interaction.context;
+            let noting =
+                declared::note_subject(&*self.audit, &*self.control, context, subject, call);
+            ready = ready.and(noting.await);
         }
         if let Err(failure) = ready {
+            let code = failure.kind.code();
+            tracing::debug!(event = %interaction.context.event, code, "refused a call before admission");
             return interaction.finish(Err(failure)).await;
         }
         if let Operation::Infer(request) = &call.operation

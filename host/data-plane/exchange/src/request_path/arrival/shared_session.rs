@@ -59,7 +59,9 @@ impl SessionPatterns {
             if patterns.len() >= PATTERNS_MAX && !patterns.contains_key(&key) {
                 patterns.extract_if(|_, _| true).next();
             }
-            let pattern = (patterns.entry(key)).or_insert(Pattern::OneChain(token, Vec::new()));
+            let pattern = patterns
+                .entry(key)
+                .or_insert(Pattern::OneChain(token, Vec::new()));
             let own = Arc::downgrade(&session.state);
             if let Pattern::OneChain(first, sessions) = pattern {
                 if *first == token {
@@ -91,7 +93,7 @@ impl Exchange {
 
     /// Notes a later POST in a session. Another header shows that the client sets it per message.
     pub fn note_session_used(&self, session: &AgentSession) {
-        let is_other = |it: Opening| Some(it.chain) != session.token.map(Token::text);
+        let is_other = |opening: Opening| Some(opening.chain) != session.token.map(Token::text);
         if session.state.opening().is_some_and(is_other) && session.state.clear_suspicion() {
             self.0.session_patterns.0.send_modify(|_| ());
         }
@@ -117,7 +119,9 @@ impl Exchange {
         let patterns = &self.0.session_patterns;
         let opened = session.state.opening();
         let opened = session.token.zip(opened);
-        let Some((token, opening)) = opened.filter(|(token, it)| token.text() == it.chain) else {
+        let Some((token, opening)) =
+            opened.filter(|(token, opening)| token.text() == opening.chain)
+        else {
             return false;
         };
         let calls = &self.delegation.calls;
@@ -127,11 +131,16 @@ impl Exchange {
             if !opening.is_suspect {
                 return false;
             }
-            own = (calls.all().into_iter()).find(|call| call.hop.tickets.last() == Some(&token));
+            own = calls
+                .all()
+                .into_iter()
+                .find(|call| call.hop.tickets.last() == Some(&token));
         }
         let Some(own) = own else {
             // The session outlives its request, so the agent's next one is suspect too.
-            (patterns.0).send_if_modified(|patterns| patterns.remove(&session.key()).is_some());
+            patterns
+                .0
+                .send_if_modified(|patterns| patterns.remove(&session.key()).is_some());
             return false;
         };
         if !opening.is_suspect {
@@ -143,7 +152,12 @@ impl Exchange {
             return false;
         }
         let mut changes = patterns.0.subscribe();
-        let cleared = changes.wait_for(|_| session.state.opening().is_none_or(|it| !it.is_suspect));
+        let cleared = changes.wait_for(|_| {
+            session
+                .state
+                .opening()
+                .is_none_or(|opening| !opening.is_suspect)
+        });
         tokio::time::timeout(WAIT, cleared).await.is_err()
     }
 

@@ -5,6 +5,8 @@
 //! event. All attempts share one trace id and one deadline.
 
 use super::agent_call::AgentCall;
+use crate::request_path::arrival::chain::join;
+use crate::request_path::arrival::declared::note_subject;
 use crate::request_path::{AuditContext, Done, Exchange, Interaction};
 use kgents_directory::{Agent, Status};
 use kgents_ports::principal::Principal;
@@ -68,8 +70,14 @@ impl Exchange {
             );
             *interaction = next;
             if let Some(subject) = principal.subject() {
-                self.note_subject(&mut interaction.context, subject, call)
-                    .await?;
+                note_subject(
+                    &*self.audit,
+                    &*self.control,
+                    &mut interaction.context,
+                    subject,
+                    call,
+                )
+                .await?;
             }
             route.agent = Some(Arc::clone(&twin));
             self.decided(interaction, principal, &message.text, &route);
@@ -140,7 +148,12 @@ impl Exchange {
             .clone_from(&failed.action.push_config);
         let mut next = Interaction::begin(self, context);
         if let Some(again) = failed.trace.hop.as_ref().and_then(|hop| hop.again()) {
-            self.join(&mut next.context, again, failed.caller.presented.clone());
+            join(
+                self.delegation.role,
+                &mut next.context,
+                again,
+                failed.caller.presented.clone(),
+            );
         }
         next.reauthorization = attempt.reauthorization.clone();
         next

@@ -6,6 +6,7 @@ mod failover;
 mod follow_up;
 
 use crate::request_path::admission::items::note_item;
+use crate::request_path::arrival::declared::{note_sent, note_subject};
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::tasks::subscription::check_task_not_finished;
 use crate::request_path::{Admission, Done, Exchange, Interaction};
@@ -72,7 +73,12 @@ impl Exchange {
             grant.consume(&*self.clock).await?;
         }
         if let Some(message) = message_of(call).filter(|_| agent.is_builtin()) {
-            self.note_sent(&mut interaction.context.processing, principal, agent);
+            note_sent(
+                &self.region,
+                &mut interaction.context.processing,
+                principal,
+                agent,
+            );
             let done = self
                 .control
                 .builtin(self, interaction, principal, &agent.name, message, call)
@@ -155,10 +161,21 @@ impl Exchange {
             .get(kgents_codecs::card::declarations::SUBJECT_LABEL)
             .filter(|_| principal.subject().is_none())
         {
-            self.note_subject(&mut interaction.context, subject, call)
-                .await?;
+            note_subject(
+                &*self.audit,
+                &*self.control,
+                &mut interaction.context,
+                subject,
+                call,
+            )
+            .await?;
         }
-        self.note_sent(&mut interaction.context.processing, principal, agent);
+        note_sent(
+            &self.region,
+            &mut interaction.context.processing,
+            principal,
+            agent,
+        );
         let conversation = self.conversation_of(agent, &call.operation);
         let conversation = conversation.as_deref();
         let mut affinity = self.affinity(principal, agent, &call.operation, conversation);

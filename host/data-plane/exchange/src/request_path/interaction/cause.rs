@@ -22,14 +22,18 @@ const TEXT_POINTERS: [&str; 4] = [
 
 impl Interaction {
     pub(super) fn note_failure(&mut self, failure: &Failure) {
-        let name = |fact| failure.find_fact(fact).map(|it| clip(it, NAME_CHARS_MAX));
+        let name = |fact| {
+            failure
+                .find_fact(fact)
+                .map(|value| clip(value, NAME_CHARS_MAX))
+        };
         // A denial by the callee's side has an action too, but this side's policies allowed the call.
         let denial = self
             .context
             .decision
             .judgement
             .as_ref()
-            .filter(|it| !it.allowed);
+            .filter(|decision| !decision.allowed);
         let hidden = self.context.decision.is_hidden.then(|| "list".to_owned());
         let provider = failure.provider_error.as_ref();
         let status = failure.find_fact(AGENT_STATUS);

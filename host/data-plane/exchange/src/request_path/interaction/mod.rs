@@ -284,7 +284,10 @@ impl Interaction {
             .context
             .outcome(&self.exchange.cluster, outcome, reason);
         event.spec.decision.cause = self.cause.take();
-        (self.exchange.0.group_lists).shorten(&mut event, self.context.timing.began_ms);
+        self.exchange
+            .0
+            .group_lists
+            .shorten(&mut event, self.context.timing.began_ms);
         self.traced = self
             .context
             .timing

@@ -32,7 +32,7 @@ impl Interaction {
                 .decision
                 .judgement
                 .as_ref()
-                .is_some_and(|it| !it.allowed);
+                .is_some_and(|decision| !decision.allowed);
         if is_refusal
             && context
                 .caller
@@ -63,7 +63,7 @@ impl Interaction {
             directory.agent(name).is_some_and(|agent| {
                 let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
                 let decisions = self.exchange.evaluate_all(principal, &[request]);
-                decisions.is_ok_and(|all| all.iter().any(|it| it.allowed))
+                decisions.is_ok_and(|all| all.iter().any(|decision| decision.allowed))
             })
         };
         let names = directory.agents().map(|agent| agent.name.as_str());

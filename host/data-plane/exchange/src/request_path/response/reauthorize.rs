@@ -137,7 +137,10 @@ impl Reauthorization {
             exchange: exchange.clone(),
             principal: principal.clone(),
             is_endless,
-            stoppable: (context.trace.hop.clone())
+            stoppable: context
+                .trace
+                .hop
+                .clone()
                 .filter(|_| matches!(context.action.kind, ActionType::Invoke | ActionType::Infer)),
             credential,
             opened_ms,

@@ -287,7 +287,9 @@ impl Relay {
         recorded: Result<LogPosition, Failure>,
         last: Option<Result<Payload, Failure>>,
     ) {
-        (self.ended, self.recorded, self.last) = (true, Some(recorded), last);
+        self.ended = true;
+        self.recorded = Some(recorded);
+        self.last = last;
         // Closes the upstream connection.
         self.events = stream::empty().boxed();
     }
