@@ -320,7 +320,13 @@ impl Proposals {
         message: String,
     ) -> Result<Arc<Proposal>, Failure> {
         let event = self.world.record(&proposal, by).await?;
-        tracing::debug!(proposal = proposal.id, target = %proposal.target, phase = ?proposal.phase, event, "proposal took a step");
+        tracing::debug!(
+            proposal = proposal.id,
+            resource = %proposal.target,
+            phase = ?proposal.phase,
+            event,
+            "proposal took a step"
+        );
         proposal.steps.push(Step {
             at_ms: self.world.now_ms(),
             phase: proposal.phase,

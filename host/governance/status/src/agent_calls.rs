@@ -11,8 +11,6 @@ use crate::model::{AgentCalls, BUCKETS_PER_OCTAVE, FailedCall};
 
 /// The window moves in these steps. Each agent has its own slots, so they are few.
 const SLOT_MS: u64 = 30_000;
-/// The one failure that is an agent's own, but has no `fault`.
-
 impl AgentCalls {
     /// Whether at least five calls, and four in five, have failed, the latest as a failed task. Such a
     /// task is no fault and ejects no agent, but some agents report each of their errors that way.
@@ -54,6 +52,7 @@ impl CallCounter {
             .agents
             .entry(event.spec.action.target.clone())
             .or_default();
+        // This is the one failure that is an agent's own, but has no `fault`.
         let failed_task = decision
             .reason
             .as_ref()

@@ -251,7 +251,8 @@ mod tests {
             let spec = &mut event.spec;
             (spec.action.kind, spec.action.tool) = (kind.into(), Some("refund".to_owned()));
             spec.action.approval = approval.map(str::to_owned);
-            (spec.decision.outcome, spec.decision.reason) = (outcome, Some(reason.to_owned()));
+            spec.decision.outcome = outcome;
+            spec.decision.reason = Some(Reason::from(reason));
             let found = request(&event, "c", &mut LongLists::default()).unwrap();
             assert_eq!(
                 (found.was_allowed, found.was_held),
