@@ -12,7 +12,7 @@ pub async fn run(level: Option<LogLevel>, context: &Context) -> Result<Exit, Fai
         Some(level) => mesh.call::<SetLogLevel>("", &LogSettings { level }).await?,
         None => mesh.call::<GetLogLevel>("", &()).await?,
     };
-    context.output.show(&settings, |settings| {
+    context.output.show(&settings, |_| {
         format!("the log level is {}", settings.level)
     });
     Ok(Exit::Done)

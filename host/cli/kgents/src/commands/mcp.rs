@@ -264,7 +264,8 @@ impl<'a> StdioProxy<'a> {
         let mut events = Events::default();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| error_chain(&error))?;
-            for event in events.push(frame.data_ref().map_or(&[], |data| data))? {
+            let completed = events.push(frame.data_ref().map_or(&[], |data| data));
+            for event in completed.map_err(|error| error.to_string())? {
                 self.write_message(&event).await;
             }
         }

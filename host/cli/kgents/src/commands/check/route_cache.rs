@@ -10,7 +10,7 @@ use super::files::Folder;
 pub fn shared(folder: &Folder) -> Option<Finding> {
     let server = folder.config.mesh.decisions.shared.as_ref()?.get();
     let opened = Redis::new(server).map_err(|error| error_chain(&error));
-    let probe = opened.and_then(|redis| redis.check().map_err(str::to_owned));
+    let probe = opened.and_then(|redis| redis.check().map_err(|error| error.to_string()));
     Some(to_finding(server, probe))
 }
 
