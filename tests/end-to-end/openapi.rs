@@ -203,6 +203,8 @@ fn audit(tour: &mut Tour) {
     tour.get(&format!("/v1/audit/events/{event}/tree"));
     tour.get(&format!("/v1/why?id={event}"));
     tour.post("/v1/stats/rebuild", json!({}));
+    tour.get("/v1/log-level");
+    tour.post("/v1/log-level", json!({ "level": "default" }));
     tour.get("/v1/stats?by=caller,agent&series=true");
     tour.get("/v1/calls?limit=5");
     tour.get(&format!("/v1/audit/calls?events={event}"));

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::{Disk, read_all, write_atomically};
 use crate::error::{Damage, Error, Failure};
-use crate::note::{Head, NoteSigner, VerifierKey};
+use crate::note::{Head, NoteError, NoteSigner, VerifierKey};
 
 /// File of the log's first key, in the log's folder.
 pub const VERIFIER_FILE: &str = "vkey";
@@ -36,22 +36,22 @@ pub struct Rotation {
 
 impl Rotation {
     /// Verifies that `old` and its successor have signed `note`.
-    pub fn open(old: &VerifierKey, note: &str) -> Result<Self, &'static str> {
+    pub fn open(old: &VerifierKey, note: &str) -> Result<Self, NoteError> {
         let lines: Vec<&str> = old.open(note.as_bytes())?.splitn(5, '\n').collect();
         let [PURPOSE, named, new, expired, head] = lines[..] else {
-            return Err("not a key rotation");
+            return Err(NoteError::NotARotation);
         };
         let new = VerifierKey::parse(new)?;
         new.open(note.as_bytes())?;
         if named != old.to_string() || new.name() != old.name() {
-            return Err("it replaces another key");
+            return Err(NoteError::OtherRotation);
         }
         Ok(Self {
             old: old.clone(),
             new,
             head: Head::parse(head)?,
             note: note.to_owned(),
-            expired: expired.parse().map_err(|_| "not a key rotation")?,
+            expired: expired.parse().map_err(|_| NoteError::NotARotation)?,
         })
     }
 }
@@ -107,7 +107,7 @@ impl Keyring {
     }
 
     /// Verifies a head.
-    pub fn open_head(&self, note: &[u8]) -> Result<Head, &'static str> {
+    pub fn open_head(&self, note: &[u8]) -> Result<Head, NoteError> {
         let mut rotations = self.rotations.iter();
         let retired = rotations.find_map(|it| Some((it.old.open(note).ok()?, it.head.size)));
         let Some((text, size_max)) = retired else {
@@ -116,7 +116,7 @@ impl Keyring {
         let head = Head::parse(text)?;
         let is_fork = |it: &Rotation| it.head.size == head.size && it.head.root != head.root;
         if head.size > size_max || self.rotations.iter().any(is_fork) {
-            Err("signed by a retired key")
+            Err(NoteError::RetiredKey)
         } else {
             Ok(head)
         }
@@ -140,10 +140,10 @@ impl Keyring {
         format!("{ROTATION_PREFIX}{number}")
     }
 
-    fn push(&mut self, note: &str) -> Result<(), &'static str> {
+    fn push(&mut self, note: &str) -> Result<(), NoteError> {
         let rotation = Rotation::open(&self.current, note)?;
         if (self.rotations.last()).is_some_and(|last| last.head.size > rotation.head.size) {
-            return Err("it precedes the previous rotation");
+            return Err(NoteError::Malformed("it precedes the previous rotation"));
         }
         self.current = rotation.new.clone();
         self.rotations.push(rotation);

@@ -102,7 +102,7 @@ pub use keys::Keys;
 pub use kgents_types::audit::{ActionType, Method, Reason, RoutingMethod};
 pub use log::Log;
 pub use merkle::to_hex;
-pub use note::{Head, VerifierKey};
+pub use note::{Head, NoteError, VerifierKey};
 pub use position::Position;
 pub use record::needs_escaping;
 pub use record::{Intent, Outcome, Record};

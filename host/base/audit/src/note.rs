@@ -12,6 +12,32 @@ use serde::Serialize;
 
 use crate::merkle::Hash;
 
+/// Why a signed note, or the key that should verify it, was not accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoteError {
+    /// The note or its head has this fault in its format.
+    #[error("{0}")]
+    Malformed(&'static str),
+    /// The verifier key has this fault in its format.
+    #[error("{0}")]
+    InvalidKey(&'static str),
+    /// The note has no signature of the key.
+    #[error("not signed by this key")]
+    OtherKey,
+    /// The key's signature does not match the note.
+    #[error("invalid signature")]
+    InvalidSignature,
+    /// The key had been replaced when the log reached the head's size.
+    #[error("signed by a retired key")]
+    RetiredKey,
+    /// The note is valid, but has another purpose.
+    #[error("not a key rotation")]
+    NotARotation,
+    /// The rotation is of another key.
+    #[error("it replaces another key")]
+    OtherRotation,
+}
+
 /// Maximum size of a note. A head is about 250 bytes; the rest is room for cosignatures.
 pub const NOTE_BYTES_MAX: usize = 64 * 1024;
 
@@ -56,25 +82,31 @@ impl Head {
     }
 
     /// Parses a checkpoint's text, ignoring unknown extension lines.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let text = text.strip_suffix('\n').ok_or("missing final newline")?;
+    pub fn parse(text: &str) -> Result<Self, NoteError> {
+        let text = text
+            .strip_suffix('\n')
+            .ok_or(NoteError::Malformed("missing final newline"))?;
         let mut lines = text.split('\n');
         let origin = lines.next().filter(|origin| !origin.is_empty());
-        let origin = origin.ok_or("missing origin")?;
-        let digits = lines.next().ok_or("missing size")?;
+        let origin = origin.ok_or(NoteError::Malformed("missing origin"))?;
+        let digits = lines.next().ok_or(NoteError::Malformed("missing size"))?;
         // Require the canonical form: no sign and no leading zero.
         if digits.starts_with('+') || (digits.len() > 1 && digits.starts_with('0')) {
-            return Err("size is not a number");
+            return Err(NoteError::Malformed("size is not a number"));
         }
-        let size = digits.parse().map_err(|_| "size is not a number")?;
-        let root = lines.next().ok_or("missing root hash")?;
+        let size = digits
+            .parse()
+            .map_err(|_| NoteError::Malformed("size is not a number"))?;
+        let root = lines
+            .next()
+            .ok_or(NoteError::Malformed("missing root hash"))?;
         let root = BASE64.decode(root).ok();
         let root = root.and_then(|bytes| Hash::try_from(bytes).ok());
-        let root = root.ok_or("root is not a base64 SHA-256 hash")?;
+        let root = root.ok_or(NoteError::Malformed("root is not a base64 SHA-256 hash"))?;
         let mut signed_at = None;
         for line in lines {
             if line.is_empty() {
-                return Err("empty extension line");
+                return Err(NoteError::Malformed("empty extension line"));
             }
             if let Some(at) = line.strip_prefix(SIGNED_AT) {
                 signed_at = Some(at.to_owned());
@@ -98,25 +130,35 @@ pub struct VerifierKey {
 
 impl VerifierKey {
     /// Parses `<name>+<8 hex digits>+<base64 of type and key>`.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, NoteError> {
         let mut parts = text.trim_end_matches('\n').splitn(3, '+');
         let (Some(name), Some(id), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err("expected a verifier key of the form <name>+<id>+<key>");
+            return Err(NoteError::InvalidKey(
+                "expected a verifier key of the form <name>+<id>+<key>",
+            ));
         };
         if !is_name(name) {
-            return Err("key name is empty or contains whitespace or `+`");
+            return Err(NoteError::InvalidKey(
+                "key name is empty or contains whitespace or `+`",
+            ));
         }
-        let key = BASE64.decode(key).map_err(|_| "key is not valid base64")?;
+        let key = BASE64
+            .decode(key)
+            .map_err(|_| NoteError::InvalidKey("key is not valid base64"))?;
         let Some((&ED25519_TYPE, public)) = key.split_first() else {
-            return Err("not an Ed25519 key");
+            return Err(NoteError::InvalidKey("not an Ed25519 key"));
         };
-        let public = public.try_into().map_err(|_| "key is not 32 bytes long")?;
+        let public = public
+            .try_into()
+            .map_err(|_| NoteError::InvalidKey("key is not 32 bytes long"))?;
         let parsed = Self {
             name: name.to_owned(),
             public,
         };
         if id.len() != 8 || u32::from_str_radix(id, 16) != Ok(parsed.id()) {
-            return Err("key id does not match the name and key");
+            return Err(NoteError::InvalidKey(
+                "key id does not match the name and key",
+            ));
         }
         Ok(parsed)
     }
@@ -140,15 +182,15 @@ impl VerifierKey {
     }
 
     /// Verifies that this key signed `note`, and returns the note's text.
-    pub fn open<'a>(&self, note: &'a [u8]) -> Result<&'a str, &'static str> {
+    pub fn open<'a>(&self, note: &'a [u8]) -> Result<&'a str, NoteError> {
         let (text, signatures) = parse_note(note)?;
         let is_by_this_key =
             |signature: &&Signature<'_>| signature.name == self.name && signature.id == self.id();
         let signature = signatures.iter().find(is_by_this_key);
-        let signature = signature.ok_or("not signed by this key")?;
+        let signature = signature.ok_or(NoteError::OtherKey)?;
         UnparsedPublicKey::new(&ED25519, &self.public)
             .verify(text.as_bytes(), &signature.bytes)
-            .map_err(|_| "invalid signature")?;
+            .map_err(|_| NoteError::InvalidSignature)?;
         Ok(text)
     }
 }
@@ -207,23 +249,29 @@ struct Signature<'a> {
 }
 
 /// A note's text and its signatures, not yet verified.
-fn parse_note(note: &[u8]) -> Result<(&str, Vec<Signature<'_>>), &'static str> {
+fn parse_note(note: &[u8]) -> Result<(&str, Vec<Signature<'_>>), NoteError> {
     if note.len() > NOTE_BYTES_MAX {
-        return Err("note is too long");
+        return Err(NoteError::Malformed("note is too long"));
     }
-    let note = std::str::from_utf8(note).map_err(|_| "note is not valid UTF-8")?;
+    let note =
+        std::str::from_utf8(note).map_err(|_| NoteError::Malformed("note is not valid UTF-8"))?;
     if note.bytes().any(|byte| byte < 0x20 && byte != b'\n') {
-        return Err("note contains control characters");
+        return Err(NoteError::Malformed("note contains control characters"));
     }
     // Split at the last blank line, since the text may contain blank lines too.
-    let (text, lines) = note.rsplit_once("\n\n").ok_or("note has no signatures")?;
+    let (text, lines) = note
+        .rsplit_once("\n\n")
+        .ok_or(NoteError::Malformed("note has no signatures"))?;
     let text = note.get(..=text.len()).unwrap_or_default();
     let lines = lines
         .strip_suffix('\n')
-        .ok_or("note is missing its final newline")?;
+        .ok_or(NoteError::Malformed("note is missing its final newline"))?;
     let signatures = lines.split('\n').map(parse_signature);
     let signatures = signatures.collect::<Option<Vec<_>>>();
-    Ok((text, signatures.ok_or("malformed signature line")?))
+    Ok((
+        text,
+        signatures.ok_or(NoteError::Malformed("malformed signature line"))?,
+    ))
 }
 
 fn parse_signature(line: &str) -> Option<Signature<'_>> {
@@ -304,7 +352,9 @@ mod tests {
     #[test]
     fn a_changed_text_name_or_key_does_not_verify() {
         let key = VerifierKey::parse(PETER).unwrap();
-        let check = |note: String, expected| assert_eq!(key.open(note.as_bytes()), Err(expected));
+        let check = |note: String, expected: &str| {
+            assert_eq!(key.open(note.as_bytes()).unwrap_err().to_string(), expected);
+        };
         let note = format!("{TEXT}\n{PETER_LINE}");
         check(note.replace("think", "thank"), "invalid signature");
         check(note.replace("— Peter", "— Paul"), "not signed by this key");

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use kgents_types::caller::{CallerId, CallerRef, escape_name, is_segment};
+use kgents_ports::principal::Principal;
+use kgents_types::caller::{CallerId, escape_name, is_segment};
 use parking_lot::RwLock;
 
 /// Bounds the memory to about 20 MB. Later users are not remembered.
@@ -15,8 +16,8 @@ pub struct Addresses(RwLock<BTreeMap<String, Vec<String>>>);
 
 impl Addresses {
     /// Remembers a user's addresses, unless it has some already.
-    pub(crate) fn note(&self, user: CallerRef<'_>, addresses: impl FnOnce() -> Vec<String>) {
-        let svid = user.as_str();
+    pub(crate) fn note(&self, user: &Principal, addresses: impl FnOnce() -> Vec<String>) {
+        let svid = user.svid();
         let is_needless = |all: &BTreeMap<_, _>| all.len() >= USERS_MAX || all.contains_key(svid);
         if is_needless(&self.0.read()) {
             return;

@@ -27,10 +27,10 @@ impl<T> KeyIdentity<T> {
     fn check_removals(&self, principal: &Principal, token: &str) -> Result<(), Failure> {
         let removed = &self.keys.removed_users;
         let issued_ms = || (self.issued_ms)(token);
-        if principal.has_oauth_token()
-            && let Some(user) = principal.id()
-        {
-            self.keys.addresses.note(user, || (self.addresses)(token));
+        if principal.has_oauth_token() {
+            self.keys
+                .addresses
+                .note(principal, || (self.addresses)(token));
         }
         removed.check(principal.svid(), issued_ms)?;
         if !principal.has_oauth_token() || removed.is_empty() {

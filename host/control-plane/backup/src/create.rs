@@ -127,7 +127,7 @@ pub fn back_up(backup: Backup<'_>, output: impl Write) -> Result<Contents, Error
 /// Writes the header and the mesh folder.
 fn begin<W: Write>(backup: Backup<'_>, state: &State, output: W) -> Result<Writer<W>, Error> {
     let given = backup.mesh_dir.map(Path::to_owned);
-    let dir = given.or_else(|| mesh_folder::last_used(backup.data_dir));
+    let dir = given.or_else(|| mesh_folder::last_mesh_folder(backup.data_dir));
     let stored = state.database().map(transfer::stored_configuration);
     let collected = Collected::read(dir.as_deref(), stored.transpose()?.flatten().as_ref());
     let mut header = Header::new(backup.now_ms);

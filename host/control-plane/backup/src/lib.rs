@@ -35,7 +35,7 @@ pub use create::{Backup, back_up, back_up_to_file};
 pub use error::Error;
 pub use kept::KeptChanges;
 pub use marker::Marker;
-pub use mesh_folder::{MeshFolder, note_mesh_folder};
+pub use mesh_folder::{MeshFolder, last_mesh_folder, note_mesh_folder};
 pub use restore::{Plan, Restore, Target};
 pub use swap::{check_not_interrupted, finish_restore};
 pub use undone::RevertedChanges;

@@ -42,7 +42,7 @@ pub fn note_mesh_folder(data_dir: &Path, mesh_dir: Option<&Path>) -> io::Result<
 }
 
 /// The mesh folder of the last start, if it is known.
-pub(crate) fn last_used(data_dir: &Path) -> Option<PathBuf> {
+pub fn last_mesh_folder(data_dir: &Path) -> Option<PathBuf> {
     if let Found::Running(run) | Found::Stale(run) = find(data_dir) {
         return run.mesh_dir;
     }
@@ -59,7 +59,7 @@ pub(crate) fn ran_on_defaults(data_dir: &Path) -> bool {
 /// stale folder would bring revoked grants back after an export. Returns the changed files, whose
 /// earlier versions are copied to `aside`.
 pub(crate) fn update(data_dir: &Path, stored: &Snapshot, aside: &Path) -> io::Result<Vec<PathBuf>> {
-    let Some(dir) = last_used(data_dir).filter(|dir| mesh_file(dir).is_some()) else {
+    let Some(dir) = last_mesh_folder(data_dir).filter(|dir| mesh_file(dir).is_some()) else {
         return Ok(Vec::new());
     };
     let own = Snapshot::read(&dir, &MeshFile::default()).map_err(io::Error::other)?;

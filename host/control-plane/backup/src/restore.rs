@@ -228,7 +228,7 @@ fn inspect(target: Target<'_>, input: impl Read, folders: &Folders<'_>) -> Resul
     let path = target
         .mesh_dir
         .map(Path::to_owned)
-        .or_else(|| mesh_folder::last_used(target.data_dir))
+        .or_else(|| mesh_folder::last_mesh_folder(target.data_dir))
         .or_else(|| backup.header.mesh_dir.clone().map(PathBuf::from))
         .filter(|_| !files.is_empty());
     let mesh_folder = path.map(|path| MeshFolder::plan(path, files, &kept.policies_deleted));

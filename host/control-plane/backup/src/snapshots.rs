@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use kgents_config::run::is_locked;
 use tempfile::TempDir;
 
+use kgents_types::error_chain;
+
 use crate::archive::create_private_dir;
 use crate::error::{Error, cannot};
 
@@ -64,12 +66,15 @@ pub(crate) fn request(data_dir: &Path) -> Result<Snapshot, Error> {
     Err(Error::Snapshot(why))
 }
 
+/// Why the mesh could not copy its databases. The backup shows it.
+pub type CopyError = Box<dyn std::error::Error>;
+
 /// Answers pending requests: `copy` writes the databases into the folder that it gets. Also removes
 /// the copies that a killed backup left behind.
 ///
 /// # Errors
 /// If a request's folder cannot be used.
-pub fn serve(data_dir: &Path, copy: impl Fn(&Path) -> Result<(), String>) -> io::Result<()> {
+pub fn serve(data_dir: &Path, copy: impl Fn(&Path) -> Result<(), CopyError>) -> io::Result<()> {
     let requests = match fs::read_dir(data_dir.join(REQUESTS)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         requests => requests?,
@@ -89,7 +94,7 @@ pub fn serve(data_dir: &Path, copy: impl Fn(&Path) -> Result<(), String>) -> io:
         if lock.try_lock().is_ok() {
             fs::remove_dir_all(&folder)?;
         } else if fs::remove_file(request).is_ok() {
-            let why = copy(&folder).err().unwrap_or_default();
+            let why = copy(&folder).map_or_else(|error| error_chain(&*error), |()| String::new());
             let written =
                 kgents_atomic_file::write(&done, why.as_bytes(), kgents_atomic_file::PRIVATE);
             // If the disk is too full for `.done`, removing the folder makes the backup fail.
@@ -111,7 +116,7 @@ mod tests {
         std::thread::scope(|scope| {
             let asking = scope.spawn(|| request(dir.path()).err().unwrap());
             while !asking.is_finished() {
-                let _ = serve(dir.path(), |_| Err("no space".to_owned()));
+                let _ = serve(dir.path(), |_| Err("no space".into()));
             }
             assert!(asking.join().unwrap().to_string().contains("no space"));
         });

@@ -14,7 +14,7 @@ use kgents_ports::principal::Principal;
 use kgents_records::journal::Shipped;
 use kgents_types::FailureKind;
 use kgents_types::audit::{ActionType, Reason};
-use kgents_types::caller::{CallerRef, display, display_name, is_segment, is_spiffe_id};
+use kgents_types::caller::{is_segment, recorded_name};
 use kgents_types::validate::ID_BYTES_MAX;
 
 /// The maximum clock skew of a record. A sidecar that is further ahead could not use its SVID.
@@ -28,8 +28,6 @@ const OWNERS_MAX: usize = 8;
 const CANCELLED_MAX: usize = 256;
 /// Leaves room for what the journal adds.
 const RECORD_BYTES_MAX: usize = kgents_audit::record::RECORD_BYTES_MAX - 64 * 1024;
-/// The name of a caller without a SPIFFE ID.
-const UNKNOWN: &str = "unknown";
 
 /// Why a record is rejected. The message follows "record N" in the rejection event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -206,7 +204,7 @@ impl Sender<'_> {
     fn stamp(&self, event: &mut AgentAuditEvent) -> Result<(), Rejection> {
         let metadata = &mut event.metadata;
         let spec = &mut event.spec;
-        if !has_name_of(&spec.agent.name, &spec.agent.svid)
+        if spec.agent.name != recorded_name(&spec.agent.svid)
             || !metadata.caller_event.as_deref().is_none_or(is_segment)
             || spec.processing.subject.is_some()
             || spec.processing.inference.is_some()
@@ -339,45 +337,5 @@ pub(crate) fn is_served_by(owner: &TaskOwner, agent: &str) -> bool {
         owner.agent == agent
     } else {
         owner.caller == conversations_with(agent)
-    }
-}
-
-/// Whether a record's caller has the name that belongs to its SPIFFE ID. A refused peer's
-/// certificate can have an ID that is no caller's.
-fn has_name_of(name: &str, svid: &str) -> bool {
-    match CallerRef::of(svid) {
-        Some(caller) => name == caller.name(),
-        None if name == UNKNOWN && !is_spiffe_id(svid) => true,
-        None => svid.contains('/') && display_name(name) == display(svid),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_cannot_give_its_caller_another_name() {
-        for (name, svid, expected) in [
-            (
-                "ada_40example.com",
-                "spiffe://m/users/ada_40example.com",
-                true,
-            ),
-            (
-                "ada@example.com",
-                "spiffe://m/users/ada_40example.com",
-                false,
-            ),
-            ("ada", "spiffe://m/agents/own", false),
-            ("nucleus", "spiffe://m/nucleus", true),
-            ("web", "spiffe://m/ns/a/sa/web", true),
-            ("unknown", "spiffe://m/ns/a/sa/web", false),
-            ("unknown", "", true),
-            ("ada", "", false),
-            ("ada", "ada", false),
-        ] {
-            assert_eq!(has_name_of(name, svid), expected, "{name} {svid}");
-        }
     }
 }

@@ -196,8 +196,10 @@ impl Inclusion {
     /// # Errors
     /// [`Error::Unproven`].
     pub fn verify(&self, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Error> {
-        let unproven = |why: &str| Error::Unproven(format!("the proof does not hold: {why}"));
-        let key = VerifierKey::parse(&self.key).map_err(unproven)?;
+        let unproven = |why: &dyn std::fmt::Display| {
+            Error::Unproven(format!("the proof does not hold: {why}"))
+        };
+        let key = VerifierKey::parse(&self.key).map_err(|error| unproven(&error))?;
         let follow =
             |key: VerifierKey, note: &String| Rotation::open(&key, note).map_or(key, |it| it.new);
         let key = trusted.map_or(key, |trusted| {
@@ -206,7 +208,7 @@ impl Inclusion {
         let head = key
             .open(self.checkpoint.as_bytes())
             .and_then(Head::parse)
-            .map_err(unproven)?;
+            .map_err(|error| unproven(&error))?;
         let path: Option<Vec<Hash>> = self
             .path
             .iter()
@@ -223,6 +225,6 @@ impl Inclusion {
             Record::decode(self.record.as_bytes()).is_ok_and(|record| record.event() == self.event);
         (is_event && path.is_some_and(is_included))
             .then_some(key)
-            .ok_or_else(|| unproven("the checkpoint does not include this record"))
+            .ok_or_else(|| unproven(&"the checkpoint does not include this record"))
     }
 }

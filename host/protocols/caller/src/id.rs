@@ -39,6 +39,12 @@ pub fn anonymous_id(trust_domain: &str) -> String {
     format!("{SCHEME}{trust_domain}/{users}/{ANONYMOUS}")
 }
 
+/// The name under which audit events record an ID: its last segment, or `unknown` without one. The ID
+/// need not be a caller's. A refused peer's certificate can have any.
+pub fn recorded_name(id: &str) -> &str {
+    id.rsplit_once('/').map_or("unknown", |(_, name)| name)
+}
+
 /// The default budget account of the user with this Cedar ID.
 pub fn user_account(cedar_id: &str) -> SmolStr {
     format_smolstr!("{USER_ACCOUNT_PREFIX}{}", removal_id(cedar_id))
@@ -302,6 +308,19 @@ mod tests {
         ] {
             let id = format!("spiffe://mesh.local/{path}");
             assert_eq!(CallerRef::parse(&id).unwrap().namespace(), expected, "{id}");
+        }
+    }
+
+    #[test]
+    fn any_id_has_one_recorded_name() {
+        for (id, expected) in [
+            ("spiffe://m/users/ada_40example.com", "ada_40example.com"),
+            ("spiffe://m/nucleus", "nucleus"),
+            ("spiffe://m/ns/a/sa/a_40b", "a_40b"),
+            ("ada", "unknown"),
+            ("", "unknown"),
+        ] {
+            assert_eq!(recorded_name(id), expected);
         }
     }
 

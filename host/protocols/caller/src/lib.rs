@@ -26,7 +26,7 @@ pub use error::Error;
 pub use escape::{escape_name, is_escaped, is_segment, local_user, removal_id};
 pub use id::{
     ANONYMOUS, CallerId, CallerRef, USER_ACCOUNT_PREFIX, anonymous_id, is_spiffe_id, nucleus_id,
-    trust_domain_id, user_account,
+    recorded_name, trust_domain_id, user_account,
 };
 pub use kind::PrincipalKind;
 pub use typed::CallerName;

@@ -38,7 +38,20 @@ pub enum InferenceApi {
 
 impl InferenceApi {
     /// Every endpoint.
-    pub const ALL: [Self; 4] = [Self::Chat, Self::Responses, Self::Embeddings, Self::Models];
+    pub const ALL: [Self; 12] = [
+        Self::Chat,
+        Self::Responses,
+        Self::Embeddings,
+        Self::Models,
+        Self::Model,
+        Self::Messages,
+        Self::CountTokens,
+        Self::GetResponse,
+        Self::DeleteResponse,
+        Self::ResponseItems,
+        Self::Compact,
+        Self::InputTokens,
+    ];
 
     /// The endpoints whose path has no parameter.
     pub const FIXED: [Self; 8] = [

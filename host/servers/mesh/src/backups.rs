@@ -116,14 +116,12 @@ pub(crate) fn record_losses(
 pub(crate) fn serve(layers: &Layers, data_dir: PathBuf) -> impl Future<Output = ()> + use<> {
     let store = Arc::clone(&layers.nucleus.store);
     let cluster = layers.cluster.clone();
-    let copy = move |folder: &Path| {
-        store.copy_into(folder).map_err(|error| error.to_string())?;
-        let resources = cluster
-            .as_ref()
-            .map(|cluster| cluster.copy_resources_into(folder));
-        resources
-            .unwrap_or(Ok(()))
-            .map_err(|error| error.to_string())
+    let copy = move |folder: &Path| -> Result<(), snapshots::CopyError> {
+        store.copy_into(folder)?;
+        if let Some(cluster) = &cluster {
+            cluster.copy_resources_into(folder)?;
+        }
+        Ok(())
     };
     let answer = Arc::new(move || snapshots::serve(&data_dir, &copy));
     async move {

@@ -18,6 +18,7 @@ pub(super) fn open(
     let own = connections::Settings {
         base_url: settings.reached_at.clone(),
         trust_domain: settings.trust_domain.clone(),
+        user_prefixes: settings.reserved_prefixes(),
         upstreams: settings.allow.clone(),
         webhooks: settings.notify.clone(),
         connect_timeout: settings.timeouts.connect,

@@ -73,6 +73,15 @@ pub struct Settings {
     pub encoder: Option<Arc<dyn Encode>>,
 }
 
+impl Settings {
+    /// The prefixes of user names that only Kubernetes and the OAuth issuer can give.
+    pub(crate) fn reserved_prefixes(&self) -> Vec<String> {
+        let mut prefixes = vec![kgents_types::caller::KUBERNETES_PREFIX.to_owned()];
+        prefixes.extend(self.issuer.iter().map(|issuer| issuer.prefix.clone()));
+        prefixes
+    }
+}
+
 /// The retention of the query history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistorySettings {

@@ -130,12 +130,10 @@ impl State {
     }
 
     pub(super) fn api_keys(&self, settings: &Settings) -> Result<Arc<ApiKeys>, Error> {
-        let mut reserved_prefixes = vec![kgents_identity::kubernetes::PREFIX.to_owned()];
-        reserved_prefixes.extend(settings.issuer.iter().map(|issuer| issuer.prefix.clone()));
         let settings = kgents_api_keys::Settings {
             documents: settings.state.documents(),
             trust_domain: settings.trust_domain.clone(),
-            reserved_prefixes,
+            reserved_prefixes: settings.reserved_prefixes(),
         };
         let keys = ApiKeys::open(self.store(), settings).map_err(Error::ApiKeys)?;
         Ok(Arc::new(keys))

@@ -31,14 +31,18 @@ impl std::fmt::Display for Digest {
     }
 }
 
+/// A text that is not a [`Digest`].
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("expected a digest of 64 hexadecimal digits")]
+pub struct InvalidDigest(#[source] hex::FromHexError);
+
 impl std::str::FromStr for Digest {
-    type Err = &'static str;
+    type Err = InvalidDigest;
 
     /// Reads 64 hexadecimal digits.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut digest = [0; SUM_BYTES];
-        hex::decode_to_slice(text, &mut digest)
-            .map_err(|_| "expected a digest of 64 hexadecimal digits")?;
+        hex::decode_to_slice(text, &mut digest).map_err(InvalidDigest)?;
         Ok(Self(digest))
     }
 }

@@ -41,6 +41,8 @@ pub struct Settings {
     pub base_url: Option<String>,
     /// The mesh's trust domain.
     pub trust_domain: String,
+    /// The prefixes of the names of its issuers' users.
+    pub user_prefixes: Vec<String>,
     /// The allowlist for a server's own origin.
     pub upstreams: Allow,
     /// The allowlist for the other addresses in its metadata.

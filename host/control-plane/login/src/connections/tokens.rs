@@ -9,7 +9,7 @@ use http::{HeaderMap, StatusCode};
 use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_oauth::{Challenge, Error};
 use kgents_ports::principal::Principal;
-use kgents_types::caller::{CallerName, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT};
+use kgents_types::caller::CallerName;
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::{LoginServer, UserTokens};
 
@@ -109,7 +109,7 @@ impl UserTokens for Connections {
         let mut eligible = records.iter().filter_map(|record| {
             let user = Principal::parse(&record.key.user, &self.settings.trust_domain).ok()?;
             let is_eligible = match (chosen, &record.grant.as_ref()?.permitted_groups) {
-                (Some(name), _) => is_named(&user, name),
+                (Some(name), _) => is_named(&user, name, &self.settings.user_prefixes),
                 (None, Some(groups)) => self.is_permitted(&record.key, groups).unwrap_or(false),
                 // She uses the server through an agent, and has no permission that she could lose.
                 (None, None) => true,
@@ -229,11 +229,12 @@ impl Connections {
 }
 
 /// Whether `name`, the value of `listAs`, names this user.
-fn is_named(user: &Principal, name: &str) -> bool {
+fn is_named(user: &Principal, name: &str, prefixes: &[String]) -> bool {
     let (Some(user), Ok(name)) = (user.id(), name.parse::<CallerName>()) else {
         return false;
     };
-    name.matches(user, &[OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX])
+    let prefixes: Vec<&str> = prefixes.iter().map(String::as_str).collect();
+    name.matches(user, &prefixes)
 }
 
 #[cfg(test)]
@@ -251,10 +252,12 @@ mod tests {
             "oauth.ada_40example.com",
             id,
         ] {
-            assert!(is_named(&user, name), "{name}");
+            assert!(is_named(&user, name, &["oauth.".into()]), "{name}");
         }
         for name in ["ada", "bob@example.com", ""] {
-            assert!(!is_named(&user, name), "{name}");
+            assert!(!is_named(&user, name, &["oauth.".into()]), "{name}");
         }
+        // Without that prefix in the mesh, anyone's key can have the name.
+        assert!(!is_named(&user, "ada@example.com", &["sso.".into()]));
     }
 }

@@ -9,7 +9,7 @@ use kgents_ports::metrics::Refused;
 use kgents_ports::trace::TraceContext;
 use kgents_types::FailureKind;
 use kgents_types::audit::{ActionType, Method, Reason};
-use kgents_types::caller::{self, CallerRef, is_spiffe_id};
+use kgents_types::caller::recorded_name;
 use tokio::time::Instant;
 
 /// The contents of such an event.
@@ -39,18 +39,13 @@ impl Exchange {
         let TraceContext {
             trace_id, span_id, ..
         } = TraceContext::new(None, trace_random);
-        let name = match CallerRef::of(notice.svid) {
-            Some(actor) => actor.name().into(),
-            // The nucleus, or a peer whose certificate names no caller.
-            None if is_spiffe_id(notice.svid) => caller::display(notice.svid),
-            None => "unknown".into(),
-        };
+        let name = recorded_name(notice.svid);
         let now_ms = self.clock.now_ms();
         let spec = kgents_audit::event::Spec {
             processing: kgents_audit::Processing::default(),
             timestamp: timestamp(now_ms),
             agent: Agent {
-                name: name.as_ref().into(),
+                name: name.into(),
                 svid: notice.svid.into(),
                 cluster: self.cluster.as_str().into(),
             },

@@ -12,7 +12,7 @@ pub use routing_method::RoutingMethod;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::McpCall;
+    use crate::{InferenceApi, McpCall};
     use serde::Serialize;
     use serde::de::DeserializeOwned;
     use std::fmt::Debug;
@@ -42,6 +42,13 @@ mod tests {
     fn every_named_mcp_method_is_known() {
         for name in McpCall::METHODS.into_iter().chain([McpCall::OTHER]) {
             assert_eq!(Method::from(name).label(), name);
+        }
+    }
+
+    #[test]
+    fn every_model_api_is_known() {
+        for api in InferenceApi::FIXED.into_iter().chain([InferenceApi::Model]) {
+            assert_eq!(Method::from(api.name()), Method::Inference(api));
         }
     }
 

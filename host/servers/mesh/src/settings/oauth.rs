@@ -127,7 +127,8 @@ fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
         refused("keys", format!("cannot read `{shown}`: {error}"))
             .hint("give a file with the authorization server's public keys, or their URL")
     })?;
-    let keys = key_set(text.as_bytes()).map_err(|why| {
+    let keys = key_set(text.as_bytes()).map_err(|error| {
+        let why = kgents_types::error_chain(&error);
         refused("keys", format!("`{shown}` is {why}"))
             .hint("the keys are at the `jwks_uri` in the server's metadata")
     })?;

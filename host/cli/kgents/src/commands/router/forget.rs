@@ -21,7 +21,7 @@ use kgents_types::error_chain;
 use serde_json::{Value, json};
 
 use super::Context;
-use super::replay::config;
+use super::replay::config_in;
 use crate::cli::ForgetArgs;
 use crate::config::paths::STATE_FILE;
 use crate::config::run::{self, Found};
@@ -100,7 +100,9 @@ fn find_target<'a>(name: &'a CallerName, context: &Context) -> Result<Target<'a>
     let target = if is_spiffe_id(name.as_str()) {
         Target::new(name, "", None)
     } else {
-        let mesh = config(context)?.mesh;
+        // The stored IDs have the trust domain of the mesh that ran last, whatever the current folder is.
+        let mesh_dir = kgents_backup::last_mesh_folder(&context.data_dir);
+        let mesh = config_in(mesh_dir.filter(|folder| folder.is_dir()), context)?.mesh;
         let issuer_prefix = mesh.oauth.map(|oauth| oauth.prefix);
         Target::new(name, mesh.trust_domain.get(), issuer_prefix)
     };

@@ -1,7 +1,7 @@
 //! `kgents router replay` reruns past decisions under a candidate configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kgents_authorization::PolicyStore;
@@ -214,12 +214,17 @@ fn policies(files: &[PolicyFile], config: &Config) -> Result<Arc<dyn Policy>, Fa
     }
 }
 
-/// Loads the configuration of the running or last mesh, or else of the current folder.
+/// Loads the configuration of the running mesh, or else of the current folder.
 pub(super) fn config(context: &Context) -> Result<Config, Failure> {
     let mesh_dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) => run.mesh_dir,
         Found::Stopped | Found::Unreadable(_) => None,
     };
+    config_in(mesh_dir, context)
+}
+
+/// Loads the configuration in `mesh_dir`, or else in the current folder.
+pub(super) fn config_in(mesh_dir: Option<PathBuf>, context: &Context) -> Result<Config, Failure> {
     let start = Start {
         data_dir: context.data_dir.clone(),
         mesh_dir,

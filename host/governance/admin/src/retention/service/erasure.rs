@@ -248,7 +248,8 @@ fn write_tombstones(
 
     let key = handles.subjects.get(subject).map_err(unavailable)?;
     let mut key = key.map(|key| key.id());
-    let mut callers = callers.known.iter().peekable();
+    // A backup can have data of an ID whose records have expired since.
+    let mut callers = callers.known.union(&callers.possible).peekable();
     while key.is_some() || callers.peek().is_some() {
         let hash = |id: &String| handles.log.input_hash(id.as_bytes()).into();
         let tombstone = Tombstone {

@@ -390,6 +390,7 @@ fn connections(dir: &tempfile::TempDir) -> Arc<kgents_login::Connections> {
     let settings = kgents_login::connections::Settings {
         base_url: None,
         trust_domain: "mesh.local".into(),
+        user_prefixes: Vec::new(),
         upstreams: Default::default(),
         webhooks: Default::default(),
         connect_timeout: std::time::Duration::from_secs(1),
