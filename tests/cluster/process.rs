@@ -120,7 +120,8 @@ impl Forward {
                 let is_stuck = answered.elapsed() > Duration::from_secs(10);
                 if is_stuck || daemon.0.try_wait().unwrap().is_some() {
                     drop(daemon);
-                    (daemon, answered) = (Daemon::start(&mut command), Instant::now());
+                    daemon = Daemon::start(&mut command);
+                    answered = Instant::now();
                 }
             }
         });

@@ -119,7 +119,8 @@ impl TrailWriter {
         let [_, _, _, random @ ..] = (self.count + 1).to_be_bytes();
         for kind in ["ERASURE_REQUEST", "ERASURE_DONE", "ERASURE_RECEIPT"] {
             self.call(at_ms, ("agent-0", "subject"), |spec| {
-                (spec.action.kind, spec.action.method) = (kind.into(), "Compliance".into());
+                spec.action.kind = kind.into();
+                spec.action.method = "Compliance".into();
                 spec.action.operation = Some(event_name(at_ms, random).into());
             });
         }

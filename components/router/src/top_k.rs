@@ -110,7 +110,8 @@ mod fours {
         let mut max = f32x4_splat(f32::NEG_INFINITY);
         for stride in strides {
             for four in fours(stride) {
-                (min, max) = (f32x4_pmin(min, four), f32x4_pmax(max, four));
+                min = f32x4_pmin(min, four);
+                max = f32x4_pmax(max, four);
             }
         }
         let [a, b, c, d] = lanes(min);

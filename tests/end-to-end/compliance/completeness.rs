@@ -89,7 +89,8 @@ fn every_class_and_model_call_is_counted_and_a_returned_sidecar_is_no_gap() {
             ("SIDECAR", "sidecar:a"),
         ] {
             trail.call(START_MS, ("pod", sidecar), |spec| {
-                (spec.action.kind, spec.action.method) = (kind.into(), "Sidecar".into());
+                spec.action.kind = kind.into();
+                spec.action.method = "Sidecar".into();
                 spec.action.operation = Some("returned after it was lost".to_owned());
             });
         }

@@ -257,7 +257,8 @@ fn explain_policy_tests_and_replay_decide_a_chain_as_the_exchange_does() {
         assert_eq!(answer, policy.map_or("ok", |_| "DENIED"), "{script}");
         let mut question = chain;
         question["as"] = "agent:planner".into();
-        (question["action"], question["resource"]) = ("invoke".into(), "payments".into());
+        question["action"] = "invoke".into();
+        question["resource"] = "payments".into();
         let found = mesh.client().post("/v1/policies/explain", &question).json();
         assert_eq!(found["allowed"], policy.is_none(), "{found}");
         assert_eq!(found["policy"], policy.unwrap_or("agents"), "{found}");

@@ -152,7 +152,8 @@ fn each_provider_gives_the_same_groups_everywhere_and_keeps_the_user_logged_in()
         );
         let file = mesh.scratch().join("ada/.login.json");
         let mut saved: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
-        (saved["issued_ms"], saved["session"]["token"]) = (0.into(), "expired".into());
+        saved["issued_ms"] = 0.into();
+        saved["session"]["token"] = "expired".into();
         fs::write(&file, saved.to_string()).unwrap();
         let token = run(&mut command(&mesh, "ada", &["token"])).unwrap();
         assert_eq!(

@@ -71,7 +71,8 @@ fn a_name_stays_with_its_namespace_until_the_operator_releases_it() {
     assert_eq!(pod.request("DELETE", "/v1/agents/calc").send().status, 404);
     assert_eq!(pod.post("/v1/agents/calc/retire", &json!({})).status, 403);
 
-    (team.agent, team.created_ms) = (Agent::start(), 20);
+    team.agent = Agent::start();
+    team.created_ms = 20;
     team.claim(&cluster);
     assert_eq!((call(&cluster), team.agent.seen().len()), (200, 1));
     assert!(waiting.agent.seen().is_empty() && late.agent.seen().is_empty());

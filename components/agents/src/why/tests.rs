@@ -138,8 +138,10 @@ Next: renew the certificate of `expenses` (https://expenses.internal), then run:
 fn a_name_in_a_command_stays_one_word() {
     let mut request = request("0 shop DENIED 0-1");
     let call = &mut request.calls[0];
-    (call.policy, call.denied_action) = ("default-deny".into(), "invoke".into());
-    (call.item, call.is_tool) = ("it's; $(x)".into(), true);
+    call.policy = "default-deny".into();
+    call.denied_action = "invoke".into();
+    call.item = "it's; $(x)".into();
+    call.is_tool = true;
     assert_eq!(
         explain(&request, &around(None))
             .next

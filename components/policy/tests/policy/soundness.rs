@@ -233,7 +233,8 @@ fn oracle(policies: &[String], subject: &Subject, query: &Query) -> (bool, Strin
         .cloned()
         .unwrap_or_else(|| DEFAULT_DENY.to_owned());
     if diagnostics.errors().next().is_some() {
-        (allowed, policy) = (false, POLICY_ERROR.to_owned());
+        allowed = false;
+        policy = POLICY_ERROR.to_owned();
     }
     (allowed, policy, reasons)
 }

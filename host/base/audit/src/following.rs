@@ -63,7 +63,8 @@ impl Following<'_> {
             // Expired records are skipped, so the next one may be beyond the range.
             Ok((position, _)) if position.index() >= self.indices.end => return None,
             Ok((position, _)) => {
-                (self.indices.start, self.bookmark) = (position.next().index(), replay.bookmark());
+                self.indices.start = position.next().index();
+                self.bookmark = replay.bookmark();
             }
             Err(_) => self.indices.start = self.indices.end,
         }
@@ -84,7 +85,8 @@ impl Iterator for Following<'_> {
         };
         self.replay = None;
         self.returned_bytes = self.returned_bytes.saturating_add(entry.bytes);
-        (self.indices.start, self.bookmark) = (entry.end.index, Some(entry.end));
+        self.indices.start = entry.end.index;
+        self.bookmark = Some(entry.end);
         Some(Ok((Position::at(index), entry.record)))
     }
 }

@@ -123,7 +123,8 @@ impl Replay {
             && at.segment == span.number
             && at.index <= self.from
         {
-            (span.first, span.start) = (at.index, at.offset);
+            span.first = at.index;
+            span.start = at.offset;
         }
         self
     }

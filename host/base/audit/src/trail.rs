@@ -145,7 +145,8 @@ impl Cursor {
         let mut records =
             Replay::new(Arc::clone(&trail.0), self.spans.clone(), from).resuming(self.bookmark);
         while let Some((position, record)) = records.next().transpose()? {
-            (self.next, self.bookmark) = (position.next().index(), records.bookmark());
+            self.next = position.next().index();
+            self.bookmark = records.bookmark();
             visit(position, record);
         }
         Ok(())

@@ -295,7 +295,8 @@ async fn show_stream(
     };
     let message = "the stream ended before the task finished, so the answer may be incomplete";
     let mut failure = Failure::new(Exit::Failed, "STREAM_CUT", message).hint(watch_hint(&id));
-    (failure.origin.agent, failure.origin.event) = (head.agent, head.event);
+    failure.origin.agent = head.agent;
+    failure.origin.event = head.event;
     Err(failure)
 }
 

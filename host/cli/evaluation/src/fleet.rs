@@ -142,7 +142,8 @@ fn catch_up(
         }
         progress.at(Step::Encoding, all.saturating_sub(waiting), all);
         if registry.step() != Caught::Failed {
-            (failures, wait) = (0, WAIT_FIRST);
+            failures = 0;
+            wait = WAIT_FIRST;
             continue;
         }
         failures += 1;

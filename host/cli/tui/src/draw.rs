@@ -190,7 +190,8 @@ fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
     }
     frame.render_widget(table, area);
     if is_focused {
-        (state.item, state.selected) = (items.get(selected).copied().cloned(), selected);
+        state.item = items.get(selected).copied().cloned();
+        state.selected = selected;
     }
 }
 

@@ -316,7 +316,9 @@ impl State {
     }
 
     fn open(&mut self, number: usize) -> Option<Effect> {
-        (self.view, self.selected, self.item) = (*VIEWS.get(number % VIEWS.len())?, 0, None);
+        self.view = *VIEWS.get(number % VIEWS.len())?;
+        self.selected = 0;
+        self.item = None;
         self.filter.clear();
         self.errors.retain(|feed, _| *feed == View::Overview);
         Some(Effect::Refresh)

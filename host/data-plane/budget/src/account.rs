@@ -194,8 +194,8 @@ impl Account {
     pub(super) fn set_window(&mut self, window: Window, terms: Terms, now_ms: u64) {
         let is_other = (self.window, &self.terms.time_zone) != (window, &terms.time_zone);
         if self.window == Window::Day && window != Window::Day {
-            (self.today.number, self.today.consumers) =
-                (self.window_number, self.consumers.clone());
+            self.today.number = self.window_number;
+            self.today.consumers = self.consumers.clone();
         }
         self.window = window;
         self.terms = terms;

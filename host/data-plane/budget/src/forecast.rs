@@ -73,7 +73,8 @@ mod tests {
         let mut account = Account::new(window);
         account.grant(Some(1000));
         account.terms.cost_micros = Some(10_000_000);
-        (account.spent, account.cost_spent) = (spent.0, spent.1 * 1_000_000);
+        account.spent = spent.0;
+        account.cost_spent = spent.1 * 1_000_000;
         let it = account.forecast(hour * HOUR_MS)?;
         let exhausted = it.exhausted_at_ms.map(|ms| ms / HOUR_MS);
         Some((it.at_ms / HOUR_MS, it.tokens, it.cost, exhausted))

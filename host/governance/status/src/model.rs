@@ -321,8 +321,8 @@ impl Routing {
             .zip(&other.latency_buckets)
             .for_each(|(sum, count)| *sum += count);
         let all = self.decisions.max(1) as f64;
-        (self.cache_hit_rate, self.fallback_rate) =
-            (self.cache_hits as f64 / all, self.fallbacks as f64 / all);
+        self.cache_hit_rate = self.cache_hits as f64 / all;
+        self.fallback_rate = self.fallbacks as f64 / all;
         let mut seen = 0;
         let bucket = self.latency_buckets.iter().position(|count| {
             seen += count;

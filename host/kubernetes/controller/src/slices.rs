@@ -225,7 +225,8 @@ mod tests {
             let name = (namespace, number.to_string());
             cache.slices.items.insert(name, slice.into());
         }
-        (cache.services.is_current, cache.slices.is_current) = (true, true);
+        cache.services.is_current = true;
+        cache.slices.is_current = true;
         cache
     }
 

@@ -245,7 +245,8 @@ fn best_threshold(mut scores: Vec<(f64, bool, f64)>) -> Option<f64> {
         let f1 = 2.0 * found / (below + outside);
         let next = scores.get(at + 1).map_or(*score, |next| next.0);
         if f1 > best && next > *score {
-            (best, threshold) = (f1, Some((score + next) / 2.0));
+            best = f1;
+            threshold = Some((score + next) / 2.0);
         }
     }
     threshold

@@ -301,7 +301,8 @@ impl Attention {
             for head in 0..HEADS {
                 self.head(text, out, head, tokens);
             }
-            (rows, mixed) = (remainder, out_rest);
+            rows = remainder;
+            mixed = out_rest;
         }
     }
 

@@ -136,7 +136,8 @@ impl WordPiece {
                 break;
             };
             ids.push(id);
-            (rest, table) = (remainder, &self.continuations);
+            rest = remainder;
+            table = &self.continuations;
         }
     }
 

@@ -292,7 +292,8 @@ mod tests {
     fn the_last_duplicate_wins_and_additions_follow_removals() {
         let mut first = agent(2);
         let mut last = agent(3);
-        (first.agent, last.agent) = ("x".into(), "x".into());
+        first.agent = "x".into();
+        last.agent = "x".into();
         let index = Index::build(vec![first, last]).unwrap();
         assert_eq!((index.stats().agents, index.stats().skills), (1, 3));
         let mut again = agent(1);

@@ -93,7 +93,9 @@ impl<'a> Document<'a> {
         };
         let next = self.tokens.len() as u32;
         if let Some(token) = self.tokens.get_mut(index) {
-            (token.start, token.end, token.next) = (start as u32, end as u32, next);
+            token.start = start as u32;
+            token.end = end as u32;
+            token.next = next;
         }
         Ok(end)
     }

@@ -141,7 +141,8 @@ impl Syntax {
             }
             let (mut end, mut after) = (end, before.after(bytes(start, end)));
             while end > start && after.continues_with(text.get(end)) {
-                (after, end) = (after.after(bytes(end, end + 1)), end + 1);
+                after = after.after(bytes(end, end + 1));
+                end = end + 1;
             }
             match after.state {
                 _ if end <= start => continue,

@@ -73,7 +73,8 @@ mod tests {
         }
         assert!(outage.is_ended_by("write", at(31)) && outage.is_ended_by("read", at(45)));
 
-        (outage, fault.is_refusal) = (Outage::new(start), true);
+        outage = Outage::new(start);
+        fault.is_refusal = true;
         outage.note("read", &fault, start);
         assert!(outage.problem().unwrap().contains("log in"));
     }

@@ -75,7 +75,8 @@ fn each_user_has_the_default_within_the_limit_of_the_mesh() {
 fn only_users_without_an_account_of_their_own_get_the_default() {
     let mut named = Terms::default();
     let mut tenants = Terms::default();
-    (named.user, tenants.owner) = (Some("kim_40example.com".into()), Some("doe".into()));
+    named.user = Some("kim_40example.com".into());
+    tenants.owner = Some("doe".into());
     let ledger = ledger(&[
         mesh(Some(100)),
         budget("ada", 5, Terms::default()),

@@ -183,7 +183,9 @@ fn a_token_that_matches_a_skill_raises_its_score() {
     let agents = vec![along("a", 0), along("b", 10)];
     let index = Index::default().change(&[], agents).unwrap();
     let mut values = [0.0; DIMENSIONS];
-    (values[0], values[10], values[20]) = (1.0, 1.0, 2.0);
+    values[0] = 1.0;
+    values[10] = 1.0;
+    values[20] = 2.0;
     let query = Embedding::normalised(&values).unwrap();
     let scores = |query: &Embedding| {
         let hits = index.search("", Some(query), 2);

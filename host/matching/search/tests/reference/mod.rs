@@ -127,7 +127,9 @@ fn scored(
     for (skill, text) in agent.skills.iter().zip(texts) {
         let (bm25, share) = question.score(text);
         if bm25 > lexical {
-            (lexical, coverage, by_words) = (bm25, share, Some(&skill.name));
+            lexical = bm25;
+            coverage = share;
+            by_words = Some(&skill.name);
         }
     }
     let mut most = None;
@@ -136,7 +138,8 @@ fn scored(
         for vector in &skill.vectors {
             let cosine = query.map(|query| cosine(query, vector));
             if cosine.is_some() && (most.is_none() || cosine > most) {
-                (most, by_meaning) = (cosine, Some(&skill.name));
+                most = cosine;
+                by_meaning = Some(&skill.name);
             }
         }
     }

@@ -130,11 +130,9 @@ fn with_trunk_prefix(text: &Reader, start: usize) -> Option<usize> {
             break;
         }
         has_dots |= text.byte(end) == b'.';
-        (digits, shape, end) = (
-            digits + group_end - group,
-            shape * 10 + group_end - group,
-            group_end,
-        );
+        digits = digits + group_end - group;
+        shape = shape * 10 + group_end - group;
+        end = group_end;
         if end - group < 2 || digits > 15 || (shape > 99 && text.byte(group - 1) == b'/') {
             return None;
         }

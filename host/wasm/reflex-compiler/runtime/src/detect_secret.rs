@@ -45,8 +45,10 @@ static INDEX: Index = {
         entry += 1;
         first[slot] = entry as u8;
     }
-    (leads[b':' as usize], leads[b'=' as usize]) = (2, 2);
-    (leads[b'>' as usize], leads[b'-' as usize]) = (2, 2);
+    leads[b':' as usize] = 2;
+    leads[b'=' as usize] = 2;
+    leads[b'>' as usize] = 2;
+    leads[b'-' as usize] = 2;
     Index {
         hashes,
         first,
@@ -234,7 +236,8 @@ fn private_key(text: &Reader, label: usize) -> Option<usize> {
             // A line in a comment or a string does not start with its Base64.
             let start = text.skip_margin(at, |at| is_content(text.run(at, 4, QUOTED)));
             let start = start.or_else(|| text.literal(at, "- ")).unwrap_or(at);
-            (margin_bytes, at) = (margin_bytes + start - at, start);
+            margin_bytes = margin_bytes + start - at;
+            at = start;
         }
         if let Some(label) = text.literal(at, "-----END ") {
             let label_end = text.run(label, 40, LABEL);
@@ -248,9 +251,11 @@ fn private_key(text: &Reader, label: usize) -> Option<usize> {
             let is_line = word - at >= LINE_BYTES_MIN;
             // The line at which a key was cut off can be short.
             if is_line || (is_after_line && follows_break && text.byte(word) != b' ') {
-                (end, margin_bytes) = (word, 0);
+                end = word;
+                margin_bytes = 0;
             }
-            (at, is_after_line) = (word, is_line);
+            at = word;
+            is_after_line = is_line;
         } else if text.byte(at) == b'\\' {
             at += 1 + usize::from(matches!(text.byte(at + 1), b'n' | b'r' | b't'));
         } else if GAP.has(text.byte(at)) || text.byte(at) == b'.' {

@@ -116,7 +116,8 @@ pub(crate) fn scan_except(
             let Some(span) = hit.span else {
                 return Ok(Some(first.anchor));
             };
-            (start, end) = (start.min(span.0), end.max(span.1));
+            start = start.min(span.0);
+            end = end.max(span.1);
             if let (Some(hit), Some(finder)) = (hits.get_mut(other), finders.get(other)) {
                 *hit = finder.next(arena, text, span.1, is_open, except)?;
             }

@@ -104,7 +104,9 @@ impl Generator {
                 let longer =
                     text.clone() + &self.expand(&format!("    - {{ {action}{when} }}\n"), depth);
                 if let Ok(checked) = check(&longer) {
-                    (text, valid, wanted) = (longer, Some(checked), wanted - 1);
+                    text = longer;
+                    valid = Some(checked);
+                    wanted = wanted - 1;
                     self.used.insert((action, has_when));
                 }
                 if wanted == 0 {

@@ -247,7 +247,9 @@ mod tests {
              TIMES  IT WOULD                 ACTIVE      FIRST\n\
              1      deny with reason `busy`  do nothing  2026-01-01T00:00:00.000Z"
         );
-        (replay.fired, replay.cases, replay.beside) = (0, Vec::new(), None);
+        replay.fired = 0;
+        replay.cases = Vec::new();
+        replay.beside = None;
         assert_eq!(
             text(&replay, &trigger, None, &Style::plain()),
             "70 requests since 2026-01-01T00:00:00.000Z: it would have done nothing"

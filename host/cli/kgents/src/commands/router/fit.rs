@@ -106,7 +106,8 @@ mod tests {
              coverage 90.0 % (88.1 % to 91.6 %)\n\
              warning: few lines"
         );
-        (fit.accept, fit.mesh_yaml) = (None, None);
+        fit.accept = None;
+        fit.mesh_yaml = None;
         let text = text(&fit, &Style::plain());
         assert!(
             text.starts_with("no threshold reaches 95.0 %\nhint:"),

@@ -249,7 +249,8 @@ mod tests {
         ] {
             let mut event = event(json!({ "name": "1" }), "exact");
             let spec = &mut event.spec;
-            (spec.action.kind, spec.action.tool) = (kind.into(), Some("refund".to_owned()));
+            spec.action.kind = kind.into();
+            spec.action.tool = Some("refund".to_owned());
             spec.action.approval = approval.map(str::to_owned);
             spec.decision.outcome = outcome;
             spec.decision.reason = Some(Reason::from(reason));

@@ -155,8 +155,10 @@ impl Scene {
             _ => Role::Nucleus,
         };
         self.world.exchange.with_ports(|parts| {
-            (parts.identity, parts.policy) = (ports.clone(), ports.clone());
-            (parts.interceptor, parts.budget) = (ports.clone(), ports.clone());
+            parts.identity = ports.clone();
+            parts.policy = ports.clone();
+            parts.interceptor = ports.clone();
+            parts.budget = ports.clone();
             parts.control = ports.clone();
             parts.delegation = Delegation {
                 role,

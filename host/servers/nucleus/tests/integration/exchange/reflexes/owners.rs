@@ -70,7 +70,8 @@ async fn a_tenants_reflex_runs_after_the_operators_in_both_phases() {
         ] {
             let world = tenants();
             let mut guard = rule("z-guard", trigger, always(vec![deny()]));
-            (guard.manifest.reads_skill, guard.manifest.may) = (reads_skill, vec![May::Deny]);
+            guard.manifest.reads_skill = reads_skill;
+            guard.manifest.may = vec![May::Deny];
             world.deploy_as(owner.clone(), guard);
             let passes = always(vec![count(), ReflexAction::Allow]);
             world.deploy_as(acme(), rule("acme--pass", guarding("helper"), passes));
