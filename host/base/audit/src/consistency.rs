@@ -71,8 +71,8 @@ pub fn is_included((mut index, mut hash): (u64, Hash), tree: (u64, Hash), proof:
     };
     for sibling in proof {
         while index == last && index & 1 == 0 && index != 0 {
-            index = index >> 1;
-            last = last >> 1;
+            index >>= 1;
+            last >>= 1;
         }
         if last == 0 {
             return false;
@@ -82,8 +82,8 @@ pub fn is_included((mut index, mut hash): (u64, Hash), tree: (u64, Hash), proof:
         } else {
             node(&hash, sibling)
         };
-        index = index >> 1;
-        last = last >> 1;
+        index >>= 1;
+        last >>= 1;
     }
     (last, hash) == (0, tree.1)
 }
@@ -167,8 +167,8 @@ pub fn is_consistent(old: (u64, Hash), new: (u64, Hash), proof: &[Hash]) -> bool
         return false;
     };
     while first & 1 == 1 {
-        first = first >> 1;
-        second = second >> 1;
+        first >>= 1;
+        second >>= 1;
     }
     for hash in path {
         if second == 0 {
@@ -178,14 +178,14 @@ pub fn is_consistent(old: (u64, Hash), new: (u64, Hash), proof: &[Hash]) -> bool
             old_root = node(hash, &old_root);
             new_root = node(hash, &new_root);
             while first & 1 == 0 && first != 0 {
-                first = first >> 1;
-                second = second >> 1;
+                first >>= 1;
+                second >>= 1;
             }
         } else {
             new_root = node(&new_root, hash);
         }
-        first = first >> 1;
-        second = second >> 1;
+        first >>= 1;
+        second >>= 1;
     }
     (old_root, new_root, second) == (old.1, new.1, 0)
 }

@@ -142,7 +142,7 @@ impl Syntax {
             let (mut end, mut after) = (end, before.after(bytes(start, end)));
             while end > start && after.continues_with(text.get(end)) {
                 after = after.after(bytes(end, end + 1));
-                end = end + 1;
+                end += 1;
             }
             match after.state {
                 _ if end <= start => continue,

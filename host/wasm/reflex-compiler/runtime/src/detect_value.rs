@@ -76,8 +76,8 @@ pub(crate) fn is_random(value: &[u8]) -> bool {
     for pair in value.windows(2) {
         match pair {
             [b'0'..=b'9', b'a'..=b'z' | b'A'..=b'Z'] | [b'a'..=b'z' | b'A'..=b'Z', b'0'..=b'9'] => {
-                changes = changes + 1;
-                digit_changes = digit_changes + 1;
+                changes += 1;
+                digit_changes += 1;
                 digit_changes_max = digit_changes_max.max(digit_changes);
             }
             [b'a'..=b'z', b'A'..=b'Z'] => changes += 1,

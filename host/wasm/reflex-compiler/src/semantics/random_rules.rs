@@ -106,7 +106,7 @@ impl Generator {
                 if let Ok(checked) = check(&longer) {
                     text = longer;
                     valid = Some(checked);
-                    wanted = wanted - 1;
+                    wanted -= 1;
                     self.used.insert((action, has_when));
                 }
                 if wanted == 0 {
