@@ -44,7 +44,9 @@ fn needs(jobs: &Value, job: &str, other: &str) -> bool {
         Value::Array(names) => names.iter().filter_map(Value::as_str).collect(),
         name => Vec::from_iter(name.as_str()),
     };
-    (direct.iter()).any(|name| *name == other || needs(jobs, name, other))
+    direct
+        .iter()
+        .any(|name| *name == other || needs(jobs, name, other))
 }
 
 #[test]

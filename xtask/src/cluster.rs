@@ -59,7 +59,9 @@ pub fn run(
     command.arg("--kgents").arg(kgents);
     command.args(existing.then_some(EXISTING)).args(scenarios);
     headline("cluster scenarios");
-    let mut child = (command.stdout(Stdio::piped()).spawn())
+    let mut child = command
+        .stdout(Stdio::piped())
+        .spawn()
         .with_context(|| format!("cannot start `{}`", shell_line(&command)))?;
     let stdout = child
         .stdout
@@ -80,7 +82,9 @@ pub fn run(
 /// Returns the reason why this machine cannot start a cluster, if there is one.
 fn why_unsupported(workspace: &Workspace) -> Result<Option<String>> {
     let mut check = Command::new(workspace.root.join("tests/cluster/node.sh"));
-    let checked = (check.arg("check").output())
+    let checked = check
+        .arg("check")
+        .output()
         .with_context(|| format!("cannot start `{}`", shell_line(&check)))?;
     let why = String::from_utf8_lossy(&checked.stderr).trim().to_owned();
     let code = checked.status.code();

@@ -117,7 +117,9 @@ fn build_one(workspace: &Workspace, commit: &str, scratch: &Path) -> Result<()> 
     )?;
     step(
         &format!("release {commit}: binaries"),
-        (cargo("build").arg("--workspace")).args(BINARIES.map(|name| format!("--bin={name}"))),
+        cargo("build")
+            .arg("--workspace")
+            .args(BINARIES.map(|name| format!("--bin={name}"))),
     )?;
     // The folder appears at once, so an interrupted build is never taken for a whole one.
     let staged = scratch.join("staged");

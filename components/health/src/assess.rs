@@ -35,7 +35,8 @@ pub fn assess(
 ) -> Assessment {
     let window_ms = now_ms.saturating_sub(WINDOW_MS);
     let since_ms = window_ms.max(restarted_ms(probes).unwrap_or(0));
-    let streaks: Vec<_> = (callers.iter())
+    let streaks: Vec<_> = callers
+        .iter()
         .map(|calls| Streak::of(calls, since_ms))
         .collect();
     let mut assessment = match shared_ejection(&streaks) {
@@ -71,7 +72,8 @@ impl Streak {
 fn shared_ejection(streaks: &[Streak]) -> Option<(Ejection, String)> {
     let answers = || streaks.iter().filter_map(|streak| streak.answered_ms);
     let cleared_ms = second_latest(answers()).unwrap_or(0);
-    let failing: Vec<Vec<Call>> = (streaks.iter())
+    let failing: Vec<Vec<Call>> = streaks
+        .iter()
         .map(|streak| after(&streak.faults, cleared_ms))
         .filter(|faults| !faults.is_empty())
         .collect();
@@ -99,7 +101,10 @@ fn own_ejections(streaks: &[Streak]) -> Assessment {
     let latest_ms = answered_ms.clone().max();
     let second_ms = second_latest(answered_ms);
     for (index, streak) in (0..).zip(streaks) {
-        let Some(last) = (streak.faults.last()).filter(|_| streak.faults.len() >= OWN_FAULTS)
+        let Some(last) = streak
+            .faults
+            .last()
+            .filter(|_| streak.faults.len() >= OWN_FAULTS)
         else {
             continue;
         };

@@ -33,7 +33,10 @@ fn exponential(x: f32) -> f32 {
     // Unlike `max`, this comparison compiles to a single instruction.
     let bounded = if x < -87.0 { -87.0 } else { x };
     let rounded = bounded * (core::f32::consts::LOG2_E * (1 << POINT) as f32) + ROUNDING;
-    let power = (rounded.to_bits().wrapping_sub(ROUNDING.to_bits())).cast_signed();
+    let power = rounded
+        .to_bits()
+        .wrapping_sub(ROUNDING.to_bits())
+        .cast_signed();
     let whole = power >> POINT;
     let rest = power & ((1 << POINT) - 1);
     let [a, b, c, d] = SERIES;

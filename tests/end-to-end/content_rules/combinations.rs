@@ -65,7 +65,9 @@ fn an_agents_response_rule_guards_its_canary_wherever_the_task_is_read() {
     let world = World::start(&[rule("canary", &canary), rule("clean", &redact)]);
     let card = world.upstream.card_url("teller-v2");
     world.mesh.json(&["agents", "add", &card]);
-    let begun = (world.ada).rpc("/agents/teller", "SendMessage", &message("begin"));
+    let begun = world
+        .ada
+        .rpc("/agents/teller", "SendMessage", &message("begin"));
     assert_eq!(begun.header("kgents-agent"), Some("teller-v2"));
     let task = json!({ "id": begun.json()["result"]["task"]["id"] });
     for path in ["/agents/teller", "/agents/teller-v2", "/"] {

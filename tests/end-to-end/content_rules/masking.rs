@@ -144,7 +144,9 @@ pub fn answers(
 ) -> [Answer; 2] {
     let input = json!({ "content": text });
     let mut request = request(path, &[prompt]);
-    (world.upstream).answer_with(&json!({ "body": whole(path, text, tool, &input).0 }));
+    world
+        .upstream
+        .answer_with(&json!({ "body": whole(path, text, tool, &input).0 }));
     let unstreamed = world.ada.post(path, &request);
     let events = stream(path, [text, &input.to_string()], tool, random);
     world.upstream.answer_with(&json!({ "events": events }));
@@ -271,7 +273,9 @@ fn a_restored_value_is_masked_in_the_history_and_earlier_turns_stay_as_they_were
     );
     let block = json!({ "type": "thinking", "thinking": thought, "signature": "c2ln" });
     let content = json!([block, { "type": "text", "text": "Done." }]);
-    (world.upstream).answer_with(&json!({ "body": { "type": "message", "content": content } }));
+    world
+        .upstream
+        .answer_with(&json!({ "body": { "type": "message", "content": content } }));
     let mut next = request(MESSAGES, &[&file, "", "Go on."]);
     let answer = world.ada.post(MESSAGES, &request(MESSAGES, &[&file]));
     next["messages"][1]["content"] = answer.json()["content"].take();

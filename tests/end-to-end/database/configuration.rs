@@ -339,7 +339,8 @@ mod replicas {
         let id = first.json(&["keys", "list"])["keys"][0]["id"].take();
         first.json(&["keys", "revoke", id.as_str().unwrap()]);
         first.stop();
-        let [second, third] = (standbys.each_ref())
+        let [second, third] = standbys
+            .each_ref()
             .map(|it| until("a new key", || token(it).filter(|new| *new != revoked)));
         assert_eq!(second, third);
     }

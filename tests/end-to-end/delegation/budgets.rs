@@ -108,7 +108,9 @@ fn a_model_call_without_a_cap_does_not_wait_for_the_calls_above_it() {
         let answer = client.post("/v1/chat/completions", &body);
         assert_eq!(answer.status, 200, "{}", answer.text());
         let sent = provider.received()[0].json();
-        let lowered = (sent["max_tokens"].as_u64()).or(sent["max_completion_tokens"].as_u64());
+        let lowered = sent["max_tokens"]
+            .as_u64()
+            .or(sent["max_completion_tokens"].as_u64());
         assert!(expected.contains(&lowered.unwrap()), "{sent}");
         planner.release();
         holding.join().unwrap();

@@ -100,7 +100,9 @@ fn a_cancellation_reaches_a_task_that_another_cluster_has_begun() {
     let [west, east] = ["west", "east"].map(|name| {
         let mut setup = federation::setup(name, "");
         let agents = r#"permit (principal is Agent, action in Action::"use", resource);"#;
-        (setup.files).push(("policies/agents.cedar".to_owned(), agents.to_owned()));
+        setup
+            .files
+            .push(("policies/agents.cedar".to_owned(), agents.to_owned()));
         Mesh::with(setup)
     });
     federation::join(&east, &west);

@@ -164,7 +164,9 @@ fn a_real_orchestrator_passes_a_conversation_and_a_task_between_workers_for_two_
 
     // ada names her conversation, and the planner's SDK generates bob's.
     let trips = plan("rome", [json!({"contextId": "trip"}), json!({})]);
-    let tasks = (trips.each_ref()).map(|trip| trip.json()["result"]["task"].clone());
+    let tasks = trips
+        .each_ref()
+        .map(|trip| trip.json()["result"]["task"].clone());
     for (index, (user, client)) in users.iter().enumerate() {
         let task = &tasks[index];
         let others = &tasks[1 - index];

@@ -160,7 +160,10 @@ fn one_alert_counts_the_budgets_with_80_percent_used_and_names_none() {
     until_alerts(&viewer, &["budgets with at least 80% used: 2"]);
     assert_has(mesh.cli(&["status"]).ended(0).stdout, "BudgetNearLimit");
     let metrics = mesh.metrics();
-    let series: Vec<_> = (metrics.lines().filter(|it| it.contains("NearLimit"))).collect();
+    let series: Vec<_> = metrics
+        .lines()
+        .filter(|it| it.contains("NearLimit"))
+        .collect();
     assert!(
         series.len() == 1 && series[0].ends_with(" 1.0"),
         "{series:?}"

@@ -232,7 +232,9 @@ fn failed_calls_never_take_away_the_last_agent_that_a_caller_may_use() {
     let mut setup = with_agents(Setup::default(), [&first, &second]);
     let forbid =
         r#"forbid (principal, action == Action::"invoke", resource == Agent::"weather-b");"#;
-    (setup.files).push(("policies/closed.cedar".into(), forbid.into()));
+    setup
+        .files
+        .push(("policies/closed.cedar".into(), forbid.into()));
     let mesh = Mesh::with(setup);
     mesh.until_trained(|_| true);
     let users = ["ada", "bob"].map(|user| mesh.client_of(user));

@@ -134,7 +134,9 @@ fn with_agents<'a>(mut setup: Setup, agents: impl IntoIterator<Item = &'a Flaky>
         )
     };
     setup.files.extend(agents.into_iter().map(file));
-    (setup.files).push(("policies/open.cedar".into(), EVERYONE_MAY.into()));
+    setup
+        .files
+        .push(("policies/open.cedar".into(), EVERYONE_MAY.into()));
     setup
 }
 

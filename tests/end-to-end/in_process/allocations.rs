@@ -112,7 +112,9 @@ fn the_allocations_of_a_named_call_have_not_grown_by_a_fifth() {
     until("the agent's policy to be in force", || {
         (mesh.json(&add)["in_force"] == true).then_some(())
     });
-    let request = (mesh.client()).rpc_request("/agents/plain", "SendMessage", &message("hello"));
+    let request = mesh
+        .client()
+        .rpc_request("/agents/plain", "SendMessage", &message("hello"));
     let mut connection = Connection::open(mesh.url().trim_start_matches("http://")).unwrap();
     let mut count_call = || {
         let before = COUNT.load(Ordering::Relaxed);

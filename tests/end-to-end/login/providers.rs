@@ -49,7 +49,7 @@ fn configured(vendor: Vendor, provider: &Provider, more: &str) -> Setup {
         FORBIDS,
     );
     let keys = provider.state().key_set().to_string();
-    (setup.files).extend([
+    setup.files.extend([
         ("keys.json".into(), keys),
         ("google-secret".into(), "secret".into()),
     ]);

@@ -51,7 +51,9 @@ pub struct State {
 }
 
 fn has(fields: &Fields, name: &str, word: &str) -> bool {
-    (fields.get(name)).is_some_and(|words| words.split(' ').any(|it| it == word))
+    fields
+        .get(name)
+        .is_some_and(|words| words.split(' ').any(|it| it == word))
 }
 
 impl Provider {

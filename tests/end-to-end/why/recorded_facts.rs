@@ -117,7 +117,9 @@ fn a_delegated_call_has_its_original_callers_groups_and_trace() {
     }
     let policies = format!("{AGENTS}{STAFF}{NOT_FOR_INTERNS}");
     assert_eq!(replay(&mesh, &policies).0, ["planner for kim 1"]);
-    let own = (planner.client("")).say("/agents/n-gent", "what did agent planner do today?");
+    let own = planner
+        .client("")
+        .say("/agents/n-gent", "what did agent planner do today?");
     assert_has(own.text(), "onBehalfOf");
     assert!(!own.text().contains("interns"), "{}", own.text());
 }
@@ -148,7 +150,9 @@ fn calls_between_sidecars_have_their_original_callers_groups_and_trace() {
 fn an_explanation_uses_the_groups_of_a_key_or_of_the_latest_call() {
     let reader = r#"permit (principal == User::"eve", action == Action::"explain", resource);"#;
     let mut setup = staff_setup();
-    (setup.files).push(("policies/eve.cedar".to_owned(), reader.to_owned()));
+    setup
+        .files
+        .push(("policies/eve.cedar".to_owned(), reader.to_owned()));
     let mesh = Mesh::with(setup);
     let explain = |user: &str, more: &[&str]| {
         mesh.cli(&[&["policy", "explain", "--as", user, "invoke", "echo"], more].concat())
@@ -208,7 +212,9 @@ fn used_today_counts_every_budget_also_after_a_restart() {
     }
     let mut mesh = Mesh::with(setup);
     for user in ["sam", "sam", "kim", "ada"] {
-        let answer = (mesh.client_of(user)).post("/v1/chat/completions", &chat("m-1", false));
+        let answer = mesh
+            .client_of(user)
+            .post("/v1/chat/completions", &chat("m-1", false));
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
     let check = |mesh: &Mesh| {

@@ -152,7 +152,9 @@ fn a_task_that_fails_after_its_answer_is_explained_once_it_is_read() {
     let _books = add_crashing(&mesh, "books");
     let event = event_of(&mesh.client().say("/agents/books", "later"));
     assert!(mesh.json(&["why", "Job7"])["cause"].is_null());
-    let read = (mesh.client()).rpc("/agents/books", "GetTask", &json!({"id": "Job7"}));
+    let read = mesh
+        .client()
+        .rpc("/agents/books", "GetTask", &json!({"id": "Job7"}));
     for id in ["", "Job7", &event_of(&read)] {
         let found = why(&mesh.client(), id);
         assert_eq!(found["event"], event, "{id}");

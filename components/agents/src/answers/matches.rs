@@ -65,7 +65,8 @@ pub fn list_matches(candidates: Vec<Candidate>) -> Reply {
     };
     let is_down = |one: &Candidate| matches!(one.listing.health.as_str(), "failed" | "paused");
     fitting.sort_by(|one, other| {
-        (is_down(one).cmp(&is_down(other)))
+        is_down(one)
+            .cmp(&is_down(other))
             .then(confidence(other).total_cmp(&confidence(one)))
             .then(similarity(other).total_cmp(&similarity(one)))
     });

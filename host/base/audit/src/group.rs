@@ -40,7 +40,8 @@ impl Group {
             self.bytes.resize(MARKER_BYTES, 0);
         }
         self.bytes.extend_from_slice(framed);
-        (self.frames).push((self.bytes.len(), RecordSummary::of(&record)));
+        self.frames
+            .push((self.bytes.len(), RecordSummary::of(&record)));
         self.records.push(record);
     }
 

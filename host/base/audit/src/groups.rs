@@ -72,7 +72,9 @@ impl LongLists {
             return Recorded::Listed(groups.to_vec());
         };
         if self.0.len() < REMEMBERED_MAX {
-            (self.0.entry(digest.clone())).or_insert_with(|| groups.into());
+            self.0
+                .entry(digest.clone())
+                .or_insert_with(|| groups.into());
         }
         Recorded::Long(digest)
     }

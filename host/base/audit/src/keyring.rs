@@ -142,7 +142,11 @@ impl Keyring {
 
     fn push(&mut self, note: &str) -> Result<(), NoteError> {
         let rotation = Rotation::open(&self.current, note)?;
-        if (self.rotations.last()).is_some_and(|last| last.head.size > rotation.head.size) {
+        if self
+            .rotations
+            .last()
+            .is_some_and(|last| last.head.size > rotation.head.size)
+        {
             return Err(NoteError::Malformed("it precedes the previous rotation"));
         }
         self.current = rotation.new.clone();
@@ -196,7 +200,8 @@ impl Signing {
         note.extend(next.sign(&text).iter().skip(text.len().saturating_add(1)));
         let file = self.keyring.next_file();
         let mut keyring = self.keyring.clone();
-        (keyring.push(&String::from_utf8_lossy(&note)))
+        keyring
+            .push(&String::from_utf8_lossy(&note))
             .map_err(|why| Failure::new("write", &file, std::io::Error::other(why)))?;
         write_atomically(disk, &file, &note)?;
         self.keyring = keyring;

@@ -75,7 +75,9 @@ impl Recent {
 
 impl Entries {
     fn pop(&mut self) -> Option<Entry> {
-        self.bytes = (self.bytes).saturating_sub(self.queue.front()?.memory_bytes());
+        self.bytes = self
+            .bytes
+            .saturating_sub(self.queue.front()?.memory_bytes());
         self.queue.pop_front()
     }
 }

@@ -104,7 +104,7 @@ impl Subjects {
         };
         let sealing = SystemRandom::new().fill(&mut sealed.nonce).and_then(|()| {
             let nonce = aead::Nonce::assume_unique_for_key(sealed.nonce);
-            (key.cipher()?).seal_in_place_append_tag(
+            key.cipher()?.seal_in_place_append_tag(
                 nonce,
                 aead::Aad::empty(),
                 &mut sealed.ciphertext,

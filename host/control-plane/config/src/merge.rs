@@ -34,7 +34,9 @@ impl Base {
     pub fn of(snapshot: &Snapshot) -> Self {
         let files = snapshot.0.iter();
         Self {
-            versions: (files.map(|(path, file)| (path.clone(), file.digest.clone()))).collect(),
+            versions: files
+                .map(|(path, file)| (path.clone(), file.digest.clone()))
+                .collect(),
             held: BTreeMap::new(),
         }
     }

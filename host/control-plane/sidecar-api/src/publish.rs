@@ -251,7 +251,10 @@ impl Published {
         let mut rules = services.reflexes.request_rules();
         // Sidecars relay every model call to the nucleus.
         rules.retain(|(rule, _)| {
-            (rule.manifest().calls.as_ref()).is_none_or(|calls| calls.kinds != [CallKind::Models])
+            rule.manifest()
+                .calls
+                .as_ref()
+                .is_none_or(|calls| calls.kinds != [CallKind::Models])
         });
         for (name, changed) in self.versions.changed_rules(rules, Reflexes::fits_sidecar) {
             let reflexes = Arc::make_mut(&mut self.next.reflexes);

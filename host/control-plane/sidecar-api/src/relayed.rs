@@ -61,7 +61,11 @@ impl Sidecars {
         let Target::Agent(name) = &call.target else {
             return None;
         };
-        let has_sidecar = (self.services.registry.directory().agent(name))
+        let has_sidecar = self
+            .services
+            .registry
+            .directory()
+            .agent(name)
             .is_some_and(|agent| agent.origin.is_sidecar());
         (has_sidecar && approval_of_task(task).is_none()).then_some(task.as_str())
     }

@@ -66,8 +66,11 @@ impl Client {
             }
         }
         let method = Method::from_bytes(call.api.method().as_bytes()).unwrap_or_default();
-        let missing =
-            |what, why: String| (unusable(what).caused_by(Cause::SecretMissing)).with_detail(&why);
+        let missing = |what, why: String| {
+            unusable(what)
+                .caused_by(Cause::SecretMissing)
+                .with_detail(&why)
+        };
         let mut secrets = headers::add(provider, call, &mut headers)
             .map_err(|why| missing("headers", format!("`headers`: {why}")))?;
         let key = provider.key().map_err(|error| {

@@ -130,7 +130,9 @@ impl Fault {
             failure = failure.fact(AGENT_STATUS, status.to_string());
         }
         Self {
-            failure: (cause.into_iter()).fold(failure.with_detail(&detail), Failure::caused_by),
+            failure: cause
+                .into_iter()
+                .fold(failure.with_detail(&detail), Failure::caused_by),
             verdict,
             may_fail_over,
         }

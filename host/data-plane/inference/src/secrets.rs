@@ -122,7 +122,10 @@ impl SplitMask {
             let start = secrets.started(&text).map(|it| (id, (it.to_owned(), 0)));
             self.starts.extend(start);
         });
-        let waits = (self.starts.values()).any(|(start, _)| start.len() >= HELD_BYTES_MIN);
+        let waits = self
+            .starts
+            .values()
+            .any(|(start, _)| start.len() >= HELD_BYTES_MIN);
         let kept = if waits { HELD_EVENTS_MAX } else { 0 };
         let count = self.held.len().saturating_sub(kept);
         self.held.drain(..count).collect()

@@ -123,7 +123,8 @@ impl Delivery {
             caller: call_context
                 .who
                 .map(|principal| principal.svid().to_owned()),
-            on_behalf_of: (call_context.who)
+            on_behalf_of: call_context
+                .who
                 .and_then(|principal| Some(principal.chain()?.origin.svid().to_owned())),
             is_routed: call_context.is_routed,
             context: Context::of(call_context),

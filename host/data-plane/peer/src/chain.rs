@@ -188,7 +188,10 @@ impl Prover {
                     } else {
                         Vec::new()
                     },
-                    data_class: (hop.callers.last()?.data_class())
+                    data_class: hop
+                        .callers
+                        .last()?
+                        .data_class()
                         .or_else(|| self.unproven_class(hop))
                         .map(str::to_owned),
                     conversation: hop.callers.last()?.conversation().map(str::to_owned),
@@ -305,7 +308,9 @@ impl Prover {
         let chain: Vec<_> = chain.collect::<Option<_>>()?;
         let message = message(&link.statement);
         let signature = STANDARD.decode(link.signature).ok()?;
-        let signer = (self.credentials).verify(&chain, (&message, &signature), statement.signed_ms);
+        let signer = self
+            .credentials
+            .verify(&chain, (&message, &signature), statement.signed_ms);
         let signer = signer.inspect_err(|error| tracing::debug!(%error, "cannot verify a chain"));
         let signer = signer.ok()?;
         let verified = Arc::new(Verified {

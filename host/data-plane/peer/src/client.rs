@@ -280,7 +280,10 @@ fn failed(to: &Endpoint, address: &str, error: &MtlsError) -> Failure {
                 refusal.code()
             );
             let failure = Failure::new(FailureKind::Denied, message);
-            (found.cause().into_iter().fold(failure, Failure::caused_by))
+            found
+                .cause()
+                .into_iter()
+                .fold(failure, Failure::caused_by)
                 .hint("check its sidecar: kgents sidecars list")
         }
         None => found.hint(CHECK_SIDECAR),

@@ -51,7 +51,9 @@ pub fn interrupted(error: JoinError) -> Failure {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    (tokio::task::spawn_blocking(work).await).map_err(interrupted)?
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(interrupted)?
 }
 
 #[cfg(test)]

@@ -137,7 +137,9 @@ impl AdminContext {
         let decisions = self
             .exchange
             .evaluate_all(principal, &Vec::from_iter(requests))?;
-        let usable = (agents.iter().zip(decisions.chunks(2)))
+        let usable = agents
+            .iter()
+            .zip(decisions.chunks(2))
             .filter(|(_, both)| both.iter().all(|decision| decision.allowed));
         Ok(usable.map(|(agent, _)| Arc::clone(agent)).collect())
     }

@@ -20,7 +20,9 @@ pub fn pack(classifier: &Classifier) -> io::Result<Vec<u8>> {
     let untuned = Tuning::new(&classifier.table, 0).tuned();
     let [tuned, untuned] =
         [&classifier.tuned, &untuned].map(|of| of.steps.chunks(WORDS_DIMENSIONS).zip(&of.scales));
-    let rows: Vec<Row> = (tuned.zip(untuned).enumerate())
+    let rows: Vec<Row> = tuned
+        .zip(untuned)
+        .enumerate()
         .filter(|(_, (tuned, untuned))| tuned != untuned)
         .map(|(at, ((steps, scale), _))| (at, steps.to_vec(), *scale))
         .collect();

@@ -181,7 +181,8 @@ fn occurrences(text: &Text, matches: Vec<Match>) -> Result<Vec<Match>, Error> {
         }
         all.push((range, masking, source));
     }
-    let mut all: Vec<Match> = (all.into_iter())
+    let mut all: Vec<Match> = all
+        .into_iter()
         .filter_map(|(range, _, source)| {
             let (turn, masking) = first.get(value(&range))?;
             let is_kept = !is_signed(source) || (*turn < source.turn && turn % 2 == 1);

@@ -158,7 +158,10 @@ impl Client {
     /// Redeems a code. The caller must have checked the redirect's `state`.
     pub async fn redeem(&self, http: &dyn Fetch, callback: Callback<'_>) -> Result<Tokens, Error> {
         let is_promised = self.server.authorization_response_iss_parameter_supported == Some(true);
-        if (callback.issuer).map_or(is_promised, |issuer| !self.server.is_issuer(issuer)) {
+        if callback
+            .issuer
+            .map_or(is_promised, |issuer| !self.server.is_issuer(issuer))
+        {
             let message = format!("the login did not come from `{:.256}`", self.server.issuer);
             return Err(Error::Invalid(message));
         }
@@ -246,7 +249,9 @@ fn tokens(
     Ok(Tokens {
         access_token: response.access_token().secret().clone(),
         refresh_token: response.refresh_token().map(|token| token.secret().clone()),
-        lifetime_ms: (response.expires_in()).map(|time| time.as_secs().saturating_mul(1000)),
+        lifetime_ms: response
+            .expires_in()
+            .map(|time| time.as_secs().saturating_mul(1000)),
         id_token: response.extra_fields().id_token.clone(),
     })
 }

@@ -28,7 +28,8 @@ pub fn mask_secrets(text: &str, secrets: &[impl AsRef<str>]) -> String {
     // Masking a part of a longer secret first would leave the rest of it.
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     secrets.iter().fold(text.to_owned(), |text, secret| {
-        (text.replace(secret, MASK)).replace(&secret.replace('/', "\\/"), MASK)
+        text.replace(secret, MASK)
+            .replace(&secret.replace('/', "\\/"), MASK)
     })
 }
 
@@ -106,7 +107,9 @@ fn userinfo(text: &str) -> Found<'_> {
     let authority = prefix(url, |char| !"/?#".contains(char));
     let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
     // A password that was not percent-encoded can contain a slash.
-    let is_cut = (authority.rsplit_once(':')).is_some_and(|(_, port)| !is_port(port));
+    let is_cut = authority
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| !is_port(port));
     let (secret, _) = if is_cut { url } else { authority }.rsplit_once('@')?;
     Some((tail, secret))
 }
@@ -149,8 +152,12 @@ fn named_value<'a>(word: &str, text: &'a str) -> Found<'a> {
     if !is_password && !ends_with(&SECRET_NAMES) {
         return None;
     }
-    let separator = (text.get(word.len()..)?).trim_start_matches(['"', '\'', '\\', ' ']);
-    let value = (separator.strip_prefix(['=', ':'])?).trim_start_matches([' ', '\\']);
+    let separator = text
+        .get(word.len()..)?
+        .trim_start_matches(['"', '\'', '\\', ' ']);
+    let value = separator
+        .strip_prefix(['=', ':'])?
+        .trim_start_matches([' ', '\\']);
     if let Some(tail) = value.strip_prefix(QUOTES) {
         let is_inside = |char| char != '\n' && !value.starts_with(char);
         return Some((tail, prefix(tail, is_inside)));

@@ -99,8 +99,9 @@ impl Payload {
     #[must_use]
     pub fn amended(&self, changes: &[(&str, Option<Self>)]) -> Self {
         let entries = serde_json::from_slice(&self.json).map_or(Vec::new(), |Entries(all)| all);
-        let updated =
-            (changes.iter()).filter_map(|(name, value)| Some((*name, &*value.as_ref()?.json)));
+        let updated = changes
+            .iter()
+            .filter_map(|(name, value)| Some((*name, &*value.as_ref()?.json)));
         let unchanged = entries
             .iter()
             .filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name))

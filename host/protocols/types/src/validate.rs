@@ -23,7 +23,9 @@ pub fn check_id(field: &str, id: &str) -> Result<(), Failure> {
             "`{field}` is longer than {ID_BYTES_MAX} bytes"
         )));
     }
-    let is_plain = (id.bytes()).fold(true, |is_plain, byte| is_plain & byte.is_ascii_graphic());
+    let is_plain = id
+        .bytes()
+        .fold(true, |is_plain, byte| is_plain & byte.is_ascii_graphic());
     if !is_plain && id.chars().any(char::is_control) {
         return Err(invalid(format!("`{field}` contains a control character")));
     }

@@ -74,7 +74,9 @@ fn provider(name: &str, settings: &providers::Provider, dir: &Path) -> Provider 
             KeyHeader::ApiKey => "api-key",
             KeyHeader::XApiKey => "x-api-key",
         }),
-        headers: (settings.headers.iter())
+        headers: settings
+            .headers
+            .iter()
             .map(|(name, value)| header(name, value, dir))
             .collect(),
         session_header: settings.session_header.clone(),

@@ -35,7 +35,10 @@ impl ChainFiles {
     /// Loads the chains in the data folder into `calls`. Blocks.
     pub fn open(data: &Path, calls: Arc<OpenCalls>) -> io::Result<Self> {
         let folder = data.join("chains");
-        (fs::DirBuilder::new().recursive(true).mode(0o700)).create(&folder)?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&folder)?;
         for entry in fs::read_dir(&folder)? {
             let path = entry?.path();
             match serde_json::from_slice::<Stored>(&fs::read(&path)?) {

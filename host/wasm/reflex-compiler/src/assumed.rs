@@ -157,9 +157,9 @@ fn facts(test: &Expr, truth: bool) -> Vec<Assumption<'_>> {
         (Kind::HasMemory(cell), _) => Some(Assumption::Memory(*cell)),
         (Kind::HasField(_, field), _) => Some(Assumption::Field(*field)),
         (Kind::HasKey(of, key), _) => map(of).map(|map| Assumption::Key(map, key)),
-        (Kind::Call(Function::In, _), [key, of]) => {
-            (map(of).zip(key.literal_text())).map(|(map, key)| Assumption::Key(map, key))
-        }
+        (Kind::Call(Function::In, _), [key, of]) => map(of)
+            .zip(key.literal_text())
+            .map(|(map, key)| Assumption::Key(map, key)),
         (Kind::Matches(of, _) | Kind::MatchesNfa(of, _), _) => {
             entry(of).map(|(map, key)| Assumption::Number(map, key))
         }

@@ -66,7 +66,8 @@ impl ComputePool {
 
     /// The runtime for a request that has used this much CPU time in the pool.
     fn runtime(&self, cpu_time: Duration) -> Option<&Runtime> {
-        (self.low_priority.as_ref())
+        self.low_priority
+            .as_ref()
             .filter(|_| cpu_time >= NORMAL_PRIORITY_CPU)
             .or(self.normal_priority.as_ref())
     }

@@ -28,6 +28,8 @@ pub fn facts(agent: &Value) -> impl Iterator<Item = (&'static str, String)> {
     ];
     fields.into_iter().flat_map(move |(label, field)| {
         let text = failure.and_then(|failure| failure.get(field)?.as_str());
-        (text.unwrap_or_default().lines()).map(move |line| (label, one_line(line)))
+        text.unwrap_or_default()
+            .lines()
+            .map(move |line| (label, one_line(line)))
     })
 }

@@ -65,7 +65,9 @@ pub fn replay_reflex(
     let mut differences = Cases::default();
     let mut fired = 0;
     let reads_words = |run: &DryRun, woken: &TriggerEvent<'_>| {
-        (woken.missing).filter(|_| run.manifest().reads_words && runs(run, woken.stimulus))
+        woken
+            .missing
+            .filter(|_| run.manifest().reads_words && runs(run, woken.stimulus))
     };
     let mut on_event = |woken: &TriggerEvent<'_>| {
         if let Some(why) = reads_words(&candidate, woken) {

@@ -213,5 +213,7 @@ impl Connections {
 async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
 ) -> Result<T, Failure> {
-    (tokio::spawn(work).await).map_err(kgents_ports::interrupted)?
+    tokio::spawn(work)
+        .await
+        .map_err(kgents_ports::interrupted)?
 }

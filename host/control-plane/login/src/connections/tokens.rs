@@ -143,7 +143,9 @@ impl Connections {
         // A 401 alone deletes nothing, since a faulty server would disconnect all its users.
         let is_rejected = rejected.as_ref() == Some(&grant.access_token)
             && grant.refresh_token.is_some()
-            && !(notes.rejected_ms).is_some_and(|at_ms| is_recent(at_ms, REJECTED_INTERVAL_MS));
+            && !notes
+                .rejected_ms
+                .is_some_and(|at_ms| is_recent(at_ms, REJECTED_INTERVAL_MS));
         if !is_rejected && !grant.is_due(now_ms) {
             if notes.is_unsaved {
                 writer.keep().await;

@@ -170,7 +170,8 @@ impl OpenCall {
     /// The start of a call that its agent makes.
     pub fn next_hop(&self) -> Hop {
         let mut hop = self.current_hop().next();
-        (hop.ancestors).push(cancellation_key(&self.callee.name, &self.hop.event));
+        hop.ancestors
+            .push(cancellation_key(&self.callee.name, &self.hop.event));
         hop.user_token = self.user_token();
         hop
     }

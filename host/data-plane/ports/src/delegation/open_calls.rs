@@ -200,7 +200,9 @@ impl OpenCalls {
             let tokens = table.tasks.entry(self.task_key(agent, &task)).or_default();
             tokens.push(call.token);
             table.changed.insert(call.token);
-            (table.capped).extend(call.current_hop().account.as_ref().map(|_| (call.token, 0)));
+            table
+                .capped
+                .extend(call.current_hop().account.as_ref().map(|_| (call.token, 0)));
         }
     }
 
@@ -254,7 +256,9 @@ impl OpenCalls {
         let ends = [hop.callers.first(), hop.callers.last()];
         let ends = ends.map(|caller| caller.map(|caller| caller.svid()));
         let key = self.hasher.hash_one((&hop.request, ends, target));
-        let count = (self.repeats).get_or_insert_with(&key, || Ok::<_, ()>(Arc::default()));
+        let count = self
+            .repeats
+            .get_or_insert_with(&key, || Ok::<_, ()>(Arc::default()));
         count.map_or(1, |count| {
             count.fetch_add(1, Ordering::Relaxed).saturating_add(1)
         })
@@ -299,7 +303,8 @@ impl OpenCalls {
     fn expire_above(&self, now_ms: u64, age_ms_max: u64, tasks_max: usize) {
         let is_old = |call: &Arc<OpenCall>| now_ms.saturating_sub(call.opened_ms) > age_ms_max;
         let (old, mut tasks): (Vec<_>, Vec<_>) = self.all().into_iter().partition(is_old);
-        (old.iter()).for_each(|call| self.close_as(call.token, End::Revoked));
+        old.iter()
+            .for_each(|call| self.close_as(call.token, End::Revoked));
         tasks.retain(|call| call.has_returned());
         if tasks.len() <= tasks_max {
             return;

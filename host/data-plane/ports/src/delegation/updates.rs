@@ -58,7 +58,8 @@ impl OpenCalls {
                 );
             }
         }
-        (self.ended).retain(|_, ended| ended.declarations.subject.as_deref() != Some(subject));
+        self.ended
+            .retain(|_, ended| ended.declarations.subject.as_deref() != Some(subject));
     }
 }
 

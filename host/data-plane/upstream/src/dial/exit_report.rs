@@ -34,7 +34,9 @@ pub(super) fn of_process(
             }
         };
         let _ = tokio::time::timeout(EXIT_WAIT, exiting).await;
-        let how = (exit.describe()).unwrap_or_else(|| "stopped responding".to_owned());
+        let how = exit
+            .describe()
+            .unwrap_or_else(|| "stopped responding".to_owned());
         not_running(&name, &format!("its program {how}"), Cause::ProgramExited)
             .with_detail(&output.tail())
     };

@@ -60,7 +60,9 @@ impl UpstreamClient {
                 headers,
                 body,
             );
-            let mut reply = (request.await).map_err(|error| request_failed(&agent.name, &error))?;
+            let mut reply = request
+                .await
+                .map_err(|error| request_failed(&agent.name, &error))?;
             record_extensions(call_context, reply.response.headers());
             let callee = Callee::agent(agent, call_context);
             let is_unauthenticated = has_status(reply.response.headers(), UNAUTHENTICATED);

@@ -231,7 +231,9 @@ fn with_response(failure: Failure, status: StatusCode, body: &[u8]) -> Failure {
     match (status.is_success(), failure.message.contains("JSON")) {
         (false, _) => failure.with_detail(&detail),
         (true, false) => failure,
-        (true, true) => (failure.caused_by(Cause::WrongProtocol).with_detail(&detail))
+        (true, true) => failure
+            .caused_by(Cause::WrongProtocol)
+            .with_detail(&detail)
             .hint("check the interface's URL and binding in the agent's card"),
     }
 }

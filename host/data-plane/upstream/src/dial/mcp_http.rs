@@ -83,7 +83,9 @@ impl ServerClient {
             return Box::pin(self.send_as(user, server, tokens, url, outgoing)).await;
         }
         let request = self.secrets.send(&self.pool, callee, now_ms, url, outgoing);
-        let mut reply = (request.await).map_err(|error| self.failed(&error, is_post))?;
+        let mut reply = request
+            .await
+            .map_err(|error| self.failed(&error, is_post))?;
         if !is_refusal(reply.status) {
             return self.received(reply);
         }
@@ -262,5 +264,7 @@ fn forbidden(failure: Failure) -> Fault {
         detail: failure.detail,
         ..Failure::new(FailureKind::Denied, failure.message).fact(USER_TOKEN, "REJECTED")
     };
-    (Fault::new(fault::INTERNAL, "").status(StatusCode::FORBIDDEN)).because(source)
+    Fault::new(fault::INTERNAL, "")
+        .status(StatusCode::FORBIDDEN)
+        .because(source)
 }

@@ -245,7 +245,9 @@ impl Writer {
                     Ok(status) if status.is_success() => {}
                     Ok(status) => {
                         let message = format!("the server returned {}", status.as_u16());
-                        (writer.pending).fail(Some(&id), Fault::new(fault::INTERNAL, message));
+                        writer
+                            .pending
+                            .fail(Some(&id), Fault::new(fault::INTERNAL, message));
                     }
                     Err(fault) => writer.pending.fail(Some(&id), fault),
                 }

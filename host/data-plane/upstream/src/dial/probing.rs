@@ -70,11 +70,8 @@ impl Probe for UpstreamClient {
             }
             match failure {
                 Some((failure, url)) => {
-                    (self.last_failures).record(
-                        &Explainer::new(agent, url),
-                        Source::Probe,
-                        failure,
-                    );
+                    self.last_failures
+                        .record(&Explainer::new(agent, url), Source::Probe, failure);
                 }
                 None => self.last_failures.clear(agent, Source::Probe),
             }
@@ -94,7 +91,8 @@ impl UpstreamClient {
     /// For operators: why the agent's listing or probe fails, or else its last failed call.
     pub fn last_failure(&self, agent: &Agent) -> Option<Failure> {
         let kept = |source| self.last_failures.get(agent, source);
-        (self.servers.listing_failure(agent))
+        self.servers
+            .listing_failure(agent)
             .or_else(|| kept(Source::Probe))
             .or_else(|| kept(Source::Call))
     }

@@ -59,7 +59,9 @@ impl ProcessGroup {
         let child = command.kill_on_drop(true).spawn()?;
         let exit = ExitWatch {
             #[cfg(unix)]
-            id: (child.id()).and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)),
+            id: child
+                .id()
+                .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)),
             reaped: Arc::default(),
         };
         Ok(Self { child, exit })

@@ -42,7 +42,8 @@ pub(super) async fn proxy_for(
 
 /// Whether the environment names a proxy for `url`. reqwest then uses it, also for an internal host.
 pub fn has_proxy(url: &str) -> bool {
-    (url.parse()).is_ok_and(|uri| Matcher::from_env().intercept(&uri).is_some())
+    url.parse()
+        .is_ok_and(|uri| Matcher::from_env().intercept(&uri).is_some())
 }
 
 fn is_internal_name(host: &str) -> bool {

@@ -99,7 +99,9 @@ pub(super) fn sensitive(secret: &str) -> Result<HeaderValue, Failure> {
 /// Like [`secret`]. The detail of its failure names the file or variable.
 pub(super) fn read_secret(file: Option<&str>, env: Option<&str>) -> Result<String, Failure> {
     let missing = |why: &str, detail: String| {
-        (unusable(why).caused_by(Cause::SecretMissing)).with_detail(&detail)
+        unusable(why)
+            .caused_by(Cause::SecretMissing)
+            .with_detail(&detail)
     };
     let (place, text) = match (file, env) {
         (Some(path), _) => {

@@ -137,7 +137,8 @@ impl Monitor {
         Ok(Some(MemberSpending {
             account: name.to_string(),
             window: account.window,
-            tokens: (is_default.then_some(account.spent))
+            tokens: is_default
+                .then_some(account.spent)
                 .or(account.consumers.get(caller).copied())
                 .or(is_complete.then_some(0)),
             cost: money(if is_default {

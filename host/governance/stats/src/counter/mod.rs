@@ -77,7 +77,9 @@ impl Counter {
             && let Some(reader) = &mut state.reader
             && reader.next == index
             && reader.has_day_of(record)
-            && (reader.add((index, record, place), &self.cluster, now_ms)).is_err()
+            && reader
+                .add((index, record, place), &self.cluster, now_ms)
+                .is_err()
         {
             state.reader = None;
         }

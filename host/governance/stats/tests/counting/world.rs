@@ -145,7 +145,8 @@ impl World {
         while let Some((position, record)) =
             records.next().filter(|_| is_followed).map(Result::unwrap)
         {
-            (self.counter).offer(position.index(), &record, records.bookmark(), self.now_ms);
+            self.counter
+                .offer(position.index(), &record, records.bookmark(), self.now_ms);
         }
     }
 

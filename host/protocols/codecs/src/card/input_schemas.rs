@@ -36,7 +36,9 @@ pub(crate) fn read(capabilities: &Fields<'_>) -> Result<InputSchemas, Failure> {
 
 /// Adds the schemas of a resource's capabilities to its card, which has no extensions.
 pub(crate) fn add(card: Payload, spec: &Spec) -> Payload {
-    let schemas: BTreeMap<_, _> = (spec.capabilities.iter())
+    let schemas: BTreeMap<_, _> = spec
+        .capabilities
+        .iter()
         .filter_map(|capability| Some((&capability.name, capability.input_schema.as_ref()?)))
         .collect();
     if schemas.is_empty() {

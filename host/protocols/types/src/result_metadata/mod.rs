@@ -46,7 +46,11 @@ impl ResultMetadata {
     /// has already rejected such responses from agents.
     #[must_use]
     pub fn of(payload: &Payload) -> Self {
-        if let Some(known) = (payload.metadata.as_ref()).and_then(|it| it.downcast_ref::<Self>()) {
+        if let Some(known) = payload
+            .metadata
+            .as_ref()
+            .and_then(|it| it.downcast_ref::<Self>())
+        {
             return known.clone();
         }
         let Ok(text) = std::str::from_utf8(payload.as_bytes()) else {

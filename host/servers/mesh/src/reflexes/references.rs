@@ -139,7 +139,10 @@ impl<'a> KnownNames<'a> {
         match agent {
             Some(agent) => lacks(self.agents.get(agent)?)
                 .then(|| format!("the tool `{name}`, which `{agent}` does not have")),
-            None => (self.agents.values().all(lacks))
+            None => self
+                .agents
+                .values()
+                .all(lacks)
                 .then(|| format!("the tool `{name}`, which no MCP server has")),
         }
     }

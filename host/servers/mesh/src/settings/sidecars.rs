@@ -80,7 +80,10 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             timeout_ms: millis(mesh.upstreams.timeout.get()),
             age_ms_max: millis(age_max),
             accepts_pod_ids: mesh.sidecars.accept_pod_ids,
-            mesh_namespace: (mesh.kubernetes.as_ref()).map(|it| it.namespace.get().to_owned()),
+            mesh_namespace: mesh
+                .kubernetes
+                .as_ref()
+                .map(|it| it.namespace.get().to_owned()),
             encoder: None,
             delegation: mesh.delegation.settings(),
         },

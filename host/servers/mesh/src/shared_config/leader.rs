@@ -55,7 +55,9 @@ impl Replica {
             self.base = base;
         }
         let mut files = self.valid_parts(self.base.merge(self.sides()))?;
-        (files.0).extend(self.new_settings.clone().map(|new| (MESH_FILE.into(), new)));
+        files
+            .0
+            .extend(self.new_settings.clone().map(|new| (MESH_FILE.into(), new)));
         self.load(&files).or_else(|error| {
             // For example, a card that the new mesh.yaml lists is invalid.
             tracing::error!(%error, "cannot apply the mesh folder; keeping the stored configuration");
@@ -122,7 +124,11 @@ impl Replica {
             // The last leader is back with the same files, so a rollout is complete.
             let author = &self.stored.head.author.0;
             let digest = self.folder().digest();
-            let mut reports = (self.database.replicas()?.into_iter()).filter_map(|it| it.folder);
+            let mut reports = self
+                .database
+                .replicas()?
+                .into_iter()
+                .filter_map(|it| it.folder);
             if reports.any(|report| report.replica == *author && report.digest == digest) {
                 self.base.release();
                 is_behind = true;

@@ -239,7 +239,8 @@ impl Replica {
     pub(super) fn update_copy(&mut self, files: &Snapshot) -> anyhow::Result<()> {
         let copy = self.copy();
         let origin = self.config.mesh_dir.as_ref().unwrap_or(&copy);
-        (self.copied.update_copy(&copy, files, origin))
+        self.copied
+            .update_copy(&copy, files, origin)
             .with_context(|| format!("cannot write to `{}`", copy.display()))
     }
 

@@ -174,7 +174,11 @@ impl Admin {
         // The server does not tell its name before a login.
         let from_host = || kgents_types::slug(url.parse::<http::Uri>().ok()?.host()?);
         let server = LoginServer {
-            name: (registration.name.clone().or_else(from_host)).unwrap_or_default(),
+            name: registration
+                .name
+                .clone()
+                .or_else(from_host)
+                .unwrap_or_default(),
             url: url.to_owned(),
             ..LoginServer::default()
         };

@@ -169,10 +169,9 @@ impl Admin {
             audit: &*self.audit,
             masks: None,
         };
-        (self
-            .interceptor
-            .response_rules(&intercepted, Some(&key.agent)))
-        .into()
+        self.interceptor
+            .response_rules(&intercepted, Some(&key.agent))
+            .into()
     }
 
     /// Whether an update is a piece of an artifact that a reflex guards. A match can span pieces, which

@@ -186,7 +186,11 @@ fn sense_remotely(
             merged.push(Sensed { index, intensity });
         }
     }
-    merged.sort_by(|a, b| (b.intensity.total_cmp(&a.intensity)).then(a.index.cmp(&b.index)));
+    merged.sort_by(|a, b| {
+        b.intensity
+            .total_cmp(&a.intensity)
+            .then(a.index.cmp(&b.index))
+    });
     if filter.limit > 0 {
         merged.truncate(filter.limit as usize);
     }

@@ -283,7 +283,9 @@ pub(crate) fn after_keyword(text: &Reader, (at, start): Range) -> Option<Range> 
 fn quote(text: &Reader, at: usize) -> Option<(usize, End)> {
     let quote = text.run(at, 3, const { Class::NONE.and(b"\\") });
     let byte = text.byte(quote);
-    (QUOTE.has(byte)).then_some((quote + 1, End::Quote(byte, quote - at)))
+    QUOTE
+        .has(byte)
+        .then_some((quote + 1, End::Quote(byte, quote - at)))
 }
 
 /// Returns the value at `at`, if it is secret. `bare` applies if it has no quotes.

@@ -11,7 +11,9 @@ use crate::program::{Action, Expr, Field, Kind, Program};
 /// Returns the action with this index, or the rule's condition.
 fn part_of<'a>(spec: &Part<'a>, place: Option<usize>) -> Part<'a> {
     let part = match place {
-        Some(place) => (spec.get("then")).and_then(|then| then.items().into_iter().nth(place)),
+        Some(place) => spec
+            .get("then")
+            .and_then(|then| then.items().into_iter().nth(place)),
         None => spec.get("when"),
     };
     part.unwrap_or_else(|| spec.clone())

@@ -199,9 +199,12 @@ fn a_random_rule_that_passes_check_builds_and_runs() {
                 let has_fired = match given.call {
                     Some(mut call) => {
                         call.now = given.stimulus.now;
-                        (reflex.inspect(&call, &memory)).map(|it| it.is_ok_and(|it| it.fired))
+                        reflex
+                            .inspect(&call, &memory)
+                            .map(|it| it.is_ok_and(|it| it.fired))
                     }
-                    None => (reflex.react(&given.stimulus, &memory))
+                    None => reflex
+                        .react(&given.stimulus, &memory)
                         .map(|it| it.is_ok_and(|it| it.fired)),
                 };
                 // A fault is a valid result, and a trap is not.

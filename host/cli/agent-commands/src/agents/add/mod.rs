@@ -120,7 +120,9 @@ async fn add(
             let mut registered: Registered = registering.await?;
             let unused =
                 "--timeout only limits the start of a program; for calls, pass --call-timeout";
-            (registered.warnings).extend(args.has_start_timeout().then(|| unused.to_owned()));
+            registered
+                .warnings
+                .extend(args.has_start_timeout().then(|| unused.to_owned()));
             registered
         }
         Item::File(mut card) => {

@@ -76,7 +76,10 @@ fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
     // These lines are below the table, which would cut them to the terminal's width.
     for reflex in &list.reflexes {
         let name = &reflex.name;
-        let fault = (reflex.last_fault.as_ref()).map(|reason| format!("last fault: {reason}"));
+        let fault = reflex
+            .last_fault
+            .as_ref()
+            .map(|reason| format!("last fault: {reason}"));
         let inactive = (reflex.state == "inactive")
             .then(|| format!("lacks a permission; run `kgents access grant --reflex {name}`"));
         for note in fault.into_iter().chain(inactive) {

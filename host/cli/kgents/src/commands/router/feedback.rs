@@ -16,7 +16,11 @@ const NO_DECISION: &str = "none";
 
 pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
-    let Some(id) = (args.id.as_deref()).or(args.text.as_ref().map(|_| NO_DECISION)) else {
+    let Some(id) = args
+        .id
+        .as_deref()
+        .or(args.text.as_ref().map(|_| NO_DECISION))
+    else {
         let listing: Value = mesh.call_route(ListFeedback.route(), "", &()).await?;
         let now_ms = clock::now_ms();
         let columns = context.output.columns;

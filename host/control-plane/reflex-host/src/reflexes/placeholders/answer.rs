@@ -180,10 +180,10 @@ fn value_for(
             _ => return Ok(value),
         },
         None => (
-            (guarded
+            guarded
                 .iter()
-                .find(|it| placeholder::has_category(placeholder, &it.placeholder.category)))
-            .map_or_else(|| first_rule(guarded), |it| Arc::clone(&it.reflex.name)),
+                .find(|it| placeholder::has_category(placeholder, &it.placeholder.category))
+                .map_or_else(|| first_rule(guarded), |it| Arc::clone(&it.reflex.name)),
             "its value is not in this request. Let the model read the value again, and send the whole \
              conversation, not `previous_response_id`. If the placeholder is meant as text, add the \
              tool to the rule's `allow_in`",

@@ -54,7 +54,10 @@ impl Servers {
     pub fn listing_failure(&self, agent: &Agent) -> Option<Failure> {
         let known = self.known.lock();
         let known = known.get(&agent.name)?;
-        (known.failure.clone()).filter(|_| known.target == target_of(agent))
+        known
+            .failure
+            .clone()
+            .filter(|_| known.target == target_of(agent))
     }
 
     /// Fetches and caches the server's offer.

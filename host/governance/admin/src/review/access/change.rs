@@ -62,7 +62,11 @@ impl ReviewService {
             }
         }
         notes.extend(request.check(&viewer, &grant).await?);
-        notes.extend((viewer.removal_note(&grant.caller)).or_else(|| viewer.doubt(&grant.caller)));
+        notes.extend(
+            viewer
+                .removal_note(&grant.caller)
+                .or_else(|| viewer.doubt(&grant.caller)),
+        );
         let mut changed = false;
         let is_needless = request.reflex.is_some() && grant.permits.is_empty();
         if !request.dry_run && !is_needless {

@@ -68,7 +68,9 @@ async fn a_replica_asks_for_the_upgrade_of_an_earlier_primary_and_stores_nothing
     let mut world = World::new();
     let mut services = world.services.clone();
     services.extensions.primary = Some(Arc::new(EarlierPrimary));
-    world.exchange = (world.exchange).with_ports(|parts| parts.control = Arc::new(services));
+    world.exchange = world
+        .exchange
+        .with_ports(|parts| parts.control = Arc::new(services));
     world.agent.card_ready.notify_one();
     let refusal = failure(world.ask("", by_url()).await);
     assert_eq!(refusal.hint.as_deref(), Some("upgrade kgents in `us`"));

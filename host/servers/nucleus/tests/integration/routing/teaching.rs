@@ -79,12 +79,19 @@ fn one_example_routes_similar_questions_and_more_examples_take_none_away() {
 fn a_withdrawn_example_leaves_the_search_the_cache_and_the_stored_vectors() {
     for way in ["undo", "erase", "file", "agent"] {
         let world = world_with(Some(Arc::new(Counting::default())), None);
-        let is_stored = || !(world.registry.embedder()).has_unembedded(&[TAUGHT.to_owned()]);
+        let is_stored = || {
+            !world
+                .registry
+                .embedder()
+                .has_unembedded(&[TAUGHT.to_owned()])
+        };
         let before = accepted(&world, SIMILAR);
         assert_ne!(before.as_deref(), Some("tax"));
         let mut id = String::new();
         match way {
-            "file" => (world.trainer).set_example_files(vec![file("tax", &[TAUGHT])]),
+            "file" => world
+                .trainer
+                .set_example_files(vec![file("tax", &[TAUGHT])]),
             _ => id = confirm(&world, "kim", "tax", TAUGHT),
         }
         assert_eq!(accepted(&world, SIMILAR).as_deref(), Some("tax"), "{way}");

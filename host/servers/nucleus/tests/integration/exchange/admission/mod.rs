@@ -157,7 +157,8 @@ async fn check(
     let is_expected = match (expected, &seen) {
         (Expected::Refused(part), Seen::Refused(message)) => {
             let may_use_permit = part == FOREIGN_ID
-                || (steps.iter())
+                || steps
+                    .iter()
                     .any(|step| *step >= Step::RateLimit && STEPS.contains(&(*step, part)));
             message.contains(part) && is_free() && (may_use_permit || !ports.has_used_permit())
         }
