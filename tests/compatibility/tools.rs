@@ -46,8 +46,7 @@ pub fn check_api_keys(mesh: &Mesh, file: &str) -> Client {
 
 /// The pinned tools are offered, and only the new tool waits for approval.
 pub fn check_pins(mesh: &Mesh, caller: &Client, pinned: &PinnedServer) {
-    let operator = mesh.client();
-    let path = format!("/agents/{}/mcp", pinned.server);
+    let (operator, path) = (mesh.client(), format!("/agents/{}/mcp", pinned.server));
     let request = |method, params: Value| caller.mcp(&path, method, &params).send().text();
     let call = |tool: &str| request("tools/call", json!({"name": tool, "arguments": {}}));
     let pending = until("the new tool to wait for approval", || {

@@ -107,8 +107,7 @@ pub fn clock(release: &Path) -> Option<Env> {
 
 fn import(mesh: &Mesh, server: &Postgres) {
     let events = mesh.trail();
-    let url = server.url();
-    let key = server.key_file().display().to_string();
+    let (url, key) = (server.url(), server.key_file().display().to_string());
     mesh.json(&["state", "import", "--state", &url, "--state-key", &key]);
     assert!(!mesh.data().join("audit/vkey").exists());
     assert_eq!(mesh.trail(), events);

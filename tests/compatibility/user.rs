@@ -79,8 +79,7 @@ fn agent(request: &Received, reply: &mut Reply) {
 
 /// Checks all but the cap. Each message is a new request, so the cap stays as it is.
 pub fn check(mesh: &Mesh, user: &User, source: Source) {
-    let client = mesh.client_of(&user.name);
-    let stranger = mesh.client_of("stranger");
+    let (client, stranger) = (mesh.client_of(&user.name), mesh.client_of("stranger"));
     for (agent, grant) in &user.grants {
         let path = format!("/agents/{agent}");
         let allowed = client.say(&path, "hello");

@@ -160,7 +160,8 @@ fn router_forget_erases_the_text_under_every_id_of_an_address() {
         "O_27Brien_5fx_2bci_40Example.com",
         "bob_40example.com",
     ];
-    let mut mesh = Mesh::with(setup("history: {text: true}\n", &[POLICY]));
+    let settings = "trust_domain: corp.example\nhistory: {text: true}\n";
+    let mut mesh = Mesh::with(setup(settings, &[POLICY]));
     let keys = mesh.data().join("history/keys");
     let has_key = |name: &str| keys.is_dir() && is_stored(&keys, &format!("/users/{name}"));
     for (number, name) in names.into_iter().enumerate() {
@@ -174,7 +175,7 @@ fn router_forget_erases_the_text_under_every_id_of_an_address() {
     }
 
     let forgotten = mesh.json(&["router", "forget", "ada@example.com"]);
-    let ada = "spiffe://mesh.local/users/ada_40example.com";
+    let ada = "spiffe://corp.example/users/ada_40example.com";
     let expected = json!({ "caller": ada, "erased": true, "feedback": 3 });
     assert_eq!(forgotten, expected);
     assert_eq!(names.map(has_key), [false, false, false, true, true]);
