@@ -14,6 +14,7 @@ use kgents_directory::{Agent, Origin, SignatureStatus};
 use kgents_exchange::Exchange;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, DependsOn, Item, Policy as _, PolicyDecision, PolicyRequest, Resource};
+use kgents_types::caller::{USER_ACCOUNT_PREFIX, local_user, user_account};
 use kgents_types::json::clip;
 use kgents_types::validate::invalid;
 use kgents_types::{Binding, Failure};
@@ -138,9 +139,10 @@ impl<'a> Context<'a> {
         let item = item::of(question)?;
         let agent = self.agent(name, question, item.is_some())?;
         let region = self.region(principal, question)?;
+        let account = stored_account(&question.resource);
         let ask = PolicyRequest {
             region: region.as_deref(),
-            ..request(action, question, &agent)?
+            ..request(action, question, &agent, &account)?
         };
         let note = (matches!(ask.resource, Resource::Agent(_)) && (self.agents)(name).is_none())
             .then(|| format!("no agent is named `{name}`, so an empty card was assumed"));
@@ -296,11 +298,20 @@ impl<'a> Context<'a> {
     }
 }
 
-/// The policy request for an action on the question's resource. `agent` has that name.
+/// The name in policies of an account that a person typed, such as `users/ada@example.com`.
+fn stored_account(typed: &str) -> String {
+    match typed.strip_prefix(USER_ACCOUNT_PREFIX) {
+        Some(user) => user_account(&local_user(user)).into(),
+        None => typed.to_owned(),
+    }
+}
+
+/// The policy request for an action on the question's resource, which is `agent` or `account`.
 fn request<'a>(
     action: Action,
     question: &'a Question,
     agent: &'a Agent,
+    account: &'a str,
 ) -> Result<PolicyRequest<'a>, Failure> {
     use Action as A;
     let name = question.resource.as_str();
@@ -323,10 +334,10 @@ fn request<'a>(
             return Err(invalid(format!("`{}` needs a resource", action.name())));
         }
         A::Infer | A::Propose | A::Approve => PolicyRequest::for_target(action, name),
-        A::Balance | A::TopConsumers => PolicyRequest::new(action, Resource::Account(name)),
+        A::Balance | A::TopConsumers => PolicyRequest::new(action, Resource::Account(account)),
         A::Allocate | A::Settle => PolicyRequest {
             tokens: Some(amount),
-            ..PolicyRequest::new(action, Resource::Account(name))
+            ..PolicyRequest::new(action, Resource::Account(account))
         },
         A::Emit => PolicyRequest::emit(
             name,
@@ -347,5 +358,18 @@ fn label(principal: &Principal) -> String {
         principal.svid().to_owned()
     } else {
         principal.name().to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_users_account_can_be_named_by_her_address() {
+        let stored = "users/ada_40example.com";
+        assert_eq!(stored_account("users/Ada@example.com"), stored);
+        assert_eq!(stored_account(stored), stored);
+        assert_eq!(stored_account("team"), "team");
     }
 }
