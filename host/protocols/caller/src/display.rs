@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::escape::{ESCAPED_AT, unescape_name};
+use crate::escape::{ESCAPED_AT, removal_id, unescape_name};
 use crate::id::{CallerRef, USER_ACCOUNT_PREFIX};
 use crate::{KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT};
 
@@ -73,6 +73,17 @@ pub fn display_path(path: &str) -> Cow<'_, str> {
         (Some(_), Cow::Borrowed(_)) => path.into(),
         (None, name) => name,
     }
+}
+
+/// Whether two users' names in policies, or two SPIFFE IDs, are one person's. Email addresses are
+/// compared without regard to case, also in letters beyond ASCII.
+pub fn is_same_person(first: &str, second: &str) -> bool {
+    if removal_id(first) == removal_id(second) {
+        return true;
+    }
+    first.contains(ESCAPED_AT)
+        && second.contains(ESCAPED_AT)
+        && display_path(first).to_lowercase() == display_path(second).to_lowercase()
 }
 
 /// Quotes a display name as one argument of a suggested shell command, if it needs quotes.

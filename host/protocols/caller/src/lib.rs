@@ -21,7 +21,9 @@ mod id;
 mod kind;
 mod typed;
 
-pub use display::{display, display_account, display_name, display_path, shell_word};
+pub use display::{
+    display, display_account, display_name, display_path, is_same_person, shell_word,
+};
 pub use error::Error;
 pub use escape::{escape_name, is_escaped, is_segment, local_user, removal_id};
 pub use id::{

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::display::is_same_person;
 use crate::escape::{escape_name, is_escaped, is_segment, local_user, removal_id};
 use crate::id::{CallerId, CallerRef, is_spiffe_id};
 use crate::{Error, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind};
@@ -23,7 +24,7 @@ pub struct CallerName {
 enum Form {
     /// `spiffe://mesh.local/users/ada`
     Id(CallerId),
-    /// `/users/ada`, `users/ada` or `user/ada`
+    /// `/users/ada`, `users/ada`, `user/ada` or `user:ada`
     Path(PrincipalKind, String),
     /// `ada`, `ada@example.com`, `oauth.ada@example.com` or `ada_40example.com`
     Bare,
@@ -62,7 +63,8 @@ fn parse_id(text: &str) -> Result<CallerId, Error> {
 }
 
 fn split_kind(text: &str) -> Option<(PrincipalKind, &str)> {
-    let (kind, name) = text.strip_prefix('/').unwrap_or(text).split_once('/')?;
+    let path = text.strip_prefix('/').unwrap_or(text);
+    let (kind, name) = path.split_once(['/', ':'])?;
     let kind = PrincipalKind::from_collection(kind).or_else(|| PrincipalKind::from_name(kind))?;
     Some((kind, name))
 }
@@ -111,7 +113,12 @@ impl CallerName {
             return Ok(vec![first]);
         }
         let mut ids = vec![first];
-        for name in user_names(self.name(), prefixes) {
+        let mut names = user_names(self.name(), prefixes);
+        if self.name().contains('@') && !self.name().is_ascii() {
+            // `removal_id` puts only ASCII letters in lower case.
+            names.extend(user_names(&self.name().to_lowercase(), prefixes));
+        }
+        for name in names {
             for spelling in [name.as_str(), &removal_id(&name)] {
                 // With a prefix the name can be too long, and then no user has it.
                 let id = CallerId::new(home, PrincipalKind::User, spelling).ok();
@@ -125,7 +132,7 @@ impl CallerName {
     /// kind, and only a SPIFFE ID fixes the trust domain. Email addresses match in any case.
     pub fn matches(&self, caller: CallerRef<'_>, prefixes: &[&str]) -> bool {
         if let Form::Id(id) = &self.form {
-            return removal_id(id.as_str()) == removal_id(caller.as_str());
+            return is_same_person(id.as_str(), caller.as_str());
         }
         if self.kind().is_some_and(|kind| kind != caller.kind()) {
             return false;
@@ -136,11 +143,10 @@ impl CallerName {
         if caller.kind() != PrincipalKind::User {
             return false;
         }
-        let wanted = removal_id(caller.name());
         self.name() == caller.display_name()
             || user_names(self.name(), prefixes)
                 .iter()
-                .any(|name| removal_id(name) == wanted)
+                .any(|name| is_same_person(name, caller.name()))
     }
 
     /// The name without its kind or trust domain.
@@ -223,6 +229,7 @@ mod tests {
             "/users/ada@b.org",
             "users/ada_40b.org",
             "user/ada@b.org",
+            "user:ada@b.org",
             "spiffe://m/users/ada_40b.org",
             "spiffe://m/users/ada@b.org",
         ] {
@@ -236,6 +243,7 @@ mod tests {
     #[test]
     fn only_an_address_stands_for_the_names_at_issuers() {
         assert_eq!(ids("ada"), ["users/ada"]);
+        assert!(ids("RENÉ@b.org").contains(&"users/ren_c3_a9_40b.org".to_owned()));
         assert_eq!(ids("oauth.ada@b.org"), ["users/oauth.ada_40b.org"]);
         assert_eq!(
             ids("Ada@b.org"),
@@ -252,6 +260,8 @@ mod tests {
     fn a_filter_finds_a_person_and_nobody_else() {
         assert!(matches("ADA@b.org", "users/ada_40b.org"));
         assert!(matches("ada@b.org", "users/oauth.Ada_40b.org"));
+        assert!(matches("RENÉ@b.org", "users/ren_c3_a9_40b.org"));
+        assert!(matches("rené@b.org", "users/REN_c3_89_40b.org"));
         assert!(matches("web", "agents/web"));
         assert!(!matches("ada@b.org", "users/bob.ada_40b.org"));
         assert!(!matches("ada@b.org", "agents/ada_40b.org"));
