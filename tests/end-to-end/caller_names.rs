@@ -31,10 +31,7 @@ const NAMING: [(&str, &str); 10] = [
     ("audit search --caller NAME", "/events/0/spec/agent/name"),
     ("policy explain --as NAME invoke parrot", "/principal"),
     ("access show --user NAME", "/access/0/caller/user"),
-    (
-        "access grant --user NAME --agent parrot",
-        "/grant/caller/user",
-    ),
+    ("access grant --user NAME --agent parrot", "/caller/user"),
     ("access remove-user NAME --dry-run", "/users/0"),
 ];
 

@@ -44,9 +44,12 @@ impl Collector for HistoryMetrics {
             let metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             ConstCounter::new(count).encode(metric)?;
         }
-        let name = "kgents_history_bytes";
-        let help = "Disk space that the replay history uses";
-        let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        let metric = encoder.encode_descriptor(
+            "kgents_history_bytes",
+            "Disk space that the replay history uses",
+            None,
+            MetricType::Gauge,
+        )?;
         ConstGauge::new(counts.bytes).encode(metric)
     }
 }
