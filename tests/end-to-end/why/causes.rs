@@ -110,7 +110,9 @@ fn a_flood_of_failures_is_logged_once() {
     for _ in 0..30 {
         assert_text(&call(&mesh, "busy").text(), &["503"], &["no healthy"]);
     }
-    assert_eq!(mesh.log().matches("no healthy upstream").count(), 1);
+    let log = mesh.log();
+    assert_eq!(log.matches(r#""status":"503""#).count(), 1, "{log}");
+    assert_text(&log, &[], &["no healthy"]);
 }
 
 #[test]
@@ -139,7 +141,7 @@ fn an_upstream_that_quotes_its_credentials_leaks_them_to_nobody() {
     for name in ["error", "error-mcp"] {
         assert_text(&call(&mesh, name).text(), &["bad ***"], &[SECRET]);
     }
-    assert_text(&mesh.log(), &["*** is revoked"], &[SECRET]);
+    assert_text(&mesh.log(), &["CREDENTIALS_REJECTED"], &[SECRET]);
     assert_text(
         &json!(mesh.trail_with_intents()).to_string(),
         &[],
@@ -197,7 +199,7 @@ fn a_wrong_path_and_a_wrong_protocol_are_told_apart() {
 }
 
 #[test]
-fn a_provider_s_failure_has_its_cause_and_the_log_has_the_rest() {
+fn a_provider_s_failure_has_its_cause_and_only_an_operator_gets_the_rest() {
     let address = closed_address();
     let vendor = failing(401, |_| "org is suspended".into());
     let providers = json!({
@@ -205,16 +207,20 @@ fn a_provider_s_failure_has_its_cause_and_the_log_has_the_rest() {
         "vendor": {"url": format!("{}/v1", vendor.url), "models": ["b"]},
     });
     let mesh = mesh_of(&format!("providers: {providers}"), &[]);
-    for (model, said, logged) in [
+    for (model, said, rest) in [
         ("a", "the connection was refused", address.as_str()),
         ("b", "refused the mesh's key", "org is suspended"),
     ] {
         let messages = json!([{"role": "user", "content": "hi"}]);
         let request = json!({"model": model, "max_tokens": 5, "messages": messages});
         let answer = mesh.client().post("/v1/chat/completions", &request);
-        assert_text(&answer.text(), &[said], &[logged]);
-        assert_text(&mesh.log(), &[said, logged], &[]);
+        assert_text(&answer.text(), &[said], &[rest]);
+        assert_text(&mesh.log(), &[said], &["org is suspended"]);
+        let event = answer.header("kgents-event").unwrap();
+        mesh.event(event);
+        assert_text(&mesh.json(&["why", event]).to_string(), &[rest], &[]);
     }
+    assert_text(&mesh.log(), &[&address], &[]);
 }
 
 #[test]

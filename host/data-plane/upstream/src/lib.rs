@@ -22,6 +22,6 @@ mod failure_log;
 mod probe;
 mod retry_after;
 
-pub use failure_log::log_failure;
+pub use failure_log::{log_failure, loggable_detail};
 pub use probe::Probe;
 pub use retry_after::retry_after;
