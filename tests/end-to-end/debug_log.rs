@@ -92,10 +92,24 @@ fn sidecars_follow_the_level_until_the_nucleus_restarts() {
     let parrot = Sidecar::join(&mesh, "parrot", Some(&agent.card_url()));
     mesh.json(&["log-level", "debug"]);
     let planner = Sidecar::join(&mesh, "planner", None);
+    let has_attempt = |log: String, event: &str| {
+        let mut lines = log.lines();
+        lines.any(|line| line.contains(event) && line.contains(r#""status":200"#))
+    };
     until("a call in the logs of both sidecars", || {
         let answer = planner.client().say(PARROT, CONTENT);
         let event = answer.header("kgents-event")?;
-        (planner.log().contains(event) && parrot.log().contains(event)).then_some(())
+        (planner.log().contains(event) && has_attempt(parrot.log(), event)).then_some(())
+    });
+    until("a delivered call in the sidecar's log", || {
+        let answer = mesh.client().say(PARROT, CONTENT);
+        has_attempt(parrot.log(), answer.header("kgents-event")?).then_some(())
+    });
+    let relayed = planner.client().get("/v1/log-level");
+    let event = relayed.header("kgents-event").unwrap();
+    let link = format!(r#""caller_event":"{event}""#);
+    until("a relayed call in the nucleus's log", || {
+        mesh.log().find(&link)
     });
     assert!(!planner.log().contains(CONTENT) && !parrot.log().contains(CONTENT));
 

@@ -107,6 +107,7 @@ fn a_call_through_sidecars_waits_for_approval_and_runs_once() {
     let _kiosk = Sidecar::join(&shop.mesh, "kiosk", Some(&shop.server.url()));
     let planner = Sidecar::join(&shop.mesh, "planner", None);
     let client = planner.client();
+    shop.mesh.json(&["log-level", "debug"]);
     let mut expected = Vec::<Value>::new();
     for server in ["shop", "kiosk"] {
         until_listed(&client, "/mcp", &format!("{server}__refund"));
@@ -118,6 +119,8 @@ fn a_call_through_sidecars_waits_for_approval_and_runs_once() {
         assert_eq!(shop.server.calls(), expected);
         shop.approve(&id);
         assert_has(waiting.join().unwrap(), DONE);
+        let is_linked = |line: &str| line.contains(&id) && line.contains("held_event");
+        assert!(shop.mesh.log().lines().any(is_linked));
 
         let repeated = start_refund(&client, &path, &refund);
         shop.deny(&shop.pending());

@@ -80,6 +80,9 @@ pub struct Delivery {
     /// The caller's headers that the agent's card lets through.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, String)>,
+    /// The event that the caller gets, for the sidecar's log. It is sent only at the debug level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<String>,
 }
 
 /// The headers that travel with a call.
@@ -111,7 +114,11 @@ impl Delivery {
     /// Builds a call from the nucleus to `agent`.
     pub fn new(agent: &Agent, operation: &Operation, call_context: &CallContext<'_>) -> Self {
         let headers = call_context.origin.map_or(&[][..], |origin| origin.headers);
+        let hop = call_context.trace.hop.as_ref();
         Self {
+            event: hop
+                .filter(|_| tracing::enabled!(tracing::Level::DEBUG))
+                .map(|hop| hop.event.to_string()),
             agent: agent.name.clone(),
             headers: agent
                 .card
@@ -458,6 +465,12 @@ pub async fn receive(
             Step::Begin(head) => (head, Ok(events(lines))),
             _ => return Err(broken()),
         };
+        tracing::debug!(
+            peer = to.id,
+            peer_event = (!head.event.is_empty()).then_some(head.event.as_str()),
+            code = answer.as_ref().err().map(|failure| failure.kind.code()),
+            "a peer answered"
+        );
         if let Some(headers) = call_context.origin.and_then(|origin| origin.reply_headers) {
             let _ = headers.set(head.headers);
         }

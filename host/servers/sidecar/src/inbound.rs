@@ -36,7 +36,7 @@ use kgents_upstream::balancer::choose_only;
 use kgents_upstream::dial::{AgentTransport, UpstreamClient};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tracing::debug;
+use tracing::{Instrument as _, debug, debug_span};
 
 /// An upper bound only: the nucleus applies its own timeouts, of at most an hour.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -153,7 +153,13 @@ impl Inbound {
             is_routed,
             context,
             headers,
+            event,
         } = delivery;
+        let event_of_chain = context.hop.as_ref().map(|hop| hop.event.as_str());
+        let span = debug_span!(
+            "exchange.run",
+            caller_event = event.as_deref().or(event_of_chain)
+        );
         let home = self.link.who.trust_domain();
         let parse = |svid: String| {
             Principal::parse(&svid, home).unwrap_or_else(|_| Principal::anonymous(home))
@@ -178,10 +184,7 @@ impl Inbound {
             affinity: Affinity::default(),
         };
         let calling = async {
-            debug!(
-                event = context.hop.as_ref().map(|hop| hop.event.as_str()),
-                "forwarding a call that the nucleus has admitted"
-            );
+            debug!("forwarding a call that the nucleus has admitted");
             self.check_name(&agent)?;
             let local = self.wait_for_local().await?;
             let open = self.open_delivered(context.hop, &trace);
@@ -207,7 +210,7 @@ impl Inbound {
                 Answer::Events(events) => Answer::Events(events.inspect_ok(observe).boxed()),
             })
         };
-        let body = match calling.await {
+        let body = match calling.instrument(span).await {
             Ok(Answer::Events(events)) => ReplyBody::Events(EventStream::detached(events)),
             Ok(Answer::Once(payload)) => ReplyBody::Once(Ok(payload)),
             Err(failure) => ReplyBody::Once(Err(failure)),

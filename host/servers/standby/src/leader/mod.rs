@@ -300,6 +300,8 @@ impl Leader {
             }
             (Known::New, _) => {}
         }
+        // Names the call in the lines of its reservation.
+        let span = tracing::debug_span!("standby.record", event);
         // Also for a known record, whose notes an earlier leader may have had only in memory.
         let mut pending = Pending::Nothing;
         for note in entry.notes {
@@ -323,6 +325,7 @@ impl Leader {
                 }
             }
         }
+        let _span = span.entered();
         let appended = match (known, entry.record) {
             (Known::Appended(position), _) => return Ok(position.map_or(pending, Pending::Record)),
             (_, None) => return Ok(pending),

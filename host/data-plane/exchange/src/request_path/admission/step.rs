@@ -120,6 +120,7 @@ mod tests {
     use super::*;
     use crate::request_path::admission::exemptions::{Case, Kind};
     use crate::request_path::admission::fakes::*;
+    use crate::request_path::audit_context::HeldCall;
     use kgents_ports::delegation::Role;
     use kgents_types::{Failure, FailureKind};
     use std::sync::Arc;
@@ -146,7 +147,13 @@ mod tests {
                 Failure::new(FailureKind::Denied, "a secret"),
             ))
         };
-        let context = context(&send(message()), &[ada()]);
+        let mut context = context(&send(message()), &[ada()]);
+        context.caller.event = Some("evt-of-caller.receipt".into());
+        context.caller.held = Some(Arc::new(HeldCall {
+            event: "evt-held".into(),
+            caller_event: None,
+            approval: "apr".into(),
+        }));
         context.log_span().in_scope(|| {
             assert_eq!(
                 case.run(Step::Pause, || Ok::<_, Failure>(1)).unwrap(),
@@ -167,6 +174,8 @@ mod tests {
         ];
         assert_eq!(lines.len(), expected.len(), "{log}");
         for (line, fields) in lines.iter().zip(expected) {
+            let links = r#"caller_event="evt-of-caller" held_event="evt-held""#;
+            assert!(line.contains(links), "{line}");
             assert!(
                 line.contains(fields) && !line.contains("a secret"),
                 "{line}"

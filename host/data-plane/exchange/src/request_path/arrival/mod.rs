@@ -9,6 +9,7 @@ pub(crate) mod unauthenticated_limit;
 
 use crate::request_path::admission::chain::check_arriving;
 use crate::request_path::admission::{conversation, owner};
+use crate::request_path::audit_context::HeldCall;
 use crate::request_path::dispatch::Performed;
 use crate::request_path::response::reauthorize::Credential;
 use crate::request_path::{
@@ -109,13 +110,14 @@ impl Exchange {
         &self,
         principal: Principal,
         resumed: Option<Arc<Hop>>,
+        held: Arc<HeldCall>,
         call: &Call,
         lineage: Lineage,
         base_url: &Address,
     ) -> Reply {
         let credential = Credential {
             resumed,
-            is_resumed: true,
+            held: Some(held),
             ..Credential::default()
         };
         self.open(principal, credential, call, lineage, base_url)
@@ -176,6 +178,7 @@ impl Exchange {
         let mut interaction = self.begin(&principal, call, &hop);
         interaction.context.caller.lineage = lineage;
         interaction.context.caller.event = caller_event;
+        interaction.context.caller.held.clone_from(&credential.held);
         chain::join(
             self.delegation.role,
             &mut interaction.context,
@@ -195,7 +198,7 @@ impl Exchange {
         }
         if let Err(failure) = ready {
             let code = failure.kind.code();
-            tracing::debug!(event = %interaction.context.event, code, "refused a call before admission");
+            span.in_scope(|| tracing::debug!(code, "refused a call before admission"));
             return interaction.finish(Err(failure)).await;
         }
         if let Operation::Infer(request) = &call.operation
@@ -239,7 +242,7 @@ impl Exchange {
         {
             activity.clone_from(forwarded);
         }
-        interaction.reflex_state.is_resumed = credential.is_resumed;
+        interaction.reflex_state.is_resumed = credential.held.is_some();
         let ready = if credential.is_stale {
             Err(interaction.refuse(shared_session::refusal(call)))
         } else {
@@ -257,6 +260,9 @@ impl Exchange {
 fn log_authenticated(context: &AuditContext, principal: &Principal, credential: &Credential) {
     tracing::debug!(
         event = %context.event,
+        caller_event = context.caller.caller_event(),
+        held_event = context.caller.held_event(),
+        approval = credential.held.as_ref().map(|held| held.approval.as_str()),
         method = context.action.method.label(),
         caller = &*principal.display_name(),
         kind = principal.kind().name(),

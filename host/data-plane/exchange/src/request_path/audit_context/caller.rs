@@ -6,9 +6,18 @@ use kgents_ports::delegation::Hop;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use smol_str::SmolStr;
+use std::sync::Arc;
 
 /// The caller's name in the audit event of an unauthenticated request.
 const UNKNOWN: &str = "unknown";
+
+/// The call that has waited for an approval, as the log lines of the approved call name it.
+pub(crate) struct HeldCall {
+    pub event: SmolStr,
+    /// See [`CallerFacts::caller_event`].
+    pub caller_event: Option<SmolStr>,
+    pub approval: String,
+}
 
 /// The facts about a request's caller.
 pub struct CallerFacts {
@@ -18,6 +27,8 @@ pub struct CallerFacts {
     pub(crate) api_key: Option<String>,
     /// The event of the same call at the caller's sidecar.
     pub(crate) event: Option<String>,
+    /// The call that has waited for this one's approval.
+    pub(crate) held: Option<Arc<HeldCall>>,
     /// The reflexes that caused the request; empty if a caller sent it.
     pub lineage: Lineage,
     /// What the call said about its chain. The resulting hop is in the trace context.
@@ -31,9 +42,23 @@ impl CallerFacts {
             api_key: api_key.map(str::to_owned),
             principal,
             event: None,
+            held: None,
             lineage: Lineage::default(),
             presented: Presented::default(),
         }
+    }
+
+    /// The call's event in the process that sent it here, without the receipt after its name.
+    pub(crate) fn caller_event(&self) -> Option<&str> {
+        match &self.event {
+            Some(event) => event.split('.').next(),
+            None => self.held.as_ref()?.caller_event.as_deref(),
+        }
+    }
+
+    /// The event of the call that has waited for this one's approval.
+    pub(crate) fn held_event(&self) -> Option<&str> {
+        self.held.as_ref().map(|held| held.event.as_str())
     }
 
     /// The caller's SPIFFE ID; empty if it has none.

@@ -10,6 +10,7 @@ mod timing;
 pub use action::ActionFacts;
 pub(crate) use action::NO_NAME;
 pub use caller::CallerFacts;
+pub(crate) use caller::HeldCall;
 pub use decision::DecisionFacts;
 pub(crate) use decision::with_count;
 pub use reply::ReplyFacts;
@@ -234,9 +235,26 @@ impl AuditContext {
         let method = self.action.method.label();
         let trace_id = self.trace.trace_id.as_str();
         let parent_id = self.trace.parent_id.as_deref();
+        let caller = &self.caller;
         match self.timing.spans {
-            Some(_) => tracing::info_span!("exchange.run", event, method, trace_id, parent_id),
-            None => tracing::debug_span!("exchange.run", event, method, trace_id, parent_id),
+            Some(_) => tracing::info_span!(
+                "exchange.run",
+                event,
+                caller_event = caller.caller_event(),
+                held_event = caller.held_event(),
+                method,
+                trace_id,
+                parent_id
+            ),
+            None => tracing::debug_span!(
+                "exchange.run",
+                event,
+                caller_event = caller.caller_event(),
+                held_event = caller.held_event(),
+                method,
+                trace_id,
+                parent_id
+            ),
         }
     }
 }

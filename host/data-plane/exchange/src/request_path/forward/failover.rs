@@ -141,6 +141,7 @@ impl Exchange {
         context.timing.agent_timeout = Arc::clone(&failed.timing.agent_timeout);
         context.timing.activity.clone_from(&failed.timing.activity);
         context.caller.event.clone_from(&failed.caller.event);
+        context.caller.held.clone_from(&failed.caller.held);
         context.caller.lineage.clone_from(&failed.caller.lineage);
         context
             .action

@@ -2,6 +2,7 @@
 
 use crate::request_path::admission::approval::{refusal, undecided, waiting};
 use crate::request_path::arrival::declared::with_data_class;
+use crate::request_path::audit_context::HeldCall;
 use crate::request_path::response::Events;
 use crate::request_path::{Exchange, Interaction, Reply, ReplyBody};
 use futures_util::future::BoxFuture;
@@ -30,6 +31,7 @@ pub(crate) struct Held {
     pub hop: Option<Arc<Hop>>,
     pub lineage: Lineage,
     pub id: String,
+    call: Arc<HeldCall>,
 }
 
 impl Held {
@@ -39,7 +41,13 @@ impl Held {
         principal: &Principal,
         id: String,
     ) -> Self {
+        let call = HeldCall {
+            event: interaction.context.event.clone(),
+            caller_event: interaction.context.caller.caller_event().map(Into::into),
+            approval: id.clone(),
+        };
         Self {
+            call: Arc::new(call),
             exchange: interaction.exchange.clone(),
             approvals,
             principal: principal.clone(),
@@ -72,6 +80,7 @@ impl Held {
             principal,
             hop,
             lineage,
+            call: held,
             ..
         } = self.clone();
         let (hop, caller) = hop.and_then(|hop| hop.again()).unzip();
@@ -81,7 +90,7 @@ impl Held {
             match with_data_class(principal, &call) {
                 Ok(principal) => {
                     exchange
-                        .resume(principal, hop, &call, lineage, &"".into())
+                        .resume(principal, hop, held, &call, lineage, &"".into())
                         .await
                 }
                 Err(failure) => Reply::plain(Err(failure)),

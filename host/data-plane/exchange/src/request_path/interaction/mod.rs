@@ -213,7 +213,14 @@ impl Interaction {
 
     /// Records why the stream is revoked, and returns the failure to end it with.
     pub fn revoke(&mut self, refusal: Refusal) -> Failure {
-        tracing::debug!(event = %self.context.event, code = refusal.failure.kind.code(), policy = refusal.policy(), "ending a stream that is no longer allowed");
+        tracing::debug!(
+            event = %self.context.event,
+            caller_event = self.context.caller.caller_event(),
+            held_event = self.context.caller.held_event(),
+            code = refusal.failure.kind.code(),
+            policy = refusal.policy(),
+            "ending a stream that is no longer allowed"
+        );
         self.charge_reservation();
         self.refuse(refusal)
     }
@@ -260,6 +267,9 @@ impl Interaction {
         // A stream, and a call that is dropped, end outside their span.
         tracing::debug!(
             event = %self.context.event,
+            caller_event = self.context.caller.caller_event(),
+            held_event = self.context.caller.held_event(),
+            approval = self.context.action.approval.as_deref(),
             ?outcome,
             reason = reason.as_ref().map(Reason::as_str),
             reserved_tokens = self.context.decision.reserved_tokens,

@@ -5,6 +5,7 @@
 
 use crate::request_path::admission::origin::{check_api_key, check_not_removed};
 use crate::request_path::admission::policy::unless_denied;
+use crate::request_path::audit_context::HeldCall;
 use crate::request_path::{AuditContext, Exchange, Peer, Refusal};
 use kgents_directory::{Agent, unknown};
 use kgents_ports::delegation::Hop;
@@ -57,8 +58,8 @@ pub(crate) struct Credential {
     pub token: Option<String>,
     /// The chain of a call that has waited for approval, with the earlier callers only.
     pub resumed: Option<Arc<Hop>>,
-    /// Whether the call has waited for approval.
-    pub is_resumed: bool,
+    /// Set if the call has waited for approval.
+    pub held: Option<Arc<HeldCall>>,
     /// Whether the call's chain may be another user's; see `shared_session`.
     pub is_stale: bool,
 }
@@ -70,7 +71,7 @@ impl Credential {
             "certificate"
         } else if self.token.is_some() {
             "token"
-        } else if self.is_resumed {
+        } else if self.held.is_some() {
             "held-call"
         } else {
             "none"
