@@ -34,7 +34,7 @@ pub use users::{PerUser, USERS_MAX, user_of};
 pub use window::{Window, is_time_zone};
 
 use kgents_ports::Reservation;
-use kgents_types::caller::removal_id;
+use kgents_types::caller::{display_account, removal_id};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::debug;
@@ -215,9 +215,19 @@ impl Ledger {
         } = reservation;
         let checked = self.check(account, *tokens, *cost_micros, now_ms);
         match &checked {
-            Ok(()) => debug!(%account, tokens, cost_micros, "reserving tokens"),
+            Ok(()) => debug!(
+                account = &*display_account(account),
+                tokens, cost_micros, "reserving tokens"
+            ),
             Err(error) => {
-                debug!(%account, tokens, cost_micros, code = error.code(), limited_by = error.account(), "refusing a reservation")
+                debug!(
+                    account = &*display_account(account),
+                    tokens,
+                    cost_micros,
+                    code = error.code(),
+                    limited_by = &*display_account(error.account()),
+                    "refusing a reservation"
+                )
             }
         }
         checked

@@ -92,7 +92,7 @@ impl Reservations {
                     return Err(crowded(account, has_cap).into());
                 }
                 tracing::debug!(
-                    account,
+                    account = &*kgents_types::caller::display_account(account),
                     has_cap,
                     waited_ms = waited.as_millis(),
                     "waiting for the reservations of other calls"

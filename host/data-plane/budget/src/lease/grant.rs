@@ -2,6 +2,7 @@
 
 use kgents_ports::Reservation;
 use kgents_ports::principal::Principal;
+use kgents_types::caller::display_account;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
@@ -146,7 +147,7 @@ impl Grant {
         if !renewal.entries.is_empty() {
             debug!(
                 holder = self.consumer,
-                account = self.account,
+                account = &*display_account(&self.account),
                 lease = self.lease,
                 held = self.held(),
                 wanted = report.wanted,
@@ -199,7 +200,7 @@ impl Grant {
         let entry = self.release(ledger, tokens, now_ms)?;
         debug!(
             holder = self.consumer,
-            account = self.account,
+            account = &*display_account(&self.account),
             lease = self.lease,
             tokens,
             "wrote off a lease"
