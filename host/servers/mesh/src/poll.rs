@@ -3,23 +3,46 @@
 
 use kgents_config::folder::{self, AGENTS, BUDGETS, PHEROMONES, POLICIES, REFLEXES, ROUTING};
 use kgents_config::walk::{files_below, has_extension};
+use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
 /// How often the folder is scanned. A scan costs one `stat` for each file.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Compares the folder's files with those of the last scan.
+pub struct Scanner {
+    dir: PathBuf,
+    previous: Mutex<Option<u64>>,
+}
+
+impl Scanner {
+    pub const fn new(dir: PathBuf) -> Self {
+        Self {
+            dir,
+            previous: Mutex::new(None),
+        }
+    }
+
+    /// Whether the files have changed since the last scan. The caller must then reload. Blocks.
+    pub fn scan(&self) -> bool {
+        let mut previous = self.previous.lock();
+        let now = fingerprint(&self.dir);
+        previous.replace(now).is_some_and(|before| before != now)
+    }
+}
+
 /// Sends on `changed` whenever the folder's files have changed since the last scan.
-pub async fn run(dir: PathBuf, changed: UnboundedSender<()>) {
-    let mut previous = None;
+pub async fn run(scanner: Arc<Scanner>, changed: UnboundedSender<()>) {
     loop {
-        let dir = dir.clone();
-        let Ok(now) = tokio::task::spawn_blocking(move || fingerprint(&dir)).await else {
+        let scanner = Arc::clone(&scanner);
+        let Ok(has_changed) = tokio::task::spawn_blocking(move || scanner.scan()).await else {
             return;
         };
-        if previous.replace(now).is_some_and(|before| before != now) {
+        if has_changed {
             tracing::debug!("a scan has found changes in the mesh folder");
             if changed.send(()).is_err() {
                 return;
@@ -53,4 +76,22 @@ pub fn fingerprint(dir: &Path) -> u64 {
         (file, metadata).hash(&mut hasher);
     }
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_is_found_by_one_scan() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join(POLICIES)).unwrap();
+        let scanner = Scanner::new(dir.path().to_owned());
+        assert!(!scanner.scan());
+        for text in ["// one", "// another"] {
+            std::fs::write(dir.path().join(POLICIES).join("a.cedar"), text).unwrap();
+            assert!(scanner.scan());
+            assert!(!scanner.scan());
+        }
+    }
 }

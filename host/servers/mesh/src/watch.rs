@@ -32,7 +32,8 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
     // Events carry absolute paths.
     let root = std::path::absolute(dir)?;
     let watched = WatchedFiles::of(&root, &mesh);
-    tasks.spawn(poll::run(root.clone(), changed.clone()));
+    let scanner = Arc::new(poll::Scanner::new(root.clone()));
+    tasks.spawn(poll::run(Arc::clone(&scanner), changed.clone()));
     if let Some(shared) = layers.reloader.shared.clone() {
         let changed = changed.clone();
         tasks.spawn(async move {
@@ -83,7 +84,10 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
             let mesh = mesh.clone();
             let reloader = Arc::clone(&reloader);
             let cluster = cluster.clone();
+            let scanner = Arc::clone(&scanner);
             let reloading = tokio::task::spawn_blocking(move || {
+                // The next scan then finds only the changes that this reload may have missed.
+                scanner.scan();
                 reloader.reload(&dir, &mesh, cluster.as_deref())
             });
             if let Err(error) = reloading.await {
