@@ -32,6 +32,7 @@ fn an_oauth_user_is_named_as_at_the_issuer() {
     };
     for (written, subject) in [
         ("ada@acme.example", "ada@acme.example"),
+        ("zed@acme.example", "Zed@acme.example"),
         ("auth0|17", "auth0|17"),
         ("oauth.ada_bell", "ada_bell"),
         ("oauth.bo_40acme.example", "bo@acme.example"),
@@ -48,8 +49,13 @@ fn an_oauth_user_is_named_as_at_the_issuer() {
     let ambiguous = grant(json!({ "user": "cy@acme.example" }));
     assert_has(
         ambiguous.text(),
-        "cy_40acme.example, oauth.cy_40acme.example",
+        "oauth.cy@acme.example, users/cy@acme.example",
     );
+    succeeded(&grant(json!({ "user": "users/cy@acme.example" })));
+    let shown = mesh.json(&words("access show --user cy@acme.example"));
+    assert_eq!(shown["access"][0]["caller"]["user"], "cy_40acme.example");
+    let pasted = grant(json!({ "user": "Ada <ada@acme.example>" }));
+    assert_has(pasted.text(), "only the address: `ada@acme.example`");
 }
 
 #[test]

@@ -177,6 +177,7 @@ fn local_user_id(user: &str, home: &str, reserved: &[String]) -> Result<CallerId
         Err(invalid(message).hint("choose a local user name"))
     };
     check_prefix(user)?;
+    check_address(user)?;
     let name: CallerName = user.parse().map_err(invalid_name)?;
     let id = name.id(home, &[]).map_err(invalid_name)?;
     if id.kind() != PrincipalKind::User || id.parts().trust_domain() != home {
@@ -188,6 +189,23 @@ fn local_user_id(user: &str, home: &str, reserved: &[String]) -> Result<CallerId
 
 fn invalid_name(error: caller::Error) -> Failure {
     invalid(escape_invisible(&clip(&error.to_string(), 400)))
+}
+
+/// Refuses an email address with other text around it, such as `Ada <ada@example.com>`.
+///
+/// # Errors
+/// `InvalidParams` for such a name.
+pub fn check_address(user: &str) -> Result<(), Failure> {
+    let is_separator = |character: char| character.is_whitespace() || "<>".contains(character);
+    let mut words = user.split(is_separator);
+    match words.rfind(|word| word.contains('@')) {
+        Some(address) if address != user.trim() => {
+            let shown = |text| escape_invisible(&clip(text, 256));
+            let message = format!("`{}` is more than an email address", shown(user));
+            Err(invalid(message).hint(format!("give only the address: `{}`", shown(address))))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks the groups of a new key or token.

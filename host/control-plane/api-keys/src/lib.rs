@@ -22,7 +22,8 @@ mod tests;
 pub use addresses::Addresses;
 pub use identity::KeyIdentity;
 pub use key::{
-    ApiKey, CreatedKey, KeyList, NewKey, Status, TTL_SECONDS_MAX, check_groups, is_key_id,
+    ApiKey, CreatedKey, KeyList, NewKey, Status, TTL_SECONDS_MAX, check_address, check_groups,
+    is_key_id,
 };
 pub use keys::{ApiKeys, Settings};
 pub use removals::{Removals, RemovedUsers};

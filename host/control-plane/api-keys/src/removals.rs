@@ -5,7 +5,7 @@ use std::io;
 
 use kgents_ports::principal::removed;
 use kgents_storage_api::Documents;
-use kgents_types::caller::{CallerId, CallerRef, PrincipalKind, removal_id};
+use kgents_types::caller::{CallerId, CallerRef, PrincipalKind, is_same_person, removal_id};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -118,7 +118,16 @@ impl RemovedUsers {
         if current.0.is_empty() {
             return None;
         }
-        current.0.get(&*removal_id(svid)).copied()
+        if !may_be_beyond_ascii(svid) {
+            return current.0.get(&*removal_id(svid)).copied();
+        }
+        // Each case of a letter beyond ASCII has an entry of its own. The strictest one applies.
+        current
+            .0
+            .iter()
+            .filter(|(user, _)| may_be_beyond_ascii(user) && is_same_person(user, svid))
+            .map(|(_, removal)| *removal)
+            .max_by_key(|removal| (removal.readmitted_ms.is_none(), removal.removed_ms))
     }
 
     /// When the user was removed, unless she is readmitted.
@@ -223,6 +232,12 @@ impl RemovedUsers {
     }
 }
 
+/// Whether an ID can have an escaped letter beyond ASCII, whose first byte is at least `c2`.
+fn may_be_beyond_ascii(svid: &str) -> bool {
+    let mut escapes = svid.split('_').skip(1);
+    escapes.any(|escape| escape.starts_with(['c', 'd', 'e', 'f', 'C', 'D', 'E', 'F']))
+}
+
 fn not_stored(error: impl std::fmt::Debug) -> Failure {
     tracing::error!(?error, "failed to store the removed users");
     Failure::new(FailureKind::Unavailable, "cannot store the removed users")
@@ -265,6 +280,23 @@ mod tests {
             |name| users.removed_ms(id(&format!("spiffe://home/users/{name}")).parts()) == Some(1);
         assert!(is_removed("oauth.ada_40ACME.example"));
         assert!(is_removed("sam") && !is_removed("Sam"));
+    }
+
+    #[test]
+    fn an_address_matches_in_any_case_of_letters_beyond_ascii() {
+        let dir = tempfile::tempdir().unwrap();
+        let users = open(dir.path());
+        let lower = [id("spiffe://home/users/ren_c3_a9_40acme.example")];
+        let upper = "spiffe://home/users/REN_c3_89_40acme.example";
+        users.remove(&lower, 1).unwrap();
+        assert!(users.check(upper, || 5).is_err());
+        assert!(
+            users
+                .check("spiffe://home/users/ren_c3_a8_40acme.example", || 5)
+                .is_ok()
+        );
+        users.readmit(&lower, 2).unwrap();
+        assert!(users.check(upper, || 5).is_ok());
     }
 
     #[test]

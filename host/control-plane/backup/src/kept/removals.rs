@@ -9,7 +9,7 @@ use kgents_ports::delegation::OpenCalls;
 
 use kgents_records::store::Store;
 use kgents_storage_api::Documents;
-use kgents_types::caller::{CallerRef, PrincipalKind, removal_id};
+use kgents_types::caller::{CallerRef, PrincipalKind, is_same_person};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -138,10 +138,11 @@ impl Folders<'_> {
                 .next()
                 .and_then(PrincipalKind::split_owner)
                 .filter(|(kind, _)| *kind == PrincipalKind::User)
-                .map(|(_, cedar_id)| removal_id(cedar_id));
+                .map(|(_, cedar_id)| cedar_id);
             let is_hers = |svid: &String| {
                 CallerRef::of(svid).is_some_and(|removed| {
-                    removed.kind() == PrincipalKind::User && user.as_deref() == Some(removed.name())
+                    removed.kind() == PrincipalKind::User
+                        && user.is_some_and(|user| is_same_person(user, removed.name()))
                 })
             };
             let is_deleted = key

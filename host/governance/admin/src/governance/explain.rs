@@ -83,24 +83,24 @@ impl Governance {
         Ok(explanation)
     }
 
-    /// Replaces a typed name by its SPIFFE ID. Only an administrator may know who has an API key.
+    /// Replaces a typed name by its SPIFFE ID. Only an administrator may know who the users are.
     fn resolve(&self, viewer: &Principal, name: &mut String) -> Result<Principal, Failure> {
         let mut keys = Vec::new();
+        let mut known = Vec::new();
         if self.context.administrator_decision(viewer)?.allowed {
             keys = self.keys.keys.list(self.context.now_ms());
             keys.retain(|key| key.status == Status::Active);
+            known = self.keys.keys.addresses.names();
         }
         let home = self.context.trust_domain();
-        let known = keys
+        let holders = keys
             .iter()
             .filter_map(|key| CallerRef::of(&key.subject))
             .chain(viewer.id())
             .filter(|caller| caller.kind() == PrincipalKind::User && caller.trust_domain() == home)
-            .map(CallerRef::name);
-        let caller = self
-            .review
-            .policy_context()
-            .principal_among(name, known.collect())?;
+            .map(|caller| caller.name().to_owned());
+        known.extend(holders);
+        let caller = self.review.policy_context().principal_among(name, known)?;
         if let Some(id) = caller.id() {
             id.as_str().clone_into(name);
         }

@@ -17,7 +17,7 @@ use kgents_ports::principal::Principal;
 use kgents_push::Push;
 use kgents_records::store::Store;
 use kgents_types::audit::ActionType;
-use kgents_types::caller::{CallerId, PrincipalKind, display_path, removal_id};
+use kgents_types::caller::{CallerId, PrincipalKind, display_path, is_same_person};
 use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 
@@ -145,7 +145,11 @@ impl UserService {
             let message = "only an administrator can remove and readmit users";
             return Err(Failure::new(FailureKind::Denied, message).hint(ADMINISTRATOR));
         }
-        let user = self.review.user_policies(principal, name)?;
+        let keys = self.keys.list(self.context.now_ms()).into_iter();
+        let mut holders: Vec<String> = keys.map(|key| key.subject).collect();
+        let connections = self.connections.of_users(|_| true).into_iter();
+        holders.extend(connections.map(|(svid, _)| svid));
+        let user = self.review.user_policies(principal, name, &holders)?;
         interaction.set_target(user.ids.first().map_or("", CallerId::as_str));
         Ok(user)
     }
@@ -272,7 +276,7 @@ impl UserService {
 }
 
 fn is_hers(ids: &[CallerId], svid: &str) -> bool {
-    ids.iter().any(|id| id.as_str() == removal_id(svid))
+    ids.iter().any(|id| is_same_person(id.as_str(), svid))
 }
 
 fn names(user: &UserPolicies) -> Vec<String> {

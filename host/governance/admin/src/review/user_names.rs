@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use kgents_types::caller::{
-    self, ANONYMOUS, CallerId, CallerName, PrincipalKind, is_segment, removal_id,
+    self, ANONYMOUS, CallerId, CallerName, PrincipalKind, display_name, is_same_person, is_segment,
 };
 
 /// Why a text does not name one user of this mesh.
@@ -16,7 +16,7 @@ pub(crate) enum Error {
     Invalid(#[from] caller::Error),
     #[error("it is not a user of this mesh")]
     NotLocalUser,
-    /// Has their names in policies.
+    /// Has a name for each of them that stands for no other.
     #[error("it can be more than one user")]
     Ambiguous(BTreeSet<String>),
 }
@@ -27,7 +27,7 @@ pub(crate) struct UserNames<'a> {
     /// The prefixes of its issuers.
     pub prefixes: Vec<&'a str>,
     /// The names in policies of the users that are known to exist.
-    pub known: Vec<&'a str>,
+    pub known: Vec<String>,
 }
 
 impl UserNames<'_> {
@@ -39,25 +39,56 @@ impl UserNames<'_> {
 
     /// Returns the name in policies of the one user that `text` stands for.
     pub fn resolve(&self, text: &str) -> Result<String, Error> {
-        if text == ANONYMOUS {
-            return Ok(text.to_owned());
-        }
-        let mut names = self.candidates(&text.parse()?)?;
-        if names.len() > 1 {
-            return Err(Error::Ambiguous(names));
-        }
-        names.pop_first().ok_or(Error::NotLocalUser)
+        self.only(self.candidates(text)?)
     }
 
-    fn candidates(&self, name: &CallerName) -> Result<BTreeSet<String>, Error> {
+    /// Like [`Self::resolve`], but prefers a user who is known to exist. It is for reports only: a
+    /// grant must not go to a namesake of a user whom the mesh has not seen yet.
+    pub fn resolve_for_report(&self, text: &str) -> Result<String, Error> {
+        let mut names = self.candidates(text)?;
+        if names.iter().any(|name| self.known.contains(name)) {
+            names.retain(|name| self.known.contains(name));
+        }
+        self.only(names)
+    }
+
+    /// The user that a name stands for as it is written.
+    pub fn exact(&self, name: &CallerName) -> Result<CallerId, Error> {
+        let id = name.id(self.trust_domain, &self.prefixes)?;
+        if id.kind() != PrincipalKind::User || id.parts().trust_domain() != self.trust_domain {
+            return Err(Error::NotLocalUser);
+        }
+        Ok(id)
+    }
+
+    fn only(&self, mut names: BTreeSet<String>) -> Result<String, Error> {
+        if names.len() <= 1 {
+            return names.pop_first().ok_or(Error::NotLocalUser);
+        }
+        let unambiguous = |name: &String| {
+            let shown = display_name(name);
+            if self.has_prefix(name) {
+                shown.into_owned()
+            } else {
+                format!("{}/{shown}", PrincipalKind::User.collection())
+            }
+        };
+        Err(Error::Ambiguous(names.iter().map(unambiguous).collect()))
+    }
+
+    fn candidates(&self, text: &str) -> Result<BTreeSet<String>, Error> {
+        if text == ANONYMOUS {
+            return Ok(BTreeSet::from([text.to_owned()]));
+        }
+        // Unlike a path, `user:NAME` leaves open where the user logs in.
+        let name: CallerName = match text.split_once(':') {
+            Some((kind, name)) if kind == PrincipalKind::User.name() => name.parse()?,
+            _ => text.parse()?,
+        };
         let text = name.as_str();
         let is_complete = name.kind().is_some() || is_segment(text) || self.has_prefix(text);
         if is_complete || self.prefixes.is_empty() {
-            let id = name.id(self.trust_domain, &self.prefixes)?;
-            if id.kind() != PrincipalKind::User || id.parts().trust_domain() != self.trust_domain {
-                return Err(Error::NotLocalUser);
-            }
-            return Ok(self.spellings(id.name()));
+            return Ok(self.spellings(self.exact(&name)?.name()));
         }
         let mut names = BTreeSet::new();
         for prefix in &self.prefixes {
@@ -66,16 +97,20 @@ impl UserNames<'_> {
         }
         if let Ok(local) = name.id(self.trust_domain, &[]) {
             let spellings = self.spellings(local.name()).into_iter();
-            names.extend(spellings.filter(|name| self.known.contains(&name.as_str())));
+            names.extend(spellings.filter(|name| self.known.contains(name)));
         }
         Ok(names)
     }
 
     /// Policies compare names exactly, so an email address takes the case of the known user's.
     fn spellings(&self, name: &str) -> BTreeSet<String> {
-        let known = self.known.iter().copied();
+        // Look-alikes such as the Kelvin sign share only a letter's lower case.
+        let upper = display_name(name).to_uppercase();
+        let known = self.known.iter().map(String::as_str);
         let same: Vec<&str> = known
-            .filter(|known| removal_id(known) == removal_id(name))
+            .filter(|known| {
+                display_name(known).to_uppercase() == upper && is_same_person(known, name)
+            })
             .collect();
         if same.is_empty() || same.contains(&name) {
             BTreeSet::from([name.to_owned()])
@@ -89,13 +124,34 @@ impl UserNames<'_> {
 mod tests {
     use super::*;
 
-    fn resolve(text: &str, prefixes: &[&str]) -> Result<String, Error> {
-        let users = UserNames {
+    const KNOWN: [&str; 4] = [
+        "cy_40acme.example",
+        "ren_c3_a9_40acme.example",
+        "oauth.Zed_40acme.example",
+        "oauth._e2_84_aaim_40acme.example",
+    ];
+
+    fn users<'a>(prefixes: &[&'a str]) -> UserNames<'a> {
+        UserNames {
             trust_domain: "m",
             prefixes: prefixes.to_vec(),
-            known: vec!["cy_40acme.example"],
-        };
-        users.resolve(text)
+            known: KNOWN.map(str::to_owned).into(),
+        }
+    }
+
+    fn resolve(text: &str, prefixes: &[&str]) -> Result<String, Error> {
+        users(prefixes).resolve(text)
+    }
+
+    #[test]
+    fn only_a_report_prefers_the_known_user() {
+        let users = users(&["oauth."]);
+        let found = users.resolve_for_report("cy@acme.example");
+        assert_eq!(found.as_deref(), Ok("cy_40acme.example"));
+        let names = ["oauth.cy@acme.example", "users/cy@acme.example"];
+        let refusal = Error::Ambiguous(names.map(str::to_owned).into());
+        assert_eq!(users.resolve("cy@acme.example"), Err(refusal));
+        assert!(names.iter().all(|name| users.resolve(name).is_ok()));
     }
 
     #[test]
@@ -105,6 +161,10 @@ mod tests {
             ("ada@acme.example", &[][..], "ada_40acme.example"),
             ("Cy@Acme.example", &[], "cy_40acme.example"),
             ("ada@acme.example", sign_on, "oauth.ada_40acme.example"),
+            ("user:ada@acme.example", sign_on, "oauth.ada_40acme.example"),
+            ("RENÉ@acme.example", &[], "ren_c3_a9_40acme.example"),
+            ("zed@acme.example", sign_on, "oauth.Zed_40acme.example"),
+            ("kim@acme.example", sign_on, "oauth.kim_40acme.example"),
             ("auth0|17", sign_on, "oauth.auth0_7c17"),
             ("users/cy@acme.example", sign_on, "cy_40acme.example"),
             ("spiffe://m/users/kim", sign_on, "kim"),

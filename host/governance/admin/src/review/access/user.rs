@@ -5,15 +5,17 @@ use std::collections::BTreeSet;
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 use kgents_types::caller::{
-    ANONYMOUS, CallerId, CallerName, CallerRef, PrincipalKind, display_name, removal_id, shell_word,
+    ANONYMOUS, CallerId, CallerName, CallerRef, PrincipalKind, display_name, is_same_person,
+    removal_id, shell_word,
 };
 
 use super::change::target;
 use super::report::callers_in;
-use super::viewer::{Viewer, require_visible, unusable_name};
+use super::viewer::{Viewer, not_a_user, require_user_name, unusable_name};
 use super::{Caller, Grant};
 use crate::review::ReviewService;
 use crate::review::sources::Listed;
+use crate::review::user_names::UserNames;
 
 /// The claims that have an email address.
 const ADDRESS_CLAIMS: [&str; 3] = ["email", "preferred_username", "upn"];
@@ -39,15 +41,18 @@ impl UserPolicies {
 
 impl ReviewService {
     /// Resolves a name as `kgents access grant --user` does. An email address is one person, so it
-    /// stands for her names at every source of users.
+    /// stands for her names at every source of users, in every case that the mesh knows. `holders`
+    /// are the SPIFFE IDs that have keys or connections.
     pub(crate) fn user_policies(
         &self,
         principal: &Principal,
         name: &str,
+        holders: &[String],
     ) -> Result<UserPolicies, Failure> {
         let viewer = Viewer::new(&self.handles, principal)?;
         let name = &viewer.without_kind(name)?;
-        let mut ids = viewer.person(name)?;
+        let sources = viewer.sources()?;
+        let mut ids = viewer.person(name, viewer.stored_names(&sources, holders))?;
         let logins = self.handles.api_keys.addresses.users(name);
         for login in &logins {
             let id = removal_id(login.as_str()).parse().ok();
@@ -73,14 +78,12 @@ impl ReviewService {
             )
         }));
         let is_her = |caller: &Caller| match caller {
-            Caller::User(name) => viewer
-                .user_id(&removal_id(name))
-                .is_some_and(|id| ids.contains(&id)),
+            Caller::User(name) => ids.iter().any(|id| is_same_person(id.name(), name)),
             _ => false,
         };
         let mut grants = Vec::new();
         let mut others = Vec::new();
-        for source in viewer.sources()? {
+        for source in sources {
             let grant = Grant::in_source(&source).filter(|grant| {
                 self.is_own_source(&source, &target(&grant.id, grant.namespace.clone()))
             });
@@ -111,6 +114,13 @@ impl ReviewService {
     }
 }
 
+/// The names in policies that an email address can have, as typed and in lower case.
+fn names_of_address(users: &UserNames<'_>, address: &str) -> Option<Vec<String>> {
+    let name: CallerName = address.parse().ok()?;
+    let ids = name.ids(users.trust_domain, &users.prefixes).ok()?;
+    Some(ids.iter().map(|id| id.name().to_owned()).collect())
+}
+
 impl Viewer {
     /// The ID of the local user with this name in policies.
     fn user_id(&self, name: &str) -> Option<CallerId> {
@@ -120,31 +130,56 @@ impl Viewer {
 
     /// Reduces a local user's SPIFFE ID to its last segment. An email address stays one.
     fn without_kind(&self, text: &str) -> Result<String, Failure> {
-        require_visible(text)?;
+        require_user_name(text)?;
         let name: CallerName = text.parse().map_err(|_| unusable_name(text))?;
         if name.kind().is_none() {
             return Ok(text.to_owned());
         }
-        let user = self.user(text)?;
+        let user = self.user_names().exact(&name);
+        let user = user.map_err(|error| not_a_user(text, error))?;
         if text.contains('@') {
             Ok(user.display_name().into_owned())
         } else {
-            Ok(user.entity().1.to_owned())
+            Ok(user.name().to_owned())
         }
     }
 
-    /// The IDs under which the person with this name is removed.
-    fn person(&self, text: &str) -> Result<Vec<CallerId>, Failure> {
-        let users = self.user_names();
-        let mut names = BTreeSet::new();
-        if text.contains('@') && !users.has_prefix(text) {
-            let name: CallerName = text.parse().map_err(|_| unusable_name(text))?;
-            let ids = name.ids(users.trust_domain, &users.prefixes);
-            let ids = ids.map_err(|_| unusable_name(text))?;
-            names.extend(ids.iter().map(|id| removal_id(id.name()).into_owned()));
-        } else if text != ANONYMOUS {
-            names.insert(removal_id(self.user(text)?.entity().1).into_owned());
+    /// The names in policies of the removed users, and of the users in `sources` and `holders`.
+    fn stored_names(&self, sources: &[Listed], holders: &[String]) -> Vec<String> {
+        let mut names = self.removed_users();
+        let texts = sources.iter().filter_map(|source| source.text.as_deref());
+        for caller in texts.flat_map(callers_in) {
+            if let Caller::User(name) = caller {
+                names.push(name);
+            }
         }
+        let holders = holders.iter().filter_map(|id| CallerRef::of(id));
+        let users = holders.filter(|holder| holder.kind() == PrincipalKind::User);
+        names.extend(users.map(|user| user.name().to_owned()));
+        names
+    }
+
+    /// The IDs under which the person with this name is removed: as typed, in lower case, and as
+    /// `stored` and the known users have it. Sidecars compare only these.
+    fn person(&self, text: &str, stored: Vec<String>) -> Result<Vec<CallerId>, Failure> {
+        if text == ANONYMOUS {
+            return Ok(Vec::new());
+        }
+        let mut users = self.user_names();
+        let mut spellings = std::mem::take(&mut users.known);
+        spellings.extend(stored);
+        let typed = if text.contains('@') && !users.has_prefix(text) {
+            names_of_address(&users, text).ok_or_else(|| unusable_name(text))?
+        } else {
+            let name = users
+                .resolve(text)
+                .map_err(|error| not_a_user(text, error))?;
+            spellings.extend(names_of_address(&users, &display_name(&name)).unwrap_or_default());
+            vec![name]
+        };
+        spellings.retain(|other| typed.iter().any(|name| is_same_person(name, other)));
+        let names = typed.iter().chain(&spellings);
+        let names: BTreeSet<_> = names.map(|name| removal_id(name)).collect();
         Ok(names.iter().filter_map(|name| self.user_id(name)).collect())
     }
 
@@ -155,10 +190,8 @@ impl Viewer {
             return Vec::new();
         }
         let subject = display_name(name);
-        let is_removed = |other: &CallerId| {
-            let other = removal_id(other.as_str());
-            ids.iter().any(|id| id.as_str() == other)
-        };
+        let is_removed =
+            |other: &CallerId| ids.iter().any(|id| is_same_person(id.name(), other.name()));
         users
             .prefixes
             .iter()
@@ -168,19 +201,22 @@ impl Viewer {
             .collect()
     }
 
-    /// Like [`Self::user`], for a report. An email address without a key takes the case that it
-    /// has in a grant.
+    /// Like [`Self::user`], for a report. The email address of an unknown user takes the case that
+    /// it has in a grant.
     pub(super) fn grantee(&self, text: &str) -> Result<Caller, Failure> {
-        let user = self.user(text)?;
-        let name = user.entity().1;
-        if self.user_names().known.contains(&name) {
+        require_user_name(text)?;
+        let users = self.user_names();
+        let name = users.resolve_for_report(text);
+        let name = name.map_err(|error| not_a_user(text, error))?;
+        let user = Caller::User(name.clone());
+        if users.known.contains(&name) {
             return Ok(user);
         }
         let sources = self.sources()?;
         let grantees = sources.iter().filter_map(Grant::in_source);
-        let same = grantees.map(|grant| grant.caller).filter(
-            |other| matches!(other, Caller::User(other) if removal_id(other) == removal_id(name)),
-        );
+        let same = grantees
+            .map(|grant| grant.caller)
+            .filter(|other| matches!(other, Caller::User(other) if is_same_person(other, &name)));
         let closest = same.min_by_key(|other| *other != user);
         Ok(closest.unwrap_or(user))
     }

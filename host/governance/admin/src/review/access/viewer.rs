@@ -102,29 +102,27 @@ impl Viewer {
         Ok(sources)
     }
 
-    /// The mesh's sources of users, with the users who have an API key.
+    /// The mesh's sources of users, with the users who have an API key or have used single sign-on.
     pub fn user_names(&self) -> UserNames<'_> {
         let context = &self.handles.context;
         let holders = self.key_holders.iter();
         let users = holders.filter(|holder| holder.kind() == PrincipalKind::User);
+        let mut known: Vec<_> = users.map(|user| user.name().to_owned()).collect();
+        if self.is_administrator {
+            known.extend(self.handles.api_keys.addresses.names());
+        }
         UserNames {
             trust_domain: context.trust_domain(),
             prefixes: context.user_prefixes(),
-            known: users.map(Principal::name).collect(),
+            known,
         }
     }
 
     /// Resolves a user's name to the one in policies, as [`UserNames::resolve`] does.
     pub fn user(&self, name: &str) -> Result<Caller, Failure> {
-        require_visible(name)?;
-        match self.user_names().resolve(name) {
-            Ok(user) => Ok(Caller::User(user)),
-            Err(user_names::Error::Invalid(_)) => Err(unusable_name(name)),
-            Err(user_names::Error::NotLocalUser) => {
-                Err(invalid(format!("`{name}` is not a user of this mesh")).hint(LOCAL_NAME_HINT))
-            }
-            Err(user_names::Error::Ambiguous(users)) => Err(ambiguous_user(name, &users)),
-        }
+        require_user_name(name)?;
+        let user = self.user_names().resolve(name);
+        Ok(Caller::User(user.map_err(|error| not_a_user(name, error))?))
     }
 
     /// A principal that policies take for the caller, in these groups.
@@ -250,6 +248,12 @@ pub(super) fn require_plain(name: &str) -> Result<(), Failure> {
     require_visible(name)
 }
 
+/// Like [`require_visible`], and also refuses an email address with other text around it.
+pub(super) fn require_user_name(name: &str) -> Result<(), Failure> {
+    require_visible(name)?;
+    kgents_api_keys::check_address(name)
+}
+
 /// Refuses a name that would not read as what it is.
 pub(super) fn require_visible(name: &str) -> Result<(), Failure> {
     if name.is_empty() || name.trim() != name || shown(name) != name {
@@ -283,7 +287,18 @@ pub(super) fn unusable_name(name: &str) -> Failure {
         .hint("use up to 128 letters, digits, `.`, `_` and `-`, or a user's email address")
 }
 
-/// The hint has the names in policies, since the local user's display name is the ambiguous one.
+pub(super) fn not_a_user(name: &str, error: user_names::Error) -> Failure {
+    match error {
+        user_names::Error::Invalid(_) => unusable_name(name),
+        user_names::Error::NotLocalUser => {
+            invalid(format!("`{name}` is not a user of this mesh")).hint(LOCAL_NAME_HINT)
+        }
+        user_names::Error::Ambiguous(users) => ambiguous_user(name, &users),
+    }
+}
+
+/// The hint has names that can be pasted into a command.
 pub(in crate::review) fn ambiguous_user(name: &str, users: &BTreeSet<String>) -> Failure {
-    invalid(format!("`{name}` can be more than one user")).hint(choices("users", users))
+    let words: Vec<String> = users.iter().map(|user| shell_word(user).into()).collect();
+    invalid(format!("`{name}` can be more than one user")).hint(choices("users", &words))
 }

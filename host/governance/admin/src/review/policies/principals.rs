@@ -2,7 +2,7 @@
 
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
-use kgents_types::caller::{ANONYMOUS, CallerId, CallerName, PrincipalKind};
+use kgents_types::caller::{ANONYMOUS, CallerId, CallerName, PrincipalKind, is_spiffe_id};
 use kgents_types::json::clip;
 use kgents_types::validate::invalid;
 
@@ -21,12 +21,13 @@ impl Context<'_> {
     pub(crate) fn principal_among(
         &self,
         text: &str,
-        known: Vec<&str>,
+        known: Vec<String>,
     ) -> Result<Principal, Failure> {
         let home = self.trust_domain;
         if text == ANONYMOUS {
             return Ok(Principal::anonymous(home));
         }
+        kgents_api_keys::check_address(text)?;
         let users = UserNames {
             trust_domain: home,
             prefixes: self.user_prefixes.iter().map(String::as_str).collect(),
@@ -44,22 +45,19 @@ impl Context<'_> {
 
     fn caller_id(&self, text: &str, users: &UserNames<'_>) -> Result<CallerId, Error> {
         let typed: CallerName = text.parse()?;
-        if typed.kind().is_some() {
-            return Ok(typed.id(self.trust_domain, &users.prefixes)?);
-        }
-        let (kind, name) = match text.split_once(':') {
+        let kind = match typed.kind() {
+            Some(PrincipalKind::User) if !is_spiffe_id(typed.as_str()) => PrincipalKind::User,
+            Some(_) => return Ok(typed.id(self.trust_domain, &users.prefixes)?),
             // An issuer's subject can have a colon.
-            Some(_) if users.has_prefix(text) => (PrincipalKind::User, text),
-            Some((kind, name)) => (
-                PrincipalKind::from_name(kind).ok_or(Error::NotLocalUser)?,
-                name,
-            ),
-            None if (self.agents)(text).is_some() => (PrincipalKind::Agent, text),
-            None => (PrincipalKind::User, text),
+            None if text.contains(':') && !users.has_prefix(text) => {
+                return Err(Error::NotLocalUser);
+            }
+            None if (self.agents)(text).is_some() => PrincipalKind::Agent,
+            None => PrincipalKind::User,
         };
         let name = match kind {
-            PrincipalKind::User => users.resolve(name)?,
-            _ => name.to_owned(),
+            PrincipalKind::User => users.resolve_for_report(text)?,
+            _ => text.to_owned(),
         };
         Ok(CallerId::new(self.trust_domain, kind, &name)?)
     }
