@@ -158,6 +158,13 @@ fn an_erasure_reaches_pheromones_reflexes_webhooks_and_caches() {
     let again = mesh.cli(&["compliance", "erase", "--subject", "c-1"]);
     assert_has(again.ended(0).stdout, "nothing matched");
     assert!(!route(&mesh).contains("cache"));
+
+    mesh.client_of("build_20").say("/agents/parrot", "hello");
+    until("the command that erases a user", || {
+        let plain = mesh.cli(&["compliance", "erase", "--subject", "build_20"]);
+        let command = "erase --subject spiffe://mesh.local/users/build_20";
+        plain.ended(0).stdout.contains(command).then_some(())
+    });
 }
 
 #[test]

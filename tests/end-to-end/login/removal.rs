@@ -282,6 +282,28 @@ fn a_removal_lists_and_revokes_all_that_she_has_in_one_event() {
 }
 
 #[test]
+fn any_spelling_of_an_address_removes_her_and_finds_the_event() {
+    let mesh = Mesh::with(setup("", ""));
+    for (holder, typed) in [
+        ("rené@acme.example", "RENÉ@acme.example"),
+        ("Émile@acme.example", "émile@acme.example"),
+        (ADA, "user:ada@acme.example"),
+    ] {
+        let key = mesh.json(&["keys", "create", "--user", holder]);
+        let client = Client::new(mesh.url(), key["key"].as_str());
+        let removed = mesh.json(&["access", "remove-user", typed]);
+        assert_eq!(removed["keys"], json!([key["id"]]), "{typed}");
+        assert_eq!(client.get("/v1/me").status, 401, "{typed}");
+        until("the event of the removal", || {
+            let found = mesh.json(&["audit", "search", "--target", typed]);
+            found.to_string().contains("REMOVE_USER").then_some(())
+        });
+        mesh.json(&["access", "readmit-user", typed]);
+        assert_eq!(mesh.client_of(holder).get("/v1/me").status, 200, "{typed}");
+    }
+}
+
+#[test]
 fn a_grant_that_cannot_be_revoked_does_not_keep_her_in() {
     let mesh = Mesh::with(setup("", ""));
     mesh.json(&["access", "grant", "--user", ADA, "--agent", "echo"]);

@@ -1,7 +1,10 @@
 //! Selects events.
 
 use kgents_audit::DecisionOutcome;
-use kgents_types::caller::{CallerName, CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT};
+use kgents_types::caller::{
+    CallerId, CallerName, CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind,
+    USER_ACCOUNT_PREFIX, display_path,
+};
 
 use crate::period::Period;
 use crate::trails::Row;
@@ -40,6 +43,19 @@ impl CallerFilter {
         let prefixes: Vec<&str> = self.prefixes.iter().map(String::as_str).collect();
         name.matches(caller, &prefixes)
     }
+
+    /// Whether it selects an event's target: as recorded, as shown to people, or by the name of the
+    /// caller that it is, or whose default account it is.
+    fn matches_target(&self, target: &str) -> bool {
+        if self.matches(target) || display_path(target) == self.text {
+            return true;
+        }
+        // Accounts have no trust domain, so any will do.
+        target
+            .strip_prefix(USER_ACCOUNT_PREFIX)
+            .and_then(|name| CallerId::new("any", PrincipalKind::User, name).ok())
+            .is_some_and(|user| self.matches(user.as_str()))
+    }
 }
 
 /// An event filter. An event must match every field that is set.
@@ -51,8 +67,8 @@ pub struct Filter {
     pub caller: Option<CallerFilter>,
     /// The id of the API key that it used, created or revoked.
     pub key: Option<String>,
-    /// Its target.
-    pub target: Option<String>,
+    /// Its target, which can be a caller.
+    pub target: Option<CallerFilter>,
     /// Its MCP tool, by the name at the server.
     pub tool: Option<String>,
     /// How it ended.
@@ -93,7 +109,7 @@ impl Filter {
             && self
                 .target
                 .as_ref()
-                .is_none_or(|target| *target == spec.action.target)
+                .is_none_or(|target| target.matches_target(&spec.action.target))
             && self
                 .outcome
                 .is_none_or(|outcome| outcome == spec.decision.outcome)
@@ -119,6 +135,25 @@ impl Filter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_target_is_found_as_it_is_shown() {
+        let user = "spiffe://m/users/ada_40example.com";
+        let account = "users/ada_40example.com";
+        for (typed, target, is_match) in [
+            ("ada@example.com", user, true),
+            ("spiffe://m/users/ada@example.com", user, true),
+            ("bob@example.com", user, false),
+            ("users/ada@example.com", account, true),
+            ("Ada@example.com", account, true),
+            ("Budget/ada@example.com", "Budget/ada_40example.com", true),
+            ("echo", "echo", true),
+            ("echo", "Policy/echo", false),
+        ] {
+            let filter = CallerFilter::new(typed, &[]);
+            assert_eq!(filter.matches_target(target), is_match, "{typed} {target}");
+        }
+    }
 
     #[test]
     fn a_caller_is_found_by_the_name_that_people_know() {

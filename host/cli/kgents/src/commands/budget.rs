@@ -5,11 +5,12 @@ use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetList, BudgetView};
 use kgents_status::number;
 use kgents_types::caller::{
     CallerName, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind, USER_ACCOUNT_PREFIX,
-    display_account, display_path, removal_id,
+    display_account, display_path, is_same_person,
 };
 use kgents_types::spelling::{similar, suggest};
 
 use super::Context;
+use super::audit::query::issuer_prefix;
 use crate::cli::{AnyName, BudgetCommand, BudgetGrouping};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, one_line, table};
@@ -65,7 +66,9 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
         });
         return Ok(Exit::Done);
     };
-    let mut view = find(&list, &account)?.clone();
+    let prefix = issuer_prefix(context);
+    let prefix = prefix.as_deref().unwrap_or(OAUTH_PREFIX_DEFAULT);
+    let mut view = find(&list, &account, prefix)?.clone();
     if let Some(by) = by {
         group(&mut view, by)?;
     }
@@ -111,28 +114,35 @@ fn user_of(view: &BudgetView) -> Option<&str> {
 
 /// Finds the account of a user. A local user comes before an identity provider's, and the Budget
 /// that names her before her default one.
-fn find_by_user<'a>(list: &'a BudgetList, user: &CallerName) -> Option<&'a BudgetView> {
+fn find_by_user<'a>(
+    list: &'a BudgetList,
+    user: &CallerName,
+    prefix: &str,
+) -> Option<&'a BudgetView> {
     // Accounts have no trust domain, so any will do.
     let ids = user
-        .ids("any", &[OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX])
+        .ids("any", &[prefix, OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX])
         .ok()?;
     let mut users = ids.iter().filter(|id| id.kind() == PrincipalKind::User);
     users.find_map(|id| {
-        let wanted = removal_id(id.name());
         list.budgets
             .iter()
-            .filter(|view| user_of(view).is_some_and(|user| removal_id(user) == wanted))
+            .filter(|view| user_of(view).is_some_and(|user| is_same_person(user, id.name())))
             .min_by_key(|view| view.user.is_none())
     })
 }
 
-/// Finds an account by its name, or by its user's name or email address.
-fn find<'a>(list: &'a BudgetList, account: &AnyName) -> Result<&'a BudgetView, Failure> {
+/// Finds an account by its name, or by its user's name or email address. `prefix` is the issuer's.
+fn find<'a>(
+    list: &'a BudgetList,
+    account: &AnyName,
+    prefix: &str,
+) -> Result<&'a BudgetView, Failure> {
     let is_named = |view: &&BudgetView| {
         view.account == account.as_str() || display_account(&view.account) == account.as_str()
     };
     let named = list.budgets.iter().find(is_named);
-    let found = named.or_else(|| find_by_user(list, account.caller()?));
+    let found = named.or_else(|| find_by_user(list, account.caller()?, prefix));
     found.ok_or_else(|| {
         let accounts: Vec<_> = list
             .budgets

@@ -2,22 +2,27 @@
 
 use std::path::Path;
 
-use kgents_admin::api::GetReport;
+use kgents_admin::api::{GetReport, SearchEvents};
 use kgents_compliance::proof::{Inclusion, verify_report};
 use kgents_compliance::{Cache, Settings, Trails, render};
 use kgents_types::AdminOperation as O;
-use kgents_types::admin::queries::ReportQuery;
-use kgents_types::caller::display_path;
+use kgents_types::admin::queries::{EventQuery, ReportQuery};
+use kgents_types::caller::{
+    CallerRef, KUBERNETES_PREFIX, PrincipalKind, display, display_path, is_segment,
+};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::Context;
-use super::audit::query::{failure, select};
+use super::audit::query::{failure, issuer_prefix, select};
 use crate::cli::{ComplianceCommand, ReportArgs, ReportFormat, TrailArgs};
 use crate::exit::{Exit, Failure};
+use crate::output::Format;
 
 /// Maximum size of a report file. Only a report with millions of anomalies is larger.
 const FILE_BYTES_MAX: u64 = 256 << 20;
+const UNMATCHED: &str =
+    "nothing matched: the subject is unknown or already erased; IDs are case-sensitive";
 
 pub async fn run(command: ComplianceCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
@@ -155,6 +160,26 @@ fn field(value: &Value, name: &str) -> String {
         .unwrap_or_default()
 }
 
+/// The SPIFFE ID of a user who has called under a plain name, which an erasure takes only for a data
+/// subject's. It is `None` without the right to search the trail.
+async fn namesake(subject: &str, context: &Context) -> Option<String> {
+    let has_prefix = |prefix: &str| !prefix.is_empty() && subject.starts_with(prefix);
+    let is_prefixed =
+        has_prefix(KUBERNETES_PREFIX) || issuer_prefix(context).as_deref().is_some_and(has_prefix);
+    if !is_segment(subject) || display(subject) != subject || is_prefixed {
+        return None;
+    }
+    let query = EventQuery {
+        caller: Some(PrincipalKind::User.owner(subject)),
+        limit: Some(1),
+        ..EventQuery::default()
+    };
+    let mesh = context.mesh().ok()?.with_long_timeout();
+    let found = mesh.call::<SearchEvents>("", &query).await.ok()?;
+    let user = CallerRef::of(&found.events.last()?.spec.agent.svid)?;
+    Some(user.as_str().to_owned())
+}
+
 async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
     let result: Value = context
         .mesh()?
@@ -172,6 +197,16 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
         })?;
     let is_complete = result.get("receipt").is_some_and(Value::is_string);
     let is_unmatched = is_complete && result.get("matched") == Some(&Value::Bool(false));
+    let mut unmatched = None;
+    if is_unmatched && matches!(context.output.format, Format::Text) {
+        unmatched = Some(match namesake(subject, context).await {
+            Some(user) => format!(
+                "nothing matched: a plain name is only a data subject; to erase the data of the \
+                 user `{subject}`, run `kgents compliance erase --subject {user}`"
+            ),
+            None => UNMATCHED.to_owned(),
+        });
+    }
     context.output.show(&result, |style| {
         let line = |result_of_cluster: &Value| match result_of_cluster.get("done") {
             Some(_) => format!(
@@ -205,7 +240,7 @@ format!(
 };
         items(&result, "clusters")
             .map(line)
-            .chain(is_unmatched.then(|| "nothing matched: the subject is unknown or already erased; IDs are case-sensitive".to_owned()))
+            .chain(unmatched)
             .chain([end])
             .collect::<Vec<_>>()
             .join("\n")

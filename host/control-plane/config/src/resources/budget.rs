@@ -1,7 +1,9 @@
 //! The `Budget` resource.
 
 use kgents_budget::MESH_ACCOUNT;
-use kgents_types::caller::{ANONYMOUS, CallerName, PrincipalKind, is_spiffe_id};
+use kgents_types::caller::{
+    ANONYMOUS, CallerName, KUBERNETES_PREFIX, PrincipalKind, display_name, is_spiffe_id,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -145,6 +147,12 @@ impl Budget {
         self.spec.user.as_deref().and_then(cedar_id)
     }
 
+    /// What `spec.user` must be to limit the same person's single sign-on, whose users have `prefix`.
+    /// `None` unless it is an email address without a prefix or a path.
+    pub fn sign_on_user(&self, prefix: &str) -> Option<String> {
+        sign_on_name(self.spec.user.as_deref()?, prefix)
+    }
+
     /// Converts the budget to the ledger's type.
     pub fn for_ledger(&self) -> kgents_budget::Budget {
         kgents_budget::Budget {
@@ -197,6 +205,23 @@ fn cedar_id(user: &str) -> Option<String> {
     is_local_user.then(|| id.name().to_owned())
 }
 
+fn sign_on_name(user: &str, prefix: &str) -> Option<String> {
+    let is_bare = user.parse::<CallerName>().ok()?.kind().is_none();
+    let local = cedar_id(user)?;
+    let has_prefix = user.starts_with(prefix) || user.starts_with(KUBERNETES_PREFIX);
+    if !is_bare || has_prefix || !display_name(&local).contains('@') {
+        return None;
+    }
+    let escaped = format!("{prefix}{local}");
+    let shown = display_name(&escaped).into_owned();
+    // A `_` in the prefix would be escaped along with the address.
+    Some(if cedar_id(&shown)? == escaped {
+        shown
+    } else {
+        escaped
+    })
+}
+
 /// Converts an amount of money to millionths.
 pub(crate) fn micros(cost: f64) -> u64 {
     (cost * 1e6).round() as u64
@@ -205,6 +230,21 @@ pub(crate) fn micros(cost: f64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_needs_the_prefix_of_single_sign_on() {
+        for (user, prefix, expected) in [
+            ("eve@example.com", "oauth.", Some("oauth.eve@example.com")),
+            ("eve_40example.com", "corp-", Some("corp-eve@example.com")),
+            ("eve@example.com", "sso_", Some("sso_eve_40example.com")),
+            ("eve@example.com", "", None),
+            ("corp-eve@example.com", "corp-", None),
+            ("users/eve@example.com", "oauth.", None),
+            ("eve", "oauth.", None),
+        ] {
+            assert_eq!(sign_on_name(user, prefix).as_deref(), expected, "{user}");
+        }
+    }
 
     #[test]
     fn a_user_is_named_as_people_or_policies_know_her() {

@@ -133,7 +133,7 @@ impl Governance {
     ) -> Result<Vec<AgentAuditEvent>, Failure> {
         let yesterday = time(self.context.now_ms().saturating_sub(DAY_MS));
         let filter = Filter {
-            target,
+            target: target.map(|name| self.context.caller_filter(&name)),
             outcome,
             actions,
             ..Filter::of(Period::from_day_of(yesterday))

@@ -92,7 +92,9 @@ pub(crate) async fn search(
             .caller
             .map(|name| handles.context.caller_filter(&name)),
         key: query.key,
-        target: query.target,
+        target: query
+            .target
+            .map(|name| handles.context.caller_filter(&name)),
         tool: query.tool,
         outcome: outcome.transpose()?,
         task: query.task,

@@ -17,7 +17,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::{Entry, copy, line};
-use kgents_cli_args::{AnyName, ExportArgs, ExportFormat, FilterArgs, SearchArgs, TrailArgs};
+use kgents_cli_args::{ExportArgs, ExportFormat, FilterArgs, SearchArgs, TrailArgs};
 use kgents_cli_base::Context;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
@@ -104,19 +104,18 @@ pub fn failure(error: Error) -> Failure {
     }
 }
 
-/// The filter knows the usual prefixes of issuers. The mesh.yaml of the running mesh, or else of
-/// the current folder, can add another.
-fn caller_filter(name: &AnyName, context: &Context) -> CallerFilter {
+/// `oauth.prefix` in the mesh.yaml of the running mesh, or else of the current folder.
+pub fn issuer_prefix(context: &Context) -> Option<String> {
     let mesh_dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) if context.remote.is_none() => run.mesh_dir,
         _ => None,
     };
     let mesh_dir = mesh_dir.unwrap_or_else(|| context.environment.current_dir.clone());
-    let oauth = folder::read_mesh(&mesh_dir)
-        .ok()
-        .and_then(|mesh| mesh.oauth);
-    let prefix = oauth.as_ref().map(|oauth| oauth.prefix.as_str());
-    CallerFilter::new(name.as_str(), prefix.as_slice())
+    Some(folder::read_mesh(&mesh_dir).ok()?.oauth?.prefix)
+}
+
+fn caller_filter(name: &str, context: &Context) -> CallerFilter {
+    CallerFilter::new(name, issuer_prefix(context).as_deref().as_slice())
 }
 
 fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
@@ -152,9 +151,12 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
         caller: args
             .caller
             .as_ref()
-            .map(|name| caller_filter(name, context)),
+            .map(|name| caller_filter(name.as_str(), context)),
         key: args.key.clone(),
-        target: args.target.clone(),
+        target: args
+            .target
+            .as_ref()
+            .map(|name| caller_filter(name, context)),
         tool: args.tool.clone(),
         outcome: args
             .outcome

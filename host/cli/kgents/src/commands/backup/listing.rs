@@ -158,7 +158,10 @@ fn kept_rows(kept: &KeptChanges) -> Vec<String> {
     let named = named.into_iter().filter(|(_, all)| !all.is_empty());
     let counted = [
         ("erasures of data subjects", kept.erasures as u64),
-        ("erasures of callers' data", kept.callers_erased as u64),
+        (
+            "erased caller IDs (several for one email address)",
+            kept.callers_erased as u64,
+        ),
         ("expired audit records", kept.audit_records_expired),
     ];
     let counted = counted.into_iter().filter(|(_, count)| *count > 0);
