@@ -33,7 +33,7 @@ pub enum RemoteError {
 impl RemoteError {
     /// The message, followed by those of its sources.
     pub(crate) fn into_detail(self) -> String {
-        format!("{:#}", wasmtime::Error::new(self))
+        kgents_types::error_chain(&self)
     }
 }
 
