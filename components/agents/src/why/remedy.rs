@@ -1,11 +1,13 @@
 //! Says what to do after a failure, with the command that mends it or checks the repair.
 
 use kgents_caller::{
-    CallerRef, PrincipalKind, USER_ACCOUNT_PREFIX, display_account, is_spiffe_id, shell_word,
+    CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind, USER_ACCOUNT_PREFIX,
+    display_account, is_spiffe_id, shell_word,
 };
 
 use super::diagnosis::{Step, principal_kind, principal_name};
 use crate::bindings::explaining::{Advice, Call, Ending, Request, Surroundings};
+use crate::callers::is_address;
 use crate::codes::{Cause, PolicyAction, RoutingMethod};
 
 const CHECK: &str = "kgents check";
@@ -304,8 +306,20 @@ fn permission(call: &Call, is_operator: bool) -> Option<Advice> {
         };
         return Some(advice(text, None));
     }
-    let command = format!("kgents access grant {flag} {} {what}", shell_word(&name));
+    let grantee = shell_word(&unambiguous(&name)).into_owned();
+    let command = format!("kgents access grant {flag} {grantee} {what}");
     Some(advice(format!("{you}grant the access"), command))
+}
+
+/// Writes a local user's email address as a path. With single sign-on, the address alone also stands
+/// for the issuer's user.
+fn unambiguous(name: &str) -> String {
+    let has_issuer = name.starts_with(OAUTH_PREFIX_DEFAULT) || name.starts_with(KUBERNETES_PREFIX);
+    if is_address(name) && !has_issuer {
+        format!("{}/{name}", PrincipalKind::User.collection())
+    } else {
+        name.to_owned()
+    }
 }
 
 /// The advice for a request in which no call has failed, if it needs any.

@@ -162,7 +162,7 @@ fn people_read_the_display_name_and_cedar_text_has_the_cedar_id() {
     call.denied_action = "invoke".into();
     let text = explain(&request, &around(None)).text;
     assert!(text.contains("No policy permitted `o'brien@example.com` to invoke"));
-    assert!(text.ends_with(r"grant --user 'o'\''brien@example.com' --agent shop"));
+    assert!(text.ends_with(r"grant --user 'users/o'\''brien@example.com' --agent shop"));
     assert!(!text.contains("_40"), "{text}");
 
     request.calls[0].denied_action = "audit".into();
