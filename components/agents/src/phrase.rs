@@ -4,6 +4,7 @@ use kgents_caller::display_account;
 
 use crate::callers::shown;
 use crate::json::{Object, list, string};
+use crate::name::is_account;
 use crate::operation::{Account, Consumer, Listing, Outcome, Reply};
 
 /// Formats `outcome` as a reply.
@@ -42,10 +43,7 @@ pub fn phrase(outcome: &Outcome) -> Reply {
         ),
         Outcome::Echoed(text) => (text.clone(), operation("echo").text("text", text)),
         Outcome::NoAccount(account) => (
-            format!(
-                "There is no account `{}`. Allocate tokens to it first, or ask for the top consumers to see which accounts there are.",
-                display_account(account)
-            ),
+            no_account(account),
             Object::new()
                 .text("error", "no-account")
                 .text("account", account),
@@ -69,6 +67,18 @@ pub fn phrase(outcome: &Outcome) -> Reply {
         text,
         data: data.finish(),
     }
+}
+
+fn no_account(account: &str) -> String {
+    let advice = if is_account(account) {
+        "Allocate tokens to it first, or ask for the top consumers to see which accounts there are."
+    } else {
+        "No user of that name has a Budget, or has called under a default budget in this window; see `kgents budget list`."
+    };
+    format!(
+        "There is no account `{}`. {advice}",
+        display_account(account)
+    )
 }
 
 fn operation(name: &str) -> Object {

@@ -1,8 +1,10 @@
 //! Parses questions to b-gent: balances and top consumers. Questions are read-only, so unknown
 //! words are tolerated, but an ambiguous account is still rejected.
 
+use kgents_caller::USER_ACCOUNT_PREFIX;
+
 use crate::lexicon::{ALLOCATE, AUXILIARY, DETERMINER, FILLER, SETTLE, TEAM, USED, WH, is_known};
-use crate::mood::{has_number, is_pair};
+use crate::mood::{has_number, is_command, is_pair};
 use crate::name::label;
 use crate::number::{self, Reading};
 use crate::operation::{CONSUMERS_DEFAULT, CONSUMERS_MAX, Operation, Unclear};
@@ -134,6 +136,15 @@ fn asks_rank(tokens: &[Token]) -> bool {
     (has(tokens, &MOST) || asks_who) && !is_pair(tokens, &["at"], &["most"])
 }
 
+/// Whether the message asks only for a balance, even if the account is unclear.
+pub(crate) fn asks_only_balance(tokens: &[Token]) -> bool {
+    asks_figures(tokens)
+        && !asks_rank(tokens)
+        && !is_command(tokens)
+        && !contains_command(tokens)
+        && (asks(tokens) || !has_number(tokens))
+}
+
 /// Whether the question asks for a balance.
 fn asks_figures(tokens: &[Token]) -> bool {
     let counts = is_pair(tokens, &["how"], &["many", "much"]);
@@ -246,7 +257,8 @@ fn account(tokens: &[Token]) -> Result<Option<String>, Unclear> {
             ));
         }
     };
-    let qualified = || crate::name::is_account(name).then(|| name.clone());
+    let is_qualified = crate::name::is_account(name) || name.starts_with(USER_ACCOUNT_PREFIX);
+    let qualified = || is_qualified.then(|| name.clone());
     label(name).or_else(qualified).map(Some).ok_or_else(|| {
         unclear_to_budget_agent(
             &[

@@ -114,6 +114,37 @@ fn the_default_budget_follows_its_configuration_and_outlasts_keys_and_a_kill() {
 }
 
 #[test]
+fn b_gent_reads_a_users_budget() {
+    let provider = Scripted::start(generate);
+    let agent = Agent::start();
+    let mesh = Mesh::with(setup(&provider, &spec("{tokens: 1000}")));
+    mesh.add(&agent);
+    let say = |client: &Client, text: &str| client.say("/agents/b-gent", text).words();
+    let about = |user: &str| format!("how many tokens does {user} have left?");
+    let operator = mesh.client();
+    for user in ["Bob.O'Neil+ci@Example.com", "build_20", "ada"] {
+        let client = mesh.client_of(user);
+        assert!(spend(&client, 300));
+        let own = say(&client, "how much have I spent?");
+        assert_has(&own, "You have spent 300 tokens");
+        assert_has(&own, "It has 700 tokens left");
+        let expected = format!("users/{} has 700 of 1,000", user.to_lowercase());
+        assert_has(say(&operator, &about(user)), &expected);
+    }
+    let ada = mesh.client_of("ada");
+    assert_has(say(&ada, &about("build_20")), "may not balance `build_20`");
+    let unknown = say(&operator, &about("eve@example.com"));
+    assert_has(unknown, "There is no account `eve@example.com`");
+    write(
+        &mesh,
+        ("lead", "tokens: 9000, user: ada"),
+        &ada,
+        json!(9000),
+    );
+    assert_has(say(&operator, &about("ada")), "lead has 9,000 of 9,000");
+}
+
+#[test]
 fn concurrent_model_calls_never_exceed_a_users_default() {
     let provider = Scripted::start(generate);
     let mesh = Mesh::with(setup(&provider, &spec("{tokens: 100000, cost: 3}")));

@@ -6,8 +6,11 @@ use super::{guides, keywords, matches, state, totals, trail};
 use crate::bindings::answering::{EventOutcome, EventQuery, Evidence, Lookup, Need, Source, Step};
 use crate::codes::ActionType;
 use crate::inquiry::{Inquiry, inquire};
+use crate::name::is_account;
 use crate::operation::{CONSUMERS_DEFAULT, Message, Operation};
-use crate::usage::unclear;
+use crate::question::asks_only_balance;
+use crate::token::{TEXT_BYTES_MAX, tokens};
+use crate::usage::{unclear, unclear_to_budget_agent};
 
 /// Returns the host's next step for `message`.
 pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
@@ -45,7 +48,10 @@ pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
     let revised = if is_inquiry {
         question.revise_inquiry()
     } else {
-        question.revise_plan()
+        question.revise_plan().map(|revised| {
+            let step = revised.as_ref().unwrap_or(&parsed);
+            question.about_user(step, &message.text).or(revised)
+        })
     };
     revised.map_or_else(Step::Need, |revised| revised.unwrap_or(parsed))
 }
@@ -85,6 +91,30 @@ impl Question<'_> {
             None => None,
         };
         Ok(operation.map(Step::Run))
+    }
+
+    /// Replaces `step` if a question about spending has a name that only a user can have, such as an
+    /// email address. The grammar splits or rejects such a name, so `step` is about someone else.
+    fn about_user(&self, step: &Step, text: &str) -> Option<Step> {
+        let asks_balance = match step {
+            _ if self.agent != "b-gent" => false,
+            Step::Run(Operation::Balance(_)) => true,
+            Step::LookUp(lookup) if matches!(lookup.source, Source::Spending) => true,
+            Step::LookUp(lookup) if matches!(lookup.source, Source::Nothing) => false,
+            _ => text.len() <= TEXT_BYTES_MAX && asks_only_balance(&tokens(text)),
+        };
+        let mut users = self.words.iter().filter(|word| {
+            !is_account(word) && (word.contains(['@', '_']) || self.words.marks_as_account(word))
+        });
+        let user = users.next().filter(|_| asks_balance)?;
+        let is_clear = user.len() <= TEXT_BYTES_MAX && users.all(|other| other == user);
+        Some(if is_clear {
+            Step::Run(Operation::Balance(Some(user.to_owned())))
+        } else {
+            Step::Unclear(unclear_to_budget_agent(
+                "which user? Ask about one at a time",
+            ))
+        })
     }
 
     /// Returns a better step for a question to n-gent or t-gent, if there is one.
@@ -343,6 +373,42 @@ mod tests {
             ("t-gent", "can I get keys?", "create-key", "create-key"),
         ] {
             let found = outcome(agent, text, skill);
+            assert!(found.contains(expected), "{text}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_question_about_a_user_is_about_nobody_else() {
+        for (text, user) in [
+            (
+                "how many tokens does ada@example.com have left?",
+                "ada@example.com",
+            ),
+            (
+                "balance of Bob.O'Neil+ci@Example.com",
+                "bob.o'neil+ci@example.com",
+            ),
+            ("what is 7of9@example.com's budget?", "7of9@example.com"),
+            ("how many tokens does build_20 have left?", "build_20"),
+            ("how much has josé spent?", "josé"),
+            ("balance of users/ada", "users/ada"),
+            ("balance of users/ada@example.com", "ada@example.com"),
+        ] {
+            let expected = Step::Run(Operation::Balance(Some(user.into())));
+            for skill in ["my-spending", "balance", "top-consumers"] {
+                assert_eq!(outcome("b-gent", text, skill), format!("{expected:?}"));
+            }
+        }
+        for (text, skill, expected) in [
+            ("balance of a@b.c and d@e.f", "balance", "which user?"),
+            ("allocate 5 tokens to ada@example.com", "balance", "Unclear"),
+            (
+                "how do I set a budget for a@b.c?",
+                "set-budget",
+                "set-budget",
+            ),
+        ] {
+            let found = outcome("b-gent", text, skill);
             assert!(found.contains(expected), "{text}: {found}");
         }
     }

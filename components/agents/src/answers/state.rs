@@ -28,6 +28,8 @@ pub(super) fn own_spending(spending: Option<&Spending>) -> Answer {
     let period = match window.as_str() {
         "day" => "today",
         "hour" => "this hour",
+        "week" => "this week",
+        "month" => "this month",
         _ => "in total",
     };
     let mut lines = vec![format!(

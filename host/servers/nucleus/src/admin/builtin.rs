@@ -77,6 +77,14 @@ impl Admin {
             reply_to,
             ..
         } = question;
+        // A denial has the name in the question, so it does not reveal a user's account.
+        let named = subject(operation);
+        let of_user = match operation {
+            Operation::Balance(Some(name)) => self.account_of_user(name),
+            _ => None,
+        };
+        let of_user = of_user.map(|account| Operation::Balance(Some(account)));
+        let operation = of_user.as_ref().unwrap_or(operation);
         if let Some(request) = policy_request(operation) {
             let action = request.action;
             interaction.set_operation(format!("{} {}", action.name(), subject(operation)));
@@ -84,7 +92,7 @@ impl Admin {
                 let failure = denied(
                     principal,
                     action,
-                    subject(operation),
+                    named,
                     interaction.context().decision.judgement.as_ref(),
                 );
                 return Err(match operation {

@@ -3,6 +3,7 @@
 use super::Admin;
 use crate::builtin_agents::failed;
 use kgents_approvals::ApprovalList;
+use kgents_budget::{MESH_ACCOUNT, user_of};
 use kgents_directory::Agent;
 use kgents_engine::deciders::agents::{
     Approval, Budget, Facts, Health, Policies, Spending, Toolset,
@@ -10,12 +11,16 @@ use kgents_engine::deciders::agents::{
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource, bug};
+use kgents_types::caller::{CallerName, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind};
 use kgents_types::{AdminCall, AdminOperation, Failure};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Accounts have no trust domain, so any serves to resolve a user's name.
+const ANY_TRUST_DOMAIN: &str = "mesh";
 
 /// The part of the mesh's status that a health report uses.
 #[derive(Deserialize)]
@@ -42,7 +47,8 @@ struct PolicyFile {
 }
 
 impl Admin {
-    /// A caller needs no permission for its own usage, but needs `balance` for the account's.
+    /// A caller needs no permission for its own usage and default budget, but needs `balance` for
+    /// another account's.
     pub(super) fn own_spending(&self, principal: &Principal) -> Result<Option<Spending>, Failure> {
         let now_ms = self.clock.now_ms();
         let (payer, account) = self.services.builtin_agents.journal.ledger(|ledger| {
@@ -54,14 +60,40 @@ impl Admin {
         let Some(account) = account.filter(|_| is_local) else {
             return Ok(None);
         };
-        let spent = account.consumers.get(principal.entity()).copied();
-        let is_readable = self.may_read_balance(principal, &payer)?;
+        // A default account has one consumer, whose address is in lower case.
+        let default_user = user_of(&payer);
+        let consumer = default_user.unwrap_or(principal.entity());
+        let spent = account.consumers.get(consumer).copied();
+        let is_readable = default_user.is_some() || self.may_read_balance(principal, &payer)?;
         Ok(Some(Spending {
             account: payer.into(),
             spent: spent.unwrap_or(0),
             window: account.window.name().to_owned(),
             free: is_readable.then(|| account.free()),
         }))
+    }
+
+    /// The account of the user with this name: her Budget, or the default one that she has called
+    /// under in this window. `None` if the name is that of an operator's account.
+    pub(in crate::admin) fn account_of_user(&self, name: &str) -> Option<String> {
+        let now_ms = self.clock.now_ms();
+        // A copy, so that no call waits for the pass over all users.
+        let ledger = self.services.builtin_agents.journal.ledger(|ledger| {
+            let is_account = user_of(name).is_none() && ledger.account(name, now_ms).is_some();
+            (!is_account).then(|| ledger.clone())
+        })?;
+        let prefixes = [OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX];
+        let name: CallerName = name.parse().ok()?;
+        let ids = name.ids(ANY_TRUST_DOMAIN, &prefixes).ok()?;
+        let default_users = ledger.default_users(now_ms);
+        ids.iter()
+            .filter(|id| id.kind() == PrincipalKind::User)
+            .map(|id| ledger.payer(&Principal::new(id.parts(), ANY_TRUST_DOMAIN)))
+            .find(|payer| match user_of(payer) {
+                Some(user) => default_users.iter().any(|(known, _)| *known == user),
+                None => payer.as_str() != MESH_ACCOUNT,
+            })
+            .map(String::from)
     }
 
     /// Describes the visible budgets whose usage is not part of the mesh account's balance.
