@@ -81,9 +81,13 @@ pub fn is_same_person(first: &str, second: &str) -> bool {
     if removal_id(first) == removal_id(second) {
         return true;
     }
-    first.contains(ESCAPED_AT)
-        && second.contains(ESCAPED_AT)
-        && display_path(first).to_lowercase() == display_path(second).to_lowercase()
+    if !first.contains(ESCAPED_AT) || !second.contains(ESCAPED_AT) {
+        return false;
+    }
+    let first = display_path(first);
+    let second = display_path(second);
+    // A look-alike such as the Kelvin sign shares only the lower case of a letter.
+    first.to_lowercase() == second.to_lowercase() && first.to_uppercase() == second.to_uppercase()
 }
 
 /// Quotes a display name as one argument of a suggested shell command, if it needs quotes.

@@ -265,6 +265,7 @@ mod tests {
         assert!(matches("web", "agents/web"));
         assert!(!matches("ada@b.org", "users/bob.ada_40b.org"));
         assert!(!matches("ada@b.org", "agents/ada_40b.org"));
+        assert!(!matches("kim@b.org", "users/_e2_84_aaim_40b.org"));
         assert!(!matches("Ada", "users/ada"));
         assert!(!matches("ada", "users/oauth.ada"));
         assert!(!matches("users/web", "agents/web"));

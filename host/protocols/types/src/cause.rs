@@ -1,7 +1,8 @@
 //! The underlying cause of a failure: a stable code for everyone, and a text for the operator.
 //!
 //! The code holds no content, so callers and the audit trail get it. The text can hold addresses, a
-//! program's output and an upstream's own words, so it stays in memory and in the log.
+//! program's output and an upstream's own words, so it stays in memory. The log gets no text about the
+//! response to a call.
 
 use crate::failure::Failure;
 pub use crate::mask::{mask_credentials, mask_secrets};

@@ -104,14 +104,8 @@ impl UserNames<'_> {
 
     /// Policies compare names exactly, so an email address takes the case of the known user's.
     fn spellings(&self, name: &str) -> BTreeSet<String> {
-        // Look-alikes such as the Kelvin sign share only a letter's lower case.
-        let upper = display_name(name).to_uppercase();
         let known = self.known.iter().map(String::as_str);
-        let same: Vec<&str> = known
-            .filter(|known| {
-                display_name(known).to_uppercase() == upper && is_same_person(known, name)
-            })
-            .collect();
+        let same: Vec<&str> = known.filter(|known| is_same_person(known, name)).collect();
         if same.is_empty() || same.contains(&name) {
             BTreeSet::from([name.to_owned()])
         } else {
