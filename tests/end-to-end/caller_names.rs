@@ -103,7 +103,12 @@ fn act(mesh: &Mesh, address: &str, number: usize) -> String {
 fn shown(mesh: &Mesh, arguments: &[&str]) -> String {
     let output = mesh.cli(arguments).ended(0);
     let text = format!("{}{}", output.stdout, output.stderr);
-    assert!(!text.contains("_40"), "{arguments:?}: {text}");
+    // `policy explain` tells a policy's author how to write the name in Cedar.
+    let mut lines = text.lines().filter(|line| !line.contains("policies write"));
+    assert!(
+        lines.all(|line| !line.contains("_40")),
+        "{arguments:?}: {text}"
+    );
     text.to_lowercase()
 }
 
