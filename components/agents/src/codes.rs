@@ -35,7 +35,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// What an audit event is about.
+    /// An audit event's action type.
     ActionType {
         Invoke = "INVOKE",
         Infer = "INFER",

@@ -26,7 +26,7 @@ pub struct Statement {
     pub resource: Constraint,
 }
 
-/// What a scope requires of the principal or the resource. `None` requires nothing.
+/// A policy's scope constraint on the principal or the resource. A `None` field matches anything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Constraint {
     /// The entity's type.

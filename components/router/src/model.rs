@@ -126,11 +126,11 @@ pub struct Model {
 pub struct TableError {
     /// The field's path, such as `words.weights[3]`.
     pub field: String,
-    /// What is wrong with it.
+    /// The validation error.
     pub fault: TableFault,
 }
 
-/// What is wrong with a field of the tables.
+/// A validation error in a field of the tables.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TableFault {
     /// A name is empty.

@@ -1,4 +1,4 @@
-//! What an audit event is about.
+//! The action types of audit events.
 
 crate::open_enum! {
     /// The `action.type` of an audit event.

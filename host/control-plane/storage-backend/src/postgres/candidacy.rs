@@ -2,7 +2,7 @@
 
 use tracing::debug;
 
-/// What a candidate does about the lease, and why.
+/// A candidate's decision in a leader election, with its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stance {
     /// The leader renews its lease.

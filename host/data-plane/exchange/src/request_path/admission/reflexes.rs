@@ -24,7 +24,7 @@ pub(crate) struct Reflexes<'a> {
     pub items: Items<'a>,
 }
 
-/// What the reflexes of one call keep between their runs.
+/// The per-call state of reflexes, kept between their runs.
 #[derive(Default)]
 pub(crate) struct ReflexState {
     /// The values that they have masked in the request.
