@@ -1,27 +1,20 @@
 //! Accepts the spending and audit records of sidecars. A sidecar may report only for its own agent.
 
-use crate::quota::Quota;
-use crate::shipped::{Evidence, Sender, SidecarRelation, is_served_by, unverified};
+use crate::evidence::Facts;
+use crate::shipped::{Sender, SidecarRelation};
 use crate::sidecars::Sidecars;
 use bytes::Bytes;
-use kgents_audit::{AgentAuditEvent, DecisionOutcome, Record};
 use kgents_budget::Entry;
 use kgents_budget::lease::{LeaseLimits, Renewal};
 use kgents_directory::Directory;
-use kgents_peer::messages::{
-    Acknowledgement, Batch, HolderRequest, LeaseAnswer, LeaseRequest, OwnersRequest, PermitsAnswer,
-};
-use kgents_peer::receipt::ReceiptKey;
+use kgents_peer::messages::{Acknowledgement, Batch, LeaseAnswer, LeaseRequest, PermitsAnswer};
 use kgents_peer::server::json;
-use kgents_ports::ownership::{TaskOwner, caller};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Policy as _, PolicyDecision, PolicyRequest, Resource};
 use kgents_ports::{blocking, interrupted};
 use kgents_reflex_host::reflexes::PermitRequest;
 use kgents_types::Failure;
-use kgents_types::audit::{ActionType, Reason};
-use std::collections::HashSet;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use kgents_types::audit::ActionType;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -31,7 +24,7 @@ const PERMITS_MAX: u32 = 100_000;
 const CALLER_BYTES_MAX: usize = 300;
 
 /// The calling identity and its concurrency permit, which is held until the work ends.
-type Admission = (Principal, OwnedSemaphorePermit);
+pub(crate) type Admission = (Principal, OwnedSemaphorePermit);
 
 /// Bounds the name under which a sidecar sends the text of a failure.
 const EVENT_CHARS_MAX: usize = 128;
@@ -217,60 +210,8 @@ impl Sidecars {
         })
     }
 
-    /// Looks up task owners. A sidecar may see its agent's tasks and conversations, and those that
-    /// its agent serves.
-    pub(crate) async fn owners(
-        &self,
-        (principal, permit): Admission,
-        query: OwnersRequest,
-    ) -> Result<Bytes, Failure> {
-        let served = self.served(&principal).map(str::to_owned);
-        let catalog = Arc::clone(&self.services.exchange.catalog);
-        blocking(move || {
-            let _permit = permit;
-            let own_name = caller(&principal);
-            let is_visible = |owner: &TaskOwner| {
-                let holder = if owner.is_task() {
-                    &owner.caller
-                } else {
-                    &owner.agent
-                };
-                *holder == own_name
-                    || served
-                        .as_ref()
-                        .is_some_and(|agent| is_served_by(owner, agent))
-            };
-            let mut owners = Vec::new();
-            for name in [&query.caller, &unverified(&query.caller)] {
-                let found = match &query.task {
-                    Some(task) => catalog.records(name, task)?,
-                    None if *name != own_name && served.is_none() => Vec::new(),
-                    None => {
-                        let owned = catalog.owned(name)?.into_values();
-                        owned.flat_map(|tasks| tasks.into_values()).collect()
-                    }
-                };
-                owners.extend(found.into_iter().filter(is_visible).map(|owner| TaskOwner {
-                    caller: query.caller.clone(),
-                    ..owner
-                }));
-            }
-            Ok(json(&owners))
-        })
-        .await
-    }
-
-    /// Records the holder of one of the sidecar's own conversations, if that agent exists. The next
-    /// checkpoint stores it.
-    pub(crate) fn store_holder(&self, principal: &Principal, request: HolderRequest) -> Bytes {
-        let catalog = &self.services.exchange.catalog;
-        let is_known = catalog.directory().agent(&request.holder.agent).is_some();
-        let record = TaskOwner::of_holder(caller(principal), &request.context, request.holder);
-        json(&record.is_some_and(|record| is_known && catalog.own(&record)))
-    }
-
     /// Returns the registered agent that this identity belongs to.
-    fn served<'a>(&self, principal: &'a Principal) -> Option<&'a str> {
+    pub(crate) fn served<'a>(&self, principal: &'a Principal) -> Option<&'a str> {
         let name = principal.agent_name();
         let directory = self.services.registry.directory();
         directory
@@ -280,7 +221,7 @@ impl Sidecars {
     }
 
     /// Returns the decision that denies `principal` either `list` or `action` on a registered agent, if any.
-    fn denial(
+    pub(crate) fn denial(
         &self,
         directory: &Directory,
         principal: &Principal,
@@ -294,82 +235,6 @@ impl Sidecars {
             [Action::List, action].map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
         let decisions = self.services.policies.judge(principal, &requests)?;
         Ok(decisions.into_iter().find(|decision| !decision.allowed))
-    }
-}
-
-/// The evidence for one batch of records.
-struct Facts<'a> {
-    sidecars: &'a Sidecars,
-    sender: &'a Sender<'a>,
-    directory: &'a Directory,
-    quota: &'a Quota,
-    called: &'a mut HashSet<String>,
-    without_receipts: HashSet<String>,
-    /// Set if the policies could not be evaluated. The sidecar then ships the batch again.
-    failure: Option<Failure>,
-}
-
-impl Evidence for Facts<'_> {
-    fn denial(
-        &mut self,
-        target: &str,
-        is_invoke: bool,
-        data_class: Option<&str>,
-    ) -> Option<String> {
-        if self.failure.is_some() || target == "mesh" || self.called.contains(target) {
-            return None;
-        }
-        let action = if is_invoke {
-            Action::Invoke
-        } else {
-            Action::List
-        };
-        let ask = |caller| self.sidecars.denial(self.directory, caller, action, target);
-        // The data class may have been declared by the caller or by the card, so try both.
-        let declaring = data_class.map(|class| self.sender.principal.clone().declaring(class));
-        let denial = match (ask(self.sender.principal), &declaring) {
-            (Ok(Some(_)), Some(declaring)) => ask(declaring),
-            (denial, _) => denial,
-        };
-        if is_invoke && matches!(denial, Ok(None)) && self.directory.agent(target).is_some() {
-            self.called.insert(target.to_owned());
-        }
-        let denial = denial.map_err(|failure| self.failure = Some(failure));
-        Some(denial.ok()??.policy.to_string())
-    }
-
-    fn proves_caller(&mut self, svid: &str, caller_event: Option<&str>, index: u64) -> bool {
-        let key = ReceiptKey::new(&self.sidecars.receipt_key.derive(svid));
-        let callee = self.sender.principal.agent_name();
-        let Some(receipt) = caller_event.filter(|text| key.verifies(text, callee)) else {
-            return caller_event.is_some() && self.without_receipts.contains(svid);
-        };
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let receipt = hasher.hash_one(receipt);
-        let record = hasher.hash_one((self.sender.id, index));
-        let first = self
-            .sidecars
-            .receipts
-            .get_or_insert_with(&receipt, || Ok::<_, ()>(record));
-        first == Ok(record)
-    }
-
-    fn has_room(&mut self, record: &Record) -> bool {
-        self.quota.admits_record(record)
-    }
-
-    fn rejection(&mut self, what: &str) -> AgentAuditEvent {
-        let svid = self.sender.principal.svid();
-        let id = self.sender.id;
-        let mut event = self.sidecars.event(
-            ActionType::Sidecar,
-            svid,
-            id,
-            what,
-            Some(Reason::RecordRejected),
-        );
-        event.spec.decision.outcome = DecisionOutcome::Denied;
-        event
     }
 }
 

@@ -5,7 +5,8 @@
 //! - `workload_bundle`: the CAs of a Workload API, such as SPIRE's.
 //! - `joins`, `members`: the known sidecars. `detour`: calls to them.
 //! - `publish`: snapshots of replicated state. `view`, `audience`, `model`: each identity's subset.
-//! - `routes`, `relayed`, `accounting`: request handlers. `quota`: their limits. `shipped`: audit record checks.
+//! - `routes`, `relayed`, `accounting`, `owners`: request handlers. `quota`: their limits.
+//! - `shipped`, `evidence`: audit record checks.
 //!
 //! Invariant: any pod can get an identity, so a request is trusted only for that identity's own data.
 //!
@@ -22,11 +23,13 @@ mod certificates;
 mod continuity;
 mod detour;
 mod endpoint;
+mod evidence;
 mod joins;
 pub mod keys;
 mod lock;
 mod members;
 mod model;
+mod owners;
 mod pairs;
 mod pem_files;
 mod pod_readiness;

@@ -7,9 +7,8 @@
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Outcome, Record};
 use kgents_peer::messages::{CancelledCalls, StartedTasks, fingerprint};
-use kgents_peer::{identity, receipt};
+use kgents_peer::receipt;
 use kgents_ports::delegation::ChainEffects;
-use kgents_ports::ownership::{TaskOwner, caller, conversations_with};
 use kgents_ports::principal::Principal;
 use kgents_records::journal::Shipped;
 use kgents_types::FailureKind;
@@ -21,9 +20,6 @@ use kgents_types::validate::ID_BYTES_MAX;
 const AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// The maximum length of a SPIFFE ID; other names are shorter. Source: SPIFFE-ID, section 2.3.
 const NAME_BYTES_MAX: usize = 2048;
-/// The maximum number of ownership records in an event. One call needs up to three: its task, and
-/// the conversations that the caller and the agent name.
-const OWNERS_MAX: usize = 8;
 /// The most calls of one cancelled task. Their names fit in the room that a record leaves.
 const CANCELLED_MAX: usize = 256;
 /// Leaves room for what the journal adds.
@@ -31,7 +27,7 @@ const RECORD_BYTES_MAX: usize = kgents_audit::record::RECORD_BYTES_MAX - 64 * 10
 
 /// Why a record is rejected. The message follows "record N" in the rejection event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum Rejection {
+pub(crate) enum Rejection {
     #[error("is invalid")]
     Invalid,
     #[error("is about a call between others")]
@@ -274,68 +270,5 @@ impl Sender<'_> {
             _ => {}
         }
         Ok(())
-    }
-
-    /// Returns the task owners in an event, if they belong to its caller at the sidecar's agent. A
-    /// conversation may be the original caller's.
-    fn owners(
-        &self,
-        event: &AgentAuditEvent,
-        mut owners: StartedTasks,
-    ) -> Result<StartedTasks, Rejection> {
-        if owners.is_empty() {
-            return Ok(owners);
-        }
-        let spec = &event.spec;
-        let agent = self.principal.agent_name();
-        let caller_name = identity::principal(&spec.agent.svid, self.principal.trust_domain());
-        let caller_name = caller_name
-            .as_ref()
-            .map(caller)
-            .ok_or(Rejection::FalseClaim)?;
-        let home = self.principal.trust_domain();
-        let origin = event
-            .metadata
-            .chain
-            .as_ref()
-            .and_then(|chain| chain.on_behalf_of.as_ref());
-        let origin = origin.map(|origin| {
-            let origin = Principal::parse(&origin.svid, home);
-            caller(&origin.unwrap_or_else(|_| Principal::anonymous(home)))
-        });
-        let is_callers = |owner: &TaskOwner| {
-            let is_held = if owner.is_task() {
-                owner.caller == caller_name
-            } else {
-                owner.agent == caller_name || Some(&owner.agent) == origin.as_ref()
-            };
-            is_served_by(owner, agent) && is_held && owner.task.len() <= ID_BYTES_MAX
-        };
-        if spec.action.target != agent
-            || owners.len() > OWNERS_MAX
-            || !owners.iter().all(is_callers)
-        {
-            return Err(Rejection::FalseClaim);
-        }
-        if event.metadata.caller_unverified {
-            let tasks = owners.iter_mut().filter(|owner| owner.is_task());
-            tasks.for_each(|owner| owner.caller = unverified(&caller_name));
-        }
-        Ok(owners)
-    }
-}
-
-/// Returns the owner name for an unverified caller's tasks. Only the serving agent's sidecars look
-/// it up, so a false claim cannot affect the real caller's tasks.
-pub(crate) fn unverified(caller: &str) -> String {
-    format!("unverified/{caller}")
-}
-
-/// Whether this agent serves the task or conversation.
-pub(crate) fn is_served_by(owner: &TaskOwner, agent: &str) -> bool {
-    if owner.is_task() {
-        owner.agent == agent
-    } else {
-        owner.caller == conversations_with(agent)
     }
 }

@@ -26,11 +26,10 @@ use kgents_ports::affinity::{Affinity, ReplicaId};
 use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{
-    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
-    ResponseRules, Route, RouteRequest, Router, RuleDenial, Throttled, Upstream as _, Verdict,
+    Answer, Budget, CallContext, Identity, Reservation, Route, RouteRequest, Router, Upstream as _,
 };
 use kgents_types::audit::{Reason, RoutingMethod};
-use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, ResultMetadata};
+use kgents_types::{Failure, FailureKind, Operation, Payload, ReplyHead, ResultMetadata};
 use kgents_upstream::Probe as _;
 use kgents_upstream::balancer::choose_only;
 use kgents_upstream::dial::{AgentTransport, UpstreamClient};
@@ -53,7 +52,7 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.link.who.agent_name()
     }
 
@@ -253,23 +252,6 @@ impl Inbound {
             _ => return Err(Failure::new(FailureKind::UnknownMethod, "no such route")),
         })
     }
-
-    /// Denies a direct call if a rule that guards the agent can run only in the nucleus.
-    fn needs_nucleus(&self, caller: &Principal) -> Option<RuleDenial> {
-        let reflex = if self.lacks_policies_of(caller) {
-            "delegation".into()
-        } else {
-            self.replica
-                .rules
-                .at_nucleus(Some(self.name()), caller)?
-                .into()
-        };
-        debug!(%reflex, "refusing a direct call: a rule runs only in the nucleus");
-        Some(RuleDenial {
-            reflex,
-            reason: "it runs only in the nucleus, so the call must go there".to_owned(),
-        })
-    }
 }
 
 impl Routes for Inbound {
@@ -386,51 +368,6 @@ impl Budget for Inbound {
             consumer: Default::default(),
             tokens: 0,
         }
-    }
-}
-
-impl Interceptor for Inbound {
-    fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
-        match self.needs_nucleus(seen.who) {
-            None => self.replica.rules.inbound.run_pre_route_rules(seen),
-            Some(denial) => denial.into(),
-        }
-    }
-
-    fn run_post_route_rules(
-        &self,
-        seen: &InterceptedCall<'_>,
-        agent: &str,
-        skill: Option<String>,
-    ) -> Verdict {
-        self.replica
-            .rules
-            .inbound
-            .run_post_route_rules(seen, agent, skill)
-    }
-
-    fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
-        self.replica.rules.inbound.needs_skill(who, call, agent)
-    }
-
-    fn needs_tool(&self, who: &Principal, call: &Call, agent: &str) -> bool {
-        self.replica.rules.inbound.needs_tool(who, call, agent)
-    }
-
-    fn response_rules(
-        &self,
-        seen: &InterceptedCall<'_>,
-        agent: Option<&str>,
-    ) -> Option<Box<dyn ResponseRules>> {
-        self.replica.rules.inbound.response_rules(seen, agent)
-    }
-
-    fn check_rate_limit(&self, call: LimitedCall<'_>, caller: &Principal) -> Result<(), Throttled> {
-        self.replica.rules.inbound.check_rate_limit(call, caller)
-    }
-
-    fn replenish(&self, throttled: &Throttled) -> Option<BoxFuture<'_, bool>> {
-        self.leases.more_permits(throttled)
     }
 }
 

@@ -26,6 +26,7 @@ mod drain;
 mod folder;
 mod identity;
 mod inbound;
+mod inbound_rules;
 mod journal;
 mod lease_file;
 mod leases;
