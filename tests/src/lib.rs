@@ -71,6 +71,15 @@ pub fn components() -> PathBuf {
     env::var_os("KGENTS_COMPONENTS").map_or_else(|| target().join("components"), PathBuf::from)
 }
 
+/// The `kgents` of the previous release. Without one, this prints the skip.
+pub fn previous_release() -> Option<PathBuf> {
+    let binary = env::var_os("KGENTS_PREVIOUS").map(PathBuf::from);
+    if binary.is_none() {
+        println!("skipped: previous-release: it is not built; `cargo xtask previous` says why");
+    }
+    binary
+}
+
 /// The binary under test: `KGENTS_TEST_BINARY`, else that of the profile that the test was built with.
 pub fn binary() -> PathBuf {
     if let Some(binary) = env::var_os("KGENTS_TEST_BINARY") {

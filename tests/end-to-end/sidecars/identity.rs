@@ -94,6 +94,11 @@ pub fn hello() -> serde_json::Value {
     json!({ "jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": message("hello") })
 }
 
+/// A request that spends nothing, so a sidecar's port serves it to any client with an SVID.
+fn list_tasks() -> serde_json::Value {
+    json!({ "jsonrpc": "2.0", "id": 1, "method": "ListTasks", "params": {} })
+}
+
 #[test]
 #[ignore = "slow"]
 fn no_request_fails_while_svids_rotate_every_few_seconds_and_the_ca_is_replaced() {
@@ -139,7 +144,8 @@ fn wrong_certificates_and_plaintext_are_refused_and_audited() {
         post(credentials.client(PARROT).unwrap(), inbound, path, &hello())
     };
     let planner = svid(mesh, &mesh_ca, PLANNER, now_ms());
-    assert!(call(&planner, "/").contains("\"result\""));
+    let listed = post(planner.client(PARROT).unwrap(), inbound, "/", &list_tasks());
+    assert!(listed.contains("\"result\""), "{listed}");
     let calls = || {
         pair.agent
             .seen()
@@ -333,7 +339,7 @@ fn the_listener_reloads_its_certificate_and_trusts_further_cas() {
             foreign.client(PARROT).unwrap(),
             pair.parrot.inbound(),
             "/",
-            &hello(),
+            &list_tasks(),
         )
         .contains("\"result\"")
         .then_some(())
@@ -399,7 +405,7 @@ fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
         &url,
         pair.parrot.inbound(),
         PARROT,
-        &hello().to_string(),
+        &list_tasks().to_string(),
     ])
     .unwrap();
     let stdout = String::from_utf8_lossy(&ran.stdout);
@@ -424,7 +430,8 @@ fn a_pod_id_is_an_agent_only_with_the_setting_and_until_it_is_revoked() {
                 ("spiffe://mesh.local/nucleus", nucleus, "/agents/parrot"),
             ]
             .map(|(server, address, path)| {
-                post(caller.client(server).unwrap(), address, path, &hello()).contains("\"result\"")
+                post(caller.client(server).unwrap(), address, path, &list_tasks())
+                    .contains("\"result\"")
             })
         };
         let pod = "mesh.local/ns/shop/sa/writer";

@@ -14,7 +14,7 @@ use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Agent, Client, Mesh, Sidecar, binary, until};
 use serde_json::{Value, json};
 
-use super::identity::{connect, post_bytes};
+use super::identity::connect;
 use super::pod::Pod;
 use super::{Pair, is_answered, setup};
 
@@ -67,17 +67,7 @@ impl Replica {
 
     /// The response to a call from another sidecar.
     fn call(&self, caller: &Pod, method: &str, params: &Value) -> String {
-        let call = json!({
-            "target": { "agent": "parrot" }, "request": { "a2a": [method, params] },
-            "context": { "traceparent": "", "propagated": [] }, "headers": [],
-        });
-        let config = caller.credentials.client(PARROT).unwrap();
-        post_bytes(
-            config,
-            self.sidecar.inbound(),
-            "/v1/sidecar/call",
-            call.to_string().as_bytes(),
-        )
+        caller.call_directly(&self.sidecar, method, params)
     }
 
     fn until_undelivered(&self, caller: &Pod, cause: &str) {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 
+use kgents_peer::items::RECEIPT_KEY;
+use kgents_peer::receipt::ReceiptKey;
 use kgents_replication::signing::{PublicKey, Scope};
 use kgents_replication::{Cursor, Update};
 use kgents_svid::Credentials;
-use kgents_tests::Mesh;
+use kgents_tests::{Mesh, Sidecar};
 use serde_json::{Value, json};
 
-use super::identity::{authorities, connect, now_ms, post_raw, svid};
-
-const NUCLEUS: &str = "spiffe://mesh.local/nucleus";
+use super::identity::{authorities, connect, now_ms, post_bytes, post_raw, svid};
 
 pub struct Pod {
     /// The id of its sidecar.
@@ -20,6 +20,8 @@ pub struct Pod {
     pub items: BTreeMap<String, Vec<u8>>,
     pub credentials: Credentials,
     address: String,
+    /// `spiffe://TRUST_DOMAIN`.
+    domain: String,
     mesh_key: PublicKey,
     cursor: Cursor,
     shipped: u64,
@@ -28,13 +30,15 @@ pub struct Pod {
 impl Pod {
     /// A sidecar of `ACCOUNT.NAMESPACE` or of an agent, after its first sync.
     pub fn start(mesh: &Mesh, name: &str) -> Self {
-        let id = format!("spiffe://mesh.local/agents/{name}");
         let shown = mesh.json(&["identity", "show"]);
+        let domain = format!("spiffe://{}", shown["trust_domain"].as_str().unwrap());
+        let id = format!("{domain}/agents/{name}");
         let mut pod = Self {
             id: format!("{name}-00000000"),
             items: BTreeMap::new(),
             credentials: svid(mesh, &authorities(mesh), &id, now_ms()),
             address: mesh.nucleus_url()["http://".len()..].to_owned(),
+            domain,
             mesh_key: shown["mesh_key"].as_str().unwrap().parse().unwrap(),
             cursor: Cursor::default(),
             shipped: 0,
@@ -43,10 +47,49 @@ impl Pod {
         pod
     }
 
+    /// Its TLS settings for the server with this path in its SPIFFE ID.
+    pub fn client(&self, path: &str) -> rustls::ClientConfig {
+        let id = format!("{}/{path}", self.domain);
+        self.credentials.client(&id).unwrap()
+    }
+
+    /// The name of a new event of this time, with a valid receipt for the agent `callee`.
+    pub fn receipt(&self, callee: &str, at_ms: u64) -> String {
+        let event = kgents_audit::event_name(at_ms, [(); 5].map(|()| fastrand::u8(..)));
+        ReceiptKey::new(&self.items[RECEIPT_KEY]).attach(&event, callee)
+    }
+
+    /// The body of an A2A request to the sidecar of `callee`, as an honest sidecar writes it.
+    pub fn peer_call(&self, callee: &str, method: &str, params: &Value) -> Value {
+        json!({
+            "target": { "agent": callee }, "request": { "a2a": [method, params] },
+            "context": { "traceparent": "", "propagated": [] }, "headers": [],
+            "event": self.receipt(callee, now_ms()),
+        })
+    }
+
+    /// Posts a [`Self::peer_call`] to a sidecar's port. Returns the whole HTTP response.
+    pub fn post_to(&self, sidecar: &Sidecar, call: &Value) -> String {
+        let (identity, _) = sidecar.id().rsplit_once('-').unwrap();
+        post_bytes(
+            self.client(&format!("agents/{identity}")),
+            sidecar.inbound(),
+            "/v1/sidecar/call",
+            call.to_string().as_bytes(),
+        )
+    }
+
+    /// Calls a sidecar's agent with a valid receipt, but applies no rule and reports no usage.
+    pub fn call_directly(&self, sidecar: &Sidecar, method: &str, params: &Value) -> String {
+        let (identity, _) = sidecar.id().rsplit_once('-').unwrap();
+        let agent = identity.split('.').next().unwrap();
+        self.post_to(sidecar, &self.peer_call(agent, method, params))
+    }
+
     /// The status and body of a request to `/v1/sidecar/ROUTE`; 0 if there is no response.
     pub fn post(&self, route: &str, body: &Value) -> (u16, Vec<u8>) {
         let response = post_raw(
-            self.credentials.client(NUCLEUS).unwrap(),
+            self.client("nucleus"),
             &self.address,
             &format!("/v1/sidecar/{route}"),
             body.to_string().as_bytes(),
@@ -69,7 +112,7 @@ impl Pod {
             format!("POST /v1/sidecar/{route} HTTP/1.1\r\n{head}\r\n\r\n{body}")
         };
         let requests = request("keep-alive").repeat(count - 1) + &request("close");
-        let mut tls = connect(self.credentials.client(NUCLEUS).unwrap(), &self.address);
+        let mut tls = connect(self.client("nucleus"), &self.address);
         tls.write_all(requests.as_bytes()).unwrap();
         let mut responses = Vec::new();
         let _ = tls.read_to_end(&mut responses);

@@ -3,7 +3,6 @@
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
-use kgents_svid::Credentials;
 use kgents_tests::http::message;
 use kgents_tests::{Client, Sidecar, until};
 use serde_json::json;
@@ -16,22 +15,24 @@ const PARROT: &str = "spiffe://mesh.local/agents/parrot";
 const NUCLEUS: &str = "spiffe://mesh.local/nucleus";
 
 /// Opens a connection and sends a call that the agent never finishes.
-fn open(
-    credentials: &Credentials,
-    (id, address): (&str, &str),
-    (method, text): (&str, &str),
-) -> Tls {
-    let mut tls = connect(credentials.client(id).unwrap(), address);
+fn open(pod: &Pod, (id, address): (&str, &str), (method, text): (&str, &str)) -> Tls {
+    let mut tls = connect(pod.credentials.client(id).unwrap(), address);
     tls.sock
         .set_read_timeout(Some(Duration::from_secs(30)))
         .unwrap();
-    let body =
-        json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": message(text) }).to_string();
+    let params = message(text);
+    let (path, body) = if id == NUCLEUS {
+        let body = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        ("/agents/parrot", body)
+    } else {
+        ("/v1/sidecar/call", pod.peer_call("parrot", method, &params))
+    };
+    let body = body.to_string();
     let head = "host: localhost\r\ncontent-type: application/json\r\na2a-version: 1.0";
     let length = body.len();
     write!(
         tls,
-        "POST /agents/parrot HTTP/1.1\r\n{head}\r\ncontent-length: {length}\r\n\r\n{body}"
+        "POST {path} HTTP/1.1\r\n{head}\r\ncontent-length: {length}\r\n\r\n{body}"
     )
     .unwrap();
     tls
@@ -44,7 +45,7 @@ fn a_revoked_caller_loses_its_open_calls_and_stays_refused_after_a_restart() {
     let address = pair.mesh.nucleus_url()["http://".len()..].to_owned();
     let servers = [(PARROT, pair.parrot.inbound()), (NUCLEUS, &*address)];
     let calls = [("SendStreamingMessage", "linger"), ("SendMessage", "hang")];
-    let open = servers.map(|server| calls.map(|call| open(&thief.credentials, server, call)));
+    let open = servers.map(|server| calls.map(|call| open(&thief, server, call)));
     until("the four calls", || {
         let seen = pair.agent.seen();
         let is_open = |text: &String| text.contains("linger") || text.contains("hang");

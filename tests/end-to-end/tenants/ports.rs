@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Key, MESH};
 use super::limits::open_agent;
-use crate::sidecars::identity::{authorities, hello, now_ms, post_bytes, svid};
+use crate::sidecars::identity::{hello, post_bytes};
+use crate::sidecars::pod::Pod;
 
 /// A sidecar with a ServiceAccount's token.
 fn sidecar(cluster: &Cluster, (namespace, account): (&str, &str), flags: &[&str]) -> Sidecar {
@@ -49,35 +50,23 @@ fn a_pod_cannot_skip_its_budget_or_the_operators_rules_at_another_tenants_port()
         ("acme", "shop"),
         &["--upstream", &agent.card_url()],
     );
-    let call_port = |name: &str, path: &str| {
-        let id = format!("spiffe://mesh.local/agents/{name}");
-        let own = svid(&cluster.mesh, &authorities(&cluster.mesh), &id, now_ms());
-        let tls = own.client("spiffe://mesh.local/agents/shop.acme").unwrap();
-        let context = json!({ "traceparent": "", "propagated": [] });
-        let request = json!({ "a2a": ["SendMessage", hello()["params"]] });
-        let body = match path {
-            "/" => hello(),
-            _ => {
-                json!({ "target": { "agent": "shop" }, "request": request, "context": context, "headers": [] })
-            }
-        };
-        post_bytes(tls, shop.inbound(), path, body.to_string().as_bytes())
-    };
-    for path in ["/", "/v1/sidecar/call"] {
-        for trusted in ["clerk.acme", "clerk.kgents"] {
-            until("the port to serve", || {
-                call_port(trusted, path)
-                    .contains("ROLE_AGENT")
-                    .then_some(())
-            });
-        }
-        let refused = call_port("buyer.zoo", path);
+    let call_port = |pod: &Pod| pod.call_directly(&shop, "SendMessage", &hello()["params"]);
+    for trusted in ["courier.acme", "courier.kgents"] {
+        let pod = Pod::start(&cluster.mesh, trusted);
+        until("the port to serve", || {
+            call_port(&pod).contains("ROLE_AGENT").then_some(())
+        });
+    }
+    let stranger = Pod::start(&cluster.mesh, "spy.zoo");
+    let tls = stranger.client("agents/shop.acme");
+    let plain = post_bytes(tls, shop.inbound(), "/", hello().to_string().as_bytes());
+    for refused in [call_port(&stranger), plain] {
         assert!(refused.contains("pods of another tenant"), "{refused}");
     }
     until("the refusal's event", || {
         let mut trail = cluster.mesh.trail().into_iter();
         trail.find(|it| {
-            it["spec"]["agent"]["name"] == "buyer.zoo"
+            it["spec"]["agent"]["name"] == "spy.zoo"
                 && it["spec"]["decision"]["outcome"] == "DENIED"
         })
     });

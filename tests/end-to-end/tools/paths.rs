@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::server::{LOOKUP, PURGE, Server};
 use super::{SHOP, Shop, call, data_message, session, until_listed};
 use crate::federation;
-use crate::sidecars::identity::{authorities, now_ms, post_bytes, svid};
+use crate::sidecars::pod::Pod;
 
 const REFLEX: &str = r#"
 apiVersion: reflex.kgents.io/v1
@@ -161,17 +161,10 @@ fn reflex_path(shop: &Shop) -> Path<'_> {
 
 /// Skips the caller's sidecar, so that only the server's sidecar can refuse.
 fn inbound_path<'a>(mesh: &Mesh, kiosk: &'a Sidecar) -> Path<'a> {
-    let planner = svid(
-        mesh,
-        &authorities(mesh),
-        "spiffe://eu.example/agents/planner",
-        now_ms(),
-    );
+    let planner = Pod::start(mesh, "planner");
     path("a sidecar's inbound port", move |sent| {
         let params = data_message(sent.tool, &sent.arguments());
-        let body = json!({ "jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params });
-        let config = planner.client("spiffe://eu.example/agents/kiosk").unwrap();
-        post_bytes(config, kiosk.inbound(), "/", body.to_string().as_bytes())
+        planner.call_directly(kiosk, "SendMessage", &params)
     })
 }
 

@@ -1,6 +1,11 @@
 //! Takes immutable snapshots of everything that sidecars replicate, for the views to select from.
 //! A part that has not changed is the same `Arc` as before.
 
+mod reflexes;
+
+pub(crate) use reflexes::ReflexEntry;
+
+use crate::credit::Tables;
 use crate::model::{Model, binary};
 use crate::services::Services;
 use bytes::Bytes;
@@ -16,7 +21,7 @@ use kgents_ports::Upstream as _;
 use kgents_reflex_host::reflexes::{LimitSpec, Reflexes};
 use kgents_routing::model::{ModelSource as _, Overrides};
 use kgents_svid::Revocations;
-use kgents_view::detect::{ChangedRule, Versions};
+use kgents_view::detect::Versions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,6 +31,7 @@ pub(crate) struct SidecarState<'a> {
     pub bundle: Vec<Vec<u8>>,
     pub revoked: &'a Revocations,
     pub processes: usize,
+    pub credit: Arc<Tables>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
 }
 
@@ -42,6 +48,7 @@ pub(crate) struct Snapshot {
     /// The names of each Kubernetes namespace's agents.
     pub namespaces: Arc<BTreeMap<String, Vec<Arc<str>>>>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
+    pub credit: Arc<Tables>,
     pub unhealthy: Arc<BTreeMap<String, Status>>,
     pub paused: Arc<Vec<String>>,
     pub steering: Arc<kgents_ports::steering::Table>,
@@ -49,7 +56,7 @@ pub(crate) struct Snapshot {
     pub policies: Arc<BTreeMap<String, Arc<PolicySet>>>,
     /// Evaluates exactly `policies`.
     pub store: Option<Arc<PolicyStore>>,
-    pub reflexes: Arc<BTreeMap<String, Arc<ReflexEntry>>>,
+    pub reflexes: Arc<reflexes::Entries>,
     pub limits: Arc<Vec<LimitSpec>>,
     pub overrides: Arc<Overrides>,
     pub model: Option<Arc<Model>>,
@@ -70,13 +77,6 @@ pub(crate) struct PolicySet {
     pub statements: Vec<Statement>,
 }
 
-pub(crate) struct ReflexEntry {
-    pub to: Option<String>,
-    pub from: Option<String>,
-    pub runs_in_sidecars: bool,
-    pub item: Option<Bytes>,
-}
-
 /// The newest snapshot, and the versions that it was made from.
 #[derive(Default)]
 pub(crate) struct Published {
@@ -84,6 +84,7 @@ pub(crate) struct Published {
     current: Arc<Snapshot>,
     policies: Option<u64>,
     versions: Versions,
+    placement: reflexes::Placement,
     health: Option<(u64, u64)>,
     steering: u64,
     overrides: Option<Arc<Overrides>>,
@@ -116,6 +117,10 @@ impl Published {
         }
         if self.next.endpoints != sidecar_state.endpoints {
             self.next.endpoints = sidecar_state.endpoints;
+            self.next.number += 1;
+        }
+        if !Arc::ptr_eq(&self.next.credit, &sidecar_state.credit) {
+            self.next.credit = sidecar_state.credit;
             self.next.number += 1;
         }
         self.next.settings = Some(sidecar_state.settings);
@@ -256,10 +261,10 @@ impl Published {
                 .as_ref()
                 .is_none_or(|calls| calls.kinds != [CallKind::Models])
         });
-        for (name, changed) in self.versions.changed_rules(rules, Reflexes::fits_sidecar) {
-            let reflexes = Arc::make_mut(&mut self.next.reflexes);
-            reflexes.remove(&name);
-            reflexes.extend(changed.map(|changed| (name, reflex_entry(changed))));
+        let changes = self.versions.changed_rules(rules, Reflexes::fits_sidecar);
+        if !changes.is_empty() {
+            let entries = Arc::make_mut(&mut self.next.reflexes);
+            self.placement.apply(changes, entries);
             self.next.number += 1;
         }
     }
@@ -295,14 +300,5 @@ fn agent_entry(
             examples,
             is_final,
         })
-    })
-}
-
-fn reflex_entry(ChangedRule { item, owner, .. }: ChangedRule) -> Arc<ReflexEntry> {
-    Arc::new(ReflexEntry {
-        runs_in_sidecars: item.code.is_some(),
-        item: binary(&(&item, owner)),
-        to: item.to,
-        from: item.from,
     })
 }

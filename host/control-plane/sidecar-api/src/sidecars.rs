@@ -1,6 +1,7 @@
 //! The sidecar service: its shared state, and its publishing and maintenance loops.
 
 use crate::certificates::Certificates;
+use crate::credit::Credits;
 use crate::detour::ToSidecars;
 use crate::joins::Joins;
 use crate::keys::Keys;
@@ -62,11 +63,13 @@ pub struct Sidecars {
     pub(crate) receipt_key: ReceiptKey,
     /// Maps the hash of each recent receipt to the hash of the first record that used it.
     pub(crate) receipts: quick_cache::sync::Cache<u64, u64>,
+    /// Locked before `members`.
+    pub(crate) credits: Mutex<Credits>,
     /// Triggers an immediate check for changes.
     pub(crate) wake: Notify,
     /// Whether this process has recorded a `GAP` for a restore of the nucleus.
     pub(crate) is_restore_recorded: AtomicBool,
-    detour: Arc<ToSidecars>,
+    pub(crate) detour: Arc<ToSidecars>,
 }
 
 impl Sidecars {
@@ -101,12 +104,17 @@ impl Sidecars {
             quotas: Quotas::default(),
             receipt_key: ReceiptKey::new(&secret),
             receipts: quick_cache::sync::Cache::new(RECEIPTS_MAX),
+            credits: Mutex::new(Credits::new(services.clock.now_ms())),
             wake: Notify::new(),
             is_restore_recorded: AtomicBool::new(false),
             services,
             certificates,
             detour,
         };
+        sidecars
+            .certificates
+            .peers
+            .set_seal_key(&sidecars.seal_key());
         sidecars.find_endpoints();
         Ok(Arc::new(sidecars))
     }
@@ -119,6 +127,12 @@ impl Sidecars {
     /// The nucleus's current SVID.
     pub fn credentials(&self) -> Option<Arc<kgents_svid::Credentials>> {
         self.certificates.peers.credentials()
+    }
+
+    /// The key with which the nucleus and its replicas seal the chains that they deliver.
+    pub fn seal_key(&self) -> Vec<u8> {
+        let id = kgents_types::caller::nucleus_id(&self.settings().trust_domain);
+        self.receipt_key.derive(&id)
     }
 
     /// The revoked identities.
@@ -239,7 +253,9 @@ impl Sidecars {
         }
         self.find_endpoints();
         let encoder = self.services.registry.embedder().name().map(str::to_owned);
+        let credit = self.credit_tables();
         let sidecar_state = SidecarState {
+            credit,
             settings: items::Settings {
                 encoder,
                 ..self.settings().published.clone()
@@ -299,6 +315,7 @@ impl Sidecars {
         if let Err(error) = self.save_members(self.services.clock.now_ms()) {
             tracing::error!(%error, "cannot store the list of sidecars");
         }
+        self.charge_unreported(None);
         let members = self.members.lock();
         self.services
             .journal

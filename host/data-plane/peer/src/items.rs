@@ -87,6 +87,9 @@ pub struct Settings {
     /// `kubernetes.namespace`. A nucleus that sends it relays the calls that leave a tenant.
     #[serde(default)]
     pub mesh_namespace: Option<String>,
+    /// Whether the nucleus publishes the callers' [credit](crate::credit). Earlier releases do not.
+    #[serde(default)]
+    pub has_credit: bool,
     /// The name of the nucleus's encoder, if it has one.
     pub encoder: Option<String>,
     /// `delegation`.
@@ -243,6 +246,9 @@ pub struct EndpointItem {
     pub endpoint: crate::Endpoint,
     /// The path of each of the card's interfaces, for those sidecars.
     pub paths: Vec<String>,
+    /// In the nucleus: whether one of them refuses direct calls, because it cannot load a reflex.
+    #[serde(skip)]
+    pub lacks_reflexes: bool,
 }
 
 /// The routing model, without its embeddings.

@@ -45,6 +45,18 @@ pub fn event(text: &str) -> &str {
     text.split_once('.').map_or(text, |(event, _)| event)
 }
 
+/// The time in an event's name, with or without a receipt, in Unix milliseconds. It has whole seconds.
+pub fn began_ms(text: &str) -> Option<u64> {
+    // The name is `evt-YYYY-MM-DD-hhmmss-RANDOM`.
+    let time = text.strip_prefix("evt-")?;
+    let parts = [0..10, 11..13, 13..15, 15..17].map(|range| time.get(range));
+    let [Some(date), Some(hour), Some(minute), Some(second)] = parts else {
+        return None;
+    };
+    let timestamp = [date, "T", hour, ":", minute, ":", second, "Z"].concat();
+    kgents_audit::event::read_timestamp(&timestamp)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,5 +73,14 @@ mod tests {
         assert!(!key("a").verifies(&text, "other"));
         assert!(!key("a").verifies(&text.replacen("1970", "1971", 1), "callee"));
         assert!(!key("a").verifies(&name, "callee"));
+    }
+
+    #[test]
+    fn the_time_of_a_call_is_read_from_its_events_name() {
+        let name = kgents_audit::event_name(1_799_087_324_999, [7; 5]);
+        assert_eq!(began_ms(&name), Some(1_799_087_324_000));
+        for text in ["", "evt-", "evt-2027-13-01-000000", "evt-2027-01-0é-000000"] {
+            assert_eq!(began_ms(text), None, "{text}");
+        }
     }
 }

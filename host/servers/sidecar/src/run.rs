@@ -4,6 +4,7 @@ use crate::admin::Admin;
 use crate::args::{Args, address};
 use crate::background::follow;
 use crate::chain_files::ChainFiles;
+use crate::credit::Credit;
 use crate::deciders::Deciders;
 use crate::drain::Phase;
 use crate::folder::{Folder, random_hex};
@@ -145,6 +146,7 @@ impl Sidecar {
         ));
         FailureLog::default().note("get a budget lease", &leases.open().await);
         let shipper = Arc::new(Shipper::new(Arc::clone(&link), log.clone(), folder)?);
+        let credit = Arc::new(Credit::new(Arc::clone(&link), Arc::clone(&replica)));
         let settings = replica
             .settings
             .load_full()
@@ -166,6 +168,7 @@ impl Sidecar {
                 leases: Arc::clone(&leases),
             }),
             inbound: Arc::new(Inbound {
+                memory: Arc::default(),
                 replica_id: ReplicaId::of(follower.address.as_deref().unwrap_or_default()),
                 readiness: Arc::new(Readiness::new(
                     Arc::clone(&replica.policies),
@@ -176,11 +179,13 @@ impl Sidecar {
                 link,
                 replica: Arc::clone(&replica),
                 leases: Arc::clone(&leases),
+                credit: Arc::clone(&credit),
                 client,
             }),
             journal: Journal {
                 log,
                 leases: Arc::clone(&leases),
+                credit: Arc::clone(&credit),
                 shipper: Arc::clone(&shipper),
                 steering: Arc::clone(&replica.agents.steering),
                 is_strict: false,
@@ -188,7 +193,7 @@ impl Sidecar {
             },
             router: deciders.router.clone(),
             metrics: Metrics::new(&mut registry),
-            memories: Default::default(),
+            outbound_memory: Arc::default(),
             sessions: wiring::sessions(&folder.path),
         };
         let handlers = Arc::new(ArcSwap::from_pointee(wiring.handlers(settings)?));
@@ -208,6 +213,7 @@ impl Sidecar {
                 tokio::join!(
                     leases.renew_loop(),
                     shipper.keep_shipping(),
+                    credit.keep_current(&shipper),
                     chains.keep_saving()
                 );
             }),

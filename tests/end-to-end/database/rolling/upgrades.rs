@@ -1,12 +1,13 @@
 //! Upgrades from the previous release and rollbacks to it, as docs/operate/upgrade.md has them.
 
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::fs;
+use std::path::Path;
 
 use kgents_tests::http::message;
 use kgents_tests::mixed::Traffic;
 use kgents_tests::{
-    Agent, Answer, Client, Mesh, Postgres, Setup, Sidecar, keep_state_in_folder, until,
+    Agent, Answer, Client, Mesh, Postgres, Setup, Sidecar, keep_state_in_folder, previous_release,
+    until,
 };
 use serde_json::json;
 
@@ -18,15 +19,6 @@ use crate::governance::{assert_has, budget, setup};
 const RULE: &str = "reflexes/deny-secrets.wasm";
 /// An upstream without a sidecar, and one with it.
 const AGENTS: [&str; 2] = ["/agents/plain-agent", "/agents/injected-agent"];
-
-/// The `kgents` of the previous release. Without one, this prints the skip.
-fn previous() -> Option<PathBuf> {
-    let binary = env::var_os("KGENTS_PREVIOUS").map(PathBuf::from);
-    if binary.is_none() {
-        println!("skipped: previous-release: it is not built; `cargo xtask previous` says why");
-    }
-    binary
-}
 
 /// Starts replicas and sidecars of the previous release, under traffic and under [`RULE`].
 fn start(previous: &Path) -> Option<(Deployment, Traffic)> {
@@ -143,7 +135,9 @@ mod replicas {
     #[test]
     #[ignore = "replicas"]
     fn a_rolling_upgrade_fails_no_call_and_the_old_sidecars_keep_working() {
-        let Some(previous) = previous() else { return };
+        let Some(previous) = previous_release() else {
+            return;
+        };
         let Some((mut deployment, mut traffic)) = start(&previous) else {
             return;
         };
@@ -180,7 +174,9 @@ mod replicas {
     #[test]
     #[ignore = "replicas"]
     fn the_releases_lead_in_turn_and_a_rollback_fails_no_call() {
-        let Some(previous) = previous() else { return };
+        let Some(previous) = previous_release() else {
+            return;
+        };
         let Some((mut deployment, mut traffic)) = start(&previous) else {
             return;
         };
@@ -204,7 +200,9 @@ mod replicas {
     #[test]
     #[ignore = "replicas"]
     fn the_previous_release_restores_its_backup_over_an_upgraded_folder() {
-        let Some(previous) = previous() else { return };
+        let Some(previous) = previous_release() else {
+            return;
+        };
         let _folder = keep_state_in_folder();
         let agent = Agent::start();
         let (mut mesh, event) = upgrade_after_backup(&previous, Vec::new(), &agent);
@@ -216,7 +214,9 @@ mod replicas {
     #[test]
     #[ignore = "replicas"]
     fn the_previous_release_restores_its_backup_over_an_upgraded_database() {
-        let Some(previous) = previous() else { return };
+        let Some(previous) = previous_release() else {
+            return;
+        };
         let Some(server) = Postgres::start() else {
             return;
         };

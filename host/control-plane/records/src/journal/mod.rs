@@ -8,6 +8,7 @@
 //! The log therefore has the changes in order, and a snapshot taken under the lock reflects
 //! exactly the records up to the newest one.
 
+mod arrears;
 mod calls;
 mod disk_shares;
 mod effects;

@@ -37,8 +37,19 @@ impl Journal {
 
     /// Forgets the sidecars that hold no tokens, unless `keep` accepts their id.
     pub fn retain_sidecars(&self, keep: impl Fn(&str) -> bool) {
-        let sidecars = &mut self.state.lock().sidecars;
-        sidecars.retain(|id, account| account.grant.held() > 0 || keep(id));
+        let JournalState {
+            sidecars, arrears, ..
+        } = &mut *self.state.lock();
+        let is_gone =
+            |id: &String, account: &mut SidecarAccount| account.grant.held() == 0 && !keep(id);
+        for (_, SidecarAccount { grant, .. }) in sidecars.extract_if(.., is_gone) {
+            if let Some((_, arrears)) = arrears.get_mut(grant.consumer()) {
+                arrears.add_paid(grant.forfeited());
+            }
+        }
+        let holders = sidecars.values().map(|account| account.grant.consumer());
+        let holders: foldhash::HashSet<_> = holders.collect();
+        arrears.retain(|name, (_, arrears)| arrears.is_behind() || holders.contains(name.as_str()));
     }
 
     /// Renews a sidecar's lease durably. `event` builds the audit event if the ledger changes.
@@ -56,7 +67,8 @@ impl Journal {
     ) -> Result<Answer, Failure> {
         let _undoable = self.undoable.read().await;
         let now_ms = self.clock.now_ms();
-        let (answer, renewal, before, after, appended) = {
+        let (principal, report) = request;
+        let (answer, renewal, before, after, counted, appended) = {
             let state = &mut *self.state.lock();
             let account = state.sidecars.entry(id.to_owned()).or_default();
             // A repeated report must not be answered with a grant that may still be undone.
@@ -64,18 +76,24 @@ impl Journal {
                 let message = "the previous renewal of this lease is not recorded yet";
                 return Err(Failure::new(FailureKind::Unavailable, message));
             }
-            let (principal, report) = request;
             let before = account.grant.clone();
             let grant = &mut account.grant;
-            let (answer, renewal) =
+            let (answer, mut renewal) =
                 grant.renew(&mut state.ledger, principal, report, limits, now_ms);
             if renewal.entries.is_empty() {
                 return Ok(answer);
             }
             let after = grant.clone();
             account.is_renewing = true;
+            let arrears = state.arrears_of(principal);
+            let refund = arrears.refund(renewal.reported);
+            let counted = arrears.add_report(renewal.reported);
+            if let Some(refund) = refund {
+                state.ledger.replay(&refund, now_ms);
+                renewal.entries.push(refund);
+            }
             let appended = self.append_lease(state, id, event(&renewal), renewal.entries.clone());
-            (answer, renewal, before, after, appended)
+            (answer, renewal, before, after, counted, appended)
         };
         let result = self.wait_durable(appended.map(Some)).await;
         let state = &mut *self.state.lock();
@@ -85,6 +103,7 @@ impl Journal {
         if result.is_err() && account.grant == after {
             renewal.undo(&mut state.ledger, now_ms);
             account.grant = before;
+            state.arrears_of(principal).undo_report(counted);
         }
         result.map(|()| answer)
     }

@@ -7,10 +7,12 @@ use super::{DiskShares, Error, unavailable};
 use crate::store::{LedgerCheckpoint, SidecarAccount};
 use crate::tasks::Tasks;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Log, Record};
+use kgents_budget::lease::Arrears;
 use kgents_budget::{Entry, Ledger, ModelUsage};
 use kgents_ports::LogPosition;
 use kgents_ports::Reservation;
 use kgents_ports::delegation::{AccountRecord, InheritedCaps, Restorer};
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 use smol_str::SmolStr;
 use std::collections::BTreeMap;
@@ -23,6 +25,8 @@ pub(super) struct JournalState {
     /// Reservations of calls in flight, by event id.
     pub open: foldhash::HashMap<SmolStr, Reservation>,
     pub sidecars: BTreeMap<String, SidecarAccount>,
+    /// By the name of a sidecar's identity. It is not stored, and begins with this process.
+    pub arrears: foldhash::HashMap<String, (Principal, Arrears)>,
     pub standbys: Standbys,
     pub disk_shares: Arc<DiskShares>,
     /// The newest record; none while nothing was appended.

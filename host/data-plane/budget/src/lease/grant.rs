@@ -6,7 +6,7 @@ use kgents_types::caller::display_account;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
-use super::{Answer, Report};
+use super::{Answer, Cover, Report};
 use crate::{Entry, Ledger};
 
 /// The ledger's record of one lease. The holder's tokens count as `reserved` in the account.
@@ -31,6 +31,9 @@ pub struct Grant {
     /// The tokens charged without a usage report, over all leases of the holder.
     #[serde(default)]
     forfeited: u64,
+    /// When this process got the holder's last report.
+    #[serde(skip)]
+    reported_ms: u64,
 }
 
 /// The time of a write-off, and the ancestor accounts that it charged.
@@ -54,6 +57,8 @@ pub struct LeaseLimits {
 pub struct Renewal {
     /// The entries that were applied.
     pub entries: Vec<Entry>,
+    /// The reported usage that was charged.
+    pub reported: u64,
     /// The usage that the report claimed, if it was capped.
     pub claimed_tokens: Option<u64>,
 }
@@ -97,6 +102,7 @@ impl Grant {
         if self.is_ended {
             return (Answer::Closed, renewal);
         }
+        self.reported_ms = now_ms;
         renewal.entries.extend(self.reinstate(ledger, now_ms));
         let quote = ledger.quote(principal, now_ms);
         let payer = String::from(quote.account);
@@ -107,6 +113,9 @@ impl Grant {
         }
         let (settled, claimed_tokens) = self.settle(report, limits.claim_tokens_max);
         renewal.claimed_tokens = claimed_tokens;
+        if let Some(Entry::Settle { used, .. }) = &settled {
+            renewal.reported = *used;
+        }
         let settled = settled.inspect(|entry| ledger.replay(entry, now_ms));
         renewal.entries.extend(settled);
         if self.held() == 0 {
@@ -270,6 +279,24 @@ impl Grant {
     /// The tokens that were charged without a report of use, over all leases of the holder.
     pub const fn forfeited(&self) -> u64 {
         self.forfeited
+    }
+
+    /// The name of the holder's identity; empty before its first report.
+    pub fn consumer(&self) -> &str {
+        &self.consumer
+    }
+
+    /// Adds this lease to those of its identity, whose calls the account `payer` pays now.
+    pub fn add_to(&self, cover: &mut Cover, payer: &str) {
+        cover.held = cover.held.saturating_add(self.held());
+        cover.forfeited = cover.forfeited.saturating_add(self.forfeited);
+        if self.held() > 0 {
+            let others = cover.reported_ms.unwrap_or(u64::MAX);
+            cover.reported_ms = Some(others.min(self.reported_ms));
+        }
+        if self.account == payer {
+            cover.usable = cover.usable.saturating_add(self.held());
+        }
     }
 
     /// Applies the report's totals. Returns the settlement, and the claimed usage if it was capped.

@@ -5,13 +5,15 @@
 //!
 //! If a holder disappears, its lease is written off as spent. The write-off is reversed when the
 //! holder reports again, or when its next process settles the lease from the last logged
-//! [`Balance`].
+//! [`Balance`]. A holder can also lie, so [`Arrears`] compares its reports with its callees' records.
 
+mod arrears;
 mod grant;
 #[cfg(test)]
 mod simulation;
 mod wallet;
 
+pub use arrears::{Arrears, CountedReport, Cover, Credit};
 pub use grant::{Grant, LeaseLimits, Renewal};
 pub use wallet::Wallet;
 

@@ -84,6 +84,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
                 .kubernetes
                 .as_ref()
                 .map(|it| it.namespace.get().to_owned()),
+            has_credit: true,
             encoder: None,
             delegation: mesh.delegation.settings(),
         },

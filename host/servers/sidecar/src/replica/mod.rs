@@ -2,11 +2,13 @@
 
 mod agents;
 mod model;
+mod nucleus_rules;
 mod reflexes;
 
 pub use agents::Agents;
 pub use reflexes::Rules;
 
+use crate::credit_book::Tables;
 use crate::deciders::Deciders;
 use anyhow::Context as _;
 use arc_swap::ArcSwapOption;
@@ -21,7 +23,7 @@ use kgents_replication::Update;
 use kgents_types::{Failure, FailureKind};
 use kgents_view::install::{Changes, Follower, Installed, parse};
 use model::Model;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -90,6 +92,8 @@ impl Policy for Policies {
 pub struct Replica {
     pub settings: ArcSwapOption<Settings>,
     pub receipt_key: ArcSwapOption<ReceiptKey>,
+    /// The published credit of the agent's callers.
+    pub credit: RwLock<Tables>,
     /// The calls that the agent is serving, and the stopped requests.
     pub calls: Arc<OpenCalls>,
     pub policies: Arc<Policies>,
@@ -135,6 +139,7 @@ impl Replica {
         Ok(Self {
             settings: ArcSwapOption::empty(),
             receipt_key: ArcSwapOption::empty(),
+            credit: RwLock::default(),
             calls: Arc::new(OpenCalls::new()?),
             model: Arc::new(Model::new(deciders.router.clone())),
             rules: Arc::new(Rules::new(principal, &policies, &agents, &metrics)?),
@@ -196,6 +201,12 @@ impl Follower for Replica {
         if let Some(key) = changes.bytes(items::RECEIPT_KEY) {
             self.receipt_key
                 .store(key.map(|key| Arc::new(ReceiptKey::new(key))));
+        }
+        for (name, value) in changes.below(kgents_peer::credit::TABLE) {
+            match parse(value).context("cannot read the callers' credit")? {
+                Some(table) => self.credit.write().insert(name.to_owned(), table),
+                None => self.credit.write().remove(name),
+            };
         }
         self.rules.apply(changes)
     }

@@ -139,6 +139,9 @@ impl Reserver<'_> {
         principal: &Principal,
         agent: &Agent,
     ) -> Result<(), Refusal> {
+        let context = &self.context;
+        budget.check_chargeable(context.caller.caller_event(), context.timing.began_ms)?;
+        let payer = self.payer(principal);
         let tokens = agent.reserve_tokens().min(tokens_max);
         let started = Instant::now();
         while let Err(refusal) = self.reserve_under_cap(tokens, 0) {
@@ -151,7 +154,7 @@ impl Reserver<'_> {
         for _ in 0..LEASE_ATTEMPTS {
             let is_exhausted =
                 matches!(&reserved, Err(failure) if failure.kind == FailureKind::BudgetExhausted);
-            let Some(replenishing) = is_exhausted.then(|| budget.replenish()).flatten() else {
+            let Some(replenishing) = is_exhausted.then(|| budget.replenish(payer)).flatten() else {
                 break;
             };
             let may_help = replenishing.await;
