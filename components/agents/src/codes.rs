@@ -60,6 +60,7 @@ codes! {
         Unauthenticated = "UNAUTHENTICATED",
         NobodyFound = "NOBODY_FOUND",
         BudgetExhausted = "BUDGET_EXHAUSTED",
+        LoopDetected = "LOOP_DETECTED",
         Unavailable = "UNAVAILABLE",
         InternalError = "INTERNAL_ERROR",
         AgentError = "AGENT_ERROR",
@@ -93,6 +94,7 @@ codes! {
         ProgramNotStarted = "PROGRAM_NOT_STARTED",
         ProgramExited = "PROGRAM_EXITED",
         Paused = "PAUSED",
+        SidecarRefused = "SIDECAR_REFUSED",
         Panic = "PANIC",
     }
 }

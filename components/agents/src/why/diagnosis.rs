@@ -105,15 +105,18 @@ pub(super) fn diagnose(call: &Call) -> Diagnosis {
             (step, name, [text].into_iter().chain(told).collect())
         }
         None => {
-            let (step, text) = failure(call);
+            let (step, text) = refusal_elsewhere(call).unwrap_or_else(|| failure(call));
             (step, String::new(), vec![text])
         }
     };
-    if !call.decided_in.is_empty() {
+    if call.cause() == Cause::SidecarRefused && call.target != "mesh" {
         sentences.push(format!(
-            "This happened in the cluster `{}`.",
-            call.decided_in
+            "The refusal came from the sidecar of `{}`, not from the agent.",
+            call.target
         ));
+    }
+    if let Some(cluster) = other_cluster(call) {
+        sentences.push(format!("This happened in the cluster `{cluster}`."));
     }
     let message = sentences.join(" ");
     Diagnosis {
@@ -121,6 +124,18 @@ pub(super) fn diagnose(call: &Call) -> Diagnosis {
         name,
         message,
     }
+}
+
+/// The other cluster that decided the outcome. A pause and a sidecar's refusal come from the
+/// target's cluster, also if its records cannot be read.
+pub(super) fn other_cluster(call: &Call) -> Option<&str> {
+    let is_at_target = matches!(call.cause(), Cause::Paused | Cause::SidecarRefused);
+    let cluster = if call.decided_in.is_empty() && is_at_target && call.was_sent {
+        &call.cluster
+    } else {
+        &call.decided_in
+    };
+    (!cluster.is_empty()).then_some(cluster)
 }
 
 /// The display name of the caller that the policies judged.
@@ -181,13 +196,38 @@ fn decision(call: &Call) -> Option<(Step, String, String)> {
         let owner = display_account(account);
         let text = format!("The budget of `{owner}` did not cover the call.");
         (Step::Budget, account.as_str(), text)
-    } else if !approval.is_empty() {
+    } else if !approval.is_empty() && !call.was_sent {
         let text = format!("The approval `{approval}` was not granted.");
         (Step::Approval, approval.as_str(), text)
     } else {
         return None;
     };
     Some((step, name.to_owned(), text))
+}
+
+/// The step and sentence for a refusal by the target's sidecar or cluster, if no record names the
+/// rule. The call counts as sent, but its target has not answered.
+fn refusal_elsewhere(call: &Call) -> Option<(Step, String)> {
+    let is_by_cluster =
+        call.ending == Ending::Denied && !call.cluster.is_empty() && call.decided_in.is_empty();
+    let refuser = match call.cause() {
+        Cause::SidecarRefused => "the mesh".to_owned(),
+        Cause::Other if is_by_cluster && call.was_sent => format!("the cluster `{}`", call.cluster),
+        _ => return None,
+    };
+    let step = match call.reason() {
+        Reason::RateLimited => Step::RateLimit,
+        Reason::BudgetExhausted => Step::Budget,
+        Reason::LoopDetected => Step::Delegation,
+        Reason::Unavailable | Reason::Unreachable => Step::Mesh,
+        _ => Step::Request,
+    };
+    let text = if call.message.is_empty() {
+        sentence(&format!("{refuser} refused the call"))
+    } else {
+        sentence(&call.message)
+    };
+    Some((step, text))
 }
 
 fn policy_denial(call: &Call) -> String {

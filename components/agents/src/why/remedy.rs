@@ -5,7 +5,7 @@ use kgents_caller::{
     display_account, is_spiffe_id, shell_word,
 };
 
-use super::diagnosis::{Step, principal_kind, principal_name};
+use super::diagnosis::{Step, other_cluster, principal_kind, principal_name};
 use crate::bindings::explaining::{Advice, Call, Ending, Request, Surroundings};
 use crate::callers::is_address;
 use crate::codes::{Cause, PolicyAction, RoutingMethod};
@@ -72,10 +72,16 @@ pub(super) fn after_failure(call: &Call, step: Step, is_operator: bool) -> Advic
             ask_operator()
         }
     });
-    if !call.decided_in.is_empty() {
-        next.text = format!("in the cluster `{}`, {}", call.decided_in, next.text);
+    if let Some(cluster) = other_cluster(call) {
+        next.text = format!("in the cluster `{cluster}`, {}", next.text);
     }
     next
+}
+
+/// The target's name in the cluster that decided the outcome.
+fn name_at_home(call: &Call) -> &str {
+    let strip = |cluster| call.target.strip_suffix(cluster)?.strip_suffix("--");
+    other_cluster(call).and_then(strip).unwrap_or(&call.target)
 }
 
 /// The operator's repair for the call's cause.
@@ -148,7 +154,7 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
     Some(match (step, call.cause()) {
         (_, Cause::Paused) => advice(
             format!("to end the pause, {run}"),
-            format!("kgents agents resume {target}"),
+            format!("kgents agents resume {}", shell_word(name_at_home(call))),
         ),
         (_, Cause::ProgramExited) if is_operator => advice(
             "correct what the program reports (it gets only the variables in its `env`), then run",
@@ -183,6 +189,13 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
 fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
     let target = &call.target;
     Some(match step {
+        Step::Mesh | Step::Request if call.cause() == Cause::SidecarRefused => {
+            let text = format!(
+                "read the log of the sidecar of `{}`; for its state, run",
+                name_at_home(call)
+            );
+            is_operator.then(|| advice(text, "kgents sidecars list".to_owned()))?
+        }
         Step::Target if target.starts_with("model:") && matches!(call.status, Some(402 | 429)) => {
             advice(
                 "wait, or check the quota and the billing of the provider's account",

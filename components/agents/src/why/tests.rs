@@ -1,5 +1,5 @@
 use super::*;
-use crate::bindings::explaining::Routing;
+use crate::bindings::explaining::{Advice, Routing};
 use proptest::prelude::*;
 
 /// Parses `DEPTH TARGET REASON START-END`, where the reason `ok` is a success.
@@ -200,4 +200,69 @@ proptest! {
             prop_assert!(explanation.text.contains("\nNext: "));
         }
     }
+}
+
+/// The step, message and advice for a call that left for `target` and got `reason`.
+fn explained(target: &str, reason: &str, change: impl Fn(&mut Call)) -> (String, String, Advice) {
+    let mut request = request(&format!("0 {target} {reason} 0-9"));
+    let call = &mut request.calls[0];
+    call.was_sent = true;
+    if ["RATE_LIMITED", "BUDGET_EXHAUSTED", "LOOP_DETECTED"].contains(&reason) {
+        call.ending = Ending::Denied;
+    }
+    change(call);
+    let found = explain(&request, &around(None));
+    let cause = found.cause.unwrap();
+    (cause.step, cause.message, found.next.unwrap())
+}
+
+#[test]
+fn a_sidecars_refusal_is_never_the_agents_answer() {
+    for (reason, expected) in [
+        ("DENIED", "request"),
+        ("RATE_LIMITED", "rate-limit"),
+        ("BUDGET_EXHAUSTED", "budget"),
+        ("LOOP_DETECTED", "delegation"),
+        ("UNAVAILABLE", "mesh"),
+        ("UNREACHABLE", "mesh"),
+    ] {
+        let (step, message, _) = explained("books", reason, |call| {
+            call.cause = "SIDECAR_REFUSED".into();
+            call.approval = "apr-1".into();
+        });
+        assert_eq!(step, expected);
+        assert_eq!(
+            message,
+            "The mesh refused the call. The refusal came from the sidecar of `books`, not from the agent."
+        );
+    }
+}
+
+#[test]
+fn another_clusters_refusal_is_not_the_agents_answer() {
+    let (step, message, _) = explained("books--eu", "RATE_LIMITED", |call| {
+        call.cluster = "eu".into();
+    });
+    assert_eq!(step, "rate-limit");
+    assert_eq!(message, "The cluster `eu` refused the call.");
+}
+
+#[test]
+fn a_pause_is_ended_in_the_cluster_that_began_it() {
+    let advice = |was_sent| {
+        let (.., next) = explained("books--eu", "UNAVAILABLE", |call| {
+            call.cause = "PAUSED".into();
+            call.cluster = "eu".into();
+            call.was_sent = was_sent;
+        });
+        format!("{}: {}", next.text, next.command.unwrap())
+    };
+    assert_eq!(
+        advice(true),
+        "in the cluster `eu`, to end the pause, run: kgents agents resume books"
+    );
+    assert_eq!(
+        advice(false),
+        "to end the pause, run: kgents agents resume books--eu"
+    );
 }

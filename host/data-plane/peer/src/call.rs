@@ -169,7 +169,7 @@ impl PeerCall {
         to: &Endpoint,
         call_context: &CallContext<'_>,
     ) -> Result<Self, Failure> {
-        let is_relayed = to.id == nucleus_id(kgents_svid::trust_domain_of(&to.id));
+        let is_relayed = is_nucleus(to);
         if !is_relayed {
             Token::remove(&mut self.context.propagated);
         }
@@ -449,7 +449,8 @@ pub async fn receive(
             failure = &mut disconnected => return Err(failure),
         };
         if !response.status().is_success() {
-            return read_body(response).await.and(Err(broken()));
+            let body = read_body(response).await;
+            return body.map_err(|failure| mark(to)(failure)).and(Err(broken()));
         }
         let mut lines = Lines {
             response,
@@ -460,9 +461,10 @@ pub async fn receive(
         let (head, answer) = match lines.next().await? {
             Step::Answer(head, result) => {
                 lines.finish().await;
+                let result = result.map_err(|failure| mark(to)(failure));
                 (head, result.map(Answer::Once))
             }
-            Step::Begin(head) => (head, Ok(events(lines))),
+            Step::Begin(head) => (head, Ok(events(lines, mark(to)))),
             _ => return Err(broken()),
         };
         tracing::debug!(
@@ -529,12 +531,26 @@ impl Lines {
     }
 }
 
-fn events(lines: Lines) -> Answer {
-    let next = |lines: Option<Lines>| async move {
+fn is_nucleus(endpoint: &Endpoint) -> bool {
+    endpoint.id == nucleus_id(kgents_svid::trust_domain_of(&endpoint.id))
+}
+
+/// Returns the function that marks the failures of `from`. The receiver marks a sidecar's refusals,
+/// because earlier releases do not.
+fn mark(from: &Endpoint) -> fn(Failure) -> Failure {
+    if is_nucleus(from) {
+        std::convert::identity
+    } else {
+        Failure::returned_by_sidecar
+    }
+}
+
+fn events(lines: Lines, mark: fn(Failure) -> Failure) -> Answer {
+    let next = move |lines: Option<Lines>| async move {
         let mut lines = lines?;
         loop {
             match lines.next().await {
-                Ok(Step::Event(event)) => return Some((event, Some(lines))),
+                Ok(Step::Event(event)) => return Some((event.map_err(mark), Some(lines))),
                 Ok(Step::Heartbeat) => {}
                 Ok(_) => {
                     lines.response.discard();

@@ -80,6 +80,8 @@ causes! {
     ProgramExited = "PROGRAM_EXITED",
     /// An operator has paused the agent.
     Paused = "PAUSED",
+    /// The agent's sidecar refused the call or its response. The error is not the agent's.
+    SidecarRefused = "SIDECAR_REFUSED",
     /// The mesh's own code panicked.
     Panic = "PANIC",
 }

@@ -1,5 +1,6 @@
 //! Decides whether a failed call is the agent's fault.
 
+use crate::cause::{CAUSE, Cause};
 use crate::failure::{Failure, FailureKind};
 
 /// The metadata key of the HTTP status with which an agent answered.
@@ -66,11 +67,38 @@ impl Failure {
         entry.map(|(_, value)| value.as_str())
     }
 
+    /// Marks a failure that an agent's sidecar has returned, if it is the sidecar's own refusal.
+    ///
+    /// A task or an agent that is not found stays unmarked. It must look the same whichever process
+    /// says so, and whether it is missing or hidden.
+    #[must_use]
+    pub fn returned_by_sidecar(self) -> Self {
+        use FailureKind as Kind;
+        let is_refusal = matches!(
+            self.kind,
+            Kind::Unauthenticated
+                | Kind::Denied
+                | Kind::BudgetExhausted
+                | Kind::RateLimited
+                | Kind::LoopDetected
+                | Kind::TooLarge
+                | Kind::Unavailable
+        );
+        let has_other_source = [AGENT_STATUS, USER_TOKEN, CAUSE]
+            .into_iter()
+            .any(|name| self.find_fact(name).is_some());
+        if is_refusal && !has_other_source {
+            self.caused_by(Cause::SidecarRefused)
+        } else {
+            self
+        }
+    }
+
     /// The agent's fault in this failure of a call to it. `None` if the caller or the mesh caused it.
     #[must_use]
     pub fn agent_fault(&self) -> Option<AgentFault> {
         use FailureKind as Kind;
-        if self.find_fact(USER_TOKEN).is_some() {
+        if self.find_fact(USER_TOKEN).is_some() || self.cause() == Some(Cause::SidecarRefused) {
             return None;
         }
         let status = self.find_fact(AGENT_STATUS);
@@ -101,6 +129,35 @@ mod tests {
     use super::AgentFault::*;
     use super::*;
     use crate::AgentError;
+
+    #[test]
+    fn only_a_sidecars_own_refusals_are_marked_and_none_is_the_agents_fault() {
+        use FailureKind as Kind;
+        let of = |kind| Failure::new(kind, "");
+        let refused = Some(Cause::SidecarRefused);
+        for (failure, expected) in [
+            (of(Kind::Denied), refused),
+            (of(Kind::RateLimited), refused),
+            (of(Kind::BudgetExhausted), refused),
+            (of(Kind::Unavailable), refused),
+            (of(Kind::RateLimited).fact(AGENT_STATUS, "429"), None),
+            (of(Kind::Denied).fact(USER_TOKEN, "REJECTED"), None),
+            (of(Kind::Agent), None),
+            (of(Kind::Unreachable), None),
+            (of(Kind::TimedOut), None),
+            (of(Kind::TaskNotFound), None),
+            (of(Kind::UnknownAgent), None),
+            (
+                of(Kind::Unavailable).caused_by(Cause::Paused),
+                Some(Cause::Paused),
+            ),
+        ] {
+            let marked = failure.returned_by_sidecar();
+            assert_eq!(marked.cause(), expected, "{marked:?}");
+        }
+        let not_ready = of(Kind::Unreachable).caused_by(Cause::SidecarRefused);
+        assert_eq!(not_ready.agent_fault(), None);
+    }
 
     #[test]
     fn only_what_the_agent_caused_is_its_fault() {

@@ -15,7 +15,7 @@ use kgents_registry::health::CallOutcome;
 use kgents_status::CallCounter;
 use kgents_types::audit::{ActionType, Method, Reason};
 use kgents_types::fault::AgentFault;
-use kgents_types::{FailureKind, PheromoneDraft};
+use kgents_types::{Cause, FailureKind, PheromoneDraft};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::monitor::Handles;
@@ -188,8 +188,11 @@ fn is_outcome(event: &AgentAuditEvent) -> bool {
     ) || action.tool.is_some()
         || action.prompt.is_some()
         || action.resource.is_some();
-    let is_callees = metadata.recorded_by.is_some() && metadata.caller_event.is_some();
+    let is_callees = metadata.caller_unverified
+        || (metadata.recorded_by.is_some() && metadata.caller_event.is_some());
+    let cause = spec.decision.cause.as_ref();
     let is_cut_short = spec.decision.outcome == DecisionOutcome::Denied
+        || cause.is_some_and(|cause| cause.code.as_deref() == Some(Cause::SidecarRefused.code()))
         || matches!(
             spec.decision.reason,
             Some(Reason::Cancelled | Reason::Failure(FailureKind::Unavailable))

@@ -114,6 +114,7 @@ impl Tree {
             request: leads.take(PROCESSES_MAX).last()?.request.clone(),
             ..Self::default()
         };
+        Part::retain_members(&mut parts, &tree.request);
         let parents: Vec<Part> = parts.iter().filter_map(Part::parent_part).collect();
         parts.extend(parents);
         parts.retain(|part| part.kind.is_some());
@@ -188,6 +189,11 @@ fn merge(event: &str, parts: &[&Part], cluster: &str) -> Option<Node> {
     let deciding = deciding.unwrap_or(best);
     let tool = parts.iter().find_map(|part| part.tool.clone());
     let kind = tool.as_ref().map_or(best.kind?, |_| CallKind::Tool);
+    // The record of a call from another cluster names only its callers' clusters.
+    let target_cluster = match (best.source, &best.facts) {
+        (Source::OtherCluster, Some(facts)) if !best.crosses_clusters => Some(&facts.cluster),
+        _ => best.clusters.last(),
+    };
     Some(Node {
         event: event.to_owned(),
         caller: best.caller.clone(),
@@ -204,7 +210,7 @@ fn merge(event: &str, parts: &[&Part], cluster: &str) -> Option<Node> {
             _ => parts.iter().map(|part| part.tokens).max().unwrap_or(0),
         },
         cost: sum(parts, |part| part.cost_micros) as f64 / 1e6,
-        cluster: best.clusters.last().filter(|it| *it != cluster).cloned(),
+        cluster: target_cluster.filter(|name| *name != cluster).cloned(),
         calls: Vec::new(),
         parts: parts.iter().copied().cloned().collect(),
     })

@@ -10,7 +10,7 @@ use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::{Reason, RoutingMethod};
 use kgents_types::cause::bare_url;
 use kgents_types::json::escape_invisible;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind};
 
 use super::Asker;
 
@@ -111,13 +111,21 @@ impl Asker<'_> {
             return Ok(None);
         }
         let may_know = self.may_know(&node.target)?;
-        let mut call = convert(node, nearest, nearest, cluster);
+        // The tree has only this cluster's records. The nearest alone would not say who refused a call.
+        let mut call = convert(node, nearest, deciding, cluster);
         call.depth = depth.unwrap_or(0);
+        // A rule may have redacted the error on its way.
+        let told = nearest
+            .facts
+            .as_ref()
+            .and_then(|facts| facts.texts.as_ref());
+        let (message, hint, _) = told.cloned().unwrap_or_default();
+        call.message = sentence(&message);
+        call.hint = sentence(&hint);
         call.detail.clear();
         // An event names a denied model only if it exists.
         let is_denied_model = call.denied_action == Action::Infer.name();
-        let is_open =
-            OPEN_DENIALS.contains(&Reason::from(call.reason.as_str())) && !is_denied_model;
+        let is_open = is_open_denial(&call.reason) && !is_denied_model;
         let is_concealed = !call.was_sent && !call.reason.is_empty() && !is_open;
         if !is_own || is_concealed {
             call.routing = None;
@@ -249,7 +257,7 @@ fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call 
         tokens: node.tokens,
         was_sent: facts.sent,
         reason: optional(&deciding.reason),
-        cause: optional(&facts.cause.code),
+        cause: name(cause_of(deciding, facts, first).unwrap_or_default()),
         status: facts.cause.status,
         policy: name(deciding.policy.as_ref().unwrap_or(&facts.policy)),
         denied_action: optional(&facts.cause.action),
@@ -265,6 +273,21 @@ fn convert(node: &Node, nearest: &Part, deciding: &Part, cluster: &str) -> Call 
         hint: sentence(&hint),
         detail: last_lines(&detail),
     }
+}
+
+/// The code of the cause. A sidecar's own record of a refusal has none: the process before it adds that.
+fn cause_of<'a>(deciding: &Part, facts: &'a Facts, first: &Facts) -> Option<&'a str> {
+    let refused = Cause::SidecarRefused.code();
+    let is_refusal = first.cause.code.as_deref() == Some(refused)
+        || deciding.source == Source::CalleeSidecar
+            && !facts.sent
+            && deciding.reason.as_deref().is_some_and(is_open_denial);
+    let recorded = facts.cause.code.as_deref();
+    recorded.or(is_refusal.then_some(refused))
+}
+
+fn is_open_denial(reason: &str) -> bool {
+    OPEN_DENIALS.contains(&Reason::from(reason))
 }
 
 /// The first line, which names the source, and the last ones, where a program says why it ends.

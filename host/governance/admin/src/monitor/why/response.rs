@@ -1,6 +1,7 @@
 //! An explanation as the API returns it.
 
 use kgents_engine::deciders::agents::explaining::{Explanation, Request};
+use kgents_types::Cause;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -100,12 +101,14 @@ impl Why {
         });
         let cause = explanation.cause.and_then(|cause| {
             let call = call(cause.index)?;
+            // The error's code says more than the place of a refusal does.
+            let code = present(&call.cause).filter(|code| code != Cause::SidecarRefused.code());
             Some(FailureCause {
                 event: call.event.clone(),
                 caller: call.caller.clone(),
                 target: call.target.clone(),
                 step: cause.step,
-                code: present(&call.cause).or_else(|| present(&call.reason)),
+                code: code.or_else(|| present(&call.reason)),
                 name: present(&cause.name),
                 message: cause.message,
                 detail: present(&call.detail.join("\n")),
