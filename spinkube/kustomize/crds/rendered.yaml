@@ -104,7 +104,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -314,7 +314,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -615,7 +615,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -772,7 +772,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -959,7 +959,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -1921,7 +1921,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'

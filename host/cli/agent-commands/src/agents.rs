@@ -234,7 +234,13 @@ fn agent_text(agent: &Value, style: &Style) -> String {
         "health",
         format!("{}{why}", colour_health(&health(agent), style)),
     );
-    if is_paused(agent) {
+    let home = text(agent, "paused_in");
+    if !home.is_empty() {
+        fact(
+            "paused",
+            format!("it gets no new calls until the cluster `{home}` resumes it"),
+        );
+    } else if is_paused(agent) {
         let resume = format!("kgents agents resume {}", text(agent, "name"));
         fact("paused", format!("it gets no new calls until `{resume}`"));
     }

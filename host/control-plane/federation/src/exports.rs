@@ -1,25 +1,18 @@
 //! Publishes this cluster's head: its signed description and list of exported agents.
 
+use crate::agent_state::{AgentState, pauses};
 use crate::federation::{Derived, ExportInputs, Federation, Topic};
 use crate::messages::{Details, Export};
 use crate::stored::unavailable;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kgents_directory::{Agent, Status};
+use kgents_directory::Agent;
 use kgents_peer::items::AgentItem;
 use kgents_peer::server::json;
 use kgents_ports::Action;
 use kgents_replication::gossip::{CLUSTER_BYTES_MAX, Head, ITEM_BYTES_MAX, ITEMS_MAX};
 use kgents_svid::Credentials;
 use kgents_types::Failure;
-
-/// The health statuses, indexed by their number in a listing.
-pub(crate) const STATES: [Status; 4] = [
-    Status::Unknown,
-    Status::Healthy,
-    Status::Degraded,
-    Status::Failed,
-];
 
 impl Federation {
     /// Signs a new head if anything in it has changed.
@@ -32,7 +25,7 @@ impl Federation {
         let settings = &self.settings;
         let exchange = &services.exchange;
         let directory = services.registry.directory();
-        let details = json(&Details {
+        let mut details = Details {
             region: settings.region.clone(),
             address: settings.address.clone(),
             bundle: credentials
@@ -43,14 +36,14 @@ impl Federation {
             log_key: services.log.checkpoint().map(|(_, _, key)| key.to_string()),
             witness_key: self.cosigner()?.verifier(),
             stopped: derived.stops.own(&exchange.delegation.calls),
-        })
-        .to_vec();
+            pauses: String::new(),
+        };
         let inputs = ExportInputs {
             directory_revision: directory.revision,
             policy_generation: exchange.policy.generation(),
             offer_changes: exchange.upstream.offers(),
             health_changes: services.health.changes(),
-            details: details.clone(),
+            details: json(&details).to_vec(),
         };
         if derived.is_leaving || derived.last_export.as_ref() == Some(&inputs) {
             return Ok(());
@@ -61,6 +54,7 @@ impl Federation {
             .filter(|agent| is_exportable(agent))
             .collect();
         let mut items = Vec::new();
+        let mut states = Vec::new();
         let mut skipped = Vec::new();
         let mut bytes = 0;
         for (agent, _) in exportable
@@ -82,21 +76,18 @@ impl Federation {
                 continue;
             }
             bytes += item.len();
-            items.push((
-                item,
-                STATES
-                    .iter()
-                    .position(|state| *state == agent.status())
-                    .unwrap_or(0) as u8,
-            ));
+            let state = AgentState::of(agent);
+            items.push((item, state.listed()));
+            states.push(state);
         }
+        details.pauses = pauses(&states);
         self.note(Topic::Exports, skipped.first().map(|first| {
             format!("{} agents are not exported, such as `{first}`: the limits are {ITEMS_MAX} agents, 1 MiB each and 16 MiB in all", skipped.len())
         }));
         let head = Head {
             name: settings.cluster.clone(),
             trust_domain: settings.trust_domain.clone(),
-            details,
+            details: json(&details).to_vec(),
             ..Head::default()
         };
         self.node

@@ -1,5 +1,6 @@
 //! The federation's settings and shared state, with helpers for policy checks and auditing.
 
+use crate::agent_state::AgentState;
 use crate::services::Services;
 use crate::stops::Stops;
 use crate::stored::{Checkpoints, Folder, Secrets, unavailable};
@@ -110,7 +111,7 @@ pub(crate) struct Derived {
     /// The parsed exports of each peer.
     pub candidates: HashMap<(Id, Digest), Result<Arc<Candidate>, String>>,
     /// The agents in the directory, each with the health that its cluster reports.
-    pub mirrored: BTreeMap<String, (Arc<Candidate>, Id, u8)>,
+    pub mirrored: BTreeMap<String, (Arc<Candidate>, Id, AgentState)>,
     /// The reachability of each member, as it was last logged.
     pub reachability: BTreeMap<Id, Reachability>,
     pub parsed: u64,

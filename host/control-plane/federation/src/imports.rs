@@ -1,8 +1,8 @@
 //! Imports other clusters' agents into the directory, as policies allow, and tracks their health.
 
-use crate::exports::STATES;
+use crate::agent_state::AgentState;
 use crate::federation::{Candidate, Derived, Federation, Topic};
-use crate::messages::Export;
+use crate::messages::{Details, Export};
 use crate::view::{Member, View};
 use kgents_directory::{Agent, Origin, SignatureStatus, Status, remote_name};
 use kgents_ports::Action;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::debug;
 
-type Imports = BTreeMap<String, (Arc<Candidate>, Id, u8)>;
+type Imports = BTreeMap<String, (Arc<Candidate>, Id, AgentState)>;
 
 impl Federation {
     /// Updates the directory from the gossip table. Blocks while cards are embedded.
@@ -79,15 +79,30 @@ impl Federation {
                 .filter(|agent| agent.is_remote())
                 .zip(contacts.get(id))
             {
-                let reported = STATES
-                    .get(usize::from(*state))
-                    .copied()
-                    .unwrap_or(Status::Unknown);
-                let (status, reason) = self.health(&agent.cluster, reported, contact);
-                self.services.health.report(agent, status, reason);
+                self.apply_state(agent, *state, contact);
             }
         }
         Ok(())
+    }
+
+    /// Applies what an agent's cluster has reported, as far as that cluster still answers.
+    fn apply_state(&self, agent: &Agent, state: AgentState, contact: &Contact) {
+        let services = &self.services;
+        let (status, reason) = self.health(&agent.cluster, state.health, contact);
+        let reachability = contact.reachability(self.settings.timing, self.now_ms());
+        // A pause must not hide the outage of a whole cluster.
+        let is_paused =
+            state.is_paused && matches!(reachability, Reachability::Live | Reachability::Stale);
+        services.health.report(agent, status, reason);
+        if services.registry.set_paused_at_home(agent, is_paused) {
+            debug!(
+                agent = agent.name,
+                is_paused, "a remote agent's pause changed"
+            );
+            if !state.is_paused {
+                services.health.forget_calls(agent);
+            }
+        }
     }
 
     fn health(&self, cluster: &str, reported: Status, contact: &Contact) -> (Status, String) {
@@ -124,11 +139,13 @@ impl Federation {
                 .lock()
                 .cluster(&member.id)
                 .and_then(|entry| entry.complete.clone());
-            for listed in complete
-                .iter()
-                .filter_map(|entry| entry.member())
-                .flat_map(|head| &head.listing)
-            {
+            let Some(head) = complete.as_ref().and_then(|entry| entry.member()) else {
+                continue;
+            };
+            // The member's own details may be those of a later head, with another listing.
+            let pauses = Details::of(head).unwrap_or_default().pauses;
+            for (index, listed) in head.listing.iter().enumerate() {
+                let state = AgentState::read(listed.state, &pauses, index);
                 let key = (member.id, listed.digest);
                 let is_current = |entry: &Arc<Candidate>| {
                     *entry.agent.cluster == member.name
@@ -151,7 +168,7 @@ impl Federation {
                     candidate(&item, member, u64::MAX - derived.parsed).map(Arc::new)
                 });
                 match &candidate {
-                    Ok(candidate) => offered.push((Arc::clone(candidate), member.id, listed.state)),
+                    Ok(candidate) => offered.push((Arc::clone(candidate), member.id, state)),
                     Err(problem) => drop(problems.insert(member.id, problem.clone())),
                 }
                 candidates.insert(key, candidate);
@@ -204,7 +221,7 @@ impl Federation {
             .filter(|name| !importable.contains_key(*name))
             .map(String::as_str)
             .collect();
-        let is_new = |(name, (entry, ..)): &(&String, &(Arc<Candidate>, Id, u8))| {
+        let is_new = |(name, (entry, ..)): &(&String, &(Arc<Candidate>, Id, AgentState))| {
             derived
                 .mirrored
                 .get(*name)

@@ -18,6 +18,7 @@
 //! - Heartbeats would have to be spread, and their clocks compared. So a cluster judges another's
 //!   liveness only by its own failed exchanges with it.
 
+mod agent_state;
 mod calls;
 mod chains;
 mod exports;

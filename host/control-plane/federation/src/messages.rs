@@ -35,6 +35,9 @@ pub(crate) struct Details {
     /// The requests that it has stopped most recently.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped: Vec<String>,
+    /// The paused agents of the same head's listing. See [`crate::agent_state::pauses`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub pauses: String,
 }
 
 impl Details {

@@ -78,6 +78,17 @@ impl Registry {
         Ok(())
     }
 
+    /// Sets whether a remote agent's own cluster has paused it. That cluster stores the pause.
+    /// Returns whether that changed anything.
+    pub fn set_paused_at_home(&self, agent: &Agent, is_paused: bool) -> bool {
+        let is_changed = agent.set_paused_at_home(is_paused);
+        if is_changed {
+            self.pauses.lock().changes += 1;
+            self.listeners.lock().iter().for_each(|listener| listener());
+        }
+        is_changed
+    }
+
     /// The number of pauses and resumptions so far.
     pub fn pause_changes(&self) -> u64 {
         self.pauses.lock().changes

@@ -149,7 +149,8 @@ pub struct Agent {
     /// Set if the agent turned out to use A2A 0.3, although its card declares 1.0.
     pub uses_a2a_03: AtomicBool,
     status: AtomicU8,
-    is_paused: AtomicBool,
+    is_paused_here: AtomicBool,
+    is_paused_at_home: AtomicBool,
     number: u64,
     content: Content,
     language: OnceLock<Option<&'static str>>,
@@ -182,7 +183,8 @@ impl Agent {
             renewal: Renewal::new(Instant::now()),
             uses_a2a_03: false.into(),
             status: AtomicU8::new(status as u8),
-            is_paused: false.into(),
+            is_paused_here: false.into(),
+            is_paused_at_home: false.into(),
             number: CREATED.fetch_add(1, Ordering::Relaxed) + 1,
         }
     }
@@ -263,14 +265,29 @@ impl Agent {
         }
     }
 
-    /// Whether an operator has paused it.
+    /// Whether an operator has paused it, in this cluster or in its own.
     pub fn is_paused(&self) -> bool {
-        self.is_paused.load(Ordering::Relaxed)
+        self.is_paused_here() || self.is_paused_at_home()
     }
 
-    /// Pauses or resumes it. Returns whether that changed anything.
+    /// Whether an operator of this cluster has paused it.
+    pub fn is_paused_here(&self) -> bool {
+        self.is_paused_here.load(Ordering::Relaxed)
+    }
+
+    /// Whether it is in another cluster, which has paused it. Only that cluster can end the pause.
+    pub fn is_paused_at_home(&self) -> bool {
+        self.is_paused_at_home.load(Ordering::Relaxed)
+    }
+
+    /// Pauses or resumes it in this cluster. Returns whether that changed anything.
     pub fn set_paused(&self, is_paused: bool) -> bool {
-        self.is_paused.swap(is_paused, Ordering::Relaxed) != is_paused
+        self.is_paused_here.swap(is_paused, Ordering::Relaxed) != is_paused
+    }
+
+    /// Sets whether its own cluster has paused it. Returns whether that changed anything.
+    pub fn set_paused_at_home(&self, is_paused: bool) -> bool {
+        self.is_paused_at_home.swap(is_paused, Ordering::Relaxed) != is_paused
     }
 
     /// Its health, as of the last probes and calls.

@@ -186,7 +186,7 @@ fn root(schema: &Value) -> Value {
                 "Valid: the spec has no mistake. InForce and Ready: the mesh uses this generation. \
                  Reconciling: it may yet. Stalled: the resource needs a correction.",
                 &[
-                    ("health", "Of an AgentCard: unknown, healthy, degraded or failed."),
+                    ("health", "Of an AgentCard: unknown, healthy, degraded, failed or paused."),
                     ("url", "Of an AgentCard: the endpoint that the mesh calls."),
                     ("account", "Of a Budget: the account's name in the mesh."),
                     ("name", "Of a Reflex: its name in the mesh and in policies."),

@@ -385,7 +385,12 @@ impl Resources {
             match (key.kind, &record.good) {
                 (Kind::AgentCard, _) if cards::is_held(&directory, key) => {
                     if let Some(agent) = directory.agent(&key.name) {
-                        detail("health", agent.status().name());
+                        let health = if agent.is_paused() {
+                            "paused"
+                        } else {
+                            agent.health().name()
+                        };
+                        detail("health", health);
                         detail(
                             "url",
                             agent

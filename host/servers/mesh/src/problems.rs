@@ -351,6 +351,11 @@ impl Inspector {
                 ),
                 "wait for it to start",
             )
+        } else if agent.is_paused_at_home() {
+            (
+                format!("`{name}` is paused in `{}`", agent.cluster),
+                "end the pause with `kgents agents resume` in that cluster",
+            )
         } else if agent.is_paused() {
             (
                 format!("`{name}` is paused"),

@@ -25,7 +25,17 @@ pub async fn pause(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Ex
 
 pub async fn resume(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
     let state = mesh.call::<ResumeAgent>(args.name.get(), &Empty {}).await?;
-    Ok(show("resumed", &state, context))
+    if !state.paused {
+        return Ok(show("resumed", &state, context));
+    }
+    context.output.show(&state, |style| {
+        let name = style.bold(&one_line(&state.name));
+        format!(
+            "{} {name} here; its own cluster has paused it too",
+            style.green("resumed")
+        )
+    });
+    Ok(Exit::Done)
 }
 
 pub async fn restart(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {

@@ -96,13 +96,14 @@ function Actions({ agent }) {
     setAsking(false);
     if (isConfirmed) action.run(() => remove(`agents/${encodeURIComponent(name)}`).then(() => location.assign(link("agents"))));
   };
+  const resumption = agent.paused_in ? `the cluster \`${agent.paused_in}\` resumes it` : `\`kgents agents resume ${name}\``;
   return html`<div class="row">
       ${badge(state(agent))}<span class="grow dim summary">${agent.description}</span>
       <a class="button primary" href=${link("call", { agent: name })}>Call it</a>
       <a class="button" href=${link("requests", { agent: name })}>Requests</a>
       ${source !== "own" && html`<button class="bad" disabled=${action.isBusy} onClick=${() => setAsking(true)}>Remove</button>`}
     </div>
-    ${notice(agent.paused && `It is paused, and gets no new calls until \`kgents agents resume ${name}\`.`, "warn")}
+    ${notice(agent.paused && `It is paused, and gets no new calls until ${resumption}.`, "warn")}
     ${notice(action.error)}
     ${isAsking && html`<${Confirm} question="Remove ${name}?" verb="Remove" onAnswer=${answer}><p>Calls to it will fail, and its grants and keys are revoked. Other policies that name it stay.</p><//>`}`;
 }

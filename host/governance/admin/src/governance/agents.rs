@@ -36,6 +36,15 @@ impl AgentService {
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("forbid `invoke` on it in a policy"));
         }
+        if !paused && agent.is_paused_at_home() && !agent.is_paused_here() {
+            let cluster = &agent.cluster;
+            let message =
+                format!("`{name}` was paused by `{cluster}`, and only that cluster can resume it");
+            return Err(Failure::new(FailureKind::Refused, message).hint(format!(
+                "in `{cluster}`, run: kgents agents resume {}",
+                agent.home_name()
+            )));
+        }
         self.context.exchange.intend(interaction).await?;
         let service = self.clone();
         blocking(move || {
@@ -47,6 +56,7 @@ impl AgentService {
                 service.health.forget_calls(&agent);
             }
             let name = agent.name.clone();
+            let paused = paused || agent.is_paused_at_home();
             Ok(AgentState { name, paused })
         })
         .await

@@ -147,8 +147,13 @@ fn status(agents: &Payload) -> serde_json::Value {
         cluster: String,
         health: String,
         health_reason: Option<String>,
+        #[serde(default)]
+        paused: bool,
     }
-    let listing: Listing = serde_json::from_slice(agents.as_bytes()).unwrap_or_default();
+    let mut listing: Listing = serde_json::from_slice(agents.as_bytes()).unwrap_or_default();
+    for agent in listing.agents.iter_mut().filter(|agent| agent.paused) {
+        "paused".clone_into(&mut agent.health);
+    }
     let mut health: BTreeMap<&str, usize> = BTreeMap::new();
     let mut clusters: BTreeMap<&str, usize> = BTreeMap::new();
     for agent in &listing.agents {

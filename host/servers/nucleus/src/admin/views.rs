@@ -38,6 +38,9 @@ pub struct ShownAgent<'a> {
     health_reason: String,
     /// Whether an operator has paused it.
     paused: bool,
+    /// Its own cluster, if that is another one and has paused it. Only that cluster can resume it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paused_in: Option<&'a str>,
     /// Its calls. Absent if it has had none, or if the caller may neither `observe` the mesh nor
     /// `remove` the agent.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -155,6 +158,7 @@ impl Admin {
             health,
             health_reason,
             paused: agent.is_paused(),
+            paused_in: agent.is_paused_at_home().then_some(&*agent.cluster),
             calls,
             deprecated: agent.card.deprecated().is_some(),
             signature: agent.signature_status.shown(),

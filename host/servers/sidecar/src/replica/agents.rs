@@ -155,7 +155,10 @@ impl Agents {
         if has_changed {
             let directory = self.directory.load_full();
             for agent in directory.agents() {
-                agent.set_paused(state.paused.contains(&agent.name));
+                let is_paused = state.paused.contains(&agent.name);
+                // A remote agent's calls are relayed, and refused by the cluster that has paused it.
+                agent.set_paused(is_paused && !agent.is_remote());
+                agent.set_paused_at_home(is_paused && agent.is_remote());
                 let is_changed =
                     agent.set_status(match state.unhealthy.get(&agent.name).map(String::as_str) {
                         None => Status::Healthy,

@@ -22,6 +22,7 @@ pub(super) fn check_protocol(call: &Call, agent: Option<&Agent>) -> Result<(), F
 }
 
 /// Refuses new work for a paused agent. Its tasks can be continued, and its tools listed.
+/// Another cluster enforces its own pause, of which this one learns only later.
 pub(super) fn check_not_paused(call: &Call, agent: Option<&Agent>) -> Result<(), Failure> {
     let is_new_work = || match &call.operation {
         Operation::Mcp(request) => matches!(
@@ -30,7 +31,7 @@ pub(super) fn check_not_paused(call: &Call, agent: Option<&Agent>) -> Result<(),
         ),
         _ => message_of(call).is_some_and(|message| message.task_id.is_none()),
     };
-    let Some(agent) = agent.filter(|agent| agent.is_paused() && is_new_work()) else {
+    let Some(agent) = agent.filter(|agent| agent.is_paused_here() && is_new_work()) else {
         return Ok(());
     };
     let name = &agent.name;
