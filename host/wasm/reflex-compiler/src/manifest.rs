@@ -1,6 +1,8 @@
 //! Derives a checked rule's manifest: its version, its actions and the inputs that it needs.
 
-use kgents_engine::reflexes::{CallTrigger, Input, Manifest, Phase, ReflexAction};
+use kgents_engine::reflexes::{
+    CallTrigger, ExpressionInputs, Input, Manifest, Phase, ReflexAction,
+};
 use sha2::{Digest as _, Sha256};
 
 use crate::assumed;
@@ -69,6 +71,20 @@ pub(crate) fn of(program: &Program) -> Manifest {
         calls,
         mode: program.mode,
         cost: program.cost,
+    }
+}
+
+/// Derives the inputs that decide whether a rule can run twice on one call.
+pub(crate) fn expression_inputs(program: &Program) -> ExpressionInputs {
+    let content = [
+        Field::RequestText,
+        Field::CallTextByRole,
+        Field::CallArguments,
+    ];
+    ExpressionInputs {
+        target: uses(program, &[Field::RequestTarget]),
+        content: uses(program, &content),
+        clock: assumed::any(program, &|kind| matches!(kind, program::Kind::Now)),
     }
 }
 

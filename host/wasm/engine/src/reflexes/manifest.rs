@@ -294,46 +294,52 @@ impl Manifest {
 
     /// Reads the manifest from a component's custom section.
     pub fn read(component: &[u8]) -> Result<Self, Error> {
-        let mut rest = component
-            .strip_prefix(&PREAMBLE)
-            .ok_or(Error::NoComponent)?;
-        while let Some((&id, after)) = rest.split_first() {
-            let (content, next) = split_length_prefixed(after).ok_or(Error::NoComponent)?;
-            rest = next;
-            let named = if id == CUSTOM {
-                split_length_prefixed(content)
-            } else {
-                None
-            };
-            if let Some((name, json)) = named
-                && name == SECTION.as_bytes()
-            {
-                let manifest: Self =
-                    serde_json::from_slice(json).map_err(|e| Error::Unclear(e.to_string()))?;
-                return if is_label(&manifest.name) {
-                    Ok(manifest)
-                } else {
-                    Err(Error::Unclear(
-                        "the name is not an RFC 1123 label".to_owned(),
-                    ))
-                };
-            }
+        let json = section(component, SECTION)?.ok_or(Error::NoReflex)?;
+        let manifest: Self =
+            serde_json::from_slice(json).map_err(|e| Error::Unclear(e.to_string()))?;
+        if !is_label(&manifest.name) {
+            return Err(Error::Unclear(
+                "the name is not an RFC 1123 label".to_owned(),
+            ));
         }
-        Err(Error::NoReflex)
+        Ok(manifest)
     }
 
     /// Appends the manifest to a component that has none.
     pub fn add(&self, component: &mut Vec<u8>) {
         // Serializing these fields cannot fail.
         let json = serde_json::to_vec(self).unwrap_or_default();
-        let mut content = Vec::with_capacity(json.len() + SECTION.len() + 2);
-        write_leb128(SECTION.len(), &mut content);
-        content.extend(SECTION.as_bytes());
-        content.extend(json);
-        component.push(CUSTOM);
-        write_leb128(content.len(), component);
-        component.extend(content);
+        add_section(component, SECTION, &json);
     }
+}
+
+/// Returns the content of a component's first custom section of this name.
+pub(super) fn section<'a>(component: &'a [u8], name: &str) -> Result<Option<&'a [u8]>, Error> {
+    let mut rest = component
+        .strip_prefix(&PREAMBLE)
+        .ok_or(Error::NoComponent)?;
+    while let Some((&id, after)) = rest.split_first() {
+        let (content, next) = split_length_prefixed(after).ok_or(Error::NoComponent)?;
+        rest = next;
+        if id == CUSTOM
+            && let Some((found, content)) = split_length_prefixed(content)
+            && found == name.as_bytes()
+        {
+            return Ok(Some(content));
+        }
+    }
+    Ok(None)
+}
+
+/// Appends a custom section to a component.
+pub(super) fn add_section(component: &mut Vec<u8>, name: &str, json: &[u8]) {
+    let mut content = Vec::with_capacity(json.len() + name.len() + 2);
+    write_leb128(name.len(), &mut content);
+    content.extend(name.as_bytes());
+    content.extend(json);
+    component.push(CUSTOM);
+    write_leb128(content.len(), component);
+    component.extend(content);
 }
 
 /// Whether `name` is an RFC 1123 label, and so needs no escaping in paths, URLs and manifests.

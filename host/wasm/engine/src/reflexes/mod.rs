@@ -19,6 +19,7 @@ mod config;
 mod cron;
 mod engine;
 mod error;
+mod expression_inputs;
 mod instance;
 pub mod kubernetes;
 pub mod manifest;
@@ -41,6 +42,7 @@ pub use config::{ComponentCacheConfig, ReflexConfig};
 pub use cron::{Cron, ParseCronError};
 pub use engine::{Precompiled, ReflexEngine};
 pub use error::Error;
+pub use expression_inputs::ExpressionInputs;
 pub use manifest::{
     Cell, GroupBy, Manifest, Pause, ReflexAction, SENSED_MAX, Scalar, Schedule, SenseThreshold,
     Trigger,

@@ -164,6 +164,7 @@ impl Builder {
         let root = emit::root(program);
         let rust = emit::module(program);
         let (mut component, from_cache) = self.component(program, &root, &rust)?;
+        crate::manifest::expression_inputs(program).add(&mut component);
         manifest.add(&mut component);
         Ok(Built {
             rust,
