@@ -101,7 +101,11 @@ fn a_sidecar_gets_nothing_about_an_agent_that_it_may_not_list_as_policies_change
 
     let own = Pod::start(&mesh, "vault");
     assert!(own.names("agent/").contains(&"vault"));
-    assert_eq!(own.names("reflex/"), ["guard-vault", "route-by-rule"]);
+    // It checks the rules of its callers again.
+    assert_eq!(
+        own.names("reflex/"),
+        ["guard-vault", "route-by-rule", "slow"]
+    );
     assert_eq!(own.mentions("tenants#1"), ["policies/"]);
 }
 

@@ -76,6 +76,9 @@ pub(crate) struct Member {
     /// As last reported.
     #[serde(skip)]
     not_ready: Option<NotReady>,
+    /// As last reported.
+    #[serde(skip)]
+    lacks_reflexes: bool,
 }
 
 /// A sidecar, as `kgents sidecars list` shows it.
@@ -232,6 +235,7 @@ impl Members {
             seen: Instant::now(),
             confirmed: before.map_or(0, |before| before.confirmed),
             not_ready: status.not_ready,
+            lacks_reflexes: status.lacks_reflexes,
         };
         self.is_unsaved |= before.is_none_or(|before| {
             (before.state, &before.address, before.granted_ms)
@@ -408,7 +412,12 @@ impl Members {
                 .iter()
                 .map(|interface| path(&interface.url))
                 .collect();
-            Some((agent.name.clone(), EndpointItem { endpoint, paths }))
+            let item = EndpointItem {
+                endpoint,
+                paths,
+                lacks_reflexes: members.iter().any(|member| member.lacks_reflexes),
+            };
+            Some((agent.name.clone(), item))
         };
         by_svid.into_iter().filter_map(item).collect()
     }

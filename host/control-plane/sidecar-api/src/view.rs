@@ -1,5 +1,5 @@
 //! The replicated state for one identity's sidecars: its own agent, the agents that it may list, and
-//! the policies, reflexes, limits and routing data that can apply to its calls.
+//! the policies, reflexes, limits and routing data that can apply to calls from or to it.
 //!
 //! An agent's visibility is re-evaluated only when its card changes, or when a `list` policy for this
 //! identity changes in the agent's namespace. Views share the bytes of reflexes. Cards stay in the
@@ -13,13 +13,14 @@ use bytes::Bytes;
 use kgents_authorization::{PolicySources, Scope};
 use kgents_codecs::card::declarations::enforces_delegation;
 use kgents_engine::deciders::policy::Source;
-use kgents_peer::items;
 use kgents_peer::server::json;
+use kgents_peer::{identity, items};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Policy as _, PolicyRequest, Resource};
 use kgents_reflex_host::reflexes::LimitSpec;
 use kgents_replication::signing::{self, Signer};
 use kgents_replication::{Cursor, Publisher};
+use kgents_types::caller::{ANONYMOUS, CallerId, PrincipalKind};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -139,9 +140,20 @@ impl View {
             let endpoints = current
                 .endpoints
                 .iter()
-                .filter(|item| self.calls_directly(item.0));
+                .filter(|(name, item)| !item.lacks_reflexes && self.calls_directly(name));
             let endpoints = endpoints.map(|(name, item)| (name.as_str(), json(item)));
             self.replace(items::ENDPOINT, endpoints.collect());
+        }
+        if is_new || !Arc::ptr_eq(&before.credit, &current.credit) {
+            let names = self
+                .served()
+                .map(|_| crate::credit::tables_for(&self.principal));
+            let tables = names
+                .into_iter()
+                .flatten()
+                .filter_map(|name| current.credit.get_key_value(&name));
+            let tables = tables.map(|(name, table)| (name.as_str(), table.clone()));
+            self.replace(kgents_peer::credit::TABLE, tables.collect());
         }
         if is_new || !Arc::ptr_eq(&before.unhealthy, &current.unhealthy) {
             let unhealthy = current
@@ -164,13 +176,16 @@ impl View {
             let limits = current
                 .limits
                 .iter()
-                .filter(|limit| self.is_outbound(limit));
+                .filter(|limit| self.is_outbound(limit) || self.is_inbound(limit));
             let limits = json(&limits.collect::<Vec<_>>());
             self.publisher.set(items::LIMITS, Some(limits));
         }
         let has_new_reflexes = is_new || !Arc::ptr_eq(&before.reflexes, &current.reflexes);
         if has_new_reflexes {
-            let reflexes = current.reflexes.iter().filter(|item| self.needs(item.1));
+            let reflexes = current
+                .reflexes
+                .iter()
+                .filter(|item| self.needs(item.1) || self.checks_callers_with(item.1));
             let reflexes = reflexes.filter_map(|(name, item)| Some((&**name, item.item.clone()?)));
             self.replace(items::REFLEX, reflexes.collect());
         }
@@ -291,7 +306,9 @@ impl View {
     /// Updates the policy sets. With `before`, updates only those that differ from that snapshot.
     fn refresh_policies(&mut self, before: Option<&Snapshot>) {
         let current = Arc::clone(&self.snapshot);
-        let reflexes = current.reflexes.iter().filter(|item| self.runs(item.1));
+        let reflexes = current.reflexes.iter().filter(|(_, reflex)| {
+            self.runs(reflex) || (reflex.is_repeated && self.checks_callers_with(reflex))
+        });
         let reflexes: Vec<&str> = reflexes.map(|(name, _)| name.as_str()).collect();
         let served = self.served_in(&current);
         for (name, set) in current.policies.iter() {
@@ -426,6 +443,36 @@ impl View {
     fn is_outbound(&self, limit: &LimitSpec) -> bool {
         self.is_caller(limit.caller.as_ref())
             && limit.agent_name().is_none_or(|name| self.has_agent(name))
+    }
+
+    fn is_inbound(&self, limit: &LimitSpec) -> bool {
+        let is_target = limit.agent_name().is_none() || limit.agent_name() == self.served();
+        is_target && self.takes_calls_from(limit.caller.as_deref())
+    }
+
+    /// Whether its sidecars run a caller's reflex again, or refuse the direct calls that it sees.
+    fn checks_callers_with(&self, reflex: &ReflexEntry) -> bool {
+        reflex.to.is_none()
+            && (reflex.is_repeated || !reflex.runs_in_sidecars)
+            && self.takes_calls_from(reflex.from.as_deref())
+    }
+
+    /// Whether its mutual TLS port can take calls from an agent of this name, or with `None` from any.
+    fn takes_calls_from(&self, caller: Option<&str>) -> bool {
+        if self.served().is_none() {
+            return false;
+        }
+        let settings = self.snapshot.settings.as_ref();
+        let mesh_namespace = settings.and_then(|settings| settings.mesh_namespace.as_deref());
+        let home = self.principal.trust_domain();
+        caller.is_none_or(|name| {
+            let id = CallerId::new(home, PrincipalKind::Agent, name).ok();
+            let agent = id.and_then(|id| identity::principal(id.as_str(), home));
+            name != ANONYMOUS
+                && agent.is_some_and(|agent| {
+                    !agent.leaves_its_tenant(self.principal.namespace(), mesh_namespace)
+                })
+        })
     }
 
     fn runs(&self, reflex: &ReflexEntry) -> bool {

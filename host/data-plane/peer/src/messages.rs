@@ -108,6 +108,9 @@ pub struct Status {
     /// Whether its calls carry a receipt. Older sidecars send none.
     #[serde(default)]
     pub sends_receipts: bool,
+    /// Whether it cannot load a reflex that direct calls to its agent must pass.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_reflexes: bool,
     /// Why it should get no new work. Older sidecars omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_ready: Option<NotReady>,

@@ -38,7 +38,8 @@ pub async fn follow(
     };
     let syncing = async {
         loop {
-            follower.next(apply).await;
+            let lacks_reflexes = replica.rules.lacks_inbound_rules();
+            follower.next_reporting(lacks_reflexes, apply).await;
         }
     };
     let watching_the_agent = async {

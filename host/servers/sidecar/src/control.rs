@@ -39,30 +39,25 @@ impl Control {
         caller.leaves_its_tenant(callee_namespace, mesh_namespace)
     }
 
-    /// Whether a rule may change a message here that is then routed out of the tenant. The nucleus
-    /// would apply that rule again.
-    fn may_edit_twice(&self, call: &Call) -> bool {
+    /// Whether a rule may act on a message here that is then routed to an agent behind the nucleus.
+    /// The nucleus would run that rule again.
+    fn may_run_rules_twice(&self, outbound: &Outbound, call: &Call) -> bool {
         let is_message = matches!(
             call.operation,
             Operation::SendMessage(_) | Operation::StreamMessage(_)
         );
-        if call.target != Target::Mesh || !is_message || !self.leaves_its_tenant(&self.who, None) {
-            return false;
-        }
-        let rules = self.replica.rules.outbound.request_rules();
-        let is_outside = |agent: &Arc<Agent>| {
-            !agent.is_builtin() && agent.origin.namespace() != self.who.namespace()
-        };
-        rules
-            .iter()
-            .any(|(rule, _)| rule.manifest().calls.is_some())
+        let is_relayed =
+            |agent: &Arc<Agent>| !agent.is_builtin() && outbound.direct(&agent.name).is_none();
+        call.target == Target::Mesh
+            && is_message
+            && self.replica.rules.outbound.may_change_or_record_messages()
             && self
                 .replica
                 .agents
                 .directory
                 .load()
                 .agents()
-                .any(is_outside)
+                .any(is_relayed)
     }
 
     /// Why the nucleus must admit and route an outbound call, if it must.
@@ -72,7 +67,8 @@ impl Control {
         context: &AuditContext,
         call: &Call,
     ) -> Option<RelayReason> {
-        let link = &self.outbound.as_ref()?.link;
+        let outbound = self.outbound.as_ref()?;
+        let link = &outbound.link;
         if context
             .caller
             .principal
@@ -84,8 +80,8 @@ impl Control {
         if let Some(reason) = needs_nucleus(exchange, context, call, link.is_up()) {
             return Some(reason);
         }
-        if self.may_edit_twice(call) && link.is_up() {
-            return Some(RelayReason::LeavesTenant);
+        if self.may_run_rules_twice(outbound, call) && link.is_up() {
+            return Some(RelayReason::RulesBeforeRouting);
         }
         let reflex = self.replica.rules.at_nucleus(None, &link.who)?;
         Some(RelayReason::Reflex(reflex))

@@ -73,7 +73,7 @@ impl Outbound {
     }
 
     /// The sidecars of an agent, if it can be called directly.
-    fn direct(&self, agent: &str) -> Option<Arc<EndpointItem>> {
+    pub fn direct(&self, agent: &str) -> Option<Arc<EndpointItem>> {
         self.sidecars(agent).ok()
     }
 }
@@ -104,7 +104,7 @@ impl Budget for Outbound {
         }
     }
 
-    fn replenish(&self) -> Option<BoxFuture<'_, bool>> {
+    fn replenish(&self, _payer: &Principal) -> Option<BoxFuture<'_, bool>> {
         self.leases.more_tokens()
     }
 }

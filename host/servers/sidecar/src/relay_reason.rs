@@ -10,7 +10,7 @@ pub enum RelayReason {
     /// The name of a reflex that sees the call, and cannot run in a sidecar.
     Reflex(String),
     NotReserved,
-    LeavesTenant,
+    RulesBeforeRouting,
     Capped,
     ChainAtNucleus,
     OtherCallersTasks,
@@ -29,7 +29,7 @@ impl fmt::Display for RelayReason {
                 return write!(formatter, "the reflex `{name}` runs only in the nucleus");
             }
             Self::NotReserved => "the call has no reservation in the lease",
-            Self::LeavesTenant => "an edited message may be routed out of the tenant",
+            Self::RulesBeforeRouting => "rules would run twice if routing chose a relayed agent",
             Self::Capped => "the request has a cap",
             Self::ChainAtNucleus => "only the nucleus has the call's chain",
             Self::OtherCallersTasks => "the message refers to tasks of earlier callers",

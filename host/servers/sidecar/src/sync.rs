@@ -33,13 +33,22 @@ impl Follower {
     /// block.
     pub async fn next<T>(
         &mut self,
+        apply: impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
+    ) -> T {
+        self.next_reporting(false, apply).await
+    }
+
+    /// Like [`Self::next`], and reports [`Status::lacks_reflexes`].
+    pub async fn next_reporting<T>(
+        &mut self,
+        lacks_reflexes: bool,
         mut apply: impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
     ) -> T {
         let mut has_failed = false;
         let mut trust_log = FailureLog::default();
         let mut renewed = Instant::now();
         loop {
-            let result = self.attempt(&mut apply).await;
+            let result = self.attempt(lacks_reflexes, &mut apply).await;
             self.failure_log.note("sync with the nucleus", &result);
             if let Ok(applied) = result {
                 if has_failed {
@@ -61,6 +70,7 @@ impl Follower {
 
     async fn attempt<T>(
         &mut self,
+        lacks_reflexes: bool,
         apply: &mut impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let mut status = Status {
@@ -71,6 +81,7 @@ impl Follower {
             records: self.log.records(),
             nonce: random_hex::<16>()?,
             sends_receipts: true,
+            lacks_reflexes,
             not_ready: None,
         };
         let requested_at = Instant::now();
@@ -94,6 +105,13 @@ impl Follower {
         }
         if let Some((_, Some(list))) = update.items.iter().find(|(key, _)| *key == items::REVOKED) {
             self.link.peers.set_revoked(serde_json::from_slice(list)?);
+        }
+        if let Some((_, Some(key))) = update
+            .items
+            .iter()
+            .find(|(key, _)| *key == items::RECEIPT_KEY)
+        {
+            self.link.peers.set_seal_key(key);
         }
         if let Some((_, Some(json))) = update.items.iter().find(|(key, _)| *key == items::SETTINGS)
         {

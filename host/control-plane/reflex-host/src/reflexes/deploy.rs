@@ -124,6 +124,10 @@ impl Reflexes {
     /// The caller must hold `deploy_lock`.
     fn install(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
         let manifest = rule.manifest().clone();
+        let rule = match &self.repetition {
+            Some(repetition) if super::is_repeated(&manifest) => repetition.adapt(rule),
+            _ => rule,
+        };
         let now = self.now();
         let existing = self.deployed.read().get(&*manifest.name).cloned();
         let before = existing.as_ref().map(|existing| existing.version());
@@ -258,6 +262,10 @@ impl Reflexes {
     /// on if any reflex may set rate limits.
     pub(super) fn rebuild_indexes(&self) {
         let deployed = self.deployed.read();
+        if let Some(repetition) = &self.repetition {
+            let versions = deployed.values().map(|reflex| reflex.version());
+            repetition.set_rules(versions.map(|version| Arc::clone(&version.rule)));
+        }
         self.request_filters
             .store(Arc::new(RequestFilters::of(deployed.values())));
         let watches_health = |reflex: &&Arc<Deployed>| {

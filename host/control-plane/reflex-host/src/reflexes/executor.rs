@@ -270,7 +270,7 @@ impl Executor {
                     .and_then(|target| LimitTarget::parse(target).agent()),
                 _ => None,
             };
-            self.limits.is_leased() && agent.is_some_and(|name| directory.agent(name).is_none())
+            self.limits.is_in_sidecar() && agent.is_some_and(|name| directory.agent(name).is_none())
         };
         for action in actions.iter().filter(|action| !is_irrelevant(action)) {
             if !(is_denial(action) && version.owner == Owner::Folder) {

@@ -28,6 +28,21 @@ const LIMITS_MAX: usize = 16_384;
 /// The window of recent traffic that [`Allowance::Factor`] is a share of.
 pub const TRAFFIC_WINDOW: Duration = Duration::from_secs(60);
 
+/// How early a call may reach a callee's bucket. Its permit can be two seconds old, and calls overtake
+/// each other.
+const ARRIVAL_JITTER: Duration = Duration::from_secs(3);
+
+/// Where limits are enforced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Place {
+    #[default]
+    Nucleus,
+    /// In a sidecar, which enforces a fixed rate with permits leased from the nucleus.
+    Leased,
+    /// In the callee's sidecar, for calls that should have had a permit. Each bucket has the whole rate.
+    Repeated,
+}
+
 /// Identifies a rate limit by the reflex action that set it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
@@ -78,8 +93,7 @@ pub struct Limits {
     flows: Mutex<HashMap<String, Flow>>,
     /// The kinds of call of each reflex that has `calls`.
     kinds: ArcSwap<HashMap<Arc<str>, Vec<CallKind>>>,
-    /// True in a sidecar, which enforces a fixed rate with permits leased from the nucleus.
-    is_leased: bool,
+    place: Place,
 }
 
 struct Limit {
@@ -123,7 +137,7 @@ impl Limits {
                 until,
                 recent,
                 bucket: bucket(allowance, recent),
-                permits: self.is_leased.then(Mutex::default),
+                permits: (self.place == Place::Leased).then(Mutex::default),
                 lent_until: Duration::ZERO,
             }
         };
@@ -180,15 +194,37 @@ impl Limits {
         caller: &str,
         now: Duration,
     ) -> Result<(), Throttled> {
-        if self.count.load(Ordering::Relaxed) > 0 {
+        self.check_rate_limit_and(call, caller, now, || Ok(()))
+    }
+
+    /// Like [`Self::check_rate_limit`], with a `further` check whose failure also returns the permits.
+    pub fn check_rate_limit_and(
+        &self,
+        call: LimitedCall<'_>,
+        caller: &str,
+        now: Duration,
+        further: impl FnOnce() -> Result<(), Throttled>,
+    ) -> Result<(), Throttled> {
+        if self.count.load(Ordering::Relaxed) == 0 {
+            further()?;
+        } else {
             let active = self.active.read();
-            let matching = self.matching(&active, call, caller, now);
+            let mut matching = self.matching(&active, call, caller, now);
+            let mut tolerance = Duration::ZERO;
+            if self.place == Place::Repeated {
+                // A callee does not know the traffic that a caller's share is of.
+                matching.retain(
+                    |limit| !matches!(limit.allowance, Allowance::Factor(share) if share > 0.0),
+                );
+                tolerance = ARRIVAL_JITTER;
+            }
             for (place, limit) in matching.iter().enumerate() {
-                if let Err(throttled) = limit.check_rate_limit(now) {
+                if let Err(throttled) = limit.check_rate_limit(now, tolerance) {
                     matching.iter().take(place).for_each(|limit| limit.refund());
                     return Err(throttled);
                 }
             }
+            further().inspect_err(|_| matching.iter().for_each(|limit| limit.refund()))?;
         }
         if self.is_counting.load(Ordering::Relaxed) {
             self.record_request(call, caller, now);
@@ -240,8 +276,12 @@ impl Limits {
     /// Turns traffic counting on or off. [`Allowance::Factor`] needs it, so it is on while any
     /// deployed reflex may set limits.
     pub fn count(&self, is_counting: bool) {
-        self.is_counting
-            .store(is_counting || self.is_leased, Ordering::Relaxed);
+        let is_counting = match self.place {
+            Place::Nucleus => is_counting,
+            Place::Leased => true,
+            Place::Repeated => false,
+        };
+        self.is_counting.store(is_counting, Ordering::Relaxed);
     }
 
     /// Drops expired limits and stale traffic counts.
@@ -303,10 +343,22 @@ impl Limit {
         }
     }
 
-    fn check_rate_limit(&self, now: Duration) -> Result<(), Throttled> {
+    /// Takes a token, or one that is due within `tolerance`.
+    fn take_token(&self, now: Duration, tolerance: Duration) -> Result<(), Duration> {
+        let mut early = Duration::ZERO;
+        while let Err(wait) = self.bucket.take(now + early) {
+            early = early.saturating_add(wait);
+            if early > tolerance {
+                return Err(early - tolerance);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_rate_limit(&self, now: Duration, tolerance: Duration) -> Result<(), Throttled> {
         let taken = match self.permits() {
             Some(permits) => permits.lock().take(now),
-            None => self.bucket.take(now),
+            None => self.take_token(now, tolerance),
         };
         taken.map_err(|wait| Throttled {
             reflex: Arc::clone(&self.origin.reflex),
@@ -503,6 +555,36 @@ mod tests {
         set(&limits, &scope("books", ""), rate(6, 2), SECOND);
         assert_eq!(passing(&limits, "books", "ada", SECOND), 2);
         assert_eq!(passing(&limits, "music", "ada", SECOND), 4);
+    }
+
+    #[test]
+    fn a_callee_allows_the_whole_rate_with_some_jitter_and_no_factor_but_zero() {
+        for (allowance, at_once, after_ten_seconds) in [
+            (rate(6, 2), 2, 1),
+            (rate(60, 2), 5, 5),
+            (rate(0, 2), 0, 0),
+            (Allowance::Factor(0.1), 100, 100),
+            (Allowance::Factor(0.0), 0, 0),
+        ] {
+            let limits = Limits::repeated();
+            set(&limits, &scope("", "ada"), allowance, SECOND);
+            let passed = [1, 11].map(|second| passing(&limits, "books", "ada", SECOND * second));
+            assert_eq!(passed, [at_once, after_ten_seconds], "{allowance:?}");
+        }
+    }
+
+    #[test]
+    fn a_request_that_fails_a_further_check_consumes_no_limit() {
+        let limits = Limits::repeated();
+        set(&limits, &scope("", "ada"), rate(1, 2), SECOND);
+        let throttled = Throttled {
+            reflex: "other".into(),
+            wait: Duration::ZERO,
+        };
+        let call = LimitedCall::Message("books");
+        let checked = limits.check_rate_limit_and(call, "ada", SECOND, || Err(throttled.clone()));
+        assert_eq!(checked, Err(throttled));
+        assert_eq!(passing(&limits, "books", "ada", SECOND), 2);
     }
 
     #[test]

@@ -22,12 +22,14 @@ mod outbox;
 mod owner;
 mod permissions;
 mod placeholders;
+mod repetition;
 mod request_filters;
 mod response_rules;
 mod rule;
 mod run_log;
 mod schedule;
 mod scheduler;
+mod second_run;
 mod sidecar;
 mod signal_snapshot;
 mod state_flusher;
@@ -44,6 +46,7 @@ pub use limits::{LimitSpec, PermitGrant, PermitRequest, TRAFFIC_WINDOW};
 pub use missing_guards::{GuardedCalls, MissingGuard};
 pub use outbox::ReflexCall;
 pub use owner::Owner;
+pub use repetition::{Candidate, Unrepeatable, is_repeated};
 pub use rule::{Rule, moment};
 pub use views::{ForgottenReflex, ReflexDetail, ReflexList};
 
@@ -115,6 +118,8 @@ pub struct Reflexes {
     missing_guards: Mutex<missing_guards::MissingGuards>,
     /// Serializes changes of the missing guards' placeholders. Readiness does not wait for it.
     placeholder_lock: Mutex<()>,
+    /// Set if its rules also run at the other end of a direct call.
+    repetition: Option<Arc<second_run::Repetition>>,
 }
 
 impl Reflexes {
@@ -169,6 +174,7 @@ impl Reflexes {
             failing_sources: Mutex::default(),
             missing_guards: Mutex::default(),
             placeholder_lock: Mutex::default(),
+            repetition: None,
         }
     }
 

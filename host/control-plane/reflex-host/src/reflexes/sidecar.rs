@@ -3,12 +3,17 @@
 use super::executor::Executor;
 use super::limits::{LimitSpec, Limits, PermitGrant, PermitRequest};
 use super::outbox::Outbox;
+use super::repetition::{phase, sees};
+use super::second_run::{End, Repetition};
 use super::{Owner, Reflexes, Rule};
 use crate::metrics::ReflexMetrics;
 use kgents_directory::Directory;
-use kgents_engine::reflexes::{CallKind, Input, LimitTarget, Manifest, ReflexAction, Trigger};
-use kgents_ports::Policy;
+use kgents_engine::reflexes::{
+    CallKind, Input, LimitTarget, Manifest, Phase, ReflexAction, Trigger,
+};
 use kgents_ports::clock::Clock;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Interceptor as _, LimitedCall, Policy, Throttled};
 use std::sync::Arc;
 
 impl Reflexes {
@@ -31,6 +36,52 @@ impl Reflexes {
             metrics,
         };
         Self::without_state(executor, clock, trust_domain)
+    }
+
+    /// Makes these the caller's rules in its own sidecar, which the callee's sidecar runs too.
+    #[must_use]
+    pub fn at_caller(self) -> Self {
+        Self {
+            repetition: Some(Repetition::at(End::Caller)),
+            ..self
+        }
+    }
+
+    /// Makes these the callers' rules in the callee's sidecar. They take no permits from the nucleus,
+    /// and count nothing. Call it before the first deployment.
+    #[must_use]
+    pub fn at_callee(self) -> Self {
+        let own = Arc::clone(&self.executor);
+        let executor = Executor {
+            policy: Arc::clone(&own.policy),
+            directory: Box::new(move || (own.directory)()),
+            pheromones: None,
+            health: None,
+            limits: Limits::repeated(),
+            outbox: Outbox::new(),
+            metrics: ReflexMetrics::default(),
+        };
+        Self {
+            executor: Arc::new(executor),
+            repetition: Some(Repetition::at(End::Callee)),
+            ..self
+        }
+    }
+
+    /// Counts a request against these limits and those of `other`, or against none.
+    ///
+    /// # Errors
+    /// The first limit that is exceeded.
+    pub fn check_rate_limit_with(
+        &self,
+        other: &Self,
+        call: LimitedCall<'_>,
+        caller: &Principal,
+    ) -> Result<(), Throttled> {
+        let check_other = || other.check_rate_limit(call, caller);
+        let now = self.started.elapsed();
+        let limits = &self.executor.limits;
+        limits.check_rate_limit_and(call, caller.entity(), now, check_other)
     }
 
     /// Whether a sidecar has every input of this reflex, and can execute every action that it declares.
@@ -70,6 +121,19 @@ impl Reflexes {
             .map(|one| one.version())
             .map(|version| (Arc::clone(&version.rule), version.owner.clone()))
             .collect()
+    }
+
+    /// Whether a request rule can redact, log or count an A2A message, or audit it.
+    pub fn may_change_or_record_messages(&self) -> bool {
+        let traces = [ReflexAction::Redact, ReflexAction::Log, ReflexAction::Count];
+        self.request_filters.load().each().any(|reflex| {
+            let version = reflex.current();
+            let manifest = version.manifest();
+            let leaves_trace = traces.iter().any(|action| manifest.may.contains(action));
+            (leaves_trace || !manifest.mode.is_enforce())
+                && phase(manifest) == Phase::Request
+                && sees(manifest, CallKind::Messages)
+        })
     }
 
     /// The name that stands for every model in [`Self::limited`].

@@ -1,9 +1,10 @@
 //! The replicated request reflexes.
 //!
-//! A reflex that guards an agent (`to`) runs at that agent's sidecar, and the others at the
-//! caller's, so each sees a call once. If a matching reflex cannot run here, the call goes through
-//! the nucleus.
+//! A reflex that guards an agent (`to`) runs at that agent's sidecar. The others run at the caller's,
+//! and again at the callee's if a caller gains by skipping them. If a matching reflex cannot run
+//! here, the call goes through the nucleus.
 
+use super::nucleus_rules::{NucleusRule, NucleusRules, SYNC_SKEW};
 use super::{Agents, Changes, Policies};
 use anyhow::Context as _;
 use kgents_peer::items::{self, ReflexItem};
@@ -13,16 +14,19 @@ use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes};
 use kgents_view::install::ReflexInstaller;
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 use tracing::debug;
 
 pub struct Rules {
     pub outbound: Arc<Reflexes>,
     pub inbound: Arc<Reflexes>,
+    /// The rules of the agent's callers. An `allow` among them skips none of `inbound`.
+    pub repeated: Arc<Reflexes>,
     who: Principal,
-    /// The reflexes that only the nucleus can run, without their code.
-    at_nucleus: RwLock<BTreeMap<String, ReflexItem>>,
+    at_nucleus: RwLock<NucleusRules>,
+    has_synced: AtomicBool,
     installer: ReflexInstaller,
     limits: Mutex<Vec<LimitSpec>>,
 }
@@ -34,24 +38,26 @@ impl Rules {
         agents: &Arc<Agents>,
         metrics: &ReflexMetrics,
     ) -> std::io::Result<Self> {
-        let start = || {
+        let start = |place: fn(Reflexes) -> Reflexes| {
             let agents = Arc::clone(agents);
             let directory = Box::new(move || agents.directory.load_full());
             // No staleness check: a stale replica must refuse the call, not disable a rule.
             let policy = Arc::clone(&policies.store);
             let trust_domain = who.trust_domain().to_owned();
-            let reflexes = Arc::new(Reflexes::in_sidecar(
+            let reflexes = Arc::new(place(Reflexes::in_sidecar(
                 policy,
                 directory,
                 Arc::new(SystemClock),
                 trust_domain,
                 metrics.clone(),
-            ));
+            )));
             reflexes.start().map(|()| reflexes)
         };
         Ok(Self {
-            outbound: start()?,
-            inbound: start()?,
+            outbound: start(Reflexes::at_caller)?,
+            inbound: start(std::convert::identity)?,
+            repeated: start(Reflexes::at_callee)?,
+            has_synced: AtomicBool::new(false),
             who: who.clone(),
             at_nucleus: RwLock::default(),
             installer: ReflexInstaller::default(),
@@ -61,18 +67,22 @@ impl Rules {
 
     /// Finds a nucleus-only reflex whose filters match `to` and this caller.
     pub fn at_nucleus(&self, to: Option<&str>, caller: &Principal) -> Option<String> {
-        let sees = |item: &ReflexItem| {
-            item.to.as_deref() == to
-                && item
-                    .from
-                    .as_ref()
-                    .is_none_or(|from| from == caller.entity())
-        };
-        self.at_nucleus
-            .read()
-            .iter()
-            .find(|(_, item)| sees(item))
-            .map(|(name, _)| name.clone())
+        let rules = self.at_nucleus.read();
+        let name = rules.relaying(to, caller.entity(), Instant::now);
+        name.map(str::to_owned)
+    }
+
+    /// Finds a nucleus-only reflex that sees this caller's calls to the sidecar's agent.
+    pub fn refusing_direct_calls(&self, caller: &Principal) -> Option<String> {
+        let rules = self.at_nucleus.read();
+        let refusing = |to| rules.refusing(to, caller.entity(), Instant::now);
+        let name = refusing(Some(self.who.agent_name())).or_else(|| refusing(None));
+        name.map(str::to_owned)
+    }
+
+    /// Whether a reflex that direct calls must pass failed to load, for example on another processor.
+    pub fn lacks_inbound_rules(&self) -> bool {
+        self.at_nucleus.read().has_unloadable()
     }
 
     pub(super) fn apply(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
@@ -81,77 +91,115 @@ impl Rules {
                 .map(decode)
                 .transpose()
                 .with_context(|| format!("cannot read the reflex `{name}`"))?;
-            self.replace(name, item);
+            match item {
+                Some(item) => self.replace(name, item),
+                None => self.remove(name),
+            }
         }
+        self.at_nucleus.write().expire(Instant::now());
+        self.has_synced.store(true, Ordering::Relaxed);
         if let Some(limits) = changes.json::<Vec<LimitSpec>>(items::LIMITS)? {
-            let own = limits.into_iter().filter(|limit| {
-                limit
-                    .caller
-                    .as_ref()
-                    .is_none_or(|caller| caller == self.who.entity())
-            });
-            let limits = own.collect::<Vec<_>>();
             debug!(count = limits.len(), "installing the rate limits");
+            let own = |limits: &[LimitSpec]| {
+                let mut own = limits.to_vec();
+                own.retain(|limit| self.is_caller(limit.caller.as_deref()));
+                own
+            };
             let mut before = self.limits.lock();
-            self.outbound.adopt_limits(&before, &limits);
+            self.outbound.adopt_limits(&own(&before), &own(&limits));
+            self.repeated.adopt_limits(&before, &limits);
             *before = limits;
         }
         Ok(())
     }
 
+    fn is_caller(&self, name: Option<&str>) -> bool {
+        name.is_none_or(|name| name == self.who.entity())
+    }
+
+    fn remove(&self, name: &str) {
+        debug!(reflex = name, "removing a reflex");
+        self.at_nucleus.write().remove(name, Instant::now());
+        for reflexes in [&self.outbound, &self.inbound, &self.repeated] {
+            reflexes.withdraw(name);
+        }
+    }
+
     /// Replaces a reflex. The new version is active before the old one is removed.
-    fn replace(&self, name: &str, item: Option<(ReflexItem, Owner)>) {
-        let (mut item, owner) = item.unzip();
-        let mut host = item.as_ref().and_then(|item| match (&item.to, &item.from) {
-            (Some(to), _) => (to == self.who.agent_name()).then_some(&self.inbound),
-            (None, from) => from
-                .as_ref()
-                .is_none_or(|from| from == self.who.entity())
-                .then_some(&self.outbound),
+    fn replace(&self, name: &str, published: Published) {
+        let Published {
+            item: ReflexItem { to, from, code },
+            owner,
+            is_repeated,
+        } = published;
+        let is_outbound = to.is_none() && self.is_caller(from.as_deref());
+        let is_inbound = to.as_deref() == Some(self.who.agent_name());
+        let hosts = [
+            (&self.outbound, is_outbound),
+            (&self.inbound, is_inbound),
+            (&self.repeated, is_repeated),
+        ];
+        let checked_callers = self.inbound.owner(name).or(self.repeated.owner(name));
+        let runs_here = code.as_ref().is_some_and(|code| {
+            let mut wanted = hosts.iter().filter(|(_, is_wanted)| *is_wanted);
+            let deployed = wanted
+                .try_for_each(|(reflexes, _)| self.installer.deploy(reflexes, code, owner.clone()));
+            let log = |error: &anyhow::Error| {
+                let error = format!("{error:#}");
+                tracing::error!(reflex = name, error, "cannot run a reflex here");
+            };
+            deployed.inspect_err(log).is_ok()
         });
-        let code = item.as_mut().and_then(|item| item.code.take());
-        let mut runs_in_sidecars = code.is_some();
-        if let (Some(reflexes), Some(code), Some(owner)) = (host, &code, owner)
-            && let Err(error) = self.installer.deploy(reflexes, code, owner)
-        {
-            tracing::error!(
+        let now = Instant::now();
+        if runs_here {
+            debug!(
                 reflex = name,
-                error = format!("{error:#}"),
-                "cannot run a reflex here"
+                is_outbound, is_inbound, is_repeated, "installed a reflex"
             );
-            runs_in_sidecars = false;
+            self.at_nucleus.write().remove(name, now);
+        } else {
+            debug!(reflex = name, "a reflex runs only in the nucleus");
+            // A reflex that was in force here must not lapse, even briefly.
+            let is_new = self.has_synced.load(Ordering::Relaxed) && checked_callers.is_none();
+            let refuses_from = if is_new { now + SYNC_SKEW } else { now };
+            let refuses = code.is_none() || is_inbound || is_repeated;
+            let rule = NucleusRule {
+                to,
+                from,
+                refuses_from: refuses.then_some(refuses_from),
+                is_unloadable: refuses && code.is_some(),
+                removed_at: None,
+            };
+            self.at_nucleus.write().insert(name, rule);
         }
-        match (&item, host) {
-            (None, _) => debug!(reflex = name, "removing a reflex"),
-            (Some(_), _) if !runs_in_sidecars => {
-                debug!(reflex = name, "a reflex runs only in the nucleus")
-            }
-            (Some(item), Some(_)) => debug!(
-                reflex = name,
-                is_inbound = item.to.is_some(),
-                "installed a reflex"
-            ),
-            (Some(_), None) => debug!(reflex = name, "skipping a reflex for other agents"),
-        }
-        match item.filter(|_| !runs_in_sidecars) {
-            Some(item) => {
-                host = None;
-                self.at_nucleus.write().insert(name.to_owned(), item)
-            }
-            None => self.at_nucleus.write().remove(name),
-        };
-        for reflexes in [&self.outbound, &self.inbound] {
-            if !host.is_some_and(|host| Arc::ptr_eq(host, reflexes)) {
+        for (reflexes, is_wanted) in hosts {
+            if !(is_wanted && runs_here) {
                 reflexes.withdraw(name);
             }
         }
     }
 }
 
-/// An older nucleus sends no owner. Its reflexes all need a policy, and run in name order.
-fn decode(bytes: &[u8]) -> postcard::Result<(ReflexItem, Owner)> {
-    match postcard::take_from_bytes(bytes)? {
-        (item, []) => Ok((item, Owner::MeshNamespace)),
-        (item, owner) => Ok((item, postcard::from_bytes(owner)?)),
-    }
+/// A reflex as the nucleus publishes it.
+struct Published {
+    item: ReflexItem,
+    owner: Owner,
+    /// Whether the callee's sidecar runs it too.
+    is_repeated: bool,
+}
+
+/// An older nucleus sends no owner. Its reflexes all need a policy, and run in name order. One that
+/// has not checked which reflexes can run twice sends no flag, and they run only at the caller.
+fn decode(bytes: &[u8]) -> postcard::Result<Published> {
+    let (item, rest) = postcard::take_from_bytes(bytes)?;
+    let (owner, rest) = match rest {
+        [] => (Owner::MeshNamespace, rest),
+        rest => postcard::take_from_bytes(rest)?,
+    };
+    let is_repeated = !rest.is_empty() && postcard::from_bytes(rest)?;
+    Ok(Published {
+        item,
+        owner,
+        is_repeated,
+    })
 }

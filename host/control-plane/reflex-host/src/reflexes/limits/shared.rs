@@ -1,7 +1,7 @@
 //! Shares rate limits between the nucleus and sidecars.
 
 use super::permits::PermitGrant;
-use super::{Allowance, Limit, Limits, Origin, Scope, bucket, key};
+use super::{Allowance, Limit, Limits, Origin, Place, Scope, bucket, key};
 use kgents_engine::reflexes::LimitTarget;
 use kgents_ports::resilience::RateLimiter;
 use serde::{Deserialize, Serialize};
@@ -82,15 +82,23 @@ impl Limits {
     /// Creates the limits of a sidecar, which get their permits from the nucleus.
     pub fn leased() -> Self {
         Self {
-            is_leased: true,
+            place: Place::Leased,
             is_counting: true.into(),
             ..Self::default()
         }
     }
 
+    /// Creates the limits with which a callee's sidecar bounds callers that take no permits.
+    pub fn repeated() -> Self {
+        Self {
+            place: Place::Repeated,
+            ..Self::default()
+        }
+    }
+
     /// Whether these are a sidecar's limits.
-    pub const fn is_leased(&self) -> bool {
-        self.is_leased
+    pub fn is_in_sidecar(&self) -> bool {
+        self.place != Place::Nucleus
     }
 
     /// Returns the active limits, in a stable order.
