@@ -3,6 +3,7 @@
 
 mod builtin;
 mod conversations;
+mod feedback_privacy;
 mod lookup;
 mod overlap;
 mod restarts;

@@ -67,7 +67,8 @@ pub enum RouterCommand {
     /// ID is the decision ID printed by `kgents route`, or the `kgents-event` header of any
     /// response. The router learns from feedback immediately, for all callers. Feedback is
     /// stored with the question text and its author until you undo it, which restores your
-    /// previous feedback on the same question. Without arguments, lists all active feedback.
+    /// previous feedback on the same question. Without arguments, lists your feedback, or with
+    /// the permission `audit` everyone's.
     ///
     /// The mesh remembers the questions of the latest 4,096 decisions, each available only to
     /// the caller who asked. For other decisions, pass --text and --agent in place of the ID.
@@ -98,7 +99,8 @@ pub enum RouterCommand {
     /// Erase a caller's question text from the routing history and from feedback
     ///
     /// Destroys the key that encrypts the history's text, and deletes the caller's feedback.
-    /// An email address stands for its user under every identity provider, in any case.
+    /// An email address stands for its user under every identity provider, in any case, and for
+    /// each login that has had it.
     #[command(
         after_help = "Examples:\n  kgents router forget ada@example.com\n  kgents router forget /agents/planner"
     )]

@@ -47,7 +47,8 @@ pub struct FeedbackEntry {
     /// ID of the skill that should handle the request, if given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skill: Option<String>,
-    /// The request text.
+    /// The request text. Deleting another caller's feedback without `audit` returns an empty
+    /// `text`, `who` and `decision`.
     pub text: String,
 }
 
@@ -56,9 +57,29 @@ pub struct FeedbackEntry {
 pub struct FeedbackList {
     /// Oldest first.
     pub feedback: Vec<FeedbackEntry>,
+    /// Whether other callers' feedback is left out, because the caller lacks `audit`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub withheld: bool,
 }
 
 impl FeedbackEntry {
+    /// Whether the caller with this SPIFFE ID wrote it. Anonymous callers cannot be told apart, so
+    /// none of them did.
+    pub fn is_by(&self, caller: &str) -> bool {
+        !caller.is_empty() && self.who == caller
+    }
+
+    /// Empties the question, the author and the decision, for a caller who may not read them.
+    #[must_use]
+    pub fn redacted(self) -> Self {
+        Self {
+            decision: String::new(),
+            who: String::new(),
+            text: String::new(),
+            ..self
+        }
+    }
+
     /// Returns the right agent for the request, if the feedback names one.
     pub fn correct_agent(&self) -> Option<&str> {
         match self.verdict {

@@ -1,6 +1,6 @@
 //! Gives, lists and deletes routing feedback. The dispatcher has checked `teach`, and deleting
-//! another caller's feedback needs `overrule`. Agents that the caller may not see are never
-//! revealed.
+//! another caller's feedback needs `overrule`. Only `audit` shows another caller's question or
+//! name. Agents that the caller may not see are never revealed.
 
 use super::Admin;
 use kgents_directory::successor;
@@ -79,7 +79,19 @@ impl Admin {
         let mut feedback = self.services.trainer.feedback();
         let mut visible = self.visible_feedback(principal, &feedback)?.into_iter();
         feedback.retain(|_| visible.next().unwrap_or(false));
-        Ok(Payload::of(&FeedbackList { feedback }))
+        let count = feedback.len();
+        if !self.may_read_others(principal)? {
+            feedback.retain(|entry| entry.is_by(principal.svid()));
+        }
+        let withheld = feedback.len() < count;
+        tracing::debug!(listed = feedback.len(), withheld, "listing feedback");
+        Ok(Payload::of(&FeedbackList { feedback, withheld }))
+    }
+
+    fn may_read_others(&self, principal: &Principal) -> Result<bool, Failure> {
+        let request = PolicyRequest::new(Action::Audit, Resource::Mesh);
+        let decisions = self.evaluate_all(principal, &[request])?;
+        Ok(decisions.first().is_some_and(|decision| decision.allowed))
     }
 
     pub(super) async fn undo_feedback(
@@ -100,6 +112,8 @@ impl Admin {
             let policy_request = PolicyRequest::new(Action::Overrule, Resource::Mesh);
             self.authorize(interaction, principal, policy_request, "other callers")?;
         }
+        let is_readable = matching.iter().all(|entry| entry.is_by(principal.svid()))
+            || self.may_read_others(principal)?;
         self.intend(interaction).await?;
         // Nothing was authorized for an unknown ID, so do not pass it on.
         if matching.is_empty() {
@@ -107,7 +121,10 @@ impl Admin {
         }
         let trainer = Arc::clone(&self.services.trainer);
         let id = id.to_owned();
-        let removed = blocking(move || trainer.undo(&id)).await?;
+        let mut removed = blocking(move || trainer.undo(&id)).await?;
+        if !is_readable {
+            removed = removed.redacted();
+        }
         Ok(Payload::of(&removed))
     }
 

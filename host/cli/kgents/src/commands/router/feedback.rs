@@ -14,6 +14,13 @@ use crate::output::{Style, ago, safe, table};
 /// Stands for the decision of feedback that is given by its text. No event has this name.
 const NO_DECISION: &str = "none";
 
+pub(super) const WITHHELD: &str = "only a caller with `audit` gets the feedback of others";
+
+/// Whether the mesh has left other callers' feedback out of a listing.
+pub(super) fn is_withheld(listing: &Value) -> bool {
+    listing.get("withheld") == Some(&Value::Bool(true))
+}
+
 pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
     let Some(id) = args
@@ -27,6 +34,9 @@ pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure
         context.output.show(&listing, |style| {
             list_text(&listing, now_ms, columns, style)
         });
+        if is_withheld(&listing) {
+            context.output.note(&format!("note: {WITHHELD}"));
+        }
         return Ok(Exit::Done);
     };
     if args.undo {
@@ -75,14 +85,17 @@ fn text(feedback: &Value, name: &str) -> String {
 
 /// Describes one piece of feedback as a sentence.
 fn sentence(feedback: &Value) -> String {
-    let question = text(feedback, "text");
+    let question = match text(feedback, "text").as_str() {
+        "" => "another caller's question".to_owned(),
+        question => format!("\"{question}\""),
+    };
     let agent = text(feedback, "agent");
     let should_be = text(feedback, "shouldBe");
     match (text(feedback, "verdict").as_str(), &*agent, &*should_be) {
-        ("right", agent, _) => format!("\"{question}\" is for {agent}"),
-        (_, "", should_be) => format!("\"{question}\" is for {should_be}"),
-        (_, agent, "") => format!("\"{question}\" is not for {agent}"),
-        (_, agent, should_be) => format!("\"{question}\" is for {should_be}, not for {agent}"),
+        ("right", agent, _) => format!("{question} is for {agent}"),
+        (_, "", should_be) => format!("{question} is for {should_be}"),
+        (_, agent, "") => format!("{question} is not for {agent}"),
+        (_, agent, should_be) => format!("{question} is for {should_be}, not for {agent}"),
     }
 }
 

@@ -256,6 +256,10 @@ async fn training_input(mesh: &client::Mesh, context: &Context) -> TrainingInput
     let listed = listed
         .map_err(|error| error_chain(&error))
         .and_then(|mut listed| {
+            if feedback::is_withheld(&listed) {
+                let note = format!("continuing with your own feedback: {}", feedback::WITHHELD);
+                context.output.note(&note);
+            }
             let all = listed.get_mut("feedback").map(Value::take);
             serde_json::from_value(all.unwrap_or_default()).map_err(|error| error.to_string())
         });
