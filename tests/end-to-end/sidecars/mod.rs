@@ -1,5 +1,6 @@
 //! Sidecars as processes, around a real nucleus.
 
+mod attribution;
 mod budgets;
 mod calls;
 mod clocks;
@@ -8,12 +9,17 @@ pub mod identity;
 mod injection;
 mod isolation;
 mod leases;
+mod liar;
 mod lifecycle;
+mod masking;
 pub mod mcp_sessions;
+mod mixed_releases;
 mod outages;
 pub mod pod;
+mod removed_agents;
 mod restores;
 mod revocation;
+mod rules;
 mod spire;
 mod streams;
 mod trust_domain;

@@ -85,6 +85,12 @@ impl AgentAuditEvent {
             (&self.spec.agent.name, &self.spec.agent.svid)
         }
     }
+
+    /// See [`Chain::unverified_origin`].
+    #[must_use]
+    pub fn unverified_origin(&self) -> Option<&str> {
+        self.metadata.chain.as_ref()?.unverified_origin.as_deref()
+    }
 }
 
 /// The event's name and origin.
@@ -148,6 +154,14 @@ pub struct Chain {
     /// `UNPROVEN`. The call then begins a request of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invalid: Option<String>,
+    /// The SPIFFE ID of an original caller that a sidecar has named without proof. The call counts as
+    /// its agent's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unverified_origin: Option<String>,
+    /// A sidecar's proof of the callers. The nucleus verifies and removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub seal: Option<SmolStr>,
 }
 
 /// What happened.

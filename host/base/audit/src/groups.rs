@@ -23,7 +23,8 @@ const LONG_BYTES_MAX: usize = 64 * 1024;
 const REMEMBERED_MAX: usize = 16_384;
 
 /// The digest of a list that is too long to be in every event: 32 hex digits of its SHA-256.
-fn digest(groups: &[String]) -> Option<String> {
+#[must_use]
+pub fn digest(groups: &[String]) -> Option<String> {
     (bytes(groups) > SHORT_BYTES_MAX).then(|| {
         let mut context = Context::new(&SHA256);
         for group in groups {

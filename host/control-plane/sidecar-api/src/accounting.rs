@@ -57,6 +57,8 @@ impl Sidecars {
             let answer = journal
                 .renew_lease(&id, (&principal, report), limits, event)
                 .await?;
+            // Before the tokens that were given back can pay for other calls.
+            self.charge_unreported(Some(&principal));
             let now_ms = self.services.clock.now_ms();
             Ok(journal.ledger(|ledger| {
                 let account = ledger.payer(&principal);
@@ -177,8 +179,10 @@ impl Sidecars {
                     },
                     now_ms: exchange.clock.now_ms(),
                     claim_tokens_max: exchange.limits.claim_tokens_max,
+                    chain_age_ms_max: exchange.delegation.settings.age_ms_max,
                 };
                 let without_receipts = sidecars.members.lock().without_receipts();
+                let mut served = sidecars.served_calls(&principal, &records, &without_receipts);
                 let mut facts = Facts {
                     sidecars: &sidecars,
                     sender: &sender,
@@ -186,13 +190,16 @@ impl Sidecars {
                     quota: &sidecars.quotas.of(&principal),
                     called: &mut view.called,
                     without_receipts,
+                    open_calls: None,
                     failure: None,
                 };
                 let admitted = sender.admit(records, &mut facts);
-                facts.failure.map_or(Ok(admitted), Err)
+                served.retain(|call| call.is_among(&admitted));
+                facts.failure.map_or(Ok((admitted, served)), Err)
             });
-            let records = records.await?;
+            let (records, served) = records.await?;
             let shipped = self.services.journal.ingest(&id, from, records).await?;
+            self.count_served(&served, shipped);
             Ok(match batch.continuity {
                 Some(_) => self.position(&id),
                 None => json(&Acknowledgement::Count(shipped)),

@@ -5,8 +5,9 @@
 //! - `workload_bundle`: the CAs of a Workload API, such as SPIRE's.
 //! - `joins`, `members`: the known sidecars. `detour`: calls to them.
 //! - `publish`: snapshots of replicated state. `view`, `audience`, `model`: each identity's subset.
+//! - `revocation`: ends the identity of a removed agent.
 //! - `routes`, `relayed`, `accounting`, `owners`: request handlers. `quota`: their limits.
-//! - `shipped`, `evidence`: audit record checks.
+//! - `shipped`, `origin`, `evidence`: audit record checks. `credit`, `served`: the callers' budgets at their callees.
 //!
 //! Invariant: any pod can get an identity, so a request is trusted only for that identity's own data.
 //!
@@ -21,6 +22,7 @@ mod accounting;
 mod audience;
 mod certificates;
 mod continuity;
+mod credit;
 mod detour;
 mod endpoint;
 mod evidence;
@@ -29,6 +31,7 @@ pub mod keys;
 mod lock;
 mod members;
 mod model;
+mod origin;
 mod owners;
 mod pairs;
 mod pem_files;
@@ -36,7 +39,9 @@ mod pod_readiness;
 mod publish;
 mod quota;
 mod relayed;
+mod revocation;
 mod routes;
+mod served;
 mod services;
 mod settings;
 mod shipped;

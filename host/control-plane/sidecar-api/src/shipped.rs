@@ -2,12 +2,14 @@
 //!
 //! - A record must describe a call that the sidecar's agent made or served.
 //! - Any other caller is marked as unverified, unless the record has that caller's receipt.
+//! - An original caller needs a proof too; see `origin`.
 //! - Rejected records are replaced by a rejection event, so they do not block the sidecar's queue.
 
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Outcome, Record};
+use kgents_peer::chain::seal::{Claim, Verified};
 use kgents_peer::messages::{CancelledCalls, StartedTasks, fingerprint};
-use kgents_peer::receipt;
+use kgents_peer::{identity, receipt};
 use kgents_ports::delegation::ChainEffects;
 use kgents_ports::principal::Principal;
 use kgents_records::journal::Shipped;
@@ -19,9 +21,11 @@ use kgents_types::validate::ID_BYTES_MAX;
 /// The maximum clock skew of a record. A sidecar that is further ahead could not use its SVID.
 const AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// The maximum length of a SPIFFE ID; other names are shorter. Source: SPIFFE-ID, section 2.3.
-const NAME_BYTES_MAX: usize = 2048;
+pub(crate) const NAME_BYTES_MAX: usize = 2048;
 /// The most calls of one cancelled task. Their names fit in the room that a record leaves.
 const CANCELLED_MAX: usize = 256;
+/// Replaces the target of a call that the sidecar's agent is not known to have been allowed.
+const UNVERIFIED_TARGET: &str = "(unverified)";
 /// Leaves room for what the journal adds.
 const RECORD_BYTES_MAX: usize = kgents_audit::record::RECORD_BYTES_MAX - 64 * 1024;
 
@@ -48,6 +52,8 @@ pub(crate) struct Sender<'a> {
     pub agent: SidecarRelation,
     pub now_ms: u64,
     pub claim_tokens_max: u64,
+    /// `delegation.max_age`.
+    pub chain_age_ms_max: u64,
 }
 
 /// How a sidecar's identity relates to the registered agent of the same name.
@@ -65,8 +71,22 @@ pub(crate) trait Evidence {
     fn denial(&mut self, target: &str, is_invoke: bool, data_class: Option<&str>)
     -> Option<String>;
 
-    /// Whether `caller_event` proves that `svid` was the caller in the record at `index`.
-    fn proves_caller(&mut self, svid: &str, caller_event: Option<&str>, index: u64) -> bool;
+    /// Whether the policies allow the sidecar's agent this call on behalf of earlier callers.
+    fn allows(&mut self, acting: &Principal, event: &AgentAuditEvent, is_invoke: bool) -> bool;
+
+    /// Whether the receipt in the event at `index` proves its caller.
+    fn proves_caller(&mut self, event: &AgentAuditEvent, index: u64) -> bool;
+
+    fn verify_seal(&self, claim: &Claim<'_>, seal: &str) -> Option<Verified>;
+
+    /// The latest time at which the nucleus knows that the claim's holder was serving `request`.
+    fn last_open_ms(&mut self, claim: &Claim<'_>, request: &str) -> Option<u64>;
+
+    /// Whether the nucleus is known to have given this name to an event of its own.
+    fn is_name_taken(&self, event: &str) -> bool;
+
+    /// The cluster of a registered agent, if that is another one.
+    fn remote_cluster(&self, target: &str) -> Option<String>;
 
     fn has_room(&mut self, record: &Record) -> bool;
 
@@ -162,19 +182,29 @@ impl Sender<'_> {
         let is_inbound =
             self.agent != SidecarRelation::Foreign && target == self.principal.agent_name();
         let is_outbound = svid == self.principal.svid();
+        // Only agents can connect to a sidecar.
+        let home = self.principal.trust_domain();
+        let is_peer = is_outbound || svid.is_empty() || identity::principal(svid, home).is_some();
+        if evidence.is_name_taken(record.event()) {
+            return Err(Rejection::OfOthers);
+        }
         let owners = match record {
-            Record::Intent(_) if !is_inbound && !is_outbound => return Err(Rejection::OfOthers),
+            Record::Intent(_) if !(is_outbound || (is_inbound && is_peer)) => {
+                return Err(Rejection::OfOthers);
+            }
             Record::Intent(intent) => {
                 // Evaluated now, since the policies may change before a stream ends.
                 evidence.denial(&intent.target, intent.action == ActionType::Invoke, None);
                 StartedTasks::new()
             }
             Record::Outcome(Outcome { event, carried }) => {
-                self.stamp(event)?;
-                if is_inbound {
+                self.stamp(event, evidence)?;
+                if !is_inbound {
+                    self.check_outbound(event, evidence)?;
+                } else if is_peer {
                     self.check_inbound(event, index, evidence);
                 } else {
-                    self.check_outbound(event, evidence)?;
+                    self.take_over(event, evidence);
                 }
                 let carried = carried
                     .take()
@@ -197,7 +227,11 @@ impl Sender<'_> {
     }
 
     /// Overwrites the fields that the nucleus knows, and rejects fields that only the nucleus may set.
-    fn stamp(&self, event: &mut AgentAuditEvent) -> Result<(), Rejection> {
+    fn stamp(
+        &self,
+        event: &mut AgentAuditEvent,
+        evidence: &impl Evidence,
+    ) -> Result<(), Rejection> {
         let metadata = &mut event.metadata;
         let spec = &mut event.spec;
         if spec.agent.name != recorded_name(&spec.agent.svid)
@@ -214,6 +248,11 @@ impl Sender<'_> {
         metadata.caller_unverified = false;
         spec.agent.cluster = self.cluster.into();
         let usage = &mut spec.processing;
+        if usage.to_cluster.is_some() {
+            usage.to_cluster = evidence.remote_cluster(&spec.action.target);
+        }
+        // Only a model call has several destinations, and the nucleus records those.
+        usage.earlier_regions.clear();
         if usage.tokens > Some(self.claim_tokens_max) {
             usage.claimed_tokens = usage.tokens.replace(self.claim_tokens_max);
         }
@@ -221,14 +260,24 @@ impl Sender<'_> {
     }
 
     fn check_inbound(&self, event: &mut AgentAuditEvent, index: u64, evidence: &mut impl Evidence) {
-        let metadata = &mut event.metadata;
         let svid = &event.spec.agent.svid;
-        metadata.caller_unverified = !svid.is_empty()
+        event.metadata.caller_unverified = !svid.is_empty()
             && svid != self.principal.svid()
-            && !evidence.proves_caller(svid, metadata.caller_event.as_deref(), index);
-        if let Some(text) = &mut metadata.caller_event {
+            && !evidence.proves_caller(event, index);
+        if let Some(text) = &mut event.metadata.caller_event {
             text.truncate(receipt::event(text).len());
         }
+        self.check_callers(event, evidence);
+    }
+
+    /// Counts an event under the sidecar's agent, because its caller cannot have reached a sidecar.
+    fn take_over(&self, event: &mut AgentAuditEvent, evidence: &mut impl Evidence) {
+        let agent = &mut event.spec.agent;
+        let claimed = std::mem::replace(&mut agent.svid, self.principal.shared_svid());
+        agent.name = self.principal.name().into();
+        event.metadata.caller_event = None;
+        self.check_callers(event, evidence);
+        self.mark_unverified(event, &claimed);
     }
 
     fn check_outbound(
@@ -248,27 +297,62 @@ impl Sender<'_> {
         if spec.agent.svid != self.principal.svid() {
             return Err(Rejection::OfOthers);
         }
-        // A permit may depend on the chain, which the record does not prove. The next process has
-        // decided with the proof, and recorded the call too.
-        let chain = event.metadata.chain.as_ref();
-        let is_delegated = chain.is_some_and(|chain| chain.on_behalf_of.is_some());
-        if spec.decision.policy == "nucleus" && !spec.processing.sent && chain.is_some() {
+        // Only a callee's event has a caller's event.
+        event.metadata.caller_event = None;
+        self.check_callers(event, evidence);
+        self.check_target(event, is_refusal, evidence)
+    }
+
+    /// Keeps a call out of the figures of an agent that its caller may not use.
+    fn check_target(
+        &self,
+        event: &mut AgentAuditEvent,
+        is_refusal: bool,
+        evidence: &mut impl Evidence,
+    ) -> Result<(), Rejection> {
+        let spec = &event.spec;
+        let decision = &spec.decision;
+        let is_unknown =
+            is_refusal && decision.reason == Some(Reason::from(FailureKind::UnknownAgent));
+        let is_denial = is_refusal && decision.outcome == DecisionOutcome::Denied;
+        let is_invoke = spec.action.kind == ActionType::Invoke && !is_denial && !is_unknown;
+        let class = spec.processing.data_class.as_deref();
+        let Some(policy) = evidence.denial(&spec.action.target, is_invoke, class) else {
+            return Ok(());
+        };
+        let chain = event.metadata.chain.as_deref();
+        let is_relayed = chain.is_some() && decision.policy == "nucleus" && !spec.processing.sent;
+        if is_unknown && !is_relayed {
+            // The sidecar cannot tell a hidden agent from a missing one.
+            let decision = &mut event.spec.decision;
+            decision.outcome = DecisionOutcome::Denied;
+            decision.policy = policy.as_str().into();
+            decision.cause.get_or_insert_default().action = Some("list".to_owned());
+        }
+        if is_denial || is_unknown {
             return Ok(());
         }
-        let is_invoke = spec.action.kind == ActionType::Invoke && !is_refusal && !is_delegated;
-        let class = spec.processing.data_class.as_deref();
-        match evidence.denial(&spec.action.target, is_invoke, class) {
-            Some(_) if !is_refusal => return Err(Rejection::Forbidden),
-            // The sidecar cannot tell a hidden agent from a missing one.
-            Some(policy)
-                if spec.decision.reason == Some(Reason::from(FailureKind::UnknownAgent)) =>
-            {
-                spec.decision.outcome = DecisionOutcome::Denied;
-                spec.decision.policy = policy.into();
-                spec.decision.cause.get_or_insert_default().action = Some("list".to_owned());
+        let acting = chain.and_then(|chain| self.acting_in(chain));
+        if let Some(acting) = &acting {
+            // The event has only the digest of a long list of groups.
+            let has_groups = chain.is_some_and(|chain| chain.origin_groups_digest.is_none());
+            if evidence.allows(acting, event, is_invoke && has_groups) {
+                return Ok(());
             }
-            _ => {}
+        } else if !is_refusal && !is_relayed && event.unverified_origin().is_none() {
+            return Err(Rejection::Forbidden);
         }
+        // A permit may depend on a chain that the record does not prove. If the call was made, the
+        // next process has recorded it with its target.
+        tracing::debug!(
+            sidecar = self.id,
+            event = %event.metadata.name,
+            policy,
+            "a sidecar's record does not prove that its call was allowed"
+        );
+        let action = &mut event.spec.action;
+        let target = std::mem::replace(&mut action.target, UNVERIFIED_TARGET.into());
+        action.operation = Some(format!("reported as a call to {target}"));
         Ok(())
     }
 }

@@ -5,7 +5,9 @@
 //! chain that was sent to it, and cannot add, drop or change a caller.
 //!
 //! Statements name no event, so a signature and its verification are reused for a minute in one
-//! conversation.
+//! conversation. A [`seal`] ties the callers to one request, for the sidecar's audit records.
+
+pub mod seal;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,6 +62,9 @@ pub struct SentHop {
     /// As in [`Hop`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_references: bool,
+    /// The receiver's [`seal`]. Only the nucleus can verify it, once it is in a record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seal: Option<String>,
     /// The [`Link`]s, oldest first. A [`Payload`] would be parsed again each time that it is sent.
     proof: Vec<Box<RawValue>>,
 }
@@ -118,6 +123,7 @@ impl SentHop {
             cluster_tickets: hop.cluster_tickets.clone(),
             ancestors: hop.ancestors.clone(),
             has_own_references: hop.has_own_references,
+            seal: None,
             proof: Vec::new(),
         }
     }
@@ -137,6 +143,7 @@ impl SentHop {
         if !is_bounded || !are_names {
             return Err(Invalid::Unproven);
         }
+        let seal = self.seal.filter(|seal| seal.len() <= seal::BYTES_MAX);
         Ok(Hop {
             request: self.request.into(),
             parent: self.parent,
@@ -146,6 +153,7 @@ impl SentHop {
             cluster_tickets: self.cluster_tickets,
             ancestors: self.ancestors,
             has_own_references: self.has_own_references,
+            seal: seal.map(Into::into),
             proof: self.proof.into_iter().map(payload_of).collect(),
             ..Hop::default()
         })
@@ -163,7 +171,7 @@ impl Prover {
 
     /// Adds this process's statement that it calls `callee`. `None` if its key cannot sign.
     pub fn prove(&self, hop: &Hop, callee: &str, now_ms: u64) -> Option<SentHop> {
-        let is_nucleus = self.is_nucleus(&self.credentials.certificate.id);
+        let is_nucleus = self.is_of_nucleus();
         let earlier = if is_nucleus { &[][..] } else { &hop.proof };
         let previous = earlier.last().map(|link| digest_of(link.as_bytes()));
         let mut key = Vec::with_capacity(KEY_BYTES_MAX);
@@ -253,6 +261,10 @@ impl Prover {
         now_ms: u64,
     ) -> Result<Hop, Invalid> {
         let mut hop = sent.into_hop()?;
+        // The nucleus makes a new seal for each delivery, and its own records need none.
+        if self.is_of_nucleus() {
+            hop.seal = None;
+        }
         let mut last: Option<Arc<Verified>> = None;
         for link in &hop.proof {
             let link = self.verified(link).ok_or(Invalid::Unproven)?;
@@ -324,6 +336,11 @@ impl Prover {
             self.verified.insert(key, Arc::clone(&verified));
         }
         Some(verified)
+    }
+
+    /// Whether this process is the nucleus, or one of its replicas.
+    pub(crate) fn is_of_nucleus(&self) -> bool {
+        self.is_nucleus(&self.credentials.certificate.id)
     }
 
     fn is_nucleus(&self, id: &str) -> bool {

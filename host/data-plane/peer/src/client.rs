@@ -1,6 +1,8 @@
 //! Sends requests to other processes of the mesh, with the current SVID.
 
+use crate::chain::seal::{self, Deliveries};
 use crate::chain::{Prover, SentHop};
+use crate::receipt::ReceiptKey;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -15,7 +17,7 @@ use kgents_upstream::dial::{MtlsClient, MtlsError, MtlsResponse};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 /// The largest response: a snapshot with the largest model and many cards.
@@ -66,6 +68,9 @@ impl Endpoint {
 pub struct Peers {
     current: ArcSwapOption<Pools>,
     pub(crate) balancer: Balancer,
+    seal_key: ArcSwapOption<ReceiptKey>,
+    /// Empty in a sidecar.
+    deliveries: OnceLock<Deliveries>,
     revoked: Arc<ArcSwap<Revocations>>,
     /// By peer identity. Dropping a sender ends the calls in flight to that peer.
     in_flight: RwLock<HashMap<String, watch::Sender<()>>>,
@@ -95,14 +100,33 @@ impl Peers {
             .map(|pools| Arc::clone(&pools.credentials))
     }
 
+    /// Seals each chain from now on, with the key that the nucleus derives for this identity.
+    pub fn set_seal_key(&self, key: &[u8]) {
+        self.seal_key.store(Some(Arc::new(ReceiptKey::new(key))));
+    }
+
+    /// The latest calls that this nucleus has sealed.
+    pub fn deliveries(&self) -> &Deliveries {
+        self.deliveries.get_or_init(Deliveries::default)
+    }
+
     /// Proves `hop` to the process with the SPIFFE ID `callee`.
     ///
     /// # Errors
     /// `Unavailable` without an SVID that can sign.
     pub fn prove(&self, hop: &Hop, callee: &str) -> Result<SentHop, Failure> {
-        let pools = self.current.load();
-        let proven = pools.as_ref();
-        let proven = proven.and_then(|it| it.prover.prove(hop, callee, SystemClock.now_ms()));
+        let now_ms = SystemClock.now_ms();
+        let proven = self.current.load().as_ref().and_then(|pools| {
+            let mut sent = pools.prover.prove(hop, callee, now_ms)?;
+            if let Some(key) = self.seal_key.load().as_ref() {
+                sent.seal = if pools.prover.is_of_nucleus() {
+                    self.deliveries().seal(key, hop, callee, now_ms)
+                } else {
+                    seal::of_sidecar(key, hop, callee, now_ms)
+                };
+            }
+            Some(sent)
+        });
         let message = "cannot sign the chain of this call; see the log";
         proven.ok_or_else(|| Failure::new(FailureKind::Unavailable, message).undelivered())
     }

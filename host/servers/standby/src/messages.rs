@@ -291,4 +291,7 @@ pub struct Svid {
     pub bundle: Vec<Vec<u8>>,
     #[serde(default)]
     pub accepts_pod_ids: bool,
+    /// The key with which it seals a delivery's chain. Leaders of earlier releases send none.
+    #[serde(default)]
+    pub seal_key: Option<Vec<u8>>,
 }

@@ -149,6 +149,7 @@ impl Publisher {
                 key: svid.key.clone(),
                 bundle: svid.bundle.clone(),
                 accepts_pod_ids: svid.accepts_pod_ids,
+                seal_key: Some(sources.sidecars.seal_key()),
             };
             self.items.set(messages::SVID, Some(json(&item)));
             self.svid = Some(svid);

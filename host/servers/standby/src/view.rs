@@ -167,8 +167,12 @@ impl View {
                 key,
                 bundle,
                 accepts_pod_ids,
+                seal_key,
             }) = parse(value)?
             {
+                if let Some(key) = seal_key {
+                    transport.peers.set_seal_key(&key);
+                }
                 let credentials =
                     Credentials::new(chain, key, bundle)?.with_pod_ids(accepts_pod_ids);
                 transport.peers.install(Arc::new(credentials));

@@ -212,6 +212,16 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
     }
     let mut facts = Vec::new();
     facts.extend(spec.decision.reason.as_ref().map(ToString::to_string));
+    if event.metadata.caller_unverified {
+        facts.push("unverified caller".to_owned());
+    }
+    if let Some(origin) = event.unverified_origin() {
+        let name = kgents_types::caller::recorded_name(origin);
+        facts.push(format!(
+            "unverified claim to act for {}",
+            display_name(name)
+        ));
+    }
     if let Some(routing) = &spec.routing {
         facts.push(if routing.fallback {
             "fallback".to_owned()

@@ -39,10 +39,13 @@ function Search({ query }) {
 /** @param {Json} reflex */
 const reflexMatch = ({ name, mode, actions = [], categories = [] }) => `${name}${mode === "audit" ? " (audit)" : ""}: ${[...actions, ...categories].join(" ")}`;
 
+/** Marks a name that rests only on a sidecar's word. @param {Json} metadata */
+const unverified = ({ callerUnverified, chain }) => callerUnverified ? " (unverified)" : chain?.unverifiedOrigin === undefined ? "" : " (for an unverified caller)";
+
 /** @param {Json[]} events @param {boolean} withDetails */
 function list(events, withDetails) {
   const rows = [...events].reverse().map(({ spec, metadata }) => [
-    utc(spec.timestamp), displayName(spec.agent.name), spec.action.type, displayAccount(spec.action.target),
+    utc(spec.timestamp), displayName(spec.agent.name) + unverified(metadata), spec.action.type, displayAccount(spec.action.target),
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
     html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
     spec.decision.policy,

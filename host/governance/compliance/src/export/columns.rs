@@ -104,7 +104,7 @@ fn cost_micros(row: &Row<'_>) -> Option<i64> {
     inference.cost_micros?.try_into().ok()
 }
 
-/// The last column: the regions, with commas between them.
+/// The regions of a failover, with commas between them.
 fn earlier_regions(row: &Row<'_>) -> Option<ByteArray> {
     let regions = &row.event.spec.processing.earlier_regions;
     (!regions.is_empty()).then(|| regions.join(",").into_bytes().into())
@@ -144,6 +144,7 @@ pub(super) struct Table<W: Write> {
     texts: [Column<ByteArray>; TEXTS.len()],
     costs: Column<i64>,
     earlier_regions: Column<ByteArray>,
+    unverified_origins: Column<ByteArray>,
 }
 
 impl<W: Write + Send> Table<W> {
@@ -158,7 +159,8 @@ impl<W: Write + Send> Table<W> {
                 .map(|(name, _)| format!("optional binary {name} (STRING);"))
                 .concat();
         let schema = Arc::new(parse_message_type(&format!(
-            "message events {{ {fields} optional int64 cost_micros; optional binary earlier_regions (STRING); }}"
+            "message events {{ {fields} optional int64 cost_micros; optional binary earlier_regions (STRING); \
+             optional binary unverified_origin (STRING); }}"
         ))?);
         let properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
@@ -172,6 +174,7 @@ impl<W: Write + Send> Table<W> {
             texts: std::array::from_fn(|_| Column::default()),
             costs: Column::default(),
             earlier_regions: Column::default(),
+            unverified_origins: Column::default(),
         })
     }
 
@@ -190,6 +193,8 @@ impl<W: Write + Send> Table<W> {
             .for_each(|(column, (_, get))| column.push(get(row).map(Into::into)));
         self.costs.push(cost_micros(row));
         self.earlier_regions.push(earlier_regions(row));
+        self.unverified_origins
+            .push(row.event.unverified_origin().map(Into::into));
         self.rows += 1;
         if self.rows == GROUP_ROWS {
             self.flush()
@@ -218,6 +223,7 @@ impl<W: Write + Send> Table<W> {
             .try_for_each(|column| column.flush::<ByteArrayType>(&mut group))?;
         self.costs.flush::<Int64Type>(&mut group)?;
         self.earlier_regions.flush::<ByteArrayType>(&mut group)?;
+        self.unverified_origins.flush::<ByteArrayType>(&mut group)?;
         self.rows = 0;
         group.close().map(drop)
     }

@@ -67,6 +67,7 @@ pub(super) fn continue_task(
     }
     presented.is_follow_up = true;
     hop.request.clone_from(&earlier.hop.request);
+    hop.seal.clone_from(&earlier.hop.seal);
     hop.traceparent.clone_from(&earlier.hop.traceparent);
     hop.parent = Some(earlier.hop.request.to_string());
     hop.account = current.account.clone().or(hop.account.take());

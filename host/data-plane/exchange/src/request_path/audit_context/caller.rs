@@ -112,6 +112,8 @@ impl CallerFacts {
                 .presented
                 .invalid
                 .map(|invalid| invalid.code().to_owned()),
+            unverified_origin: None,
+            seal: delegated.and_then(|_| hop.seal.clone()),
         })
     }
 }

@@ -45,8 +45,9 @@ impl Admin {
 fn is_same_origin(event: &AgentAuditEvent, principal: &Principal) -> bool {
     let chain = event.metadata.chain.as_ref();
     let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
-    let pair = origin.zip(principal.chain());
-    pair.is_none_or(|(origin, current)| origin.svid == current.origin.svid())
+    let origin = origin.map(|origin| origin.svid.as_str());
+    let pair = origin.or(event.unverified_origin()).zip(principal.chain());
+    pair.is_none_or(|(origin, current)| origin == current.origin.svid())
 }
 
 /// Whether the caller was told this outcome. The trail tells a hidden agent from one that
