@@ -52,6 +52,10 @@ impl Calls {
     /// Classifies the next event of the log.
     pub fn pair(&mut self, event: &AgentAuditEvent) -> Pairing {
         let metadata = &event.metadata;
+        // A callee could otherwise put its event in the place of any call whose name it knows.
+        if metadata.caller_unverified {
+            return Pairing::First;
+        }
         let (call, side) = match (&metadata.caller_event, &metadata.recorded_by) {
             (None, None) => return Pairing::First,
             (None, Some(_)) => (metadata.name.clone(), Side::Caller),

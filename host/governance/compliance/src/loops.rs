@@ -24,7 +24,13 @@ impl Loops {
         // A sidecar writes its own events, and this name becomes part of a command.
         let request = Some(row.request()).filter(|name| is_label(name));
         let request = request.unwrap_or(event);
-        let anomaly = entry(&mut self.0, request, || Anomaly {
+        // A sidecar can also name another caller's request.
+        let is_foreign = self
+            .0
+            .get(request)
+            .is_some_and(|known| known.caller != row.origin());
+        let key = is_foreign.then(|| format!("{request} {}", row.origin()));
+        let anomaly = entry(&mut self.0, key.as_deref().unwrap_or(request), || Anomaly {
             date: day.to_string(),
             kind: "loop".to_owned(),
             caller: row.origin().to_owned(),

@@ -8,8 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::{Key, OTHER};
 
-/// Beyond this a user's further targets are `(other)`, so that one user cannot fill the day.
-const USER_KEYS_MAX: u32 = 1000;
+/// Beyond this cost a user's further targets are `(other)`, so that one user cannot fill the day. The
+/// keys that sidecars report for her count apart, for each reporter.
+const USER_COST_MAX: u32 = 1000;
+/// The same limit for all keys of one reporter. It is a quarter of the day's.
+const REPORTER_COST_MAX: u32 = 10_000;
+/// A key costs 1, and 1 more for this many bytes of each new name of a target.
+const NAME_BYTES_PER_COST: usize = 32;
 /// Beyond this further callers are `(other)`. Groups and targets are still told apart.
 const EXACT_KEYS_MAX: usize = 40_000;
 /// Beyond this every name of a further key is `(other)`.
@@ -25,19 +30,25 @@ pub(crate) struct Keys {
     groups: IndexSet<Vec<u32>, RandomState>,
     /// Each key with the number of its user's groups.
     keys: IndexSet<(Key<u32>, u32), RandomState>,
-    keys_by_user: BTreeMap<u32, u32>,
+    /// The cost of the keys so far, by the number of a name from [`Self::shares`].
+    costs: BTreeMap<u32, u32>,
     name_bytes: usize,
 }
 
 impl Keys {
-    /// The number of a key, or of the merged key that it counts under.
-    pub fn number(&mut self, key: Key<&str>, groups: &[String]) -> u32 {
+    /// The number of a key, or of the merged key that it counts under. `reporter` stands for the
+    /// sidecar that recorded the call.
+    pub fn number(&mut self, key: Key<&str>, groups: &[String], reporter: Option<&str>) -> u32 {
         if let Some(known) = self.find(key, groups) {
             return known;
         }
-        let user = self.name(key.user);
-        let user_keys = user.and_then(|user| self.keys_by_user.get(&user));
-        let key = if user_keys.is_some_and(|count| *count >= USER_KEYS_MAX) {
+        let shares = self.shares(key.user, reporter);
+        let is_full = |(name, cost_max): &(String, u32)| {
+            let cost = self.name(name).and_then(|name| self.costs.get(&name));
+            cost.is_some_and(|cost| cost >= cost_max)
+        };
+        let is_spent = shares.iter().any(is_full);
+        let key = if is_spent {
             Key {
                 caller: if key.is_delegated { OTHER } else { key.user },
                 ..key.with_target(OTHER)
@@ -57,11 +68,43 @@ impl Keys {
         ];
         let fits =
             |(key, has_room): &(Key<&str>, bool)| *has_room || self.find(*key, groups).is_some();
-        let number = match candidates.into_iter().find(fits) {
-            Some((key, _)) => self.insert(key, groups),
-            None => self.insert(nameless.with_target(OTHER), &[OTHER.to_owned()]),
+        let Some((key, _)) = candidates.into_iter().find(fits) else {
+            let number = self.insert(nameless.with_target(OTHER), &[OTHER.to_owned()]);
+            return number.unwrap_or_default();
         };
-        number.unwrap_or_default()
+        if !is_spent && key.user != OTHER {
+            self.charge(key, reporter);
+        }
+        self.insert(key, groups).unwrap_or_default()
+    }
+
+    /// The names under which a new key is charged, with their limits. A line break keeps a
+    /// reporter's apart from those of callers.
+    fn shares(&self, user: &str, reporter: Option<&str>) -> Vec<(String, u32)> {
+        let Some(reporter) = reporter else {
+            return vec![(user.to_owned(), USER_COST_MAX)];
+        };
+        let of_user = self.name(user).map(|user| format!("{reporter}\n{user}"));
+        let mut shares = vec![(format!("{reporter}\n"), REPORTER_COST_MAX)];
+        shares.extend(of_user.map(|name| (name, USER_COST_MAX)));
+        shares
+    }
+
+    fn charge(&mut self, key: Key<&str>, reporter: Option<&str>) {
+        let targets = [key.agent, key.tool, key.model].into_iter().flatten();
+        let new_targets = targets.filter(|name| self.name(name).is_none());
+        let new_bytes: usize = new_targets.map(str::len).sum();
+        self.insert_name(key.user);
+        for (name, _) in self.shares(key.user, reporter) {
+            let share = self.insert_name(&name);
+            *self.costs.entry(share).or_default() += 1 + (new_bytes / NAME_BYTES_PER_COST) as u32;
+        }
+    }
+
+    fn insert_name(&mut self, name: &str) -> u32 {
+        let (number, is_new) = self.names.insert_full(name.to_owned());
+        self.name_bytes += usize::from(is_new) * (name.len() + size_of::<String>());
+        number as u32
     }
 
     fn name(&self, name: &str) -> Option<u32> {
@@ -76,20 +119,12 @@ impl Keys {
     }
 
     fn insert(&mut self, key: Key<&str>, groups: &[String]) -> Option<u32> {
-        let mut insert_name = |name: &str| {
-            let (number, is_new) = self.names.insert_full(name.to_owned());
-            self.name_bytes += usize::from(is_new) * (name.len() + size_of::<String>());
-            number as u32
-        };
-        let key = key.try_map(|name| Some(insert_name(name)))?;
-        let groups: Vec<u32> = groups.iter().map(|group| insert_name(group)).collect();
+        let key = key.try_map(|name| Some(self.insert_name(name)))?;
+        let groups: Vec<u32> = groups.iter().map(|group| self.insert_name(group)).collect();
         let list_bytes = size_of_val(groups.as_slice());
         let (groups, is_new) = self.groups.insert_full(groups);
         self.name_bytes += usize::from(is_new) * list_bytes;
-        let (number, is_new) = self.keys.insert_full((key, groups as u32));
-        if is_new && self.name(OTHER) != Some(key.user) {
-            *self.keys_by_user.entry(key.user).or_default() += 1;
-        }
+        let (number, _) = self.keys.insert_full((key, groups as u32));
         Some(number as u32)
     }
 
@@ -117,6 +152,10 @@ mod tests {
     use super::*;
 
     fn stored(keys: &mut Keys, user: &str, agent: &str) -> [String; 3] {
+        reported(keys, user, agent, None)
+    }
+
+    fn reported(keys: &mut Keys, user: &str, agent: &str, by: Option<&str>) -> [String; 3] {
         let key = Key {
             caller: user,
             user,
@@ -126,7 +165,7 @@ mod tests {
             is_delegated: false,
             is_generated: false,
         };
-        let number = keys.number(key, &["sales".to_owned()]);
+        let number = keys.number(key, &["sales".to_owned()], by);
         let (key, groups) = keys.get(number as usize).unwrap();
         [key.user, key.agent.unwrap(), groups[0]].map(str::to_owned)
     }
@@ -140,7 +179,30 @@ mod tests {
         assert_eq!(stored(&mut keys, "eve", "new"), ["eve", OTHER, "sales"]);
         assert_eq!(stored(&mut keys, "eve", "agent-0")[1], "agent-0");
         assert_eq!(stored(&mut keys, "ada", "new"), ["ada", "new", "sales"]);
-        assert_eq!(keys.len(), USER_KEYS_MAX as usize + 2);
+        assert_eq!(keys.len(), USER_COST_MAX as usize + 2);
+    }
+
+    #[test]
+    fn a_sidecar_uses_up_neither_the_day_nor_the_targets_of_its_users() {
+        for name_bytes in [31, 512] {
+            let mut keys = Keys::default();
+            for number in 0..KEYS_MAX {
+                let user = format!("user-{}", number % 100);
+                reported(
+                    &mut keys,
+                    &user,
+                    &format!("{number:0name_bytes$}"),
+                    Some("liar"),
+                );
+            }
+            assert!(keys.len() < EXACT_KEYS_MAX / 3 && keys.name_bytes < EXACT_BYTES_MAX / 3);
+            assert_eq!(
+                reported(&mut keys, "ada", "a", Some("liar"))[..2],
+                ["ada", OTHER]
+            );
+            assert_eq!(reported(&mut keys, "user-0", "b", Some("honest"))[1], "b");
+            assert_eq!(stored(&mut keys, "user-0", "c")[1], "c");
+        }
     }
 
     #[test]

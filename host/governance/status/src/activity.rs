@@ -14,6 +14,8 @@ const SLOT_MS: u64 = 10_000;
 const SLOTS: u64 = 30;
 /// Maximum distinct caller-target pairs per slot. A status lists `LISTED_MAX` of them.
 const PAIRS_MAX: usize = 1000;
+/// The most of them for one caller, so that its made-up targets leave room for other callers.
+const CALLER_PAIRS_MAX: usize = 250;
 const LISTED_MAX: usize = 60;
 
 type Pair = (SmolStr, SmolStr);
@@ -72,11 +74,16 @@ impl Activity {
         }
         // Each call counts only in its caller's cluster, so that cluster totals can be summed.
         slot.requests += u64::from(spec.agent.cluster == cluster);
-        let pair = (
+        let pair: Pair = (
             event.attributed_caller().0.into(),
             spec.action.target.clone(),
         );
-        if slot.calls.len() < PAIRS_MAX || slot.calls.contains_key(&pair) {
+        let has_room = || {
+            let from_caller = slot.calls.range((pair.0.clone(), Default::default())..);
+            let own = from_caller.take_while(|((caller, _), _)| *caller == pair.0);
+            slot.calls.len() < PAIRS_MAX && own.count() < CALLER_PAIRS_MAX
+        };
+        if slot.calls.contains_key(&pair) || has_room() {
             let (count, errors) = slot.calls.entry(pair).or_default();
             *count += 1;
             *errors += u64::from(spec.decision.outcome != DecisionOutcome::Allowed);

@@ -1,9 +1,11 @@
 //! One process's record of a call, reduced to what a tree needs.
 
+use std::collections::HashSet;
+
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
 use kgents_types::audit::{ActionType, Method, Reason};
-use kgents_types::caller::CallerRef;
+use kgents_types::caller::{CallerRef, PrincipalKind};
 use kgents_types::{FailureKind, NucleusOperation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -162,6 +164,7 @@ impl Part {
             DecisionOutcome::Denied => CallOutcome::Denied,
             DecisionOutcome::Failed => CallOutcome::Failed,
         };
+        let (caller, svid) = event.attributed_caller();
         let inference = processing.inference.as_ref();
         let counts_tokens = kind != Some(CallKind::Model) || inference.is_some();
         Self {
@@ -169,8 +172,8 @@ impl Part {
             request: short(chain.map_or(own, |chain| &chain.request)),
             parent: chain.and_then(|chain| chain.parent.as_deref()).map(short),
             earlier: earlier.take(super::DEPTH_MAX).map(short).collect(),
-            caller: short(&spec.agent.name),
-            svid: short(&spec.agent.svid),
+            caller: short(caller),
+            svid: short(svid),
             target: short(&action.target),
             source: match (&metadata.recorded_by, &caller_event) {
                 (None, _) if spec.agent.cluster == cluster => Source::Nucleus,
@@ -213,9 +216,60 @@ impl Part {
         })
     }
 
-    /// An event's `callerEvent`, without a receipt.
+    /// An event's `callerEvent`, without a receipt; `None` if its caller is unverified.
     pub fn caller_event_of(event: &AgentAuditEvent) -> Option<&str> {
-        event.metadata.caller_event.as_ref()?.split('.').next()
+        let metadata = &event.metadata;
+        let text = metadata
+            .caller_event
+            .as_ref()
+            .filter(|_| !metadata.caller_unverified);
+        text?.split('.').next()
+    }
+
+    /// Drops the records of sidecars that name a request of a nucleus without having taken part in it.
+    /// Sidecars choose the names in their records, and prove only the callers.
+    pub(super) fn retain_members(parts: &mut Vec<Self>, request: &str) {
+        // An open call has the name that a relaying sidecar chose, and such a caller is an agent.
+        let is_first = |part: &Self| {
+            let is_agent =
+                CallerRef::of(&part.svid).is_some_and(|id| id.kind() == PrincipalKind::Agent);
+            part.event == request
+                && (part.source < Source::OpenCall
+                    || (part.source == Source::OpenCall && !is_agent))
+        };
+        if !parts.iter().any(is_first) {
+            return;
+        }
+        let is_of_nucleus = |part: &Self| part.source <= Source::OpenCall;
+        // A cluster leaves out the callers of a third one.
+        let starts = parts
+            .iter()
+            .filter(|part| is_first(part) || (is_of_nucleus(part) && part.crosses_clusters));
+        let origins: HashSet<_> = starts.map(|part| part.origin().to_owned()).collect();
+        let is_proven = |part: &Self| is_of_nucleus(part) || origins.contains(part.origin());
+        let mut callers = HashSet::new();
+        let mut targets = HashSet::new();
+        for part in parts.iter().filter(|part| is_proven(part)) {
+            callers.insert(part.svid.clone());
+            targets.insert(part.target.clone());
+        }
+        // A call that is refused for an ended chain has no earlier callers.
+        let is_late = |part: &Self| {
+            let agent = part
+                .caller
+                .rsplit_once('.')
+                .map_or(&*part.caller, |(name, _)| name);
+            part.outcome == CallOutcome::Denied && targets.contains(agent)
+        };
+        parts.retain(|part| {
+            is_proven(part)
+                || (part.earlier.is_empty() && (callers.contains(&part.svid) || is_late(part)))
+        });
+    }
+
+    /// The SPIFFE ID of the original caller.
+    fn origin(&self) -> &str {
+        self.earlier.first().unwrap_or(&self.svid)
     }
 
     /// The part that says best which request `event` belongs to.

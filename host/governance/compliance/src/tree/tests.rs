@@ -91,3 +91,21 @@ fn a_cycle_or_a_very_deep_chain_lists_each_call_once_and_can_be_parsed() {
     let parsed: Tree = serde_json::from_str(&serde_json::to_string(&tree).unwrap()).unwrap();
     assert_eq!(outline(&parsed.calls).matches("Allowed").count(), 200);
 }
+
+#[test]
+fn a_sidecar_outside_a_request_adds_no_call_to_its_tree() {
+    let mut first = call("r", None, &["ada"], "a");
+    first.source = Source::Nucleus;
+    let mut late = call("late", Some("c"), &["b"], "x");
+    late.outcome = CallOutcome::Denied;
+    let parts = vec![
+        call("r", None, &["eve"], "x"),
+        call("own", Some("r"), &["eve"], "x"),
+        call("sealed", Some("c"), &["eve", "eve"], "x"),
+        call("c", Some("r"), &["ada", "a"], "b"),
+        late,
+        first,
+    ];
+    let tree = Tree::build(parts, "r", "").unwrap();
+    assert_eq!(outline(&tree.calls), "r:Allowed(c:Allowed(late:Denied()))");
+}

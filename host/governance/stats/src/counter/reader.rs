@@ -9,7 +9,7 @@ use kgents_types::audit::ActionType;
 
 use super::DAY_MS;
 use super::days::Days;
-use crate::call::{Key, totals_of};
+use crate::call::{Key, reporter_of, totals_of};
 use crate::day::{DAY_MINUTES, MINUTE_MS};
 use crate::error::Error;
 use crate::totals::Totals;
@@ -130,7 +130,7 @@ impl Reader {
         };
         let day = self.days.change(at_ms / DAY_MS, now_ms / DAY_MS)?;
         if index >= day.end {
-            let key = day.keys.number(key, groups);
+            let key = day.keys.number(key, groups, reporter_of(event));
             day.add((index, at_ms / MINUTE_MS % DAY_MINUTES), key, &totals);
             self.bookmark
                 .into_iter()

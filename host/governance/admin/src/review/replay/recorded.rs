@@ -117,6 +117,10 @@ impl Tally {
             self.left_out += u64::from(spec.decision.outcome == DecisionOutcome::Denied);
             return;
         }
+        if metadata.caller_unverified {
+            self.left_out += 1;
+            return;
+        }
         let request = request(event, cluster, &mut self.lists);
         let call = metadata.caller_event.as_deref().unwrap_or(&metadata.name);
         let is_first = self.calls.pair(event) == Pairing::First;
