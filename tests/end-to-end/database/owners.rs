@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::delegation::OpenCalls;
+use kgents_ports::ownership::first_use::FIRST_USES;
 use kgents_ports::ownership::{ANY_CALLER, Holder, TaskOwner};
 use kgents_records::store::{FileTables, Retention, Store, TABLES};
 use kgents_records::tasks::Tasks;
@@ -90,7 +91,7 @@ fn check(tables: &Arc<dyn Tables>) {
     store.change_push(&webhook, Some(b"{}")).unwrap();
     // The clock is ahead at first.
     for day in [9000, 100, 129] {
-        assert_eq!(sweep(day, None).len(), 1208);
+        assert_eq!(sweep(day, None).len(), 1209);
     }
 
     assert_eq!(tasks.records(ADA, "1").unwrap().len(), 1);
@@ -99,7 +100,7 @@ fn check(tables: &Arc<dyn Tables>) {
     store.change_push(&webhook, None).unwrap();
     let left = sweep(160, None);
     assert!(
-        left.len() == 13 && !left.concat().contains("user/"),
+        left.len() == 14 && !left.concat().contains("user/"),
         "{left:?}"
     );
     assert_eq!(sweep(9000, None), left);
@@ -108,6 +109,8 @@ fn check(tables: &Arc<dyn Tables>) {
     assert!(tasks.records(ANY_CALLER, "1").unwrap()[0].is_tombstone());
     let chat = &tasks.records("context/a", "chat").unwrap()[0];
     assert!(chat.belongs_to(ADA) && !chat.belongs_to("user/eve") && chat.on_behalf_of.is_some());
+    let first_use = &tasks.records(FIRST_USES, "chat").unwrap()[0];
+    assert!(first_use.belongs_to(ADA) && first_use.is_for("user/bob"));
     assert!(tasks.records(ANY_CALLER, "response").unwrap()[0].is_tombstone());
     store
         .write_owners(&[task("reused", "user/eve", Some(2))])
@@ -115,5 +118,5 @@ fn check(tables: &Arc<dyn Tables>) {
     assert!(tasks.records("user/eve", "reused").unwrap()[0].is_ambiguous);
 
     let left = [9001, 9031, 9032, 9033].map(|day| sweep(day, Some(DAY)).len());
-    assert_eq!((left[0], left[3]), (13, 0));
+    assert_eq!((left[0], left[3]), (14, 0));
 }

@@ -8,6 +8,7 @@ pub mod credentials;
 mod durable;
 mod frameworks;
 mod loops;
+mod owners;
 mod reports;
 mod requests;
 pub mod sessions;

@@ -19,7 +19,7 @@ use crate::governance::{assert_has, budget};
 const ENFORCE: &str = "delegation: {enforce: true}";
 
 /// Starts replicas with these lines of mesh.yaml. The first one leads.
-fn replicas<const COUNT: usize>(database: &Postgres, yaml: &str) -> [Mesh; COUNT] {
+pub fn replicas<const COUNT: usize>(database: &Postgres, yaml: &str) -> [Mesh; COUNT] {
     std::array::from_fn(|_| {
         let mut setup = setup(yaml, "");
         let account = budget("ada", "tokens: 1000000");
@@ -40,7 +40,7 @@ fn join(leader: &Mesh, name: &str, replica: &Mesh) -> Relay {
 }
 
 /// A user's client of a standby, once that serves calls to `payments` itself.
-fn user(leader: &Mesh, name: &str, standby: &Mesh) -> Client {
+pub fn user(leader: &Mesh, name: &str, standby: &Mesh) -> Client {
     let client = Client::new(standby.url(), Some(&leader.token(&["--user", name])));
     let before = interactions(standby);
     until("the standby to serve a call", || {

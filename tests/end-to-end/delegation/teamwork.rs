@@ -12,7 +12,7 @@ use crate::federation::{self, until_health};
 pub const NAMES: [&str; 4] = ["planner", "flights", "hotels", "helper"];
 const ASK: &str = r#"@id("ask") permit (principal is User, action == Action::"ask", resource);"#;
 const NO_TASK: &str = "TASK_NOT_FOUND";
-const NO_CONVERSATION: &str = "INVALID_PARAMS";
+pub const NO_CONVERSATION: &str = "INVALID_PARAMS";
 
 /// The users, the agents that act for them, and the name of the agent that all of them call.
 pub struct Team<'a> {
@@ -28,13 +28,13 @@ fn send(client: &Client, path: &str, text: &str, field: &str, value: Value) -> S
     outcome(&client.rpc(path, "SendMessage", &params))
 }
 
-fn talk(client: &Client, agent: &str, text: &str, context: &str) -> String {
+pub fn talk(client: &Client, agent: &str, text: &str, context: &str) -> String {
     let path = format!("/agents/{agent}");
     send(client, &path, text, "contextId", json!(context))
 }
 
 /// A client of `agent` with the chain of its last message.
-fn acting(agent: &Relay) -> Client {
+pub fn acting(agent: &Relay) -> Client {
     agent.client(&agent.baggage(agent.messages().len() - 1))
 }
 
@@ -111,7 +111,8 @@ impl<'a> Team<'a> {
         }
         assert_eq!([&for_bob, bob].map(|it| self.talk(it, "his")), ["on"; 2]);
         assert_eq!(self.talk(&for_ada, "other"), NO_CONVERSATION);
-        talk(eve, "helper", "task", "his");
+        assert_eq!(talk(eve, "helper", "task", "his"), NO_CONVERSATION);
+        say(eve, "helper", "task");
         assert_eq!(self.talk(&acting(self.helper), "his"), NO_CONVERSATION);
         for refused in [eve, bob, &for_bob, &self.planner.client("")] {
             assert_eq!(self.talk(refused, "hers"), NO_CONVERSATION);
@@ -178,7 +179,7 @@ fn a_generated_context_id_is_shared_only_if_it_is_new_to_the_user() {
     // Another user cannot take it over first, even after an answer with the same id.
     assert_eq!(say(ada, "planner", &team.lead("new")), "on");
     let bob = &team.users[1];
-    assert_eq!(say(bob, "helper", "lead new flights"), "on");
+    assert_eq!(say(bob, "helper", "lead new flights"), NO_CONVERSATION);
     assert_eq!(team.talk(bob, "new"), NO_CONVERSATION);
 
     // A conversation that the planner has begun under another id stays its own.

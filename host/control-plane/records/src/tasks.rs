@@ -5,6 +5,7 @@
 mod sweep;
 
 use crate::store::TaskStore;
+use kgents_ports::ownership::first_use::FIRST_USES;
 use kgents_ports::ownership::{ANY_CALLER, Owned, TaskOwner, owned_by};
 
 use parking_lot::Mutex;
@@ -51,6 +52,17 @@ impl Unflushed {
     fn of(&self, task: &str) -> &[TaskOwner] {
         self.owners.get(task).map_or(&[], Vec::as_slice)
     }
+
+    /// Keeps the earliest use of a conversation's id. One that is in the store is earlier still, and
+    /// replaces it there and in lookups. So this needs no read of the store.
+    fn note_use(&mut self, record: &TaskOwner) {
+        if !self.of(&record.task).iter().any(TaskOwner::is_first_use)
+            && let Some(first_use) = record.first_use()
+        {
+            let owners = self.owners.entry(record.task.clone()).or_default();
+            owners.push(first_use);
+        }
+    }
 }
 
 /// Caller and task id.
@@ -70,6 +82,10 @@ impl Tasks {
     pub fn remember(&self, owner: &TaskOwner) -> bool {
         let key = (owner.caller.clone(), owner.task.clone());
         let mut fresh = self.fresh.lock();
+        if owner.is_first_use() {
+            fresh.note_use(owner);
+            return false;
+        }
         let known = fresh.of(&owner.task);
         let is_stored = || {
             let is_unchanged = |stored: &TaskOwner| owner.clone().merged(stored) == *stored;
@@ -78,7 +94,11 @@ impl Tasks {
             stored.is_some_and(|owners| owners.iter().any(is_unchanged))
                 && !known.iter().any(is_outdated)
         };
-        !is_stored() && owner.insert_into(fresh.owners.entry(key.1).or_default())
+        let is_new = !is_stored() && owner.insert_into(fresh.owners.entry(key.1).or_default());
+        if is_new {
+            fresh.note_use(owner);
+        }
+        is_new
     }
 
     /// Returns the records of `caller`'s tasks with this id, sorted by agent.
@@ -103,6 +123,9 @@ impl Tasks {
             }
         };
         let mut owners = stored.to_vec();
+        if caller == FIRST_USES && !owners.is_empty() {
+            return Ok(owners);
+        }
         for later in latest {
             later.insert_into(&mut owners);
         }
@@ -209,6 +232,30 @@ mod tests {
             let stored = &Tasks::new(store.clone()).records(caller, "1").unwrap()[0];
             assert_eq!(stored.replica, Some(ReplicaId(expected)));
             assert_eq!(stored.is_ambiguous, is_ambiguous);
+        }
+    }
+
+    #[test]
+    fn the_first_use_of_an_id_outlasts_later_ones_in_memory_and_in_the_store() {
+        use crate::store::Store;
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
+        let tasks = Tasks::new(store.clone());
+        for (agent, caller, is_stored) in [
+            ("z", "eve", false),
+            ("a", "ada", false),
+            ("b", "ada", true),
+            ("c", "bob", false),
+            ("d", "bob", true),
+        ] {
+            assert!(
+                tasks.remember(&TaskOwner::of_conversation(agent, "1", caller.into()).unwrap())
+            );
+            if is_stored {
+                let fresh = tasks.fresh();
+                tasks.stored(&fresh, &store.write_owners(&fresh).unwrap());
+            }
+            assert_eq!(tasks.agents(FIRST_USES, "1").unwrap(), ["eve"]);
         }
     }
 

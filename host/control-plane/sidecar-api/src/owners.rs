@@ -5,10 +5,13 @@ use crate::shipped::{Rejection, Sender};
 use crate::sidecars::Sidecars;
 use bytes::Bytes;
 use kgents_audit::AgentAuditEvent;
+use kgents_peer::conversations::ClaimRequest;
 use kgents_peer::identity;
 use kgents_peer::messages::{HolderRequest, OwnersRequest, StartedTasks};
 use kgents_peer::server::json;
 use kgents_ports::blocking;
+use kgents_ports::delegation::{Hop, PROOF_TTL_MS};
+use kgents_ports::ownership::first_use::FIRST_USES;
 use kgents_ports::ownership::{TaskOwner, caller, conversations_with};
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
@@ -29,8 +32,9 @@ impl Sidecars {
     ) -> Result<Bytes, Failure> {
         let served = self.served(&principal).map(str::to_owned);
         let catalog = Arc::clone(&self.services.exchange.catalog);
-        blocking(move || {
-            let _permit = permit;
+        let is_own_agents = |agent: &String| query.caller == conversations_with(agent);
+        let conversation = served.clone().filter(is_own_agents).zip(query.task.clone());
+        let reading = blocking(move || {
             let own_name = caller(&principal);
             let is_visible = |owner: &TaskOwner| {
                 let holder = if owner.is_task() {
@@ -48,6 +52,7 @@ impl Sidecars {
                 let found = match &query.task {
                     Some(task) => catalog.records(name, task)?,
                     None if *name != own_name && served.is_none() => Vec::new(),
+                    None if name == FIRST_USES => Vec::new(),
                     None => {
                         let owned = catalog.owned(name)?.into_values();
                         owned.flat_map(|tasks| tasks.into_values()).collect()
@@ -58,7 +63,62 @@ impl Sidecars {
                     ..owner
                 }));
             }
-            Ok(json(&owners))
+            Ok((owners, permit))
+        });
+        let (mut owners, _permit) = reading.await?;
+        if let Some((agent, context)) = conversation.filter(|_| owners.is_empty()) {
+            owners = self.owners_at_replicas(&agent, &context).await?;
+        }
+        Ok(json(&owners))
+    }
+
+    /// The owners of a conversation that other sidecars of `agent` may not have reported yet.
+    async fn owners_at_replicas(
+        &self,
+        agent: &str,
+        context: &str,
+    ) -> Result<Vec<TaskOwner>, Failure> {
+        let endpoints = self.endpoints();
+        let sidecars = endpoints.get(agent).map(|item| &item.endpoint);
+        match sidecars.filter(|sidecars| !sidecars.replica_ids().is_empty()) {
+            Some(sidecars) => {
+                let peers = &self.certificates.peers;
+                peers.remembered_owners(sidecars, agent, context).await
+            }
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Answers whether the caller of a direct call may begin a conversation at the sidecar's agent, and
+    /// gives an unused id to that caller. Without proof of the caller, it only answers whether the id is
+    /// unused. So a sidecar can neither claim for others, nor test who owns an id.
+    pub(crate) async fn claim(
+        &self,
+        (principal, permit): Admission,
+        request: ClaimRequest,
+    ) -> Result<Bytes, Failure> {
+        let catalog = Arc::clone(&self.services.exchange.catalog);
+        let certificates = Arc::clone(&self.certificates);
+        let now_ms = self.services.clock.now_ms();
+        let is_serving = self.served(&principal).is_some();
+        blocking(move || {
+            let _permit = permit;
+            let ClaimRequest { context, hop } = request;
+            let hop = hop.and_then(|hop| certificates.peers.verify(hop, principal.svid()).ok());
+            let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) <= PROOF_TTL_MS;
+            let hop = hop.filter(|hop| is_serving && hop.proven_ms.is_some_and(is_recent));
+            let record = hop.and_then(|hop| proven_claim(&hop, principal.agent_name(), &context));
+            let is_granted = match &record {
+                Some(record) => catalog.claim(record, None)?,
+                None => catalog.records(FIRST_USES, &context)?.is_empty(),
+            };
+            tracing::debug!(
+                agent = principal.agent_name(),
+                is_proven = record.is_some(),
+                is_granted,
+                "answering a sidecar's claim of a conversation"
+            );
+            Ok(json(&is_granted))
         })
         .await
     }
@@ -75,7 +135,7 @@ impl Sidecars {
 
 impl Sender<'_> {
     /// Returns the task owners in an event, if they belong to its caller at the sidecar's agent. A
-    /// conversation may be the original caller's.
+    /// conversation may be the original caller's. It counts at other agents only if its owner is proven.
     pub(crate) fn owners(
         &self,
         event: &AgentAuditEvent,
@@ -92,20 +152,19 @@ impl Sender<'_> {
             .map(caller)
             .ok_or(Rejection::FalseClaim)?;
         let home = self.principal.trust_domain();
-        let origin = event
-            .metadata
-            .chain
-            .as_ref()
-            .and_then(|chain| chain.on_behalf_of.as_ref());
-        let origin = origin.map(|origin| {
-            let origin = Principal::parse(&origin.svid, home);
-            caller(&origin.unwrap_or_else(|_| Principal::anonymous(home)))
-        });
+        let key_of = |svid: &str| {
+            caller(&Principal::parse(svid, home).unwrap_or_else(|_| Principal::anonymous(home)))
+        };
+        let chain = event.metadata.chain.as_ref();
+        let origin = chain.and_then(|chain| Some(key_of(&chain.on_behalf_of.as_ref()?.svid)));
+        let named_origin = origin
+            .clone()
+            .or_else(|| event.unverified_origin().map(key_of));
         let is_callers = |owner: &TaskOwner| {
             let is_held = if owner.is_task() {
                 owner.caller == caller_name
             } else {
-                owner.agent == caller_name || Some(&owner.agent) == origin.as_ref()
+                owner.agent == caller_name || Some(&owner.agent) == named_origin.as_ref()
             };
             is_served_by(owner, agent) && is_held && owner.task.len() <= ID_BYTES_MAX
         };
@@ -119,7 +178,33 @@ impl Sender<'_> {
             let tasks = owners.iter_mut().filter(|owner| owner.is_task());
             tasks.for_each(|owner| owner.caller = unverified(&caller_name));
         }
+        for owner in owners.iter_mut().filter(|owner| !owner.is_task()) {
+            let is_delegated = owner.agent != caller_name || owner.on_behalf_of.is_some();
+            let begun_for = owner.on_behalf_of.as_ref().unwrap_or(&owner.agent);
+            owner.is_unverified = event.metadata.caller_unverified
+                || (is_delegated && Some(begun_for) != origin.as_ref());
+            // The caller's event names the request, whose agents may pass on an id that this one generated.
+            if named_origin.is_none() && !is_delegated {
+                owner.request.clone_from(&event.metadata.caller_event);
+            }
+        }
         Ok(owners)
+    }
+}
+
+/// The record that a verified chain proves for the conversation `context`. Its last caller is `agent`,
+/// whose sidecar has continued the chain to the nucleus.
+fn proven_claim(hop: &Hop, agent: &str, context: &str) -> Option<TaskOwner> {
+    match hop.callers.as_slice() {
+        [origin, .., _] if origin.conversation() == Some(context) => {
+            TaskOwner::of_conversation(agent, context, caller(origin))
+        }
+        [origin, .., delegate, _] => Some(TaskOwner {
+            on_behalf_of: Some(caller(origin)),
+            request: Some(hop.request.to_string()),
+            ..TaskOwner::of_conversation(agent, context, caller(delegate))?
+        }),
+        _ => None,
     }
 }
 

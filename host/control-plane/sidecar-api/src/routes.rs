@@ -16,6 +16,7 @@ use kgents_listener::http_handler::peers::{Routes, connection, peer};
 use kgents_listener::http_handler::{Body, HttpHandler};
 use kgents_listener::tls::Connection;
 use kgents_peer::call;
+use kgents_peer::conversations;
 use kgents_peer::join::JoinGrant;
 use kgents_peer::messages::{self, Proof, Status, Stopping, SvidRequest, Trust};
 use kgents_peer::server::{json, read, respond};
@@ -35,6 +36,8 @@ const SMALL_BYTES_MAX: usize = 64 * 1024;
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Fits a few thousand rate limits.
 const PERMITS_BYTES_MAX: usize = 1024 * 1024;
+/// Fits the proof of the deepest chain, for a user with a thousand groups.
+const CLAIM_BYTES_MAX: usize = 1024 * 1024;
 /// The duration of a long poll for changes, unless `max_age` is short.
 const LONG_POLL: Duration = Duration::from_secs(2);
 
@@ -125,9 +128,17 @@ impl Sidecars {
                 let requests = read(handler, request, PERMITS_BYTES_MAX).await?;
                 self.permits((principal, permit), requests).await
             }
+            kgents_peer::credit::CREDIT => {
+                let request = read(handler, request, small).await?;
+                self.exact_credit((principal, permit), request).await
+            }
             messages::OWNERS => {
                 self.owners((principal, permit), read(handler, request, small).await?)
                     .await
+            }
+            conversations::CLAIM => {
+                let request = read(handler, request, CLAIM_BYTES_MAX).await?;
+                self.claim((principal, permit), request).await
             }
             messages::HOLDER => {
                 Ok(self.store_holder(&principal, read(handler, request, small).await?))

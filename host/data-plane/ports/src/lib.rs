@@ -48,8 +48,8 @@ pub use upstream::{
     WebhookSender,
 };
 
-use crate::delegation::ChainEffects;
-use crate::ownership::{Holder, Owned, TaskOwner, holders_of};
+use crate::delegation::{ChainEffects, Hop};
+use crate::ownership::{Holder, Owned, TaskOwner, first_use, holders_of};
 use crate::principal::Principal;
 use futures_util::future::BoxFuture;
 use kgents_directory::{Agent, Directory, QueryEmbedding};
@@ -148,6 +148,15 @@ pub trait Catalog: Send + Sync {
     /// the audit log.
     fn own(&self, owner: &TaskOwner) -> bool;
 
+    /// Whether a caller may begin the conversation of `record` at its agent. The nucleus gives an
+    /// unused id to that caller in the same step. A sidecar proves the caller to it with `hop`.
+    ///
+    /// # Errors
+    /// As [`Self::records`].
+    fn claim(&self, record: &TaskOwner, _hop: Option<&Hop>) -> Result<bool, Failure> {
+        first_use::allows(self, record)
+    }
+
     /// The agent that last answered `caller` in the conversation `context`.
     ///
     /// # Errors
@@ -172,9 +181,17 @@ pub trait Budget: Send + Sync {
         1.0
     }
 
+    /// Checks that a call can be charged. `caller_event` is the event of the process that sent it.
+    ///
+    /// # Errors
+    /// At the callee's sidecar, if the call does not come from another sidecar.
+    fn check_chargeable(&self, _caller_event: Option<&str>, _now_ms: u64) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Requests more tokens after a reservation was refused, if tokens are leased. Resolves to
-    /// whether a retry may succeed.
-    fn replenish(&self) -> Option<BoxFuture<'_, bool>> {
+    /// whether a further request may help if the next reservation is refused too.
+    fn replenish(&self, _payer: &Principal) -> Option<BoxFuture<'_, bool>> {
         None
     }
 }

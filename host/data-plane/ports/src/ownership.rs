@@ -1,5 +1,7 @@
 //! Which caller owns a task, a conversation or an MCP session.
 
+pub mod first_use;
+
 use crate::affinity::{Affinity, ReplicaId};
 use crate::principal::{OriginCheck, Principal};
 use kgents_codecs::card::declarations::enforces_delegation;
@@ -40,12 +42,16 @@ pub struct TaskOwner {
     /// The original caller that `caller` acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
-    /// The request that began a conversation, if an agent chose its id.
+    /// The request that began a conversation, if an agent may have chosen its id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
     /// Whether agents began this conversation for its owner. Their own records no longer count.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_taken_over: bool,
+    /// Whether a sidecar has named the owner of this conversation without proof. The record then
+    /// counts only at the sidecar's agent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unverified: bool,
     /// The data class of the task's request, which also applies to later messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_class: Option<String>,
@@ -110,6 +116,7 @@ impl TaskOwner {
             on_behalf_of: None,
             request: None,
             is_taken_over: false,
+            is_unverified: false,
             data_class: None,
             needs_nucleus: false,
             replica: None,
@@ -171,6 +178,7 @@ impl TaskOwner {
             replica: self.replica,
             is_ambiguous: self.is_ambiguous,
             is_taken_over: self.is_taken_over,
+            is_unverified: self.is_unverified,
             ..Self::new(agent, self.task.clone(), caller)
         })
     }
@@ -205,6 +213,7 @@ impl TaskOwner {
             // INVARIANT: also `None` stays, so no later request can pass for the conversation's first.
             self.request.clone_from(&earlier.request);
             self.is_taken_over |= earlier.is_taken_over;
+            self.is_unverified &= earlier.is_unverified;
             self.on_behalf_of = self.on_behalf_of.or_else(|| earlier.on_behalf_of.clone());
         } else if self.displaces(earlier) {
             let is_elsewhere = earlier.replica.is_some() && earlier.replica != self.replica;

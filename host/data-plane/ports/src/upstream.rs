@@ -2,9 +2,10 @@
 
 use crate::activity::Activity;
 use crate::affinity::{Affinity, ReplicaId};
+use crate::ownership::TaskOwner;
 use crate::principal::Principal;
 use crate::trace::TraceContext;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::BoxStream;
 use kgents_directory::{Agent, Freshness, RefetchResult};
 use kgents_types::{Failure, Operation, Payload, PushTarget};
@@ -100,6 +101,18 @@ pub trait Upstream: Send + Sync {
     /// The replicas that could get this operation; empty unless there are several.
     fn replicas(&self, _agent: &Agent, _operation: &Operation) -> Vec<ReplicaId> {
         Vec::new()
+    }
+
+    /// The owners of a conversation that the agent's sidecars know, and may not have reported yet.
+    ///
+    /// # Errors
+    /// If the agent has sidecars, and none answers.
+    fn unreported_owners<'a>(
+        &'a self,
+        _agent: &'a Agent,
+        _context: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<TaskOwner>, Failure>> {
+        Box::pin(ready(Ok(Vec::new())))
     }
 
     /// Whether an MCP server keeps state in a session even for clients that have none.

@@ -3,7 +3,8 @@
 
 use kgents_directory::{Directory, QueryEmbedding};
 use kgents_ports::Catalog;
-use kgents_ports::ownership::{Owned, TaskOwner};
+use kgents_ports::delegation::Hop;
+use kgents_ports::ownership::{Owned, TaskOwner, first_use};
 use kgents_records::tasks::Tasks;
 use kgents_registry::Registry;
 use kgents_types::{Failure, FailureKind};
@@ -62,6 +63,14 @@ impl Catalog for LocalCatalog {
 
     fn own(&self, owner: &TaskOwner) -> bool {
         self.tasks.remember(owner)
+    }
+
+    /// Writes before it reads, so that of two callers who race, both see the same first use.
+    fn claim(&self, record: &TaskOwner, _hop: Option<&Hop>) -> Result<bool, Failure> {
+        if let Some(first_use) = record.first_use() {
+            self.tasks.remember(&first_use);
+        }
+        first_use::allows(self, record)
     }
 }
 

@@ -4,11 +4,13 @@ use crate::link::{Link, parse};
 use crate::replica::Agents;
 use kgents_directory::{Directory, QueryEmbedding};
 use kgents_encoder::Embedding;
+use kgents_peer::conversations::{CLAIM, ClaimRequest};
 use kgents_peer::items::Settings;
 use kgents_peer::messages::{self, HolderRequest, OwnersRequest};
 use kgents_ports::Catalog;
+use kgents_ports::delegation::Hop;
 use kgents_ports::ownership::{ANY_CALLER, Holder, Owned, TaskOwner, holders_of, owned_by};
-use kgents_types::Failure;
+use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
 use std::collections::HashMap;
@@ -27,6 +29,16 @@ pub struct Memory {
 }
 
 impl Memory {
+    /// As [`Catalog::records`], without the nucleus.
+    pub fn records(&self, caller: &str, task: &str) -> Vec<TaskOwner> {
+        let remembered = self.owners.lock();
+        let owners = remembered.get(task).into_iter().flatten();
+        owners
+            .filter(|owner| owner.caller == caller || (caller == ANY_CALLER && owner.is_task()))
+            .cloned()
+            .collect()
+    }
+
     /// Queues a conversation's holder, in place of any that waits. Returns whether no task sends them yet.
     fn queue_holder(&self, context: &str, holder: Holder) -> bool {
         let mut unsent = self.unsent.lock();
@@ -69,15 +81,6 @@ enum Need {
 }
 
 impl ReplicaCatalog {
-    fn remembered(&self, caller: &str, task: &str) -> Vec<TaskOwner> {
-        let remembered = self.memory.owners.lock();
-        let owners = remembered.get(task).into_iter().flatten();
-        owners
-            .filter(|owner| owner.caller == caller || (caller == ANY_CALLER && owner.is_task()))
-            .cloned()
-            .collect()
-    }
-
     /// Gets the records of one id from the nucleus, and remembers them.
     fn fetch(&self, caller: &str, task: &str, need: Need) -> Result<Vec<TaskOwner>, Failure> {
         let owners = self.ask(caller, Some(task), need)?;
@@ -174,7 +177,7 @@ impl Catalog for ReplicaCatalog {
     }
 
     fn records(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Failure> {
-        let owners = self.remembered(caller, task);
+        let owners = self.memory.records(caller, task);
         // The receiving side checks who owns a conversation.
         let own_name = kgents_ports::ownership::caller(&self.link.who);
         if owners.is_empty() && (self.is_inbound || *caller == own_name) {
@@ -188,7 +191,7 @@ impl Catalog for ReplicaCatalog {
 
     fn locate(&self, key: &TaskOwner) -> Option<TaskOwner> {
         let find = |owners: Vec<TaskOwner>| owners.into_iter().find(|owner| owner.is_same(key));
-        let remembered = find(self.remembered(&key.caller, &key.task));
+        let remembered = find(self.memory.records(&key.caller, &key.task));
         let has_replica = remembered
             .as_ref()
             .is_some_and(|owner| owner.replica.is_some());
@@ -216,6 +219,28 @@ impl Catalog for ReplicaCatalog {
             self.publish_holder(owner);
         }
         false
+    }
+
+    fn claim(&self, record: &TaskOwner, hop: Option<&Hop>) -> Result<bool, Failure> {
+        // The receiving side claims it.
+        if !self.is_inbound {
+            return Ok(true);
+        }
+        let link = &self.link;
+        let hop = hop.map(|hop| link.peers.prove(hop, &link.nucleus.id));
+        let request = ClaimRequest {
+            context: record.task.clone(),
+            hop: hop.transpose()?,
+        };
+        match link.look_up(CLAIM, &request) {
+            Err(failure) if failure.kind == FailureKind::UnknownMethod => {
+                tracing::debug!(
+                    "not claiming a conversation: the nucleus is of an earlier release"
+                );
+                Ok(true)
+            }
+            answer => parse(&answer?),
+        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! The mutual TLS listener, and the ports of the exchange behind it.
 //!
-//! A call from another sidecar is authorized again and audited. The nucleus has done both for its
-//! own calls, with newer policies, so those are only forwarded.
+//! A call from another sidecar passes the policies, the rules and the budget again, and is audited.
+//! The nucleus has done that for its own calls, with newer policies, so those are only forwarded.
 
+use crate::catalog::Memory;
+use crate::credit::{Credit, check_receipt};
 use crate::drain::{Phase, is_follow_up, shutting_down};
 use crate::leases::Leases;
 use crate::link::Link;
@@ -20,9 +22,11 @@ use kgents_listener::http_handler::peers::{Routes, connection};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_listener::tls::Connection;
 use kgents_peer::call::{self, Delivery};
+use kgents_peer::conversations;
 use kgents_peer::server::{json, read, respond};
 use kgents_ports::activity::Activity;
 use kgents_ports::affinity::{Affinity, ReplicaId};
+use kgents_ports::ownership::conversations_with;
 use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{
@@ -44,6 +48,9 @@ pub struct Inbound {
     pub link: Arc<Link>,
     pub replica: Arc<Replica>,
     pub leases: Arc<Leases>,
+    pub credit: Arc<Credit>,
+    /// The owners of its agent's tasks and conversations.
+    pub memory: Arc<Memory>,
     /// This replica, as callers know it.
     pub replica_id: ReplicaId,
     /// Calls the agent.
@@ -83,6 +90,7 @@ impl Inbound {
                 self.name()
             ),
         )
+        .caused_by(kgents_types::Cause::SidecarRefused)
         .undelivered()
     }
 
@@ -240,6 +248,11 @@ impl Inbound {
                 let deliver = || self.deliver(exchange, delivery, of_agent);
                 respond_in_lines(deliver, Some(activity)).await
             }
+            conversations::REMEMBERED => {
+                let context: String = read(handler, request, handler.body_max).await?;
+                let key = conversations_with(self.name());
+                respond(Ok(json(&self.memory.records(&key, &context))))
+            }
             call::PROBE => respond(Ok(json(
                 &self.client.probe(&*self.wait_for_local().await?).await,
             ))),
@@ -359,15 +372,21 @@ impl Router for Inbound {
 }
 
 impl Budget for Inbound {
-    /// Reserves nothing: the caller's sidecar has charged the budget.
-    fn quote(&self, _who: &Principal, _agent: &Agent) -> Reservation {
+    /// The reservation is of the caller's credit, so it names the caller and no account.
+    fn quote(&self, who: &Principal, agent: &Agent) -> Reservation {
         Reservation {
-            cost_micros: 0,
-            namespace: None,
-            account: Default::default(),
-            consumer: Default::default(),
-            tokens: 0,
+            consumer: who.shared_svid(),
+            tokens: agent.reserve_tokens(),
+            ..Reservation::default()
         }
+    }
+
+    fn check_chargeable(&self, caller_event: Option<&str>, now_ms: u64) -> Result<(), Failure> {
+        check_receipt(caller_event, now_ms)
+    }
+
+    fn replenish(&self, payer: &Principal) -> Option<BoxFuture<'_, bool>> {
+        Some(self.credit.ask_nucleus(payer.shared_svid()))
     }
 }
 

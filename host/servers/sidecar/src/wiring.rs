@@ -69,8 +69,8 @@ pub struct Wiring {
     pub router: kgents_engine::Router,
     pub metrics: Metrics,
     pub listening: Listening,
-    /// The caches of the outbound and the inbound side.
-    pub memories: [Arc<Memory>; 2],
+    /// The cache of the outbound side.
+    pub outbound_memory: Arc<Memory>,
     /// The MCP sessions of the outbound and the inbound side.
     pub sessions: [Sessions; 2],
 }
@@ -85,8 +85,7 @@ impl Wiring {
     pub fn handlers(&self, settings: Arc<Settings>) -> std::io::Result<Handlers> {
         let replica = &self.outbound.replica;
         let who = &self.outbound.link.who;
-        let [outbound_memory, inbound_memory] = &self.memories;
-        let catalog = self.catalog(&settings, outbound_memory, false);
+        let catalog = self.catalog(&settings, &self.outbound_memory, false);
         let routing = Routing::new(pipeline::Parts {
             router: self.router.clone(),
             catalog: catalog.clone(),
@@ -101,7 +100,7 @@ impl Wiring {
         .with_steering(Arc::clone(&replica.agents.steering));
         let mut outbound = self.handler(&self.outbound, Arc::new(routing), catalog)?;
         outbound.mcp.guard.is_local = true;
-        let catalog = self.catalog(&settings, inbound_memory, true);
+        let catalog = self.catalog(&settings, &self.inbound.memory, true);
         let mut inbound = HttpHandler {
             sidecars: Some(self.inbound.clone()),
             agent: Some(who.agent_name().to_owned()),

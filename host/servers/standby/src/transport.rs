@@ -8,6 +8,7 @@ use kgents_directory::Agent;
 use kgents_peer::call::{self, Delivery};
 use kgents_peer::{Endpoint, Peers};
 use kgents_ports::affinity::ReplicaId;
+use kgents_ports::ownership::TaskOwner;
 use kgents_ports::{Answer, CallContext, Upstream as _};
 use kgents_types::{Failure, FailureKind, Operation, Payload};
 use kgents_upstream::dial::{AgentTransport, UpstreamClient};
@@ -65,6 +66,23 @@ impl AgentTransport for Transport {
     fn replicas(&self, agent: &Agent) -> Vec<ReplicaId> {
         let sidecars = self.sidecars_of(&agent.name);
         sidecars.map(|it| it.replica_ids()).unwrap_or_default()
+    }
+
+    fn unreported_owners<'a>(
+        &'a self,
+        agent: &'a Agent,
+        context: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<TaskOwner>, Failure>> {
+        Box::pin(async move {
+            match self.sidecars_of(&agent.name) {
+                Some(to) => {
+                    self.peers
+                        .remembered_owners(&to, &agent.name, context)
+                        .await
+                }
+                None => Ok(Vec::new()),
+            }
+        })
     }
 
     fn offer(&self, agent: &Agent) -> Option<Payload> {

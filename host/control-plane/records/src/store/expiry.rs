@@ -1,12 +1,14 @@
 //! Expires the owners of tasks and conversations, by sweeping their table in pages.
 //!
 //! A row is written without a time, as earlier releases write it too. The next sweep adds one, and
-//! renews it if the row has been used since.
+//! renews it if the row has been used since. It also adds the first use of a conversation that has
+//! none, because an earlier release has stored it or its first use has expired.
 
 use super::{CALLERS, Error, PUSH, Store, TASKS, decode, encode, owners};
 use kgents_ports::ownership::TaskOwner;
 use kgents_storage_api::Change;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Checkpoints wait while a page is swept.
@@ -45,15 +47,26 @@ impl Store {
         let webhooks = self.tables.get_many(PUSH, &keys)?;
         let mut changes = Vec::new();
         let mut expired = Vec::new();
+        let mut first_uses = BTreeMap::new();
         for ((key, row), webhook) in page.iter().zip(webhooks) {
             // A damaged row refuses every caller, and the lookup reports it.
             let Ok(mut row) = decode::<Row>(key, row) else {
                 continue;
             };
+            let mut keep = |row: &Row| {
+                if let Some(owner) = row.owner.first_use().filter(|_| !row.owner.is_first_use()) {
+                    let used_ms = row.used_ms;
+                    let entry = first_uses.entry(owners::row_key(&owner));
+                    entry.or_insert(Row { owner, used_ms });
+                }
+            };
             let age_max = match (row.owner.is_tombstone(), retention.tombstones) {
                 (false, _) => retention.owners,
                 (true, Some(age_max)) => age_max,
-                (true, None) => continue,
+                (true, None) => {
+                    keep(&row);
+                    continue;
+                }
             };
             // A time in the future is from before the clock was set back.
             let age_ms = row.used_ms.and_then(|used_ms| now_ms.checked_sub(used_ms));
@@ -64,14 +77,22 @@ impl Store {
                 None => {
                     row.used_ms = Some(now_ms);
                     changes.push(TASKS.put(key, encode(&row)));
+                    keep(&row);
                 }
                 Some(age) if age >= age_max && webhook.is_none() => {
                     changes.push(TASKS.delete(key));
                     expired.push(row.owner);
                 }
-                Some(_) => {}
+                Some(_) => keep(&row),
             }
         }
+        let stored = owners::read(&*self.tables, TASKS, first_uses.keys().cloned())?;
+        first_uses.retain(|key, _| stored.get(key).is_some_and(Option::is_none));
+        changes.extend(
+            first_uses
+                .iter()
+                .map(|(key, row)| TASKS.put(key, encode(row))),
+        );
         self.commit_expiry(changes, &expired)?;
         Ok((
             expired,

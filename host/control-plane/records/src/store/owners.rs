@@ -1,6 +1,7 @@
 //! The tables of task owners, indexed by caller, and by task id to find earlier owners.
 
 use super::{CALLERS, Error, Store, TASKS, decode, encode};
+use kgents_ports::ownership::first_use::FIRST_USES;
 use kgents_ports::ownership::{ANY_CALLER, TaskOwner};
 use kgents_storage_api::{Change, Table, Tables};
 use std::collections::BTreeMap;
@@ -22,15 +23,17 @@ pub(super) fn changes(
             String::from_utf8_lossy(caller.as_ref()?)
         ))
     });
-    let own = owners
-        .iter()
-        .map(|owner| format!("{}\0{}", owner.caller, task_key(owner)));
+    let own = owners.iter().map(row_key);
     let mut tasks = read(tables, TASKS, own.chain(earlier))?;
     let mut displaced = Vec::new();
     for owner in owners {
         let task = task_key(owner);
         let key = |caller: &str| format!("{caller}\0{task}");
         let mut earlier = tasks.get(&key(&owner.caller)).cloned().flatten();
+        // Only its tombstone replaces the first use of an id.
+        if owner.is_first_use() && earlier.is_some() && !owner.is_tombstone() {
+            continue;
+        }
         if owner.is_task()
             && let Some(Some(before)) =
                 callers.insert(task.clone(), Some(owner.caller.clone().into()))
@@ -55,9 +58,18 @@ pub(super) fn changes(
     Ok((callers.chain(tasks).collect(), displaced))
 }
 
-/// The key of a task in `CALLERS`.
+/// The key of a task in `CALLERS`. That of a first use lacks the owner, so an id has only one.
 pub(super) fn task_key(owner: &TaskOwner) -> String {
-    format!("{}\0{}", owner.task, owner.agent)
+    if owner.is_first_use() {
+        format!("{}\0", owner.task)
+    } else {
+        format!("{}\0{}", owner.task, owner.agent)
+    }
+}
+
+/// The key of a record in `TASKS`.
+pub(super) fn row_key(owner: &TaskOwner) -> String {
+    format!("{}\0{}", owner.caller, task_key(owner))
 }
 
 pub(super) fn read(
@@ -89,6 +101,15 @@ impl TaskStore for Store {
 }
 
 impl Store {
+    /// Whether it has the first use of any conversation's id. Earlier releases store none.
+    ///
+    /// # Errors
+    /// If the table cannot be read.
+    pub fn has_first_uses(&self) -> Result<bool, Error> {
+        let rows = self.tables.rows_after(TASKS, Some(FIRST_USES), 1)?;
+        Ok(rows.iter().any(|(key, _)| key.starts_with(FIRST_USES)))
+    }
+
     /// Reads the owners whose keys start with `prefix`.
     fn owners_from(&self, prefix: &str) -> Result<Vec<TaskOwner>, Error> {
         let rows = self.tables.scan(TASKS, prefix)?;

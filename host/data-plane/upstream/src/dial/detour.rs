@@ -4,6 +4,7 @@ use futures_util::future::{BoxFuture, ready};
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
 use kgents_ports::affinity::ReplicaId;
+use kgents_ports::ownership::TaskOwner;
 use kgents_ports::{Answer, CallContext};
 use kgents_types::{Failure, FailureKind, Operation, Payload};
 
@@ -25,6 +26,15 @@ pub trait AgentTransport: Send + Sync {
     /// The agent's replicas; empty unless there are several.
     fn replicas(&self, _agent: &Agent) -> Vec<ReplicaId> {
         Vec::new()
+    }
+
+    /// Asks the agent's sidecars for the owners of a conversation. Only a nucleus does.
+    fn unreported_owners<'a>(
+        &'a self,
+        _agent: &'a Agent,
+        _context: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<TaskOwner>, Failure>> {
+        Box::pin(ready(Ok(Vec::new())))
     }
 
     /// The cached tools, prompts and resources of an MCP server.

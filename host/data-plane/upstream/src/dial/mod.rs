@@ -75,6 +75,7 @@ use kgents_directory::{Agent, Freshness, RefetchResult};
 use kgents_ports::SvidIssuer;
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::boxed::pin_in_place;
+use kgents_ports::ownership::TaskOwner;
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
@@ -398,6 +399,17 @@ impl Upstream for UpstreamClient {
         match self.backends(agent, Some(operation)).as_slice() {
             [_] => Vec::new(),
             all => all.iter().map(|backend| backend.replica.id).collect(),
+        }
+    }
+
+    fn unreported_owners<'a>(
+        &'a self,
+        agent: &'a Agent,
+        context: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<TaskOwner>, Failure>> {
+        match self.detour(agent) {
+            Some(detour) => detour.unreported_owners(agent, context),
+            None => Box::pin(std::future::ready(Ok(Vec::new()))),
         }
     }
 

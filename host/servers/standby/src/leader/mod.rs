@@ -391,7 +391,15 @@ impl Leader {
             if let Note::Owner(claim) = note {
                 let owners = exchange.catalog.records(&claim.caller, &claim.task);
                 let owners: Vec<TaskOwner> = owners.map_err(Verdict::Failed)?;
-                if !owners.is_empty() && !owners.iter().any(|owner| owner.is_same(claim)) {
+                let is_callers = if owners.is_empty() && claim.first_use().is_some() {
+                    exchange
+                        .catalog
+                        .claim(claim, None)
+                        .map_err(Verdict::Failed)?
+                } else {
+                    owners.is_empty() || owners.iter().any(|owner| owner.is_same(claim))
+                };
+                if !is_callers {
                     debug!(
                         event,
                         "refusing a standby's call: another caller owns its conversation"

@@ -3,13 +3,17 @@
 //!
 //! The conversation of a request belongs to the original caller at every agent. An agent that acts
 //! for her uses it under her name, so it keeps no right to it when the chain ends.
+//!
+//! The records at the message's agent decide. If it has none, the id's first use at any agent does.
 
 use crate::request_path::operation_facts::message_of;
 use kgents_directory::Agent;
-use kgents_ports::Catalog;
 use kgents_ports::delegation::{Hop, Role};
-use kgents_ports::ownership::{TaskOwner, caller, conversations_with, holders_of, shared_with};
+use kgents_ports::ownership::{
+    TaskOwner, caller, conversations_with, holders_of, on_behalf_of, shared_with,
+};
 use kgents_ports::principal::Principal;
+use kgents_ports::{Catalog, Upstream};
 use kgents_types::caller::{CallerRef, PrincipalKind};
 use kgents_types::{Call, Failure, FailureKind};
 
@@ -60,19 +64,64 @@ fn first_request(
     Ok(holders.into_iter().find_map(|holder| holder.request))
 }
 
-/// Claims a message's conversation, so that no other caller can take it while the agent answers.
-/// Any caller may take an unowned conversation.
-pub(super) fn claim<'a>(
+/// The inputs of the conversation step.
+pub(super) struct Conversations<'a> {
+    pub catalog: &'a dyn Catalog,
+    pub upstream: &'a dyn Upstream,
+    pub role: Role,
+}
+
+impl Conversations<'_> {
+    /// Claims a message's conversation, so that no other caller can take it while the agent answers.
+    /// Any caller may take an id that no agent has a conversation for.
+    pub async fn claim<'a>(
+        &self,
+        principal: &Principal,
+        hop: Option<&Hop>,
+        agent: &Agent,
+        call: &'a Call,
+    ) -> Result<Option<Claim<'a>>, Failure> {
+        let Some(context) = message_of(call).and_then(|message| message.context_id.as_deref())
+        else {
+            return Ok(None);
+        };
+        let mut owners = self
+            .catalog
+            .records(&conversations_with(&agent.name), context)?;
+        if owners.is_empty() {
+            owners = self.upstream.unreported_owners(agent, context).await?;
+        }
+        let claim = claim_among(self.catalog, self.role, principal, agent, context, &owners)?;
+        if owners.is_empty()
+            && let Some(Claim::Own { owner, .. }) = &claim
+            && let Some(mut record) =
+                TaskOwner::of_conversation(&agent.name, context, owner.clone())
+        {
+            record.on_behalf_of = on_behalf_of(principal).filter(|origin| origin != owner);
+            if record.on_behalf_of.is_some() {
+                record.request = hop.map(|hop| hop.request.to_string());
+            }
+            if !self.catalog.claim(&record, hop)? {
+                tracing::debug!(
+                    agent = agent.name,
+                    "refusing a conversation that another caller has begun at another agent"
+                );
+                return Err(not_found(context));
+            }
+        }
+        Ok(claim)
+    }
+}
+
+/// The caller's right to a conversation that has these `owners` at `agent`.
+fn claim_among<'a>(
     catalog: &dyn Catalog,
     role: Role,
     principal: &Principal,
     agent: &Agent,
-    call: &'a Call,
+    context: &'a str,
+    owners: &[TaskOwner],
 ) -> Result<Option<Claim<'a>>, Failure> {
-    let Some(context) = message_of(call).and_then(|message| message.context_id.as_deref()) else {
-        return Ok(None);
-    };
-    let owners = catalog.records(&conversations_with(&agent.name), context)?;
     let is_taken_over = owners.iter().any(|record| record.is_taken_over);
     let is_open_to = |name: &str| {
         // A caller that has returned to an expired conversation has a record and a tombstone.
@@ -94,7 +143,7 @@ pub(super) fn claim<'a>(
             owner: origin,
             context,
         }))
-    } else if is_origins && was_begun_for_origin(catalog, role, principal, context, &owners)? {
+    } else if is_origins && was_begun_for_origin(catalog, role, principal, context, owners)? {
         let record = TaskOwner::of_conversation(&agent.name, context, origin);
         Ok(record.map(|record| {
             Claim::TakeOver(Box::new(TaskOwner {
@@ -109,10 +158,13 @@ pub(super) fn claim<'a>(
             context,
         }))
     } else {
-        let message = format!("conversation `{context}` not found");
-        let failure = Failure::new(FailureKind::InvalidParams, message);
-        Err(failure.hint("omit `contextId` to start a new one"))
+        Err(not_found(context))
     }
+}
+
+fn not_found(context: &str) -> Failure {
+    let message = format!("conversation `{context}` not found");
+    Failure::new(FailureKind::InvalidParams, message).hint("omit `contextId` to start a new one")
 }
 
 /// Whether agents used the conversation for the original caller before its id reached her. An
@@ -162,28 +214,40 @@ pub(crate) fn owner(
 mod tests {
     use super::*;
     use crate::request_path::admission::fakes::*;
+    use futures_util::FutureExt as _;
     use kgents_types::Message;
 
     #[test]
     fn a_conversation_can_be_claimed_if_it_is_new_or_the_callers() {
         let record = TaskOwner::of_conversation(AGENT, "hers", caller(&ada()));
-        let catalog = FakeCatalog(Vec::from_iter(record));
+        let elsewhere = TaskOwner::of_conversation("other", "elsewhere", caller(&ada()));
+        let first_use = elsewhere.and_then(|record| record.first_use());
+        let catalog = FakeCatalog(record.into_iter().chain(first_use).collect());
+        let conversations = Conversations {
+            catalog: &catalog,
+            upstream: &FakeUpstream::default(),
+            role: Role::Nucleus,
+        };
         let owner_after = |principal: Principal, context: &str| {
             let call = send(Message {
                 context_id: Some(context.to_owned()),
                 ..message()
             });
-            match claim(&catalog, Role::Nucleus, &principal, &agent(), &call) {
+            let agent = agent();
+            let claiming = conversations.claim(&principal, None, &agent, &call);
+            match claiming.now_or_never().unwrap() {
                 Ok(Some(Claim::Own { owner, .. })) => Ok(owner),
                 Ok(other) => panic!("{other:?}"),
                 Err(failure) => Err(failure.kind),
             }
         };
-        assert_eq!(owner_after(ada(), "hers"), Ok(caller(&ada())));
         assert_eq!(owner_after(user("eve"), "new"), Ok(caller(&user("eve"))));
-        assert_eq!(
-            owner_after(user("eve"), "hers"),
-            Err(FailureKind::InvalidParams)
-        );
+        for context in ["hers", "elsewhere"] {
+            assert_eq!(owner_after(ada(), context), Ok(caller(&ada())));
+            assert_eq!(
+                owner_after(user("eve"), context),
+                Err(FailureKind::InvalidParams)
+            );
+        }
     }
 }

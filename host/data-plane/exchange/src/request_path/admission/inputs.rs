@@ -2,6 +2,7 @@
 
 use super::approval::Gate;
 use super::budget::{Intents, Reserver};
+use super::conversation::Conversations;
 use super::items::Items;
 use super::owner::TaskOwners;
 use super::policy::Authorizer;
@@ -39,6 +40,14 @@ impl Exchange {
             catalog: &*self.catalog,
             control: &*self.control,
             clock: &*self.clock,
+        }
+    }
+
+    pub(super) fn conversations(&self) -> Conversations<'_> {
+        Conversations {
+            catalog: &*self.catalog,
+            upstream: &*self.upstream,
+            role: self.delegation.role,
         }
     }
 

@@ -245,17 +245,13 @@ impl Exchange {
             Step::RateLimit.report(checking.await)?;
         }
 
-        let claim = case.run(Step::Conversation, || {
-            conversation::claim(
-                &*self.catalog,
-                delegation.role,
-                principal,
-                the_agent()?,
-                call.get(),
-            )
-        })?;
-        if let Some(claim) = claim.flatten() {
-            interaction.record_claim(claim);
+        if case.needs(Step::Conversation) {
+            let conversations = self.conversations();
+            let hop = interaction.context.trace.hop.as_deref();
+            let claiming = conversations.claim(principal, hop, the_agent()?, call.get());
+            if let Some(claim) = Step::Conversation.report(claiming.await)? {
+                interaction.record_claim(claim);
+            }
         }
 
         let unary = case.run(Step::Streaming, || {

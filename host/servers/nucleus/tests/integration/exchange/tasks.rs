@@ -152,11 +152,11 @@ async fn a_conversation_belongs_to_its_caller() {
         once(world.ask("helper", first).await).unwrap();
     }
     for context in ["given", "mine"] {
-        let refused = failure(world.ask_as("eve", "helper", message_in(context)).await);
-        assert_eq!(refused.kind, FailureKind::InvalidParams, "{context}");
-        for (principal, agent) in [("ada", "helper"), ("eve", "other")] {
+        for agent in ["helper", "other"] {
+            let refused = failure(world.ask_as("eve", agent, message_in(context)).await);
+            assert_eq!(refused.kind, FailureKind::InvalidParams, "{context}");
             world.agent.set_behavior(reply_in(context));
-            once(world.ask_as(principal, agent, message_in(context)).await).unwrap();
+            once(world.ask_as("ada", agent, message_in(context)).await).unwrap();
         }
     }
     // An agent may give the same id to several callers.
