@@ -1,5 +1,6 @@
 //! Single sign-on, and each user's own login at MCP servers.
 
+mod addresses;
 mod clients;
 mod connections;
 mod deployments;

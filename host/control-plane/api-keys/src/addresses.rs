@@ -1,68 +1,338 @@
 //! Remembers single sign-on users by email address, so that an address finds a user whom her issuer
-//! names by an id, or in another case. It is only in memory, and fills again as people call.
+//! names by an id, or in another case.
+//!
+//! A request changes only the memory, and [`Addresses::save`] writes the changed shards behind it.
+//! Standbys have the leader verify each token, so it sees their users too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use kgents_ports::principal::Principal;
-use kgents_types::caller::{CallerId, CallerRef, escape_name, is_segment};
-use parking_lot::RwLock;
+use kgents_storage_api::Documents;
+use kgents_types::caller::{CallerId, PrincipalKind, display_name, escape_name, is_segment};
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
-/// Bounds the memory to about 20 MB. Later users are not remembered.
-const USERS_MAX: usize = 100_000;
+/// Every release leaves this out of the state that a restore keeps aside, where no erasure reaches.
+const FOLDER: &str = "identity/logins";
+/// Bounds the memory to about 30 MB. Beyond it, the user who was seen longest ago is forgotten.
+const USERS_MAX: usize = if cfg!(test) { 3 } else { 100_000 };
+/// A token has up to three, and a user can change hers. The oldest is forgotten first.
+const ADDRESSES_MAX: usize = 8;
+/// The time of a login only orders evictions, so it is written at most once a week.
+const SEEN_PRECISION_MS: u64 = 7 * 24 * 3600 * 1000;
 
-/// The addresses in users' tokens, by SPIFFE ID.
-#[derive(Default)]
-pub struct Addresses(RwLock<BTreeMap<String, Vec<String>>>);
+/// What the mesh knows of a single sign-on user.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Login {
+    /// In lower case, oldest first.
+    addresses: Vec<String>,
+    /// When this was last changed, in milliseconds since the epoch.
+    seen_ms: u64,
+}
+
+struct Entry {
+    login: Login,
+    shard: u8,
+    /// A hash of her latest token, whose claims need no second reading.
+    token: AtomicU64,
+}
+
+impl Entry {
+    fn new(name: &str, login: Login) -> Self {
+        let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+        Self {
+            login,
+            shard: digest.as_ref().first().copied().unwrap_or_default(),
+            token: AtomicU64::new(0),
+        }
+    }
+}
+
+/// The addresses in users' tokens.
+pub struct Addresses {
+    folder: Documents,
+    trust_domain: String,
+    /// By the user's name in policies. Never locked during I/O.
+    entries: RwLock<BTreeMap<String, Entry>>,
+    /// The shards whose documents are outdated.
+    unsaved: Mutex<BTreeSet<u8>>,
+    changed: Notify,
+    /// Held for the whole of a save, so that an older document cannot replace a newer one.
+    saving: Mutex<()>,
+}
+
+fn document(shard: u8) -> String {
+    format!("{shard:02x}.json")
+}
 
 impl Addresses {
-    /// Remembers a user's addresses, unless it has some already.
-    pub(crate) fn note(&self, user: &Principal, addresses: impl FnOnce() -> Vec<String>) {
-        let svid = user.svid();
-        let all = self.0.read();
-        let is_new = match all.get(svid) {
-            Some(known) if known.is_empty() => false,
-            None if all.len() < USERS_MAX => true,
-            _ => return,
-        };
-        drop(all);
-        let mut addresses = addresses();
-        addresses.retain(|address| is_segment(&escape_name(address)));
-        if !addresses.is_empty() || (is_new && user.display_name().contains('@')) {
-            let mut all = self.0.write();
-            all.entry(svid.to_owned()).or_default().extend(addresses);
+    /// Reads a mesh's logins, and writes nothing. A damaged shard counts as empty, and fills again
+    /// as people call.
+    ///
+    /// # Errors
+    /// If the documents cannot be read.
+    pub fn open(root: &Documents, trust_domain: &str) -> io::Result<Self> {
+        let folder = root.folder(FOLDER);
+        let mut documents = BTreeMap::from_iter(folder.read_all()?);
+        let mut entries = BTreeMap::new();
+        let mut unsaved = BTreeSet::new();
+        for shard in 0..=u8::MAX {
+            let Some(bytes) = documents.remove(&document(shard)) else {
+                continue;
+            };
+            let Ok(logins) = serde_json::from_slice::<BTreeMap<String, Login>>(&bytes) else {
+                let place = folder.place(&document(shard));
+                tracing::error!(place, "dropping a damaged list of users' addresses");
+                unsaved.insert(shard);
+                continue;
+            };
+            for (name, login) in logins {
+                let entry = Entry::new(&name, login);
+                entries.insert(name, entry);
+            }
         }
+        Ok(Self {
+            folder,
+            trust_domain: trust_domain.to_owned(),
+            entries: RwLock::new(entries),
+            unsaved: Mutex::new(unsaved),
+            changed: Notify::new(),
+            saving: Mutex::default(),
+        })
+    }
+
+    /// Adds the addresses that `read` finds in the verified token of the user with this name.
+    pub(crate) fn note(
+        &self,
+        name: &str,
+        token: &str,
+        now_ms: u64,
+        read: impl FnOnce(&str) -> Vec<String>,
+    ) {
+        let fingerprint = fingerprint(token);
+        let entries = self.entries.read();
+        let known = entries.get(name);
+        if known
+            .is_some_and(|known| known.token.swap(fingerprint, Ordering::Relaxed) == fingerprint)
+        {
+            return;
+        }
+        let addresses = read(token).into_iter().map(|one| one.to_lowercase());
+        let addresses: Vec<_> = addresses
+            .filter(|address| is_segment(&escape_name(address)))
+            .collect();
+        let is_news = match known {
+            Some(Entry { login, .. }) => {
+                now_ms.saturating_sub(login.seen_ms) > SEEN_PRECISION_MS
+                    || !addresses.iter().all(|one| login.addresses.contains(one))
+            }
+            None => !addresses.is_empty() || display_name(name).contains('@'),
+        };
+        drop(entries);
+        if is_news {
+            self.add(name, addresses, now_ms);
+        }
+    }
+
+    fn add(&self, name: &str, addresses: Vec<String>, now_ms: u64) {
+        let mut entries = self.entries.write();
+        let mut unsaved = self.unsaved.lock();
+        if entries.len() >= USERS_MAX && !entries.contains_key(name) {
+            let oldest = entries.iter().min_by_key(|(_, entry)| entry.login.seen_ms);
+            let oldest = oldest.map(|(name, _)| name.clone());
+            let evicted = oldest.and_then(|name| entries.remove(&name));
+            unsaved.extend(evicted.map(|entry| entry.shard));
+            tracing::debug!("too many users; forgetting the addresses of the least recent one");
+        }
+        let entry = entries.entry(name.to_owned());
+        let Entry { login, shard, .. } =
+            entry.or_insert_with(|| Entry::new(name, Login::default()));
+        for address in addresses {
+            login.addresses.retain(|known| *known != address);
+            login.addresses.push(address);
+        }
+        let excess = login.addresses.len().saturating_sub(ADDRESSES_MAX);
+        login.addresses.drain(..excess);
+        login.seen_ms = now_ms;
+        unsaved.insert(*shard);
+        self.changed.notify_one();
     }
 
     /// The names in policies of the remembered users, as their issuer writes them.
     pub fn names(&self) -> Vec<String> {
-        let all = self.0.read();
-        let users = all.keys().filter_map(|svid| CallerRef::of(svid));
-        users.map(|user| user.name().to_owned()).collect()
+        self.entries.read().keys().cloned().collect()
     }
 
-    /// The users who have had this address, in any case.
+    /// The users who have had this address, in any case. It may be escaped as in policies.
     pub fn users(&self, address: &str) -> Vec<CallerId> {
-        let address = address.to_lowercase();
-        let all = self.0.read();
-        all.iter()
-            .filter(|(_, known)| known.iter().any(|known| known.to_lowercase() == address))
-            .filter_map(|(svid, _)| svid.parse().ok())
+        let address = if address.contains('@') {
+            address.to_lowercase()
+        } else {
+            display_name(address).to_lowercase()
+        };
+        let entries = self.entries.read();
+        entries
+            .iter()
+            .filter(|(_, entry)| entry.login.addresses.contains(&address))
+            .filter_map(|(name, _)| self.id(name))
             .collect()
     }
+
+    fn id(&self, name: &str) -> Option<CallerId> {
+        CallerId::new(&self.trust_domain, PrincipalKind::User, name).ok()
+    }
+
+    /// Durably forgets the users that `is_erased` selects by their ID, their addresses and the time
+    /// of their last change. Returns their number. Blocks.
+    ///
+    /// # Errors
+    /// If that cannot be stored. Each later save tries again.
+    pub fn erase(
+        &self,
+        is_erased: impl Fn(&CallerId, &[String], u64) -> bool,
+    ) -> io::Result<usize> {
+        // A copy, because requests must not wait for `is_erased`.
+        let mut erased = self.logins(|_| true);
+        erased.retain(|(_, name, login)| {
+            self.id(name)
+                .is_some_and(|id| is_erased(&id, &login.addresses, login.seen_ms))
+        });
+        for (shard, name, _) in &erased {
+            self.entries.write().remove(name);
+            self.unsaved.lock().insert(*shard);
+        }
+        self.save().inspect_err(|_| self.changed.notify_one())?;
+        Ok(erased.len())
+    }
+
+    /// Copies the logins in some shards, each with its shard and its user's name.
+    fn logins(&self, is_wanted: impl Fn(u8) -> bool) -> Vec<(u8, String, Login)> {
+        let entries = self.entries.read();
+        entries
+            .iter()
+            .filter(|(_, entry)| is_wanted(entry.shard))
+            .map(|(name, entry)| (entry.shard, name.clone(), entry.login.clone()))
+            .collect()
+    }
+
+    /// Resolves once there may be something to save.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Stores the changes so far. Blocks.
+    ///
+    /// # Errors
+    /// If a document cannot be written. The next call tries again.
+    pub fn save(&self) -> io::Result<()> {
+        let _saving = self.saving.lock();
+        let shards = std::mem::take(&mut *self.unsaved.lock());
+        if shards.is_empty() {
+            return Ok(());
+        }
+        let mut documents = BTreeMap::<u8, BTreeMap<_, _>>::new();
+        for (shard, name, login) in self.logins(|shard| shards.contains(&shard)) {
+            documents.entry(shard).or_default().insert(name, login);
+        }
+        let write = |shard: &u8| match documents.get(shard) {
+            Some(logins) => self
+                .folder
+                .write(&document(*shard), &serde_json::to_vec(logins)?),
+            None => self.folder.remove(&document(*shard)).map(drop),
+        };
+        let written = shards.iter().try_for_each(write);
+        written.inspect_err(|_| self.unsaved.lock().extend(shards))
+    }
+}
+
+/// Hashes the end of a token, where its signature is.
+fn fingerprint(token: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    token.as_bytes().rchunks(32).next().hash(&mut hasher);
+    hasher.finish()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn open(dir: &tempfile::TempDir) -> Addresses {
+        Addresses::open(&dir.path().into(), "m").unwrap()
+    }
+
+    /// Here a token is its addresses.
+    fn log_in(addresses: &Addresses, name: &str, token: &str, now_ms: u64) {
+        let read = |token: &str| token.split_whitespace().map(str::to_owned).collect();
+        addresses.note(name, token, now_ms, read);
+        addresses.save().unwrap();
+    }
+
     #[test]
     fn a_user_is_remembered_by_her_name_and_by_a_later_claim() {
+        let dir = tempfile::tempdir().unwrap();
         let name = "oauth.Zed_40example.com";
-        let user = Principal::parse(&format!("spiffe://m/users/{name}"), "m").unwrap();
-        let addresses = Addresses::default();
-        addresses.note(&user, Vec::new);
-        assert_eq!(addresses.names(), [name]);
-        addresses.note(&user, || vec!["rené@example.com".to_owned()]);
-        assert_eq!(addresses.users("RENÉ@example.com").len(), 1);
+        log_in(&open(&dir), name, "", 0);
+        log_in(&open(&dir), "oauth.7", "", 0);
+        assert_eq!(open(&dir).names(), [name]);
+        log_in(&open(&dir), name, "René@example.com", 0);
+        assert_eq!(open(&dir).users("RENÉ@example.com").len(), 1);
+    }
+
+    #[test]
+    fn a_changed_address_adds_to_her_earlier_ones_and_unlinks_nobody_else() {
+        let dir = tempfile::tempdir().unwrap();
+        let addresses = open(&dir);
+        log_in(&addresses, "oauth.1", "0@x", 0);
+        for number in 0..=ADDRESSES_MAX {
+            log_in(&addresses, "oauth.2", &format!("{number}@x"), 0);
+        }
+        let counts = ["0@x", "1@x", "8_40x"].map(|address| open(&dir).users(address).len());
+        assert_eq!(counts, [1, 1, 1]);
+        assert_eq!(addresses.users("0@x")[0].name(), "oauth.1");
+    }
+
+    #[test]
+    fn the_user_who_was_seen_longest_ago_makes_room() {
+        let dir = tempfile::tempdir().unwrap();
+        let later_ms = 2 * SEEN_PRECISION_MS;
+        for (name, now_ms) in [
+            ("a", 1),
+            ("b", 2),
+            ("c", 3),
+            ("a", later_ms),
+            ("d", later_ms),
+        ] {
+            log_in(&open(&dir), name, "some@x", now_ms);
+        }
+        assert_eq!(open(&dir).names(), ["a", "c", "d"]);
+    }
+
+    #[test]
+    fn an_erasure_that_cannot_be_stored_fails_and_is_completed_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let addresses = open(&dir);
+        log_in(&addresses, "a", "ada@x", 0);
+        let folder = dir.path().join(FOLDER);
+        let file = folder.join(document(Entry::new("a", Login::default()).shard));
+        let stored = std::fs::read(&file).unwrap();
+        std::fs::remove_file(&file).unwrap();
+        std::fs::create_dir(&file).unwrap();
+        assert!(addresses.erase(|_, _, _| true).is_err());
+        std::fs::remove_dir(&file).unwrap();
+        std::fs::write(&file, stored).unwrap();
+        addresses.erase(|_, _, _| true).unwrap();
+        assert!(!file.exists());
+    }
+
+    #[test]
+    fn a_damaged_shard_is_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Documents::from(dir.path()).folder(FOLDER);
+        folder.write(&document(7), b"ada@x").unwrap();
+        open(&dir).save().unwrap();
+        assert!(folder.list().unwrap().is_empty());
     }
 }

@@ -27,11 +27,6 @@ impl<T> KeyIdentity<T> {
     fn check_removals(&self, principal: &Principal, token: &str) -> Result<(), Failure> {
         let removed = &self.keys.removed_users;
         let issued_ms = || (self.issued_ms)(token);
-        if principal.has_oauth_token() {
-            self.keys
-                .addresses
-                .note(principal, || (self.addresses)(token));
-        }
         removed.check(principal.svid(), issued_ms)?;
         if !principal.has_oauth_token() || removed.is_empty() {
             return Ok(());
@@ -52,7 +47,12 @@ impl<T: Identity> Identity for KeyIdentity<T> {
             Some(key) if key.starts_with(KEY_PREFIX) => self.keys.verify(key, now_ms),
             _ => {
                 let principal = self.tokens.identify(token, now_ms)?;
-                self.check_removals(&principal, token.unwrap_or_default())?;
+                let token = token.unwrap_or_default();
+                if principal.has_oauth_token() {
+                    let addresses = &self.keys.addresses;
+                    addresses.note(principal.name(), token, now_ms, self.addresses);
+                }
+                self.check_removals(&principal, token)?;
                 Ok(principal)
             }
         }

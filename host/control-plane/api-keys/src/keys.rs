@@ -117,7 +117,11 @@ impl ApiKeys {
     pub fn open(store: Arc<Store>, settings: Settings) -> io::Result<Self> {
         let revocations = Revocations::read(&settings.documents)?;
         let suspension = Suspension::read(&settings.documents)?;
-        let removed_users = RemovedUsers::open(settings.documents.clone())?;
+        let removed_users = RemovedUsers::open(
+            settings.documents.clone(),
+            &settings.trust_domain,
+            &settings.reserved_prefixes,
+        )?;
         let mut entries = BTreeMap::new();
         for (id, bytes) in store.api_keys().map_err(io::Error::other)? {
             let mut row: Row = serde_json::from_slice(&bytes)?;
@@ -135,7 +139,7 @@ impl ApiKeys {
             entries.insert(id, Entry::new(row, &settings.trust_domain));
         }
         Ok(Self {
-            addresses: Addresses::default(),
+            addresses: Addresses::open(&settings.documents, &settings.trust_domain)?,
             removed_users,
             settings,
             store,

@@ -10,7 +10,8 @@ struct Claims {
     upn: Option<String>,
 }
 
-/// The email addresses in a token. It verifies nothing, so use the result only to refuse the token.
+/// The email addresses in a token. It verifies nothing, and a user may choose hers, so they must give
+/// no access.
 pub fn addresses(token: &str) -> Vec<String> {
     let claims: Claims = jsonwebtoken::dangerous::insecure_decode_claims(token).unwrap_or_default();
     let names = [claims.email, claims.preferred_username, claims.upn];

@@ -15,6 +15,8 @@ const STANDBY_SILENT_CHECKS: u32 = 15;
 const DECAY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the last uses of API keys are stored, and old keys removed.
 const API_KEYS_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a failed write of users' addresses waits for its next attempt.
+const ADDRESSES_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Owners are swept sixteen times in their retention, but at least this often.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The first sweep comes early, since a process may not live for a whole interval.
@@ -43,6 +45,7 @@ impl Nucleus {
             self.refresh_issuer_keys(),
             self.login.refresh_metadata_loop(),
             self.maintain_api_keys_periodically(),
+            self.save_addresses_loop(),
             self.expire_owners(),
             self.save_sessions(),
             self.exchange.maintain_chains(),
@@ -53,7 +56,12 @@ impl Nucleus {
         let clock = &self.exchange.clock;
         let retention = self.owner_retention;
         let every = (retention.owners / 16).clamp(Duration::from_secs(1), SWEEP_INTERVAL_MAX);
-        clock.sleep(every.min(FIRST_SWEEP_AFTER)).await;
+        // After an upgrade, a sweep makes the ids of stored conversations their owners' at every agent.
+        let store = std::sync::Arc::clone(&self.store);
+        let is_upgraded = tokio::task::spawn_blocking(move || store.has_first_uses()).await;
+        if !matches!(is_upgraded, Ok(Ok(false))) {
+            clock.sleep(every.min(FIRST_SWEEP_AFTER)).await;
+        }
         loop {
             let sweep =
                 self.tasks
@@ -92,6 +100,26 @@ impl Nucleus {
         let now_ms = self.exchange.clock.now_ms();
         // A failure is logged, and the next run retries.
         let _ = blocking(move || keys.maintain(now_ms)).await;
+    }
+
+    async fn save_addresses_loop(&self) {
+        loop {
+            if self.save_addresses().await {
+                self.api_keys.addresses.changed().await;
+            } else {
+                self.exchange.clock.sleep(ADDRESSES_RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Returns whether they are stored.
+    pub(super) async fn save_addresses(&self) -> bool {
+        let keys = Arc::clone(&self.api_keys);
+        let saved = blocking(move || Ok(keys.addresses.save())).await;
+        if let Ok(Err(error)) = &saved {
+            tracing::warn!(%error, "failed to store the addresses of users");
+        }
+        matches!(saved, Ok(Ok(())))
     }
 
     async fn probe(&self) {

@@ -27,6 +27,7 @@ impl Nucleus {
         self.connections.close().await;
         drop(loan);
         self.maintain_api_keys().await;
+        self.save_addresses().await;
         if let Err(error) = self.reflexes.save() {
             tracing::error!(code = error.code(), %error, "failed to store reflex state");
         }

@@ -49,6 +49,8 @@ pub struct Handles {
     pub push: Arc<Push>,
     /// Holds users' tokens for MCP servers.
     pub connections: Arc<kgents_login::Connections>,
+    /// Holds the email addresses of users who have logged in.
+    pub api_keys: Arc<kgents_api_keys::ApiKeys>,
     /// Holds reflex memory, which may contain request text.
     pub reflexes: Arc<Reflexes>,
     /// Holds the route caches.

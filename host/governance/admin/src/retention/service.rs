@@ -2,6 +2,7 @@
 
 pub(super) mod erasure;
 mod key_rotation;
+mod logins;
 
 use crate::retention::expiry_clock::ExpiryClock;
 use std::collections::{BTreeMap, HashSet};
@@ -139,9 +140,16 @@ impl Retention {
         self.expire(index).await
     }
 
-    /// Seals, archives and expires segments periodically. Returns at once if neither retention nor
-    /// an archive is configured.
+    /// Deletes the addresses of erased users. Then seals, archives and expires segments
+    /// periodically, or returns if neither retention nor an archive is configured.
     pub async fn run(&self) {
+        let handles = Arc::clone(&self.handles);
+        if let Err(failure) = blocking(move || logins::forget_erased(&handles)).await {
+            tracing::error!(
+                failure.message,
+                "cannot delete the addresses of erased users"
+            );
+        }
         let audit = &self.handles.audit;
         let mut logged = None::<Instant>;
         let clock = self.handles.context.clock();

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use kgents_api_keys::Addresses;
 use kgents_audit::Keys;
 use kgents_audit::erased::Tombstone;
 use kgents_audit::keys::INPUT_FILE;
@@ -21,6 +22,7 @@ use kgents_types::error_chain;
 use serde_json::{Value, json};
 
 use super::Context;
+use super::feedback::{WITHHELD, is_withheld};
 use super::replay::config_in;
 use crate::cli::ForgetArgs;
 use crate::config::paths::STATE_FILE;
@@ -29,7 +31,8 @@ use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
 pub async fn run(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> {
-    let target = find_target(&args.caller, context)?;
+    let mut target = find_target(&args.caller, context)?;
+    target.ids.extend(find_logins(&target, &context.data_dir)?);
     let mut tombstones = Tombstones {
         data_dir: &context.data_dir,
         written: HashSet::new(),
@@ -57,7 +60,7 @@ struct Target<'a> {
     name: &'a CallerName,
     /// The caller that the name means as it stands.
     id: CallerId,
-    /// Every ID that follows from the name alone, including `id`.
+    /// Every ID that follows from the name, including `id`, and the logins with that address.
     ids: Vec<CallerId>,
     /// The prefix of the OAuth issuer's users, if the mesh is known to have an issuer.
     issuer_prefix: Option<String>,
@@ -91,7 +94,8 @@ impl<'a> Target<'a> {
         let is_selected = caller.kind() == self.id.kind()
             && caller.trust_domain() == self.id.parts().trust_domain()
             && self.name.matches(caller, &prefixes);
-        is_selected.then(|| caller.to_id())
+        let id = caller.to_id();
+        (is_selected || self.ids.contains(&id)).then_some(id)
     }
 }
 
@@ -110,6 +114,17 @@ fn find_target<'a>(name: &'a CallerName, context: &Context) -> Result<Target<'a>
         Failure::new(Exit::Usage, "USAGE", safe(&error.to_string()))
             .hint("`kgents audit search` shows the names under which people have called")
     })
+}
+
+/// Finds the single sign-on users who have had the target's address.
+fn find_logins(target: &Target<'_>, data_dir: &Path) -> Result<Vec<CallerId>, Failure> {
+    let documents = kgents_cli_base::state::open(data_dir)?.documents();
+    let addresses = Addresses::open(&documents, target.id.parts().trust_domain());
+    let addresses = addresses.map_err(|error| {
+        let message = format!("cannot read the addresses of users: {error}");
+        Failure::new(Exit::Failed, "STATE", message)
+    })?;
+    Ok(addresses.users(target.name.as_str()))
 }
 
 /// Writes one tombstone for each caller, before its data is deleted.
@@ -206,6 +221,12 @@ async fn undo_feedback(
             })
             .collect();
         if selected.is_empty() {
+            if is_withheld(&listing) {
+                let name = safe(target.name.as_str());
+                let message = format!("cannot find all feedback of `{name}`: {WITHHELD}");
+                return Err(Failure::new(Exit::Denied, "DENIED", message)
+                    .hint("repeat the command as an administrator"));
+            }
             return Ok(count);
         }
         for (author, id) in selected {

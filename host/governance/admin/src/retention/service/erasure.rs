@@ -7,10 +7,8 @@ mod destroy;
 pub(super) mod restored;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::context::{AdminEvent, sentence, unavailable};
-use futures_util::future::join_all;
 use kgents_audit::erased::Tombstone;
 use kgents_audit::subjects::Subjects;
 use kgents_codecs::card::declarations::{SUBJECT_RULE, is_subject};
@@ -28,8 +26,6 @@ use serde::{Deserialize, Serialize};
 use crate::retention::Handles;
 use callers::Callers;
 use destroy::destroy;
-
-const PEER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request to erase a data subject.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -94,6 +90,7 @@ pub struct ErasedCounts {
     pheromones: usize,
     push_configs: usize,
     connections: usize,
+    logins: usize,
     keys: usize,
 }
 
@@ -136,25 +133,17 @@ pub(crate) async fn erase(
         }
     };
     let mut clusters = vec![erase_here(handles, principal, &subject, &request).await?];
-    let peers = handles.context.peer_names();
     let body = Payload::of(&ErasureRequest {
         subject,
         request: Some(request.clone()),
     });
-    let asking = peers.iter().map(|name| {
-        handles.context.call_peer(
-            interaction,
-            principal,
-            name,
-            AdminCall::new(AdminOperation::EraseSubject, Some(body.clone())),
-            PEER_TIMEOUT,
-        )
-    });
-    for (name, answer) in peers.iter().zip(join_all(asking).await) {
-        let answer = answer
-            .and_then(|payload| serde_json::from_slice(payload.as_bytes()).map_err(unavailable));
+    let call = AdminCall::new(AdminOperation::EraseSubject, Some(body));
+    let context = &handles.context;
+    let trace = &interaction.context().trace;
+    let asking = context.change_on_peers(trace, principal, context.peer_names(), &call);
+    for (cluster, answer) in asking.await {
         clusters.push(answer.unwrap_or_else(|failure| ClusterErasure::Failed {
-            cluster: name.clone(),
+            cluster,
             error: sentence(&failure),
         }));
     }

@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 
 use kgents_audit::{Position, Record};
-use kgents_types::caller::{CallerName, CallerRef, PrincipalKind, display_name, is_spiffe_id};
+use kgents_types::caller::{
+    CallerId, CallerName, CallerRef, PrincipalKind, display_name, is_spiffe_id,
+};
 
 use crate::retention::Handles;
 
@@ -45,6 +47,16 @@ impl Callers {
         callers.known.extend(recorded.filter(|id| is_hers(id)));
         let connections = handles.connections.of_users(is_hers).into_iter();
         callers.known.extend(connections.map(|(id, _)| id));
+        let addresses = &handles.api_keys.addresses;
+        let logins = addresses.users(subject).into_iter();
+        callers.known.extend(logins.map(String::from));
+        let domain = handles.context.trust_domain();
+        let logins = addresses.names().into_iter();
+        let logins =
+            logins.filter_map(|name| CallerId::new(domain, PrincipalKind::User, &name).ok());
+        callers
+            .known
+            .extend(logins.map(String::from).filter(|id| is_hers(id)));
         let ids = name.ids(home, &prefixes).unwrap_or_default();
         callers.possible.extend(ids.into_iter().map(String::from));
         callers

@@ -1,7 +1,7 @@
 //! Finds and deletes a data subject's data in this cluster.
 //!
-//! INVARIANT: every step is idempotent, and the subject's key is deleted last. After a crash, the
-//! next attempt therefore finds the subject again, and finishes the work.
+//! INVARIANT: every step is idempotent, and the subject's addresses and key are deleted last. After a
+//! crash, the next attempt therefore finds the subject again, and finishes the work.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::RangeInclusive;
@@ -74,6 +74,9 @@ pub(super) fn destroy(
     if is_known || counts != ErasedCounts::default() {
         remove_copies(handles)?;
     }
+    let addresses = &handles.api_keys.addresses;
+    let logins = addresses.erase(|user, _, _| subjects.ids.contains(user.as_str()));
+    counts.logins = logins.map_err(unavailable)?;
     counts.keys += usize::from(handles.subjects.destroy(subject).map_err(unavailable)?);
     Ok(counts)
 }
