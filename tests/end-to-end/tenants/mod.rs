@@ -4,6 +4,7 @@
 //!
 //! `SEED=N` selects another run, and `STEPS=N` sets its length.
 
+mod callers_rules;
 pub mod cluster;
 mod guards;
 mod limits;
@@ -12,6 +13,7 @@ mod names;
 mod operations;
 mod pods;
 mod ports;
+mod removed_agents;
 mod revocation;
 mod shares;
 mod view;

@@ -12,6 +12,7 @@ mod own_schemas;
 mod paths;
 mod pins;
 mod policies;
+mod removed_pins;
 mod server;
 mod skill_schemas;
 mod waiting;

@@ -267,11 +267,17 @@ impl Pins {
         Ok(())
     }
 
-    /// Forgets a server.
+    /// Forgets a server, so the next list under its key is a first list.
     pub fn remove(&self, server: &str) -> io::Result<()> {
+        if !self.known.lock().contains_key(server) {
+            return Ok(());
+        }
+        // First, so that a failed attempt can be repeated.
+        self.folder.remove(&file_name(server))?;
+        self.known.lock().remove(server);
         self.filtered.lock().remove(server);
-        let known = self.known.lock().remove(server);
-        known.map_or(Ok(()), |_| self.folder.remove(&file_name(server)).map(drop))
+        self.revision.fetch_add(1, Ordering::Relaxed);
+        Ok(())
     }
 }
 

@@ -95,7 +95,7 @@ impl AddArgs {
 pub struct RemoveArgs {
     /// The agent's name in this mesh
     pub name: Label,
-    /// Keep its grants, keys, approvals, tasks and feedback for the next agent of this name
+    /// Keep its grants, keys, sidecars, pins, approvals, tasks and feedback for the next agent of this name
     #[arg(long)]
     pub keep_access: bool,
     /// In Kubernetes, let only an AgentCard in this namespace take the name

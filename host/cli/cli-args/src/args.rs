@@ -181,8 +181,8 @@ pub enum AgentsCommand {
     Restart(NameArgs),
     /// Remove an agent from the mesh
     ///
-    /// Its grants, API keys, approvals, tasks and routing feedback end with it. If its card file or
-    /// AgentCard was deleted, this releases the name.
+    /// Its grants, API keys, sidecars' identity, pinned tools, approvals, tasks and routing feedback
+    /// end with it. If its card file or AgentCard was deleted, this releases the name.
     #[command(after_help = "Examples:\n  kgents agents remove planner\n  \
                             kgents agents remove planner --keep-access")]
     Remove(crate::RemoveArgs),

@@ -72,7 +72,7 @@ pub(crate) struct Names {
     /// INVARIANT: changed only under `Registry::changing`, after the store.
     reserved: Mutex<BTreeMap<String, Reservation>>,
     /// The reserved names that another agent wants, where no namespace is involved.
-    wanted: Mutex<BTreeSet<String>>,
+    wanted: Mutex<BTreeMap<String, Origin>>,
     newly_wanted: Notify,
     releases: AtomicU64,
 }
@@ -115,14 +115,12 @@ impl Registry {
         };
         let name = &entry.name;
         let source = entry.source.clone();
-        let holder = match (
-            reservation.namespace,
-            Origin::Registered { source }.namespace(),
-        ) {
+        let origin = Origin::Registered { source };
+        let holder = match (reservation.namespace, origin.namespace()) {
             (Some(_), _) => "the namespace of a deleted AgentCard",
             (None, Some(_)) => "a removed agent",
             (None, None) => {
-                self.names.wanted.lock().insert(name.clone());
+                self.names.wanted.lock().insert(name.clone(), origin);
                 self.names.newly_wanted.notify_one();
                 "a removed agent, until the mesh has ended that agent's access"
             }
@@ -133,8 +131,9 @@ impl Registry {
         )))
     }
 
-    /// Waits for a refusal of [`Self::claim_name`], and returns the names that are wanted.
-    pub async fn wanted_names(&self) -> BTreeSet<String> {
+    /// Waits for a refusal of [`Self::claim_name`], and returns the names that are wanted, each with
+    /// the origin of the latest card that wants it.
+    pub async fn wanted_names(&self) -> BTreeMap<String, Origin> {
         self.names.newly_wanted.notified().await;
         self.names.wanted.lock().clone()
     }

@@ -12,6 +12,21 @@ impl Registry {
     /// `UnknownAgent`; `Refused` for a built-in agent or one that the mesh folder would register
     /// again; `Unavailable` if the store fails.
     pub fn remove(&self, name: &str) -> Result<u64, Failure> {
+        self.check_removable(name)?;
+        let directory = self.directory();
+        let revision = self.withdraw(name)?;
+        let agent = directory.agent(name);
+        if let Some(Err(error)) = agent.map(|agent| self.set_paused(agent, false)) {
+            tracing::warn!(%error, agent = name, "cannot end the pause of a removed agent");
+        }
+        Ok(revision)
+    }
+
+    /// Checks that an agent's source lets [`Registry::remove`] remove it.
+    ///
+    /// # Errors
+    /// `Refused` for a built-in agent, or one that its source would register again.
+    pub fn check_removable(&self, name: &str) -> Result<(), Failure> {
         let directory = self.directory();
         let agent = directory.agent(name);
         let local = agent.filter(|agent| !agent.is_remote());
@@ -27,11 +42,7 @@ impl Registry {
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("delete that line from `agents` in mesh.yaml, then remove the agent"));
         }
-        let revision = self.withdraw(name)?;
-        if let Some(Err(error)) = agent.map(|agent| self.set_paused(agent, false)) {
-            tracing::warn!(%error, agent = name, "cannot end the pause of a removed agent");
-        }
-        Ok(revision)
+        self.refuse_builtin(name)
     }
 
     /// Like [`Registry::remove`], but regardless of the agent's source, for when its file is gone.
@@ -45,7 +56,7 @@ impl Registry {
         self.withdraw_from(name, true)
     }
 
-    fn withdraw_from(&self, name: &str, has_file: bool) -> Result<u64, Failure> {
+    fn refuse_builtin(&self, name: &str) -> Result<(), Failure> {
         if self
             .directory()
             .agent(name)
@@ -54,6 +65,11 @@ impl Registry {
             let message = format!("`{name}` is a built-in agent and cannot be removed");
             return Err(Failure::new(FailureKind::Refused, message));
         }
+        Ok(())
+    }
+
+    fn withdraw_from(&self, name: &str, has_file: bool) -> Result<u64, Failure> {
+        self.refuse_builtin(name)?;
         let _guard = self.changing.lock();
         let old = self.directory();
         let agent = old.agent(name).ok_or_else(|| unknown(name))?;

@@ -10,6 +10,7 @@ use kgents_peer::call::{self, Delivery};
 use kgents_peer::items::EndpointItem;
 use kgents_peer::read_body;
 use kgents_ports::affinity::ReplicaId;
+use kgents_ports::ownership::TaskOwner;
 use kgents_ports::{Answer, CallContext};
 use kgents_types::{Failure, FailureKind, Operation, Payload};
 use kgents_upstream::dial::AgentTransport;
@@ -36,6 +37,13 @@ impl ToSidecars {
         Self {
             certificates: Arc::downgrade(certificates),
             ..Self::default()
+        }
+    }
+
+    /// Drops an agent's list of tools, which the next agent of its name must not get.
+    pub fn forget_offer(&self, agent: &str) {
+        if self.offers.lock().remove(agent).is_some() {
+            self.offer_changes.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -104,6 +112,21 @@ impl AgentTransport for ToSidecars {
         let item = endpoints.get(&agent.name);
         item.map(|item| item.endpoint.replica_ids())
             .unwrap_or_default()
+    }
+
+    fn unreported_owners<'a>(
+        &'a self,
+        agent: &'a Agent,
+        context: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<TaskOwner>, Failure>> {
+        Box::pin(async move {
+            // Without a sidecar, the delivery fails.
+            let Ok((certificates, to)) = self.route(agent) else {
+                return Ok(Vec::new());
+            };
+            let peers = &certificates.peers;
+            peers.remembered_owners(&to, &agent.name, context).await
+        })
     }
 
     fn offer(&self, agent: &Agent) -> Option<Payload> {

@@ -26,6 +26,12 @@ impl Joins {
         Ok(Self { keys, grants })
     }
 
+    /// The issue time of the newest token with which a sidecar of this agent has joined.
+    pub fn latest_issue_ms(&self, agent: &str) -> Option<u64> {
+        let own = self.grants.values().filter(|grant| grant.agent == agent);
+        own.map(|grant| grant.issued_ms).max()
+    }
+
     /// Returns the grant for a secret, and whether this call created it from `token`. Blocks.
     pub fn grant(
         &mut self,

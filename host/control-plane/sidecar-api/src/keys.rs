@@ -79,15 +79,17 @@ impl Keys {
         Ok(documents::read_json(&self.0, REVOKED)?.unwrap_or_default())
     }
 
-    /// Revokes an identity's existing tokens, and the SVIDs that were issued for them.
-    pub fn revoke(&self, agent: &str, now_ms: u64) -> Result<(), Error> {
+    /// Revokes an identity's existing tokens, and the SVIDs that were issued for them. Returns the
+    /// time up to which its tokens are void.
+    pub fn revoke(&self, agent: &str, now_ms: u64) -> Result<u64, Error> {
         let _lock = self.lock()?;
         let mut revoked = self.revoked()?;
         // Tokens must stay revoked if the clock is set back.
         let at_ms = revoked.entry(agent.to_owned()).or_default();
         let issued_ms = self.issued()?.get(agent).copied().unwrap_or_default();
-        *at_ms = now_ms.max(*at_ms).max(issued_ms);
-        documents::write_json(&self.0, REVOKED, &revoked)
+        let revoked_ms = now_ms.max(*at_ms).max(issued_ms);
+        *at_ms = revoked_ms;
+        documents::write_json(&self.0, REVOKED, &revoked).map(|()| revoked_ms)
     }
 
     /// Records and returns the issue time of a new join token. Even if the clock is set back, that
@@ -102,7 +104,7 @@ impl Keys {
         documents::write_json(&self.0, ISSUED, &issued).map(|()| issued_ms)
     }
 
-    fn issued(&self) -> Result<BTreeMap<String, u64>, Error> {
+    pub(crate) fn issued(&self) -> Result<BTreeMap<String, u64>, Error> {
         Ok(documents::read_json(&self.0, ISSUED)?.unwrap_or_default())
     }
 

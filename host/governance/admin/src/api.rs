@@ -57,16 +57,18 @@ pub struct AgentState {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Retirement {
-    /// Whether the next agent of this name gets the grants, keys, approvals, tasks and feedback.
+    /// Whether the next agent of this name gets the grants, keys, sidecars, pins, approvals, tasks and
+    /// feedback.
     pub keep_access: bool,
     /// In Kubernetes, the namespace to reserve the name for; otherwise any agent may take it.
     pub to_namespace: Option<String>,
 }
 
-/// The effects of an agent's removal. Only an administrator gets the details.
+/// The effects of an agent's removal. Only an administrator gets those beyond its sidecars.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct EndedAccess {
-    /// The ids of the grants, policies and API keys that were revoked.
+    /// The ids of the grants, policies and API keys that were revoked, and `identity:NAME` for the
+    /// join tokens and SVIDs of its sidecars.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<String>,
     /// The policies and routing examples that still name the agent, and any failure to revoke.

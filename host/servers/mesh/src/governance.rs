@@ -22,6 +22,7 @@ use kgents_types::{AdminCall, Operation, Payload};
 use crate::Failure;
 use crate::reflexes::ReflexLoader;
 use crate::reload::Reloader;
+use crate::sidecar_identities::Identities;
 use kgents_config::{Config, MeshFile, folder};
 
 struct Folder {
@@ -77,6 +78,10 @@ impl Peers for FederationPeers {
                 heard_ms_ago: peer.heard_ms_ago,
             })
             .collect()
+    }
+
+    fn trust_domains(&self) -> Vec<String> {
+        self.0.trust_domains()
     }
 
     fn call<'a>(
@@ -147,6 +152,13 @@ pub fn mesh_folder(
     }))
 }
 
+/// The services beside the nucleus that governance uses.
+pub struct Servers {
+    pub models: Arc<kgents_inference::Gateway>,
+    pub federation: Option<Arc<Federation>>,
+    pub sidecars: Arc<kgents_sidecar_api::Sidecars>,
+}
+
 /// Opens the governance services, passing each the subsystems that it uses. Fails for an invalid
 /// setting, or a stored proposal that cannot be read.
 pub async fn start(
@@ -154,10 +166,14 @@ pub async fn start(
     nucleus: &Nucleus,
     risk_decider: Agents,
     folder: Option<Arc<dyn MeshFolder>>,
-    models: Arc<kgents_inference::Gateway>,
-    federation: Option<Arc<Federation>>,
+    servers: Servers,
     components: ListComponents,
 ) -> anyhow::Result<Governance> {
+    let Servers {
+        models,
+        federation,
+        sidecars,
+    } = servers;
     let context = AdminContext::new(
         nucleus.exchange.clone(),
         nucleus.state.clone(),
@@ -196,6 +212,7 @@ pub async fn start(
         trainer: Arc::clone(&nucleus.trainer),
         pheromones: Arc::clone(&nucleus.pheromones),
         connections: Arc::clone(&nucleus.connections),
+        api_keys: Arc::clone(&nucleus.api_keys),
         push: Arc::clone(&nucleus.push),
         reflexes: Arc::clone(&nucleus.reflexes),
         routing: Arc::clone(&nucleus.routing),
@@ -218,6 +235,8 @@ pub async fn start(
         folder,
         models,
         api_keys: Arc::clone(&nucleus.api_keys),
+        pins: Arc::clone(&nucleus.pins),
+        sidecars: Arc::new(Identities(sidecars)),
         oauth: config.mesh.oauth.clone(),
     };
     let webhook = config.mesh.approvals.webhook.as_ref();

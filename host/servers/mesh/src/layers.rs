@@ -133,8 +133,11 @@ impl Layers {
             &nucleus,
             deciders.agents.clone(),
             governance::mesh_folder(config, &reloader, &reflex_loader),
-            Arc::clone(&inference),
-            federation.clone(),
+            governance::Servers {
+                models: Arc::clone(&inference),
+                federation: federation.clone(),
+                sidecars: Arc::clone(&sidecars),
+            },
             Box::new(components),
         )
         .await?;

@@ -41,6 +41,7 @@ mod remote_reflexes;
 mod server;
 pub mod settings;
 mod shared_config;
+mod sidecar_identities;
 mod standby;
 mod standby_calls;
 pub mod suite;

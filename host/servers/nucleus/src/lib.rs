@@ -131,7 +131,8 @@ pub struct Nucleus {
     tasks: Arc<Tasks>,
     owner_retention: Retention,
     services: Services,
-    pins: Arc<Pins>,
+    /// The known tools of MCP servers.
+    pub pins: Arc<Pins>,
     /// Held while a server's tools are compared and recorded.
     recording_tools: tokio::sync::Mutex<()>,
     decisions: Arc<RouteCache>,

@@ -65,7 +65,7 @@ impl Nucleus {
                 }
                 recorded.insert(name, (Arc::clone(server), offer));
             }
-            // Removing a pinned server and adding it again must not approve its tools.
+            // A deleted card may return, which must not approve its tools. Pins end with its access.
             for (name, _) in before
                 .iter()
                 .filter(|(_, (server, _))| !server.card.is_pinned())

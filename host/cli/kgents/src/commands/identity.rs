@@ -96,11 +96,10 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
             output.show(&shown, |_| token.clone());
         }
         IdentityCommand::Revoke { agent } => {
-            keys.revoke(&agent, now_ms).map_err(failed)?;
-            let revoked = keys.revoked().map_err(failed)?;
+            let revoked_ms = keys.revoke(&agent, now_ms).map_err(failed)?;
             audit(Command::RevokeIdentity {
                 agent: agent.clone(),
-                revoked_ms: revoked.get(&agent).copied().unwrap_or(now_ms),
+                revoked_ms,
             })?;
             let message = describe_revocation(&agent);
             output.show(&json!({ "revoked": agent }), |_| message);

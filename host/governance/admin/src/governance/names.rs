@@ -2,12 +2,18 @@
 //!
 //! A removal through the API does that at once. A deleted card may be part of a deploy, so its
 //! access ends only when another agent wants the name, or when an administrator says so.
+//!
+//! INVARIANT: the identity of its sidecars ends first. Otherwise a running sidecar would register the
+//! card again, at once or after a crash, and get the access back as the same agent.
+
+mod identity;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_api_keys::Status as KeyStatus;
-use kgents_approvals::{Approvals, Kind, Status};
+use kgents_approvals::{Approvals, Status};
+use kgents_directory::{Agent, Origin};
 use kgents_exchange::Interaction;
 use kgents_identity::TTL_MAX;
 use kgents_ports::blocking;
@@ -19,7 +25,7 @@ use kgents_types::{Failure, FailureKind, is_label};
 
 use super::agents::AgentService;
 use crate::api::{EndedAccess, Retirement};
-use crate::context::{ADMINISTRATOR, AdminEvent, unavailable};
+use crate::context::{ADMINISTRATOR, AdminEvent, sentence, unavailable};
 use crate::review::{Handles, ReviewService};
 
 /// Releases the names of removed agents.
@@ -45,8 +51,8 @@ impl NameService {
     pub(super) async fn run(&self) {
         let registry = &self.handles.registry;
         loop {
-            for name in registry.wanted_names().await {
-                let result = self.release(&name, None, Retirement::default()).await;
+            for (name, origin) in registry.wanted_names().await {
+                let result = self.release_to(&name, &origin).await;
                 // Last, because a failed attempt reloads the folder, which claims the name again.
                 registry.dismiss_claim(&name);
                 match result {
@@ -55,6 +61,20 @@ impl NameService {
                 }
             }
         }
+    }
+
+    async fn release_to(&self, name: &str, claimant: &Origin) -> Result<Vec<String>, Failure> {
+        let request = Retirement::default();
+        // A sidecar that brings the new card is the identity's holder.
+        let mut access = if claimant.is_sidecar() {
+            EndedAccess::default()
+        } else {
+            self.revoke_reserved_identity(name, None, &request).await?
+        };
+        access
+            .revoked
+            .extend(self.release(name, None, request).await?);
+        Ok(access.revoked)
     }
 
     /// Whether the caller administers the mesh.
@@ -81,7 +101,6 @@ impl NameService {
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
         let context = &self.handles.context;
-        let registry = Arc::clone(&self.handles.registry);
         let decision = context.administrator_decision(principal)?;
         let is_administrator = decision.allowed;
         interaction.set_decision(decision);
@@ -96,28 +115,102 @@ impl NameService {
                 "`to_namespace` needs Kubernetes, and a namespace's name",
             ));
         }
-        let is_registered = registry.reservation(name).is_none();
-        if is_registered {
-            drop(agents.authorize(interaction, principal, name)?);
+        let registered = if self.handles.registry.reservation(name).is_none() {
+            Some(agents.authorize(interaction, principal, name)?)
         } else {
             interaction.set_target(name);
-        }
+            None
+        };
         let access = if request.keep_access { "kept" } else { "ended" };
         let next = request.to_namespace.as_deref().unwrap_or("any agent");
         interaction.set_operation(format!("access {access}, name released to {next}"));
         context.exchange.intend(interaction).await?;
-        if is_registered {
-            let name = name.to_owned();
-            blocking(move || registry.remove(&name)).await?;
-        }
-        self.release_for(principal, name, request).await
+        let Some(agent) = registered else {
+            return self.release_for(principal, name, request).await;
+        };
+        let (_, access) = self.withdraw(principal, &agent, &request).await?;
+        let rest = self.release_and_describe(principal, name, request).await?;
+        Ok(joined(access, rest))
     }
 
-    /// Like `release`, and describes the result as far as the caller may see it.
+    /// Removes an agent, ends its access and releases its name. Returns the registry's revision.
+    ///
+    /// # Errors
+    /// If the agent stays. Once it is gone, a failure is only a note.
+    pub async fn remove(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+    ) -> Result<(u64, EndedAccess), Failure> {
+        let request = Retirement::default();
+        let (revision, mut access) = self.withdraw(principal, agent, &request).await?;
+        match self
+            .release_and_describe(principal, &agent.name, request)
+            .await
+        {
+            Ok(rest) => access = joined(access, rest),
+            Err(failure) => access.notes.push(sentence(&failure)),
+        }
+        Ok((revision, access))
+    }
+
+    /// Ends the identity of an agent's sidecars, and removes its card.
+    async fn withdraw(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+        request: &Retirement,
+    ) -> Result<(u64, EndedAccess), Failure> {
+        let handles = &self.handles;
+        handles.registry.check_removable(&agent.name)?;
+        let identity = agent.qualified_name();
+        let access = if request.keep_access {
+            EndedAccess::default()
+        } else if agent.origin.is_sidecar() || self.is_administrator(principal) {
+            identity::revoke(handles, &identity, Some(principal.svid())).await?
+        } else {
+            // The caller may have registered this card under the name of a sidecar that has none.
+            identity::keep(handles, &identity).await?
+        };
+        let registry = Arc::clone(&handles.registry);
+        let name = agent.name.clone();
+        Ok((blocking(move || registry.remove(&name)).await?, access))
+    }
+
+    /// Ends the access of a reserved name and releases it, and describes the result as far as the
+    /// caller may see it.
     ///
     /// # Errors
     /// If some access cannot be ended. The name then stays reserved.
     pub async fn release_for(
+        &self,
+        principal: &Principal,
+        name: &str,
+        request: Retirement,
+    ) -> Result<EndedAccess, Failure> {
+        let actor = Some(principal.svid());
+        let access = self.revoke_reserved_identity(name, actor, &request).await?;
+        let rest = self.release_and_describe(principal, name, request).await?;
+        Ok(joined(access, rest))
+    }
+
+    /// Ends the identity of the agent that a name is reserved for.
+    async fn revoke_reserved_identity(
+        &self,
+        name: &str,
+        actor: Option<&str>,
+        request: &Retirement,
+    ) -> Result<EndedAccess, Failure> {
+        let reservation = self.handles.registry.reservation(name);
+        let Some(reservation) = reservation.filter(|_| !request.keep_access) else {
+            return Ok(EndedAccess::default());
+        };
+        let identity = identity::qualified(name, reservation.namespace.as_deref());
+        let revoked = identity::revoke(&self.handles, &identity, actor).await;
+        revoked.map_err(|cause| still_reserved(name, request, &cause))
+    }
+
+    async fn release_and_describe(
         &self,
         principal: &Principal,
         name: &str,
@@ -164,11 +257,12 @@ impl NameService {
     ) -> Result<Vec<String>, Failure> {
         let _one_at_a_time = self.releasing.lock().await;
         let mut revoked = Vec::new();
-        if self.handles.registry.reservation(name).is_none() {
+        let Some(reservation) = self.handles.registry.reservation(name) else {
             return Ok(revoked);
-        }
+        };
         if !request.keep_access {
-            let ended = self.end_access(name, actor, &mut revoked).await;
+            let namespace = reservation.namespace.as_deref();
+            let ended = self.end_access(name, namespace, actor, &mut revoked).await;
             ended.map_err(|cause| still_reserved(name, &request, &cause))?;
         }
         let handles = Arc::clone(&self.handles);
@@ -187,6 +281,7 @@ impl NameService {
     async fn end_access(
         &self,
         name: &str,
+        namespace: Option<&str>,
         actor: Option<&str>,
         revoked: &mut Vec<String>,
     ) -> Result<(), Failure> {
@@ -208,7 +303,10 @@ impl NameService {
         let next_second_ms = now_ms - now_ms % 1000 + 1000;
         let left_ms = next_second_ms.saturating_sub(self.handles.context.now_ms());
         tokio::time::sleep(Duration::from_millis(left_ms.min(1000))).await;
-        Ok(())
+        // Last, since a list of tools that was being recorded at the removal brings them back.
+        let pins = Arc::clone(&self.handles.pins);
+        let server = identity::qualified(name, namespace);
+        blocking(move || pins.remove(&server).map_err(unavailable)).await
     }
 
     async fn revoke_credentials(
@@ -253,12 +351,17 @@ impl NameService {
     }
 }
 
-/// Cancels the waiting and the unused approvals of calls to or from an agent.
+fn joined(mut first: EndedAccess, second: EndedAccess) -> EndedAccess {
+    first.revoked.extend(second.revoked);
+    first.notes.extend(second.notes);
+    first
+}
+
+/// Cancels the waiting and the unused approvals of an agent's tools, and of calls to or from it.
 fn cancel_approvals(approvals: &Approvals, agent: &str, now_ms: u64) -> Result<(), Failure> {
     let as_caller = PrincipalKind::Agent.owner(agent);
     for approval in approvals.list(now_ms) {
-        if approval.kind == Kind::Call && (approval.agent == agent || approval.caller == as_caller)
-        {
+        if approval.agent == agent || approval.caller == as_caller {
             let comment = format!("the agent {agent} was removed");
             approvals.decide(&approval.id, Status::Cancelled, None, Some(comment), now_ms)?;
         }

@@ -38,6 +38,7 @@ use kgents_reflex_compiler::Example;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
 use kgents_registry::health::Health;
+use kgents_types::Failure;
 
 pub use error::FolderError;
 pub use replay::{ReplayRequest, Replayed};
@@ -60,6 +61,23 @@ pub trait MeshFolder: Send + Sync {
 
     /// Reloads the folder. Returns the problems of its reflexes.
     fn reload(&self) -> Vec<String>;
+}
+
+/// The identities of sidecars, named as in `kgents identity revoke`. All methods block.
+pub trait SidecarIdentities: Send + Sync {
+    /// Whether the name has a join token or a sidecar that is not revoked.
+    fn exists(&self, name: &str) -> Result<bool, Failure>;
+
+    /// Durably revokes the name's tokens and SVIDs.
+    fn revoke(&self, name: &str) -> Result<RevokedIdentity, Failure>;
+}
+
+/// The fields of the audit event of a revocation.
+pub struct RevokedIdentity {
+    /// `action.target`.
+    pub target: String,
+    /// `action.diff`.
+    pub diff: String,
 }
 
 /// The subsystems and settings that a review uses.
@@ -92,6 +110,10 @@ pub struct Handles {
     pub models: Arc<kgents_inference::Gateway>,
     /// The API keys, which supply their users' groups.
     pub api_keys: Arc<kgents_api_keys::ApiKeys>,
+    /// The known tools of MCP servers, which end with their agent.
+    pub pins: Arc<kgents_approvals::Pins>,
+    /// The identities of sidecars, which end with their agent.
+    pub sidecars: Arc<dyn SidecarIdentities>,
     /// `oauth` of mesh.yaml.
     pub oauth: Option<kgents_config::oauth::OAuth>,
 }

@@ -4,7 +4,6 @@ use super::primary::{NEEDS_SOURCE, name_only, record_for_replica};
 use super::views::{RegisteredAgent, RemovedAgent};
 use super::{Admin, fetch_card, parse_remote_card};
 use kgents_admin::api::{EndedAccess, Retirement};
-use kgents_admin::context::sentence;
 use kgents_admin::governance::NameService;
 use kgents_exchange::Interaction;
 use kgents_mcp::version::MODERN;
@@ -247,26 +246,20 @@ impl Admin {
                 )
                 .await;
         }
-        let revision = blocking(move || registry.remove(&agent.name)).await?;
+        let (revision, access) = match self.names() {
+            Some(names) => names.remove(principal, &agent).await?,
+            None => {
+                let revision = blocking(move || registry.remove(&agent.name)).await?;
+                (revision, EndedAccess::default())
+            }
+        };
         self.metrics
             .count_agents(self.services.registry.directory().len());
         Ok(Payload::of(&RemovedAgent {
             name: &name,
             revision,
-            access: self.end_access(principal, &name).await,
+            access,
         }))
-    }
-
-    /// The agent is gone by now, so a failure is only a note.
-    async fn end_access(&self, principal: &Principal, name: &str) -> EndedAccess {
-        let Some(names) = self.names() else {
-            return EndedAccess::default();
-        };
-        let ending = names.release_for(principal, name, Retirement::default());
-        ending.await.unwrap_or_else(|failure| EndedAccess {
-            notes: vec![sentence(&failure)],
-            ..EndedAccess::default()
-        })
     }
 }
 

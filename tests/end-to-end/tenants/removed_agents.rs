@@ -1,0 +1,30 @@
+//! The release of a tenant's agent ends only that tenant's identity.
+
+use kgents_tests::Agent;
+use serde_json::json;
+
+use super::cluster::{Cluster, Key};
+use crate::sidecars::pod::Pod;
+
+#[test]
+#[ignore = "slow"]
+fn releasing_a_tenants_name_revokes_only_the_pods_of_its_namespace() {
+    let cluster = Cluster::start("", "");
+    let mesh = &cluster.mesh;
+    let agent = Agent::start();
+    let key = Key::new("AgentCard", "team", "calc");
+    let address = agent
+        .address()
+        .replace("127.0.0.1", "calc.team.svc.localhost");
+    let spec = json!({ "description": "Adds", "interfaces": [{ "url": format!("http://{address}/rpc") }] });
+    cluster.apply(&key, &cluster.prepare(&key, &spec), 1);
+    let _sidecars = ["calc.team", "calc.other", "calc"].map(|name| Pod::start(mesh, name));
+    let pods = ["team", "other"].map(|namespace| cluster.pod(namespace, "calc"));
+    let statuses = || pods.each_ref().map(|pod| pod.get("/v1/me").status);
+
+    cluster.delete(&key);
+    assert_eq!(statuses(), [200, 200]);
+    let removed = mesh.json(&["agents", "remove", "calc"]);
+    assert_eq!(removed["revoked"], json!(["identity:calc.team"]));
+    assert_eq!(statuses(), [401, 200]);
+}
