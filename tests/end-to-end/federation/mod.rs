@@ -7,6 +7,7 @@ mod membership;
 #[cfg(target_os = "linux")]
 mod partition;
 mod primary;
+mod removals;
 mod restores;
 mod routing;
 

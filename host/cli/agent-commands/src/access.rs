@@ -3,7 +3,8 @@
 use kgents_admin::api;
 use kgents_admin::review::access::ResumeRequest;
 use kgents_admin::review::access::{
-    AccessQuestion, AccessReport, Caller, Entry, NewGrant, UserToReadmit, UserToRemove, Verdict,
+    AccessQuestion, AccessReport, Caller, ClusterResult, ClusterState, Entry, NewGrant,
+    UserToReadmit, UserToRemove, Verdict,
 };
 use kgents_cli_args::{AccessCommand, GrantArgs, ShowAccessArgs};
 use kgents_cli_base::Context;
@@ -21,8 +22,10 @@ pub async fn run(command: AccessCommand, context: &Context) -> Result<Exit, Fail
         AccessCommand::Resume { id, all } => resume(&ResumeRequest { id, all }, context).await?,
         AccessCommand::Show(args) => show(args, context).await?,
         AccessCommand::Revoke { id } => revoke(&id, context).await?,
-        AccessCommand::RemoveUser { name, dry_run } => remove_user(&name, dry_run, context).await?,
-        AccessCommand::ReadmitUser { name } => readmit_user(&name, context).await?,
+        AccessCommand::RemoveUser { name, dry_run } => {
+            return remove_user(&name, dry_run, context).await;
+        }
+        AccessCommand::ReadmitUser { name } => return readmit_user(&name, context).await,
     }
     Ok(Exit::Done)
 }
@@ -77,12 +80,13 @@ async fn revoke(id: &str, context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn remove_user(user: &CallerName, dry_run: bool, context: &Context) -> Result<(), Failure> {
+async fn remove_user(user: &CallerName, dry_run: bool, context: &Context) -> Result<Exit, Failure> {
     let request = UserToRemove {
         user: user.to_string(),
         dry_run,
+        asked_ms: None,
     };
-    let mesh = context.mesh()?;
+    let mesh = context.mesh()?.with_long_timeout();
     let removed = mesh.call::<api::RemoveUser>("", &request).await?;
     let verb = if dry_run { "would remove" } else { "removed" };
     let mut lines = vec![format!("{verb} {}", user_list(&removed.users))];
@@ -91,15 +95,30 @@ async fn remove_user(user: &CallerName, dry_run: bool, context: &Context) -> Res
         [] => format!("  {kind}: none"),
         _ => format!("  {kind}: {}", escape_invisible(&names.join(", "))),
     }));
+    lines.extend(cluster_lines(
+        &removed.clusters,
+        verb,
+        "has not removed her",
+    ));
     let mut notes = removed.notes.clone();
-    if removed.items().iter().all(|(_, names)| names.is_empty()) {
+    let mut elsewhere = removed.clusters.iter();
+    if removed.items().iter().all(|(_, names)| names.is_empty())
+        && elsewhere.all(|result| result.revoked.is_empty())
+    {
         let check = "`kgents audit search` shows the names under which people have called";
         notes.push(format!("nothing is stored under this name; {check}"));
     }
     let text = |_: &Style| with_notes(&lines.join("\n"), &notes);
     context.output.show(&removed, text);
+    if dry_run {
+        return Ok(Exit::Done);
+    }
     if removed.failures.is_empty() {
-        return Ok(());
+        return Ok(conclude(
+            &removed.clusters,
+            "can still have access",
+            context,
+        ));
     }
     let failures = escape_invisible(&removed.failures.join("; "));
     let message = format!("she is locked out, but these items were not revoked: {failures}");
@@ -107,16 +126,53 @@ async fn remove_user(user: &CallerName, dry_run: bool, context: &Context) -> Res
         .hint("fix the cause, and repeat the command"))
 }
 
-async fn readmit_user(user: &CallerName, context: &Context) -> Result<(), Failure> {
-    let mesh = context.mesh()?;
+async fn readmit_user(user: &CallerName, context: &Context) -> Result<Exit, Failure> {
+    let mesh = context.mesh()?.with_long_timeout();
     let request = UserToReadmit {
         user: user.to_string(),
+        asked_ms: None,
     };
     let readmitted = mesh.call::<api::ReadmitUser>("", &request).await?;
-    let line = format!("readmitted {}", user_list(&readmitted.users));
-    let text = |_: &Style| with_notes(&line, &readmitted.notes);
+    let clusters = &readmitted.clusters;
+    let mut lines = vec![format!("readmitted {}", user_list(&readmitted.users))];
+    lines.extend(cluster_lines(
+        clusters,
+        "readmitted",
+        "has not readmitted her",
+    ));
+    let text = |_: &Style| with_notes(&lines.join("\n"), &readmitted.notes);
     context.output.show(&readmitted, text);
-    Ok(())
+    Ok(conclude(clusters, "can still be locked out", context))
+}
+
+/// Describes the result in each other cluster, with the words for a success and for a failure.
+fn cluster_lines(clusters: &[ClusterResult], done: &str, not_done: &str) -> Vec<String> {
+    let line = |result: &ClusterResult| {
+        let cluster = &result.cluster;
+        escape_invisible(&match (&result.error, result.revoked.join(", ")) {
+            (Some(error), _) => format!("{cluster} {not_done}: {error}"),
+            (None, revoked) if revoked.is_empty() => format!("{done} her in {cluster} too"),
+            (None, revoked) => format!("{done} her in {cluster} too, with {revoked}"),
+        })
+    };
+    clusters.iter().map(line).collect()
+}
+
+/// Names the clusters that have not applied a change, and returns the exit code, as for an erasure.
+fn conclude(clusters: &[ClusterResult], state: &str, context: &Context) -> Exit {
+    let missing: Vec<_> = clusters
+        .iter()
+        .filter(|result| result.state != ClusterState::Done)
+        .map(|result| format!("`{}`", escape_invisible(&result.cluster)))
+        .collect();
+    if missing.is_empty() {
+        return Exit::Done;
+    }
+    context.output.note(&format!(
+        "she {state} in {}; `kgents access show` lists the clusters that have not followed",
+        missing.join(", ")
+    ));
+    Exit::Unavailable
 }
 
 async fn resume(request: &ResumeRequest, context: &Context) -> Result<(), Failure> {

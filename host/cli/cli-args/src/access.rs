@@ -42,12 +42,13 @@ pub enum AccessCommand {
     ///
     /// Ends the user's API keys, tokens, grants, connections, sessions, streams, open requests,
     /// webhooks and waiting approvals. The user stays locked out until `kgents access
-    /// readmit-user`.
+    /// readmit-user`. An email address is removed in every cluster that permits it; exits with 5
+    /// if a cluster has not removed it.
     #[command(
         after_help = "Examples:\n  kgents access remove-user ada@acme.example --dry-run\n  kgents access remove-user oauth.00u1a2b3c4"
     )]
     RemoveUser {
-        /// The user's name, email address or SPIFFE ID
+        /// The user's name, email address or SPIFFE ID, which can be of another cluster
         name: CallerName,
         /// List the items that would be revoked, and change nothing
         #[arg(long)]

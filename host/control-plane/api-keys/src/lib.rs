@@ -14,6 +14,7 @@ mod identity;
 mod key;
 mod keys;
 mod removals;
+mod removed_addresses;
 mod revocations;
 mod suspension;
 #[cfg(test)]
@@ -27,5 +28,6 @@ pub use key::{
 };
 pub use keys::{ApiKeys, Settings};
 pub use removals::{Removals, RemovedUsers};
+pub use removed_addresses::{AddressChange, RemovedAddresses, Unreached};
 pub use revocations::Revocations;
 pub use suspension::Suspension;

@@ -5,18 +5,28 @@ use std::io;
 
 use kgents_ports::principal::removed;
 use kgents_storage_api::Documents;
-use kgents_types::caller::{CallerId, CallerRef, PrincipalKind, is_same_person, removal_id};
+use kgents_types::caller::{
+    CallerId, CallerRef, PrincipalKind, is_same_person, removal_id, shell_word,
+};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
+use crate::removed_addresses::{AddressChange, AddressChanges, RemovedAddresses, not_stored};
 use crate::revocations::read_or_default;
 
 const FILE: &str = "identity/removed-users.json";
 
+/// The removals of a mesh that is not running.
+#[derive(Clone, Debug, Default)]
+pub struct Removals {
+    users: Users,
+    addresses: AddressChanges,
+}
+
 /// The contents of the file: the latest removal of each user, by [`removal_id`] of her SPIFFE ID.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Removals(BTreeMap<String, Removal>);
+struct Users(BTreeMap<String, Removal>);
 
 /// An entry stays after a readmission, because the credentials from before it stay invalid.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -37,7 +47,11 @@ impl Removals {
     /// # Errors
     /// If the file is unreadable or damaged.
     pub fn read(root: impl Into<Documents>) -> io::Result<Self> {
-        read_or_default(&root.into(), FILE)
+        let root = root.into();
+        Ok(Self {
+            users: Users::read(&root)?,
+            addresses: AddressChanges::read(&root)?,
+        })
     }
 
     /// Adds a removal from an audit event.
@@ -46,15 +60,27 @@ impl Removals {
             removed_ms,
             readmitted_ms: None,
         };
-        self.0
+        self.users
+            .0
             .insert(removal_id(caller.as_str()).into_owned(), removal);
     }
 
     /// Ends one of these removals. The credentials from before it stay invalid.
     pub fn note_readmission(&mut self, caller: &CallerId, readmitted_ms: u64) {
-        if let Some(removal) = self.0.get_mut(&*removal_id(caller.as_str())) {
+        if let Some(removal) = self.users.0.get_mut(&*removal_id(caller.as_str())) {
             removal.readmitted_ms = Some(readmitted_ms);
         }
+    }
+
+    /// Adds the removal or readmission of an email address from an audit event.
+    pub fn note_address(&mut self, address: &str, is_removed: bool, at_ms: u64) {
+        self.addresses.add(AddressChange {
+            address: address.to_owned(),
+            is_removed,
+            asked_ms: at_ms,
+            applied_ms: at_ms,
+            ..AddressChange::default()
+        });
     }
 
     /// Durably adds these removals to those of a mesh. For each user, the later change wins.
@@ -62,12 +88,13 @@ impl Removals {
     /// # Errors
     /// If its file cannot be read or written.
     pub fn add_to(&self, root: impl Into<Documents>) -> io::Result<()> {
-        if self.0.is_empty() {
+        let root: Documents = root.into();
+        self.addresses.add_to(&root)?;
+        if self.users.0.is_empty() {
             return Ok(());
         }
-        let root: Documents = root.into();
-        let mut merged = Self::read(&root)?;
-        for (user, removal) in &self.0 {
+        let mut merged = Users::read(&root)?;
+        for (user, removal) in &self.users.0 {
             let entry = merged.0.entry(user.clone()).or_insert(*removal);
             if removal.changed_ms() > entry.changed_ms() {
                 *entry = *removal;
@@ -78,6 +105,16 @@ impl Removals {
 
     /// The SPIFFE IDs of the users who are not readmitted, each with the time of her removal.
     pub fn in_force(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.users.in_force()
+    }
+}
+
+impl Users {
+    fn read(root: &Documents) -> io::Result<Self> {
+        read_or_default(root, FILE)
+    }
+
+    fn in_force(&self) -> impl Iterator<Item = (&str, u64)> {
         let removed = self
             .0
             .iter()
@@ -92,17 +129,26 @@ impl Removals {
 
 /// The removals of a running mesh.
 pub struct RemovedUsers {
+    /// The email addresses under which the users of other clusters are refused too.
+    pub addresses: RemovedAddresses,
+    trust_domain: String,
     documents: Documents,
     /// Never locked during I/O.
-    current: RwLock<Removals>,
+    current: RwLock<Users>,
     /// Held for the whole of each change, so that an older file cannot replace a newer one.
     changing: Mutex<()>,
 }
 
 impl RemovedUsers {
-    pub(crate) fn open(documents: Documents) -> io::Result<Self> {
+    pub(crate) fn open(
+        documents: Documents,
+        trust_domain: &str,
+        prefixes: &[String],
+    ) -> io::Result<Self> {
         Ok(Self {
-            current: RwLock::new(Removals::read(&documents)?),
+            addresses: RemovedAddresses::open(documents.clone(), prefixes)?,
+            trust_domain: trust_domain.to_owned(),
+            current: RwLock::new(Users::read(&documents)?),
             documents,
             changing: Mutex::default(),
         })
@@ -139,11 +185,60 @@ impl RemovedUsers {
             .then_some(removal.removed_ms)
     }
 
-    /// The users who were removed at or after `since_ms`, as in [`Removals::in_force`].
+    /// The SPIFFE IDs that were removed and are not readmitted.
+    pub fn list(&self) -> Vec<CallerId> {
+        let current = self.current.read();
+        Vec::from_iter(current.in_force().filter_map(|(user, _)| user.parse().ok()))
+    }
+
+    /// The users who were removed at or after `since_ms`, as in [`Removals::in_force`], and the IDs
+    /// that the addresses removed since then can have in other clusters.
     pub fn since(&self, since_ms: u64) -> Vec<(String, u64)> {
+        let is_recent = |change: &AddressChange| change.is_removed && change.applied_ms >= since_ms;
+        let mut users = Vec::new();
+        for change in self.addresses.filter(is_recent) {
+            let ids = change.foreign_ids.into_iter();
+            users.extend(ids.map(|id| (id.into(), change.applied_ms)));
+        }
         let current = self.current.read();
         let recent = current.in_force().filter(|(_, at_ms)| *at_ms >= since_ms);
-        Vec::from_iter(recent.map(|(user, at_ms)| (user.to_owned(), at_ms)))
+        users.extend(recent.map(|(user, at_ms)| (user.to_owned(), at_ms)));
+        users
+    }
+
+    /// The changes of addresses that some cluster has not applied. A change is left out once it no
+    /// longer holds for this cluster's own user, whom an earlier release or her ID can readmit.
+    pub fn unfinished(&self) -> Vec<AddressChange> {
+        let mut changes = self.addresses.filter(|change| !change.unreached.is_empty());
+        changes.retain(|change| {
+            let user = CallerId::external_user(&self.trust_domain, "", &change.address);
+            user.is_ok_and(|user| self.removed_ms(user.parts()).is_some() == change.is_removed)
+        });
+        changes
+    }
+
+    /// Fails for a user of another cluster who is removed here, by her ID or by her address. Her
+    /// credential is valid in her own cluster, so she must not get 401.
+    fn check_foreign(&self, svid: &str) -> Result<(), Failure> {
+        let is_foreign = |user: &CallerRef<'_>| {
+            user.kind() == PrincipalKind::User && user.trust_domain() != self.trust_domain
+        };
+        let Some(user) = CallerRef::of(svid).filter(is_foreign) else {
+            return Ok(());
+        };
+        let by_id = self.removed_ms(user).map(|_| svid.to_owned());
+        let Some(name) = by_id.or_else(|| self.addresses.in_name_of(user)) else {
+            return Ok(());
+        };
+        let message = format!(
+            "the user `{}` was removed from the mesh `{}`",
+            user.display_name(),
+            self.trust_domain
+        );
+        Err(Failure::new(FailureKind::Denied, message).hint(format!(
+            "an administrator there can undo that with `kgents access readmit-user {}`",
+            shell_word(&name)
+        )))
     }
 
     /// The time of the removal that invalidated a credential from `issued_ms`, if one did.
@@ -154,6 +249,10 @@ impl RemovedUsers {
 
     /// Fails if the user is removed, or her credential was issued before her last removal.
     pub(crate) fn check(&self, svid: &str, issued_ms: impl FnOnce() -> u64) -> Result<(), Failure> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        self.check_foreign(svid)?;
         match self.get(svid) {
             Some(removal) if removal.readmitted_ms.is_none() => Err(removed(svid)),
             Some(removal) if issued_ms() <= removal.removed_ms => {
@@ -238,12 +337,6 @@ fn may_be_beyond_ascii(svid: &str) -> bool {
     escapes.any(|escape| escape.starts_with(['c', 'd', 'e', 'f', 'C', 'D', 'E', 'F']))
 }
 
-fn not_stored(error: impl std::fmt::Debug) -> Failure {
-    tracing::error!(?error, "failed to store the removed users");
-    Failure::new(FailureKind::Unavailable, "cannot store the removed users")
-        .hint("see the mesh's log, and repeat the command")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -255,7 +348,7 @@ mod tests {
     }
 
     fn open(dir: &std::path::Path) -> RemovedUsers {
-        RemovedUsers::open(dir.into()).unwrap()
+        RemovedUsers::open(dir.into(), "home", &[]).unwrap()
     }
 
     #[test]
@@ -268,6 +361,18 @@ mod tests {
         assert!(users.check(SAM, || 5_000).is_err());
         assert!(users.check(SAM, || 5_001).is_ok());
         assert!(users.since(0).is_empty());
+    }
+
+    #[test]
+    fn a_user_of_another_cluster_and_her_local_namesake_are_removed_separately() {
+        let foreign = "spiffe://eu/users/sam";
+        for (removed, other) in [(SAM, foreign), (foreign, SAM)] {
+            let dir = tempfile::tempdir().unwrap();
+            let users = open(dir.path());
+            users.remove(&[id(removed)], 1).unwrap();
+            assert!(users.check(removed, || 5).is_err());
+            assert!(users.check(other, || 5).is_ok());
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use kgents_audit::{
     ActionType, AgentAuditEvent, DecisionOutcome, FsDisk, Method, Position, Record,
 };
 use kgents_types::AdminOperation;
-use kgents_types::caller::{CallerId, CallerRef, PrincipalKind};
+use kgents_types::caller::{CallerId, CallerRef, PrincipalKind, display_name, shell_word};
 use serde_json::{Value, json};
 
 use crate::error::{Error, cannot};
@@ -153,7 +153,9 @@ impl Exported {
         for file in files {
             let visit = |event: AgentAuditEvent, at_ms| {
                 let kind = &event.spec.action.kind;
-                let is_own = event.spec.agent.cluster == cluster;
+                // Another cluster's administrator may remove an address here.
+                let is_own =
+                    address_of(&event).map_or(&*event.spec.agent.cluster, |(_, at)| at) == cluster;
                 if at_ms < since_ms || !is_change(&event) {
                     return;
                 }
@@ -195,9 +197,11 @@ impl Exported {
             }
             ActionType::RemoveUser => {
                 users(target, operation).for_each(|user| self.users.note_removal(&user, at_ms));
+                self.add_address(event, at_ms);
             }
             ActionType::ReadmitUser => {
                 users(target, operation).for_each(|user| self.users.note_readmission(&user, at_ms));
+                self.add_address(event, at_ms);
             }
             ActionType::ErasureRequest => {
                 let request = event.metadata.name.to_string();
@@ -224,6 +228,25 @@ impl Exported {
                     .extend(is_new_key.then(|| "federation leave".to_owned()));
             }
             _ => {}
+        }
+    }
+
+    /// Adds the removal or readmission of an email address, if the event is one.
+    fn add_address(&mut self, event: &AgentAuditEvent, at_ms: u64) {
+        let Some((name, _)) = address_of(event) else {
+            return;
+        };
+        let action = &event.spec.action;
+        let address = display_name(name);
+        let is_removed = action.kind == ActionType::RemoveUser;
+        self.users.note_address(&address, is_removed, at_ms);
+        let command = format!("access remove-user {}", shell_word(&address));
+        // The list of the clusters that were still to be asked is lost.
+        let operation = action.operation.as_deref().unwrap_or_default();
+        if is_removed && operation.contains("; not in: ") {
+            self.to_repeat.insert(command);
+        } else {
+            self.to_repeat.remove(&command);
         }
     }
 
@@ -265,6 +288,18 @@ fn users<'a>(target: &'a str, operation: &'a str) -> impl Iterator<Item = Caller
         .split_whitespace()
         .filter_map(move |name| CallerId::new(first?.trust_domain(), first?.kind(), name).ok());
     others.chain(first.map(CallerRef::to_id))
+}
+
+/// The escaped email address that an event removes or readmits, and the cluster in which it does.
+fn address_of(event: &AgentAuditEvent) -> Option<(&str, &str)> {
+    let action = &event.spec.action;
+    let is_of_user = matches!(
+        action.kind,
+        ActionType::RemoveUser | ActionType::ReadmitUser
+    );
+    let operation = action.operation.as_deref().filter(|_| is_of_user)?;
+    let address = operation.split("; ").nth(1)?.strip_prefix("address: ")?;
+    address.split_once(" in ")
 }
 
 /// The time of the nucleus's last event in a data folder's trail; `None` if it is empty or damaged.

@@ -106,18 +106,28 @@ fn explain(member: &Member, caller: &Principal, failure: Failure) -> Failure {
         .hint(format!(
             "permit it in a policy of `{cluster}`, where the caller is `{caller}`"
         )),
-        FailureKind::Denied if !failure.message.contains(&member.endpoint.id) => Failure::new(
-            FailureKind::Denied,
-            format!("`{cluster}` refused: {}", failure.message),
-        )
-        .hint(format!(
-            "see the policies of `{cluster}`, where the caller is `{caller}`"
-        )),
+        FailureKind::Denied if !failure.message.contains(&member.endpoint.id) => {
+            let message = format!("`{cluster}` refused: {}", failure.message);
+            // No policy lets a removed user in.
+            let readmission = failure.hint.filter(|hint| hint.contains("readmit-user"));
+            Failure::new(FailureKind::Denied, message).hint(readmission.unwrap_or_else(|| {
+                format!("see the policies of `{cluster}`, where the caller is `{caller}`")
+            }))
+        }
         FailureKind::Malformed if failure.message.contains(NO_CALLER) => {
             let message = format!("`{cluster}` cannot apply this request's cap or enforcement");
             Failure::new(FailureKind::Unsupported, message)
                 .hint(format!("upgrade kgents in `{cluster}`"))
                 .undelivered()
+        }
+        FailureKind::Unavailable if failure.cause() == Some(kgents_types::Cause::Paused) => {
+            Failure {
+                message: format!("{} in `{cluster}`", failure.message),
+                ..failure
+            }
+            .hint(format!(
+                "an operator of `{cluster}` can end the pause with `kgents agents resume`"
+            ))
         }
         _ => with_peer_hint(member, failure),
     }
@@ -255,6 +265,10 @@ impl Federation {
         mut call: PeerCall,
     ) -> Result<(Peer, Call), Failure> {
         let principal = self.visitor(member, caller)?;
+        if let Err(removed) = self.services.exchange.check_caller(&principal) {
+            self.refuse_call(member, caller, "mesh", Reason::Failure(removed.kind));
+            return Err(removed);
+        }
         // Earlier releases pass on whatever an agent sends.
         Token::remove(&mut call.context().propagated);
         let (call, event) = call.decode(self.is_primary());
@@ -281,6 +295,8 @@ impl Federation {
                         | A::ListTrailFiles
                         | A::ReadTrailFile
                         | A::EraseSubject
+                        | A::RemoveUser
+                        | A::ReadmitUser
                 ) =>
             {
                 return Ok((peer, call));

@@ -56,6 +56,13 @@ pub struct PeerStatus {
 }
 
 impl Federation {
+    /// The trust domains of the other members.
+    pub fn trust_domains(&self) -> Vec<String> {
+        let view = self.view.load();
+        let members = view.members.values();
+        members.map(|member| member.trust_domain.clone()).collect()
+    }
+
     /// The current status.
     pub fn status(&self) -> Status {
         let settings = &self.settings;

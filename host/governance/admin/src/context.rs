@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use kgents_audit::DecisionOutcome;
 use kgents_compliance::CallerFilter;
 use kgents_config::MeshFile;
@@ -14,22 +14,30 @@ use kgents_ports::affinity::Affinity;
 use kgents_ports::bug;
 use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
+use kgents_ports::trace::TraceContext;
 use kgents_ports::{Action, Answer, CallContext, Effects, PolicyDecision, PolicyRequest, Resource};
 use kgents_storage_backend::State;
 use kgents_types::audit::{ActionType, Method};
 use kgents_types::caller::{KUBERNETES_PREFIX, PrincipalKind, nucleus_id};
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
 use kgents_upstream::dial::LoginServer;
+use serde::de::DeserializeOwned;
 
 pub use kgents_status::Peer;
 
 /// The hint for a caller that [`AdminContext::administrator_decision`] denies.
 pub(crate) const ADMINISTRATOR: &str = "it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`";
 
+/// How long another cluster may take for a change, such as an erasure.
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// The other clusters of a federation.
 pub trait Peers: Send + Sync {
     /// Lists the current members, without this cluster.
     fn members(&self) -> Vec<Peer>;
+
+    /// Lists the trust domains of those members.
+    fn trust_domains(&self) -> Vec<String>;
 
     /// Sends an operation to a member's nucleus.
     fn call<'a>(
@@ -171,7 +179,18 @@ impl AdminContext {
     /// Decides whether the caller administers the mesh. The creator of a key can act as anyone, so
     /// no single action is enough: each of these is also given to narrower roles.
     pub fn administrator_decision(&self, principal: &Principal) -> Result<PolicyDecision, Failure> {
-        if !is_local(principal) || principal.kind() != PrincipalKind::User {
+        if !is_local(principal) {
+            return Ok(mesh_decision(false));
+        }
+        self.administrator_rights(principal)
+    }
+
+    /// Like [`Self::administrator_decision`], but a user of another cluster can pass too.
+    pub(crate) fn administrator_rights(
+        &self,
+        principal: &Principal,
+    ) -> Result<PolicyDecision, Failure> {
+        if !principal.is_identified() || principal.kind() != PrincipalKind::User {
             return Ok(mesh_decision(false));
         }
         let requests = [
@@ -238,10 +257,47 @@ impl AdminContext {
         self.peers().into_iter().map(|peer| peer.cluster).collect()
     }
 
+    /// Lists the trust domains of the other members of the federation.
+    pub(crate) fn peer_trust_domains(&self) -> Vec<String> {
+        let federation = self.federation.iter();
+        federation.flat_map(|peers| peers.trust_domains()).collect()
+    }
+
+    /// Asks these clusters at once for a change, on behalf of the caller. Returns each one's name
+    /// with its response.
+    pub(crate) async fn change_on_peers<T: DeserializeOwned>(
+        &self,
+        trace: &TraceContext,
+        principal: &Principal,
+        clusters: Vec<String>,
+        call: &AdminCall,
+    ) -> Vec<(String, Result<T, Failure>)> {
+        let asking = clusters.into_iter().map(|cluster| async move {
+            let sending = self.send(trace, principal, &cluster, call.clone(), CHANGE_TIMEOUT);
+            let response = sending.await.and_then(|payload| {
+                serde_json::from_slice(payload.as_bytes()).map_err(unavailable)
+            });
+            (cluster, response)
+        });
+        join_all(asking).await
+    }
+
     /// Performs an operation on another cluster, on behalf of the caller.
     pub async fn call_peer(
         &self,
         interaction: &Interaction,
+        principal: &Principal,
+        cluster: &str,
+        call: AdminCall,
+        timeout: Duration,
+    ) -> Result<Payload, Failure> {
+        let trace = &interaction.context().trace;
+        self.send(trace, principal, cluster, call, timeout).await
+    }
+
+    async fn send(
+        &self,
+        trace: &TraceContext,
         principal: &Principal,
         cluster: &str,
         call: AdminCall,
@@ -252,7 +308,7 @@ impl AdminContext {
             .as_ref()
             .ok_or_else(|| Failure::new(FailureKind::Refused, "this mesh is in no federation"))?;
         let context = CallContext {
-            trace: &interaction.context().trace,
+            trace,
             extensions: None,
             activated: None,
             who: Some(principal),

@@ -9,6 +9,7 @@ use kgents_ports::delegation::OpenCalls;
 
 use kgents_records::store::Store;
 use kgents_storage_api::Documents;
+use kgents_svid::Authorities;
 use kgents_types::caller::{CallerRef, PrincipalKind, is_same_person};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -132,6 +133,9 @@ impl Folders<'_> {
         if !removed.is_empty() {
             store.change_cards(revision + 1, &removed)?;
         }
+        // A mesh without a CA has no other clusters, so each removed user is its own.
+        let authorities = Authorities::load(self.backup_keys()).ok().flatten();
+        let home = authorities.as_ref().map(Authorities::trust_domain);
         for (key, _) in store.push()? {
             let user = key
                 .split('\0')
@@ -141,8 +145,9 @@ impl Folders<'_> {
                 .map(|(_, cedar_id)| cedar_id);
             let is_hers = |svid: &String| {
                 CallerRef::of(svid).is_some_and(|removed| {
+                    let name = home.map_or(removed.name(), |home| removed.cedar_id(home));
                     removed.kind() == PrincipalKind::User
-                        && user.is_some_and(|user| is_same_person(user, removed.name()))
+                        && user.is_some_and(|user| is_same_person(user, name))
                 })
             };
             let is_deleted = key

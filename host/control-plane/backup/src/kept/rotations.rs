@@ -53,7 +53,7 @@ impl Folders<'_> {
         Ok(())
     }
 
-    fn backup_keys(&self) -> Documents {
+    pub(super) fn backup_keys(&self) -> Documents {
         Documents::from(self.backup).folder(IDENTITY)
     }
 }

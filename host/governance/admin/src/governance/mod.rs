@@ -115,6 +115,7 @@ impl Governance {
             connections: Arc::clone(&retention.connections),
             push: Arc::clone(&retention.push),
             store: Arc::clone(&retention.store),
+            changing: Arc::default(),
         };
         let retention = Arc::new(Retention::new(retention)?);
         let is_retention_failing = {
@@ -196,6 +197,7 @@ impl Governance {
             self.retention.rotate_keys(),
             self.review.run(),
             self.names.run(),
+            self.users.repeat_unfinished(),
             self.approvals.sweep(),
             notifying
         );

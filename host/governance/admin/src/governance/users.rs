@@ -2,6 +2,9 @@
 //!
 //! The removal itself is stored first, and locks her out everywhere. The other steps only ensure
 //! that nothing of hers is left to a readmission, so a repeated command completes them.
+//! `clusters` then takes the change of an email address to the other clusters.
+
+mod clusters;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +20,9 @@ use kgents_ports::principal::Principal;
 use kgents_push::Push;
 use kgents_records::store::Store;
 use kgents_types::audit::ActionType;
-use kgents_types::caller::{CallerId, PrincipalKind, display_path, is_same_person};
+use kgents_types::caller::{CallerId, PrincipalKind, display_path, local_user};
 use kgents_types::json::clip;
+use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
 
 use crate::context::{ADMINISTRATOR, AdminContext, mesh_decision, sentence, unavailable};
@@ -39,6 +43,8 @@ pub(crate) struct UserService {
     pub connections: Arc<Connections>,
     pub push: Arc<Push>,
     pub store: Arc<Store>,
+    /// Held while a removal or a readmission is ordered and stored.
+    pub changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl UserService {
@@ -52,33 +58,38 @@ impl UserService {
             interaction.set_action_type(ActionType::Explain);
         }
         let user = self.find(interaction, principal, &request.user)?;
-        if user.ids.is_empty() || is_hers(&user.ids, principal.svid()) {
+        if user.ids.is_empty() || user.has_id(principal.svid()) {
             let message = "you cannot remove yourself, or the user `anonymous`";
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("ask another administrator, or set `anonymous: deny` in mesh.yaml"));
         }
-        let describe = |interaction: &mut Interaction, found: &RemovedUser| {
-            let prefix = if request.dry_run {
-                "dry run: remove "
-            } else {
-                ""
-            };
-            let description = format!("{prefix}{}", found.description());
-            interaction.set_operation(clip(&description, DESCRIPTION_CHARS_MAX));
-        };
-        let found = self.inventory(&user);
-        describe(interaction, &found);
+        let mut found = self.inventory(&user);
         if request.dry_run {
+            let description = self.describe(&user, &found.description());
+            interaction.set_operation(format!("dry run: remove {description}"));
+            self.preview_elsewhere(interaction, principal, &user, &mut found)
+                .await;
             return Ok(found);
         }
+        interaction.set_operation(self.describe(&user, &found.description()));
+        let changing = self.changing.lock().await;
+        let change = self.next_change(principal, &user, true, request.asked_ms)?;
         self.context.record_intent(interaction).await?;
         let keys = Arc::clone(&self.keys);
         let ids = user.ids.clone();
+        let stored = change.clone();
         let now_ms = self.context.now_ms();
-        blocking(move || keys.removed_users.remove(&ids, now_ms)).await?;
+        blocking(move || {
+            keys.removed_users.remove(&ids, now_ms)?;
+            clusters::store(&keys, stored, now_ms)
+        })
+        .await?;
+        drop(changing);
         // Again, since she could add to it until she was locked out.
         let mut found = self.inventory(&user);
-        describe(interaction, &found);
+        let description = self.describe(&user, &found.description());
+        interaction.set_operation(description.clone());
+        let user = Arc::new(user);
         found.failures = self.revoke(&user, &found, caller(principal)).await?;
         tracing::debug!(
             names = user.ids.len(),
@@ -87,6 +98,12 @@ impl UserService {
             failures = found.failures.len(),
             "removed a user"
         );
+        if let Some(change) = change {
+            let trace = &interaction.context().trace;
+            let answers = self.ask_members(trace, principal, &change).await;
+            answers.add_to(&mut found);
+            interaction.set_operation(description + &clusters::describe(&found.clusters));
+        }
         Ok(found)
     }
 
@@ -97,38 +114,94 @@ impl UserService {
         request: UserToReadmit,
     ) -> Result<ReadmittedUser, Failure> {
         let user = self.find(interaction, principal, &request.user)?;
-        // Otherwise a leaked key could leave access that survives its revocation.
+        // Otherwise a leaked key could leave access that survives its revocation. For a caller of
+        // another cluster, that cluster checks it.
         if principal.api_key().is_some() {
             interaction.set_decision(mesh_decision(false));
             let message = "an API key cannot readmit a user";
             return Err(Failure::new(FailureKind::Denied, message)
                 .hint("log in with a token, such as that of `kgents token`"));
         }
-        let times = user
-            .ids
-            .iter()
-            .filter_map(|id| self.keys.removed_users.removed_ms(id.parts()));
-        let Some(removed_ms) = times.max() else {
-            let message = format!("`{}` is not a removed user", request.user);
-            return Err(Failure::new(FailureKind::Refused, message)
-                .hint("`kgents access show` lists the removed users"));
-        };
-        let users = names(&user);
-        interaction.set_operation(users.join(" "));
+        let changing = self.changing.lock().await;
+        if principal.home_cluster().is_none() {
+            self.require_removed(&user, &request.user)?;
+        }
+        let change = self.next_change(principal, &user, false, request.asked_ms)?;
+        let description = self.describe(&user, "");
+        interaction.set_operation(description.clone());
         self.context.record_intent(interaction).await?;
-        // A token has its time in whole seconds, so one from the removal's second is refused.
-        let wait_ms = (removed_ms / 1000 * 1000 + 1000).saturating_sub(self.context.now_ms());
-        tokio::time::sleep(Duration::from_millis(wait_ms.min(1000))).await;
+        if let Some(removed_ms) = self.removed_ms(&user) {
+            // A token has its time in whole seconds, so one from the removal's second is refused.
+            let wait_ms = (removed_ms / 1000 * 1000 + 1000).saturating_sub(self.context.now_ms());
+            tokio::time::sleep(Duration::from_millis(wait_ms.min(1000))).await;
+        }
         let keys = Arc::clone(&self.keys);
         let ids = user.ids.clone();
+        let stored = change.clone();
         let now_ms = self.context.now_ms();
-        blocking(move || keys.removed_users.readmit(&ids, now_ms)).await?;
-        let policies = user.grant_ids().into_iter().chain(user.others);
-        let notes = policies.map(|name| format!("`{name}` applies to her again"));
-        Ok(ReadmittedUser {
-            users,
-            notes: notes.collect(),
+        blocking(move || {
+            clusters::store(&keys, stored, now_ms)?;
+            keys.removed_users.readmit(&ids, now_ms)
         })
+        .await?;
+        drop(changing);
+        let policies = user.grant_ids().into_iter().chain(user.others.clone());
+        let notes = policies.map(|name| format!("`{name}` applies to her again"));
+        let mut readmitted = ReadmittedUser {
+            users: self.names(&user),
+            notes: notes.chain(self.address_note(&user)).collect(),
+            clusters: Vec::new(),
+        };
+        if let Some(change) = change {
+            let trace = &interaction.context().trace;
+            let answers = self.ask_members(trace, principal, &change).await;
+            readmitted.notes.extend(answers.notes);
+            readmitted.clusters = answers.clusters;
+            interaction.set_operation(description + &clusters::describe(&readmitted.clusters));
+        }
+        Ok(readmitted)
+    }
+
+    /// The time of the latest removal of one of her IDs that is in force.
+    fn removed_ms(&self, user: &UserPolicies) -> Option<u64> {
+        let removed = &self.keys.removed_users;
+        let ids = user.ids.iter();
+        ids.filter_map(|id| removed.removed_ms(id.parts())).max()
+    }
+
+    /// Fails unless she is removed here, or another cluster has yet to readmit her.
+    fn require_removed(&self, user: &UserPolicies, typed: &str) -> Result<(), Failure> {
+        let addresses = &self.keys.removed_users.addresses;
+        let last = user
+            .address
+            .as_ref()
+            .and_then(|address| addresses.get(address));
+        let is_unfinished = last.is_some_and(|last| last.is_removed || !last.unreached.is_empty());
+        if is_unfinished || self.removed_ms(user).is_some() {
+            return Ok(());
+        }
+        let message = format!("`{typed}` is not a removed user");
+        let hint = self.address_note(user);
+        let hint =
+            hint.unwrap_or_else(|| "`kgents access show` lists the removed users".to_owned());
+        Err(Failure::new(FailureKind::Refused, message).hint(hint))
+    }
+
+    /// Her names in policies.
+    fn names(&self, user: &UserPolicies) -> Vec<String> {
+        let home = self.context.trust_domain();
+        let names = user.ids.iter().map(|id| id.parts().cedar_id(home));
+        names.map(str::to_owned).collect()
+    }
+
+    /// The operation of an audit event. A restore reads the names, the address and the cluster.
+    fn describe(&self, user: &UserPolicies, items: &str) -> String {
+        let names = self.names(user).join(" ");
+        let cluster = self.context.cluster();
+        let address = user.address.as_deref().map(local_user);
+        let address = address.map(|address| format!("; address: {address} in {cluster}"));
+        let description = format!("{names}{}{items}", address.unwrap_or_default());
+        clip(&description, DESCRIPTION_CHARS_MAX)
     }
 
     /// Authorizes an administrator, and resolves the user's name.
@@ -138,7 +211,7 @@ impl UserService {
         principal: &Principal,
         name: &str,
     ) -> Result<UserPolicies, Failure> {
-        let decision = self.context.administrator_decision(principal)?;
+        let decision = self.context.administrator_rights(principal)?;
         let is_administrator = decision.allowed;
         interaction.set_decision(decision);
         if !is_administrator {
@@ -151,30 +224,32 @@ impl UserService {
         holders.extend(connections.map(|(svid, _)| svid));
         let user = self.review.user_policies(principal, name, &holders)?;
         interaction.set_target(user.ids.first().map_or("", CallerId::as_str));
+        if principal.home_cluster().is_some() && user.address.is_none() {
+            return Err(invalid(
+                "another cluster can name a user only by an email address without an issuer's prefix",
+            ));
+        }
         Ok(user)
     }
 
-    /// Whether a caller in the form `user/NAME` is one of these users.
-    fn is_her_caller(&self, ids: &[CallerId], caller: &str) -> bool {
-        let Some((kind @ PrincipalKind::User, name)) = PrincipalKind::split_owner(caller) else {
-            return false;
-        };
-        CallerId::new(self.context.trust_domain(), kind, name)
-            .is_ok_and(|id| is_hers(ids, id.as_str()))
+    /// Whether a caller in the form `user/NAME` is she.
+    fn is_her_caller(&self, user: &UserPolicies, caller: &str) -> bool {
+        let home = self.context.trust_domain();
+        PrincipalKind::split_owner(caller)
+            .is_some_and(|(kind, name)| kind == PrincipalKind::User && user.has_name(name, home))
     }
 
     fn inventory(&self, user: &UserPolicies) -> RemovedUser {
-        let ids = &user.ids;
         let now_ms = self.context.now_ms();
         let mut keys = self.keys.list(now_ms);
         keys.retain(|key| !matches!(key.status, KeyStatus::Revoked | KeyStatus::Expired));
         let (keys, of_others): (Vec<_>, Vec<_>) =
-            keys.into_iter().partition(|key| is_hers(ids, &key.subject));
+            keys.into_iter().partition(|key| user.has_id(&key.subject));
         let mut approvals = self.approvals.list(now_ms);
         approvals.retain(|approval| {
             let origin = approval.on_behalf_of().unwrap_or(&approval.caller);
             matches!(approval.status, Status::Pending | Status::Approved)
-                && self.is_her_caller(ids, origin)
+                && self.is_her_caller(user, origin)
         });
         let open_calls = &self.context.exchange.delegation.calls;
         let mut calls = open_calls.all();
@@ -182,16 +257,16 @@ impl UserService {
         calls.retain(|call| {
             call.hop
                 .origin()
-                .is_some_and(|origin| is_hers(ids, origin.svid()))
+                .is_some_and(|origin| user.has_id(origin.svid()))
         });
         let requests = calls.iter().map(|call| call.hop.request.to_string());
         let requests: BTreeSet<_> = requests
             .filter(|request| !stopped.contains_key(request))
             .collect();
-        let connections = self.connections.of_users(|svid| is_hers(ids, svid));
-        let webhooks = self.push.keys(|key| self.is_her_caller(ids, &key.caller));
+        let connections = self.connections.of_users(|svid| user.has_id(svid));
+        let webhooks = self.push.keys(|key| self.is_her_caller(user, &key.caller));
 
-        let created = of_others.iter().filter(|key| is_hers(ids, &key.created_by));
+        let created = of_others.iter().filter(|key| user.has_id(&key.created_by));
         let created = created.map(|key| {
             let id = &key.id;
             let subject = display_path(&key.subject);
@@ -200,8 +275,9 @@ impl UserService {
         let others = user.others.iter().map(|name| {
             format!("the policy in `{name}` names her; edit it before you readmit that name")
         });
+        let notes = created.chain(others).chain(user.doubts.clone());
         RemovedUser {
-            users: names(user),
+            users: self.names(user),
             keys: keys.into_iter().map(|key| key.id).collect(),
             grants: user.grant_ids(),
             connections: connections.into_iter().map(|(_, server)| server).collect(),
@@ -209,22 +285,23 @@ impl UserService {
             requests: requests.into_iter().collect(),
             webhooks: webhooks.into_iter().map(|key| key.task).collect(),
             failures: Vec::new(),
-            notes: created.chain(others).chain(user.doubts.clone()).collect(),
+            notes: notes.chain(self.reach_note(user)).collect(),
+            clusters: Vec::new(),
         }
     }
 
     /// Revokes every item that it can, and describes the failures.
     async fn revoke(
         &self,
-        user: &UserPolicies,
+        user: &Arc<UserPolicies>,
         found: &RemovedUser,
         by: String,
     ) -> Result<Vec<String>, Failure> {
         let this = self.clone();
         let found = found.clone();
-        let ids = user.ids.clone();
-        let mut failures = blocking(move || Ok(this.revoke_stored(&ids, &found, &by))).await?;
-        let connections = self.connections.of_users(|svid| is_hers(&user.ids, svid));
+        let shared = Arc::clone(user);
+        let mut failures = blocking(move || Ok(this.revoke_stored(&shared, &found, &by))).await?;
+        let connections = self.connections.of_users(|svid| user.has_id(svid));
         for svid in BTreeSet::from_iter(connections.into_iter().map(|(svid, _)| svid)) {
             let erasing = self
                 .connections
@@ -244,7 +321,7 @@ impl UserService {
     /// Blocks.
     fn revoke_stored(
         &self,
-        ids: &[CallerId],
+        user: &UserPolicies,
         found: &RemovedUser,
         by: &str,
     ) -> Vec<(String, Failure)> {
@@ -269,16 +346,8 @@ impl UserService {
             let stopped = kgents_records::chains::stop(&self.store, calls, request, now_ms);
             note(request, stopped.map_err(unavailable).err());
         }
-        let erased = self.push.erase(|key| self.is_her_caller(ids, &key.caller));
+        let erased = self.push.erase(|key| self.is_her_caller(user, &key.caller));
         note("webhooks", erased.err());
         failures
     }
-}
-
-fn is_hers(ids: &[CallerId], svid: &str) -> bool {
-    ids.iter().any(|id| is_same_person(id.as_str(), svid))
-}
-
-fn names(user: &UserPolicies) -> Vec<String> {
-    user.ids.iter().map(|id| id.name().to_owned()).collect()
 }

@@ -24,7 +24,9 @@ use serde::{Deserialize, Serialize};
 
 pub use grant::{Caller, Grant};
 pub use reflex::{Permit, Scope};
-pub use removal::{ReadmittedUser, RemovedUser, UserToReadmit, UserToRemove};
+pub use removal::{
+    ClusterResult, ClusterState, ReadmittedUser, RemovedUser, UserToReadmit, UserToRemove,
+};
 pub use removed_agent::names_agent;
 pub use suspension::{ResumeRequest, ResumedAccess, suspend_grants};
 pub(crate) use user::UserPolicies;

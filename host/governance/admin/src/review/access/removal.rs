@@ -7,25 +7,31 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserToRemove {
-    /// Her name, email address or SPIFFE ID.
+    /// Her name, email address or SPIFFE ID. Only an address reaches the other clusters.
     pub user: String,
     /// Whether only to list her keys, grants and so on.
     #[serde(default)]
     pub dry_run: bool,
+    /// Only between clusters: when the administrator asked, in milliseconds since the epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asked_ms: Option<u64>,
 }
 
 /// The body of `POST /v1/access/readmit-user`.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserToReadmit {
-    /// Her name, email address or SPIFFE ID.
+    /// Her name, email address or SPIFFE ID. Only an address reaches the other clusters.
     pub user: String,
+    /// Only between clusters: when the administrator asked, in milliseconds since the epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asked_ms: Option<u64>,
 }
 
 /// The items that a removal revokes. Her tokens, sessions and streams end too, and are not listed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RemovedUser {
-    /// Her names in policies.
+    /// Her names in policies. A user of another cluster has her SPIFFE ID.
     pub users: Vec<String>,
     /// The IDs of her API keys.
     pub keys: Vec<String>,
@@ -43,15 +49,48 @@ pub struct RemovedUser {
     pub failures: Vec<String>,
     /// Items that a removal leaves alone, and other names that may be hers.
     pub notes: Vec<String>,
+    /// The result in each other cluster that was asked.
+    #[serde(default)]
+    pub clusters: Vec<ClusterResult>,
 }
 
 /// A user who can log in again.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReadmittedUser {
-    /// Her names in policies.
+    /// Her names in policies. A user of another cluster has her SPIFFE ID.
     pub users: Vec<String>,
     /// The policies that apply to her again.
     pub notes: Vec<String>,
+    /// The result in each other cluster that was asked.
+    #[serde(default)]
+    pub clusters: Vec<ClusterResult>,
+}
+
+/// The result of a removal or a readmission in another cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterResult {
+    /// The cluster's name.
+    pub cluster: String,
+    /// Whether the cluster has applied the change.
+    pub state: ClusterState,
+    /// Why it has not, and what to do.
+    pub error: Option<String>,
+    /// The IDs of the keys, grants and other items that a removal revokes there.
+    pub revoked: Vec<String>,
+}
+
+/// Whether another cluster has applied a removal or a readmission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ClusterState {
+    /// It has applied the change, or would in a dry run.
+    Done,
+    /// It does not permit the change, and is not asked again.
+    Refused,
+    /// It did not answer, or failed. The mesh asks it again.
+    Unavailable,
+    /// It runs an earlier release. The mesh asks it again.
+    Unsupported,
 }
 
 impl RemovedUser {
@@ -67,9 +106,10 @@ impl RemovedUser {
         ]
     }
 
+    /// The items in words, each kind after a semicolon.
     pub(crate) fn description(&self) -> String {
-        let items = self.items().into_iter().filter(|(_, it)| !it.is_empty());
-        let items = items.map(|(kind, names)| format!("; {kind}: {}", names.join(" ")));
-        format!("{}{}", self.users.join(" "), String::from_iter(items))
+        let items = self.items().into_iter();
+        let items = items.filter(|(_, names)| !names.is_empty());
+        String::from_iter(items.map(|(kind, names)| format!("; {kind}: {}", names.join(" "))))
     }
 }

@@ -109,6 +109,9 @@ impl Survey {
             self.notes.insert(format!("{note}; run `kgents check`"));
         }
         let is_overview = caller.is_none() && question.agent.is_none();
+        if is_overview {
+            self.notes.extend(self.viewer.unfinished_removals());
+        }
         Ok(AccessReport {
             removed_users: if is_overview {
                 self.viewer.removed_users()

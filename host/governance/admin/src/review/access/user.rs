@@ -20,10 +20,18 @@ use crate::review::user_names::UserNames;
 /// The claims that have an email address.
 const ADDRESS_CLAIMS: [&str; 3] = ["email", "preferred_username", "upn"];
 
+/// How long a cluster's refusal is listed. This cluster may never learn that it was resolved there.
+const REFUSAL_SHOWN_MS: u64 = 30 * 24 * 3600 * 1000;
+
 /// A person's names, and the policies that have one of them.
+#[derive(Default)]
 pub(crate) struct UserPolicies {
     /// Her SPIFFE IDs, each as a [`removal_id`]. The anonymous user has none.
     pub ids: Vec<CallerId>,
+    /// Her email address, if she was named by it. Only then is she the same person in other clusters.
+    pub address: Option<String>,
+    /// The IDs that her address can have in the other clusters.
+    pub foreign_ids: Vec<CallerId>,
     /// The other names under which she may log in, if the mesh has such users.
     pub doubts: Vec<String>,
     /// The grants that the mesh wrote, and so can revoke.
@@ -33,6 +41,18 @@ pub(crate) struct UserPolicies {
 }
 
 impl UserPolicies {
+    /// Whether this is one of her SPIFFE IDs, here or in another cluster.
+    pub fn has_id(&self, svid: &str) -> bool {
+        let mut ids = self.ids.iter().chain(&self.foreign_ids);
+        ids.any(|id| is_same_person(id.as_str(), svid))
+    }
+
+    /// Whether this is one of her names in the policies of the trust domain `home`.
+    pub fn has_name(&self, name: &str, home: &str) -> bool {
+        let mut ids = self.ids.iter().chain(&self.foreign_ids);
+        ids.any(|id| is_same_person(id.parts().cedar_id(home), name))
+    }
+
     /// The IDs of her grants.
     pub fn grant_ids(&self) -> Vec<String> {
         Vec::from_iter(self.grants.iter().map(|(grant, _)| grant.id.clone()))
@@ -42,17 +62,48 @@ impl UserPolicies {
 impl ReviewService {
     /// Resolves a name as `kgents access grant --user` does. An email address is one person, so it
     /// stands for her names at every source of users, in every case that the mesh knows. `holders`
-    /// are the SPIFFE IDs that have keys or connections.
+    /// are the SPIFFE IDs that have keys or connections. The caller has an administrator's rights.
     pub(crate) fn user_policies(
         &self,
         principal: &Principal,
         name: &str,
         holders: &[String],
     ) -> Result<UserPolicies, Failure> {
-        let viewer = Viewer::new(&self.handles, principal)?;
-        let name = &viewer.without_kind(name)?;
+        let viewer = Viewer::with_role(&self.handles, principal, true);
         let sources = viewer.sources()?;
-        let mut ids = viewer.person(name, viewer.stored_names(&sources, holders))?;
+        let mut user = match viewer.foreign_user(name)? {
+            Some(id) => UserPolicies {
+                ids: vec![id],
+                ..UserPolicies::default()
+            },
+            None => self.local_user(&viewer, name, viewer.stored_names(&sources, holders))?,
+        };
+        let home = self.handles.context.trust_domain();
+        for source in sources {
+            let is_her =
+                |caller: &Caller| matches!(caller, Caller::User(name) if user.has_name(name, home));
+            let grant = Grant::in_source(&source).filter(|grant| {
+                self.is_own_source(&source, &target(&grant.id, grant.namespace.clone()))
+            });
+            let text = source.text.as_deref().unwrap_or_default();
+            match grant {
+                Some(grant) if is_her(&grant.caller) => user.grants.push((grant, source)),
+                _ if callers_in(text).iter().any(is_her) => user.others.push(source.name),
+                _ => {}
+            }
+        }
+        Ok(user)
+    }
+
+    /// The names of a user of this cluster, without her policies.
+    fn local_user(
+        &self,
+        viewer: &Viewer,
+        name: &str,
+        stored: Vec<String>,
+    ) -> Result<UserPolicies, Failure> {
+        let name = &viewer.without_kind(name)?;
+        let mut ids = viewer.person(name, stored)?;
         let logins = self.handles.api_keys.addresses.users(name);
         for login in &logins {
             let id = removal_id(login.as_str()).parse().ok();
@@ -77,28 +128,20 @@ impl ReviewService {
                 oauth.subject, oauth.prefix
             )
         }));
-        let is_her = |caller: &Caller| match caller {
-            Caller::User(name) => ids.iter().any(|id| is_same_person(id.name(), name)),
-            _ => false,
-        };
-        let mut grants = Vec::new();
-        let mut others = Vec::new();
-        for source in sources {
-            let grant = Grant::in_source(&source).filter(|grant| {
-                self.is_own_source(&source, &target(&grant.id, grant.namespace.clone()))
-            });
-            let text = source.text.as_deref().unwrap_or_default();
-            match grant {
-                Some(grant) if is_her(&grant.caller) => grants.push((grant, source)),
-                _ if callers_in(text).iter().any(is_her) => others.push(source.name),
-                _ => {}
+        let address = bare_address(&viewer.user_names(), name);
+        let addresses = &self.handles.api_keys.removed_users.addresses;
+        let mut foreign_ids = Vec::new();
+        if let Some(address) = address {
+            for trust_domain in self.handles.context.peer_trust_domains() {
+                foreign_ids.extend(addresses.ids_in(&trust_domain, address));
             }
         }
         Ok(UserPolicies {
             ids,
+            address: address.map(str::to_owned),
+            foreign_ids,
             doubts,
-            grants,
-            others,
+            ..UserPolicies::default()
         })
     }
 
@@ -112,6 +155,11 @@ impl ReviewService {
         }
         failures
     }
+}
+
+/// The text, if it is an email address without an issuer's prefix.
+fn bare_address<'a>(users: &UserNames<'_>, text: &'a str) -> Option<&'a str> {
+    (text.contains('@') && !users.has_prefix(text)).then_some(text)
 }
 
 /// The names in policies that an email address can have, as typed and in lower case.
@@ -128,9 +176,19 @@ impl Viewer {
         CallerId::new(home, PrincipalKind::User, name).ok()
     }
 
+    /// The [`removal_id`] of a user of another trust domain, if the text is her SPIFFE ID.
+    fn foreign_user(&self, text: &str) -> Result<Option<CallerId>, Failure> {
+        require_user_name(text)?;
+        let home = self.handles.context.trust_domain();
+        let name: Option<CallerName> = text.parse().ok();
+        let id = name.and_then(|name| name.id(home, &[]).ok());
+        let id = id.filter(|id| id.kind() == PrincipalKind::User);
+        let id = id.filter(|id| id.parts().trust_domain() != home);
+        Ok(id.and_then(|id| removal_id(id.as_str()).parse().ok()))
+    }
+
     /// Reduces a local user's SPIFFE ID to its last segment. An email address stays one.
     fn without_kind(&self, text: &str) -> Result<String, Failure> {
-        require_user_name(text)?;
         let name: CallerName = text.parse().map_err(|_| unusable_name(text))?;
         if name.kind().is_none() {
             return Ok(text.to_owned());
@@ -168,7 +226,7 @@ impl Viewer {
         let mut users = self.user_names();
         let mut spellings = std::mem::take(&mut users.known);
         spellings.extend(stored);
-        let typed = if text.contains('@') && !users.has_prefix(text) {
+        let typed = if bare_address(&users, text).is_some() {
             names_of_address(&users, text).ok_or_else(|| unusable_name(text))?
         } else {
             let name = users
@@ -227,13 +285,42 @@ impl Viewer {
             return Vec::new();
         }
         let home = self.handles.context.trust_domain();
-        let removed = self.handles.api_keys.removed_users.since(0);
+        let removed = self.handles.api_keys.removed_users.list();
         removed
             .iter()
-            .filter_map(|(id, _)| CallerRef::of(id))
-            .filter(|user| user.kind() == PrincipalKind::User && user.trust_domain() == home)
-            .map(|user| user.name().to_owned())
+            .filter(|user| user.kind() == PrincipalKind::User)
+            .map(|user| user.parts().cedar_id(home).to_owned())
             .collect()
+    }
+
+    /// Tells an administrator of the members that have not applied a removal or a readmission.
+    pub(super) fn unfinished_removals(&self) -> Vec<String> {
+        if !self.is_administrator {
+            return Vec::new();
+        }
+        let members = self.handles.context.peer_names();
+        let mut notes = Vec::new();
+        for change in self.handles.api_keys.removed_users.unfinished() {
+            let age_ms = self
+                .handles
+                .context
+                .now_ms()
+                .saturating_sub(change.applied_ms);
+            let address = change.address;
+            let verb = if change.is_removed {
+                "removed"
+            } else {
+                "readmitted"
+            };
+            for (cluster, unreached) in change.unreached {
+                let why = unreached.error.as_deref().unwrap_or("it is being asked");
+                let is_outdated = unreached.is_refused && age_ms > REFUSAL_SHOWN_MS;
+                if members.contains(&cluster) && !is_outdated {
+                    notes.push(format!("`{address}` was not {verb} in `{cluster}`: {why}"));
+                }
+            }
+        }
+        notes
     }
 
     /// Tells an administrator that a caller is removed.

@@ -42,20 +42,29 @@ pub(super) struct Viewer {
 
 impl Viewer {
     pub fn new(handles: &Arc<Handles>, principal: &Principal) -> Result<Self, Failure> {
+        let is_administrator = handles.context.administrator_decision(principal)?.allowed;
+        Ok(Self::with_role(handles, principal, is_administrator))
+    }
+
+    /// Like [`Self::new`], for a caller whose role is already decided.
+    pub fn with_role(
+        handles: &Arc<Handles>,
+        principal: &Principal,
+        is_administrator: bool,
+    ) -> Self {
         let context = &handles.context;
-        let is_administrator = context.administrator_decision(principal)?.allowed;
         let keys = handles.api_keys.list(context.now_ms()).into_iter();
         let keys = keys.filter(|key| is_administrator && key.status == Status::Active);
         let holders = keys.filter_map(|key| {
             let holder = Principal::parse(&key.subject, context.trust_domain()).ok()?;
             Some(holder.in_groups(key.groups))
         });
-        Ok(Self {
+        Self {
             key_holders: holders.collect(),
             handles: Arc::clone(handles),
             principal: principal.clone(),
             is_administrator,
-        })
+        }
     }
 
     /// The viewer's namespace, if it is a tenant's pod.
