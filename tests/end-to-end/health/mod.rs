@@ -5,6 +5,7 @@ mod ejection;
 mod pauses;
 mod pheromones;
 mod programs;
+mod remote_pauses;
 
 use kgents_tests::http::{Answer, message};
 use kgents_tests::scripted::{Received, Reply, Scripted};

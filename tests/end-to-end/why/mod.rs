@@ -5,3 +5,4 @@ mod errors;
 mod mistakes;
 mod recorded_facts;
 mod requests;
+mod sidecar_refusals;
