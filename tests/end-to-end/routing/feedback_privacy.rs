@@ -69,10 +69,9 @@ fn teach_and_overrule_show_no_question_or_name_of_another_caller() {
         assert_private(&explained.text());
         assert_private(&user.get("/v1/agents/parrot").text());
 
-        let token = mesh.token(&["--user", name]);
         let run = |args: &[&str]| {
             let mut command = mesh.command();
-            let output = command.env("KGENTS_TOKEN", &token).args(args).output();
+            let output = command.env("USER", name).args(args).output();
             let output = output.unwrap();
             let shown = String::from_utf8([output.stdout, output.stderr].concat());
             (output.status.code(), shown.unwrap())
