@@ -28,18 +28,9 @@ fn rule(name: &str, trigger: &str, when: &str, then: &str) -> (String, String) {
 
 fn mesh_with(rules: impl IntoIterator<Item = (String, String)>) -> Mesh {
     let mut setup = setup("");
-    let mut names = Vec::new();
-    for (path, text) in rules {
-        names.push(path["reflexes/".len()..path.len() - ".yaml".len()].to_owned());
-        setup.files.push((path, text));
-    }
+    setup.files.extend(rules);
     let mesh = Mesh::with(setup);
-    for name in names {
-        kgents_tests::until_computed(&name, || {
-            let status = mesh.client().get(&format!("/v1/reflexes/{name}"));
-            (status.status == 200).then_some(())
-        });
-    }
+    assert!(!mesh.log().contains("cannot load a reflex"));
     mesh
 }
 
@@ -77,19 +68,21 @@ fn answer_with(agent: &Agent, text: &str) {
     agent.answer_raw(json!({ "message": message }).to_string());
 }
 
-/// The rules that the two sidecars' events of a direct call name, with their actions.
-fn noted(mesh: &Mesh, answer: &Answer) -> Vec<String> {
-    let call = event_of(answer);
-    let events = until("the events of both sidecars", || {
-        let mut events = mesh.trail();
-        events.retain(|event| {
-            let names = ["name", "callerEvent"].map(|key| event["metadata"][key].as_str());
-            event["metadata"]["recordedBy"].is_string()
-                && names.iter().flatten().any(|name| name.starts_with(&call))
-        });
-        (events.len() == 2).then_some(events)
+/// Stops the sidecars, so that the trail has all of their events.
+fn trail_after(mesh: &mut Mesh, sidecars: [&mut Sidecar; 2]) -> Vec<Value> {
+    mesh.up();
+    sidecars.into_iter().for_each(Sidecar::stop);
+    mesh.trail()
+}
+
+/// The rules that the events of a direct call name, with their actions.
+fn noted(trail: &[Value], answer: &Answer) -> Vec<String> {
+    let call = answer.header("kgents-event").unwrap();
+    let events = trail.iter().filter(|event| {
+        let names = ["name", "callerEvent"].map(|key| &event["metadata"][key]);
+        event["metadata"]["recordedBy"].is_string() && names.iter().any(|name| *name == call)
     });
-    let matches = events.iter().filter_map(|event| {
+    let matches = events.filter_map(|event| {
         let matches = &event["spec"]["processing"]["reflexes"];
         matches.as_array()
     });
@@ -179,22 +172,24 @@ fn an_honest_message_is_redacted_logged_and_noted_once_in_each_direction() {
     let redacted = "[REDACTED:pattern] or [REDACTED:pattern]";
     assert_eq!(text_of(&answer), redacted);
     assert_eq!(received(&pair.agent).pop().unwrap(), redacted);
-    assert_eq!(noted(&pair.mesh, &answer), ["redact-in [log,redact]"]);
     let logs = [&pair.planner, &pair.parrot].map(|end| end.log().matches("has-run").count());
     assert_eq!(logs, [1, 0]);
 
     answer_with(&pair.agent, "ask EMP-123456");
-    let answer = pair.say("raw");
-    assert_eq!(text_of(&answer), "ask [REDACTED:pattern]");
-    assert_eq!(
-        noted(&pair.mesh, &answer),
-        ["redact-in [log]", "redact-out [redact]"]
-    );
+    let raw = pair.say("raw");
+    assert_eq!(text_of(&raw), "ask [REDACTED:pattern]");
 
     pair.mesh.kill();
     assert_eq!(text_of(&pair.say(text)), redacted);
     assert_eq!(text_of(&pair.say("raw")), "ask [REDACTED:pattern]");
     assert_eq!(pair.say("a pattern").refusal().reason, "DENIED");
+
+    let trail = trail_after(&mut pair.mesh, [&mut pair.planner, &mut pair.parrot]);
+    assert_eq!(noted(&trail, &answer), ["redact-in [log,redact]"]);
+    assert_eq!(
+        noted(&trail, &raw),
+        ["redact-in [log]", "redact-out [redact]"]
+    );
 }
 
 #[test]
@@ -212,7 +207,7 @@ fn a_response_that_the_callees_sidecar_withholds_is_charged_once() {
     assert_eq!(used(), 777);
 }
 
-/// An MCP server whose tool `add` answers with ten words.
+/// An MCP server whose tool `add` answers with 150 characters.
 fn tool_server() -> Scripted {
     Scripted::start(|request, reply| {
         let call = request.json();
@@ -228,7 +223,7 @@ fn tool_server() -> Scripted {
             "tools/list" => {
                 json!({ "tools": [{ "name": "add", "inputSchema": { "type": "object" } }] })
             }
-            "tools/call" => json!({ "content": [{ "type": "text", "text": "word ".repeat(10) }] }),
+            "tools/call" => json!({ "content": [{ "type": "text", "text": "word ".repeat(30) }] }),
             _ => return reply.head(400, &[]),
         };
         reply.json(&request.result(&result));
@@ -259,24 +254,20 @@ fn a_tool_call_is_changed_once_whether_or_not_its_caller_is_honest() {
             "truncate",
             "response: { calls: [tools] }",
             "true",
-            "{ truncate: { max_chars: 20 } }",
+            "{ truncate: { max_chars: 100 } }",
         ),
     ]);
     let cart = tool_server();
-    let callee = Sidecar::join(&mesh, "cart", Some(&format!("{}/mcp", cart.url)));
-    let planner = Sidecar::join(&mesh, "planner", None);
+    let mut callee = Sidecar::join(&mesh, "cart", Some(&format!("{}/mcp", cart.url)));
+    let mut planner = Sidecar::join(&mesh, "planner", None);
     let params = json!({ "name": "add", "arguments": { "read_only": false, "note": "TOPVALUE" } });
     let changed = json!({ "read_only": true, "note": "[REDACTED:pattern]" });
-    let cut = "\"word word word word [TRUNCATED at 20 characters]\"";
+    let cut = &format!("\"{}[TRUNCATED at 100 characters]\"", "word ".repeat(20));
     let call = || planner.client().mcp(CART, "tools/call", &params).send();
     until("the tool", || call().text().contains("word").then_some(()));
     let answer = call();
     assert!(answer.text().contains(cut), "{}", answer.text());
     assert_eq!(last_arguments(&cart), changed);
-    assert_eq!(
-        noted(&mesh, &answer),
-        ["force [set]", "redact [redact]", "truncate [redact]"]
-    );
 
     let bot = liar(&mesh, "bot");
     let call_directly = |params: &Value| {
@@ -293,6 +284,11 @@ fn a_tool_call_is_changed_once_whether_or_not_its_caller_is_honest() {
 
     mesh.kill();
     assert!(call().text().contains(cut));
+    let trail = trail_after(&mut mesh, [&mut planner, &mut callee]);
+    assert_eq!(
+        noted(&trail, &answer),
+        ["force [set]", "redact [redact]", "truncate [redact]"]
+    );
 }
 
 #[test]
@@ -353,8 +349,11 @@ fn an_agent_with_a_data_subject_takes_no_direct_calls() {
     let agent = Agent::start();
     let card = json!({
         "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard",
-        "metadata": { "name": "parrot", "labels": { "kgents.io/subject": "ann" } },
-        "spec": agent.card(),
+        "metadata": { "name": "parrot" },
+        "spec": {
+            "description": "Repeats.", "labels": { "kgents.io/subject": "ann" }, "skills": [{ "id": "say" }],
+            "interfaces": [{ "url": format!("http://{}/rpc", agent.address()) }],
+        },
     });
     let mut setup = setup("upstreams: { allow: [loopback] }");
     let file = ("agents/parrot.yaml".to_owned(), card.to_string());
@@ -426,6 +425,12 @@ fn a_rule_that_would_decide_differently_in_a_second_run_stays_in_the_nucleus() {
             REDACT_CAPITALS,
         ),
         (path, remembers),
+        rule(
+            "skill",
+            "request: { from: i }",
+            "has(request.skill) && request.skill == 'x'",
+            DENY,
+        ),
         rule("constant", &from("h", "request", "tools"), "true", force),
     ]);
     let pair = Pair::in_mesh(mesh);
@@ -439,7 +444,8 @@ fn a_rule_that_would_decide_differently_in_a_second_run_stays_in_the_nucleus() {
             "force",
             "mangle",
             "memory",
-            "routed-only"
+            "routed-only",
+            "skill"
         ]
     );
     let routed = Sidecar::join(&pair.mesh, "c", None);

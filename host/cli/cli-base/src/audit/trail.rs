@@ -128,13 +128,19 @@ impl Latest {
                 self.open.remove(outcome.event.metadata.name.as_str());
                 match self.calls.pair(&outcome.event) {
                     Pairing::First => {}
+                    Pairing::Repeats if names_change(&outcome.event) => {}
                     Pairing::Repeats => return,
                     Pairing::Replaces(name) => {
                         let mut shown = self.ended.iter_mut().rev();
-                        if let Some((_, entry)) = shown.find(|(_, entry)| entry.event() == name) {
-                            *entry = Entry::Ended(outcome.event);
+                        match shown.find(|(_, entry)| entry.event() == name) {
+                            Some((_, Entry::Ended(first))) if names_change(first) => {}
+                            Some((_, entry)) => {
+                                *entry = Entry::Ended(outcome.event);
+                                return;
+                            }
+                            None if names_change(&outcome.event) => {}
+                            None => return,
                         }
-                        return;
                     }
                 }
                 self.ended.push_back((index, Entry::Ended(outcome.event)));
@@ -190,6 +196,14 @@ pub fn line(entry: &Entry, now_ms: Option<u64>, style: &Style) -> String {
         }
     }
     text
+}
+
+/// Whether an event names a rule that changed or denied its call. The other event of that call does
+/// not, because each rule acts at one end, so this one must not be left out.
+fn names_change(event: &AgentAuditEvent) -> bool {
+    let rules = event.spec.processing.reflexes.iter();
+    let mut actions = rules.flat_map(|rule| &rule.actions);
+    actions.any(|action| matches!(action.as_str(), "redact" | "set" | "deny"))
 }
 
 fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String {

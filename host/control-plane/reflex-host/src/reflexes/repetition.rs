@@ -22,6 +22,9 @@ pub enum Unrepeatable {
     /// Every call names its agent at the callee.
     #[error("it decides from `request.target`, which routing changes")]
     Target,
+    /// The callee would look for the skill again, in a changed text.
+    #[error("it depends on `request.skill`, which routing chooses")]
+    Skill,
     /// The second run would compute another value.
     #[error("its `set` can depend on the request's content or the time")]
     ComputedSet,
@@ -109,6 +112,9 @@ impl Candidate<'_> {
         let inputs = self.inputs.unwrap_or_default();
         if decides(manifest) && inputs.target && sees(manifest, CallKind::Messages) {
             return Err(Unrepeatable::Target);
+        }
+        if is_repeated(manifest) && manifest.reads_skill && sees(manifest, CallKind::Messages) {
+            return Err(Unrepeatable::Skill);
         }
         if !enforces(manifest, ReflexAction::Set) || !sees(manifest, CallKind::Tools) {
             return Ok(());

@@ -15,7 +15,6 @@ use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes};
 use kgents_view::install::ReflexInstaller;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 use tracing::debug;
 
@@ -26,7 +25,7 @@ pub struct Rules {
     pub repeated: Arc<Reflexes>,
     who: Principal,
     at_nucleus: RwLock<NucleusRules>,
-    has_synced: AtomicBool,
+    agents: Arc<Agents>,
     installer: ReflexInstaller,
     limits: Mutex<Vec<LimitSpec>>,
 }
@@ -57,7 +56,7 @@ impl Rules {
             outbound: start(Reflexes::at_caller)?,
             inbound: start(std::convert::identity)?,
             repeated: start(Reflexes::at_callee)?,
-            has_synced: AtomicBool::new(false),
+            agents: Arc::clone(agents),
             who: who.clone(),
             at_nucleus: RwLock::default(),
             installer: ReflexInstaller::default(),
@@ -97,7 +96,6 @@ impl Rules {
             }
         }
         self.at_nucleus.write().expire(Instant::now());
-        self.has_synced.store(true, Ordering::Relaxed);
         if let Some(limits) = changes.json::<Vec<LimitSpec>>(items::LIMITS)? {
             debug!(count = limits.len(), "installing the rate limits");
             let own = |limits: &[LimitSpec]| {
@@ -159,8 +157,8 @@ impl Rules {
             self.at_nucleus.write().remove(name, now);
         } else {
             debug!(reflex = name, "a reflex runs only in the nucleus");
-            // A reflex that was in force here must not lapse, even briefly.
-            let is_new = self.has_synced.load(Ordering::Relaxed) && checked_callers.is_none();
+            // A reflex that was in force here, or that comes with the agent, must not lapse.
+            let is_new = self.agents.own().is_some() && checked_callers.is_none();
             let refuses_from = if is_new { now + SYNC_SKEW } else { now };
             let refuses = code.is_none() || is_inbound || is_repeated;
             let rule = NucleusRule {
