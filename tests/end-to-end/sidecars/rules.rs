@@ -76,8 +76,7 @@ fn trail_after(mesh: &mut Mesh, sidecars: [&mut Sidecar; 2]) -> Vec<Value> {
 }
 
 /// The rules that the events of a direct call name, with their actions.
-fn noted(trail: &[Value], answer: &Answer) -> Vec<String> {
-    let call = answer.header("kgents-event").unwrap();
+fn noted(trail: &[Value], call: &str) -> Vec<String> {
     let events = trail.iter().filter(|event| {
         let names = ["name", "callerEvent"].map(|key| &event["metadata"][key]);
         event["metadata"]["recordedBy"].is_string() && names.iter().any(|name| *name == call)
@@ -185,9 +184,12 @@ fn an_honest_message_is_redacted_logged_and_noted_once_in_each_direction() {
     assert_eq!(pair.say("a pattern").refusal().reason, "DENIED");
 
     let trail = trail_after(&mut pair.mesh, [&mut pair.planner, &mut pair.parrot]);
-    assert_eq!(noted(&trail, &answer), ["redact-in [log,redact]"]);
     assert_eq!(
-        noted(&trail, &raw),
+        noted(&trail, &event_of(&answer)),
+        ["redact-in [log,redact]"]
+    );
+    assert_eq!(
+        noted(&trail, &event_of(&raw)),
         ["redact-in [log]", "redact-out [redact]"]
     );
 }
@@ -285,8 +287,12 @@ fn a_tool_call_is_changed_once_whether_or_not_its_caller_is_honest() {
     mesh.kill();
     assert!(call().text().contains(cut));
     let trail = trail_after(&mut mesh, [&mut planner, &mut callee]);
+    let is_planners = |event: &&Value| {
+        event["metadata"]["recordedBy"] == planner.id() && event["spec"]["action"]["tool"] == "add"
+    };
+    let last = trail.iter().rfind(is_planners).unwrap();
     assert_eq!(
-        noted(&trail, &answer),
+        noted(&trail, last["metadata"]["name"].as_str().unwrap()),
         ["force [set]", "redact [redact]", "truncate [redact]"]
     );
 }
