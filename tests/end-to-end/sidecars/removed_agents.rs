@@ -116,6 +116,26 @@ fn registering_and_removing_a_name_does_not_revoke_anothers_sidecar() {
     assert!(revoked(&pair.mesh).is_empty());
     assert!(is_answered(&pair.say("hello")));
 
+    // Nor does taking the name again while her removal still has it reserved.
+    assert!(eve.post("/v1/agents", &card).status < 300);
+    let other = Agent::start();
+    let next = json!({ "name": "planner", "url": other.card_url() });
+    let remover = pair.mesh.client_of("eve");
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            remover
+                .request("DELETE", "/v1/agents/planner")
+                .send()
+                .status
+        });
+        until("the card to go", || {
+            (eve.get("/v1/agents/planner").status == 404).then_some(())
+        });
+        let added = eve.post("/v1/agents", &next);
+        assert!(added.status < 300, "{}", added.text());
+    });
+    assert!(revoked(&pair.mesh).is_empty());
+
     // The right to remove an agent covers the sidecars that registered it.
     let removed = eve.request("DELETE", PARROT).send().json();
     assert_eq!(removed["revoked"], json!(["identity:parrot"]));

@@ -22,6 +22,9 @@ const RESERVATIONS_MAX: usize = 10_000;
 pub struct Reservation {
     /// In Kubernetes, the namespace. Only its AgentCard is the same agent.
     pub namespace: Option<String>,
+    /// Whether a sidecar registered its card.
+    #[serde(default)]
+    pub is_sidecar: bool,
     /// A digest of its endpoints or program, which can hold secrets.
     endpoint: Vec<u8>,
     /// Its file, if that was being edited.
@@ -34,6 +37,7 @@ impl Reservation {
     pub(crate) fn of(agent: &Agent, has_file: bool, revision: u64) -> Self {
         Self {
             namespace: agent.origin.namespace().map(str::to_owned),
+            is_sidecar: agent.origin.is_sidecar(),
             endpoint: endpoint_digest(&agent.card),
             file: agent.origin.file().filter(|_| has_file).map(str::to_owned),
             revision,

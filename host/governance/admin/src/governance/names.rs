@@ -188,17 +188,19 @@ impl NameService {
         name: &str,
         request: Retirement,
     ) -> Result<EndedAccess, Failure> {
-        let actor = Some(principal.svid());
-        let access = self.revoke_reserved_identity(name, actor, &request).await?;
+        let caller = Some(principal);
+        let access = self
+            .revoke_reserved_identity(name, caller, &request)
+            .await?;
         let rest = self.release_and_describe(principal, name, request).await?;
         Ok(joined(access, rest))
     }
 
-    /// Ends the identity of the agent that a name is reserved for.
+    /// Ends the identity of the agent that a name is reserved for, by the rule of [`Self::withdraw`].
     async fn revoke_reserved_identity(
         &self,
         name: &str,
-        actor: Option<&str>,
+        caller: Option<&Principal>,
         request: &Retirement,
     ) -> Result<EndedAccess, Failure> {
         let reservation = self.handles.registry.reservation(name);
@@ -206,8 +208,13 @@ impl NameService {
             return Ok(EndedAccess::default());
         };
         let identity = identity::qualified(name, reservation.namespace.as_deref());
-        let revoked = identity::revoke(&self.handles, &identity, actor).await;
-        revoked.map_err(|cause| still_reserved(name, request, &cause))
+        let is_administrator = caller.is_some_and(|caller| self.is_administrator(caller));
+        let access = if reservation.is_sidecar || is_administrator {
+            identity::revoke(&self.handles, &identity, caller.map(Principal::svid)).await
+        } else {
+            identity::keep(&self.handles, &identity).await
+        };
+        access.map_err(|cause| still_reserved(name, request, &cause))
     }
 
     async fn release_and_describe(
