@@ -103,6 +103,7 @@ fn anonymous_callers_do_not_read_each_others_feedback() {
     let (mesh, _agent) = start("anonymous: allow");
     let anonymous = mesh.anonymous_client();
     let entry = teach(&anonymous, QUESTION);
+    assert_private(&entry.to_string());
     assert_private(&anonymous.get(FEEDBACK).text());
     let undone = undo(&anonymous, &entry);
     assert_eq!(undone.status, 200);

@@ -41,6 +41,7 @@ impl Admin {
         let trainer = Arc::clone(&self.services.trainer);
         let event = interaction.context().event.clone();
         let principal = principal.svid().to_owned();
+        let has_text = draft.text.is_some();
         let now_ms = self.clock.now_ms();
         let entry = blocking(move || {
             let context = FeedbackContext {
@@ -50,7 +51,12 @@ impl Admin {
             };
             trainer.give(&context, draft)
         });
-        Ok(Payload::of(&entry.await?))
+        let mut entry = entry.await?;
+        // Anonymous callers count as one, so the remembered question can be another's.
+        if !has_text && entry.who.is_empty() {
+            entry = entry.redacted();
+        }
+        Ok(Payload::of(&entry))
     }
 
     /// Replaces a deprecated agent in `should_be` by its successor, if the caller may be routed there.

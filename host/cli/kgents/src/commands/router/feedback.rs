@@ -86,7 +86,7 @@ fn text(feedback: &Value, name: &str) -> String {
 /// Describes one piece of feedback as a sentence.
 fn sentence(feedback: &Value) -> String {
     let question = match text(feedback, "text").as_str() {
-        "" => "another caller's question".to_owned(),
+        "" => "the question".to_owned(),
         question => format!("\"{question}\""),
     };
     let agent = text(feedback, "agent");
