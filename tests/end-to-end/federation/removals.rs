@@ -95,6 +95,10 @@ fn a_removal_and_a_readmission_reach_every_cluster_that_permits_them() {
     // Any other name can be another person's there.
     let by_name = us.json(&["access", "remove-user", "sam"]);
     assert_has(by_name["notes"].to_string(), "`eu`");
+    assert_has(
+        by_name["notes"].to_string(),
+        "`kgents access remove-user sam` there",
+    );
     assert!(!is_admitted(&us, "sam") && is_admitted(&eu, "sam"));
 }
 
@@ -152,6 +156,20 @@ fn a_removal_is_repeated_for_a_cluster_that_was_down_also_after_a_restore() {
     eu.up();
     until_finished(&us);
     assert!(!is_admitted(&eu, ADA));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_warning_of_a_cluster_that_removes_her_late_is_shown_until_the_command_is_repeated() {
+    let hers = r#"@id("hers") permit (principal == User::"ada_40example.com", action == Action::"ask", resource);"#;
+    let [us, mut eu] = clusters(&format!("{ADMINISTRATORS}{hers}"));
+    eu.kill();
+    us.cli(&REMOVE).ended(5);
+    eu.up();
+    let warning = "in `eu`, the policy in";
+    until("the warning", || notes(&us).contains(warning).then_some(()));
+    assert_has(us.cli(&REMOVE).ended(0).stdout, warning);
+    assert!(!notes(&us).contains(warning));
 }
 
 #[test]

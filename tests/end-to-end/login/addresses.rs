@@ -90,6 +90,55 @@ fn an_address_finds_a_login_after_a_kill_also_if_she_has_changed_it() {
 }
 
 #[test]
+fn an_erasure_follows_no_address_that_two_logins_have_had() {
+    let _folder = keep_state_in_folder();
+    let issuer = Hosted::start();
+    let mesh = trusting(&issuer, "sub", Vec::new());
+    for sub in ["7", "8"] {
+        teach(&log_in(&mesh, &issuer, sub, ADA), "repeat after me");
+    }
+    let both = json!(["oauth.7", "oauth.8"]);
+    until("both links to be stored", || {
+        let folder = mesh.data().join("identity/logins");
+        (is_stored(&folder, "oauth.7") && is_stored(&folder, "oauth.8")).then_some(())
+    });
+    let forgotten = mesh.json(&["router", "forget", ADA]);
+    assert_eq!(forgotten["feedback"], 0, "{forgotten}");
+    assert_eq!(forgotten["skipped_logins"], both);
+
+    let erased = mesh
+        .cli(&["compliance", "erase", "--subject", ADA])
+        .ended(0);
+    for login in ["oauth.7", "oauth.8"] {
+        assert_has(&erased.stdout, &format!("erase --subject {login}"));
+    }
+    for (subject, feedback) in [("oauth.7", 1), (ADA, 0), ("oauth.8", 1)] {
+        let erased = mesh.json(&["compliance", "erase", "--subject", subject]);
+        assert_eq!(erased["clusters"][0]["feedback"], feedback, "{erased}");
+    }
+}
+
+#[test]
+fn a_readmission_of_an_address_covers_only_the_logins_that_its_removal_removed() {
+    let _folder = keep_state_in_folder();
+    let issuer = Hosted::start();
+    let mut mesh = trusting(&issuer, "sub", Vec::new());
+    let status = |mesh: &Mesh, sub| user(mesh, &issuer, sub, ADA).get("/v1/me").status;
+    for sub in ["7", "before", "after"] {
+        assert_eq!(status(&mesh, sub), 200);
+    }
+    for name in ["oauth.before", "oauth.666", ADA, "oauth.after", ADA] {
+        mesh.json(&["access", "remove-user", name]);
+    }
+    mesh.restart();
+    assert_eq!(status(&mesh, "666"), 401);
+    let readmitted = mesh.json(&["access", "readmit-user", ADA]);
+    assert_has(readmitted["notes"].to_string(), "readmit-user oauth.666");
+    let statuses = ["7", "before", "after", "666"].map(|sub| status(&mesh, sub));
+    assert_eq!(statuses, [200, 401, 401, 401]);
+}
+
+#[test]
 fn a_grant_takes_the_case_of_the_logins_address_after_a_restart() {
     let _folder = keep_state_in_folder();
     let issuer = Hosted::start();

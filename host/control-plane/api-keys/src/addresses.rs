@@ -29,6 +29,9 @@ const SEEN_PRECISION_MS: u64 = 7 * 24 * 3600 * 1000;
 struct Login {
     /// In lower case, oldest first.
     addresses: Vec<String>,
+    /// Those of `addresses` that her tokens have only had with `email_verified: false`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unverified: Vec<String>,
     /// When this was last changed, in milliseconds since the epoch.
     seen_ms: u64,
 }
@@ -111,6 +114,7 @@ impl Addresses {
         token: &str,
         now_ms: u64,
         read: impl FnOnce(&str) -> Vec<String>,
+        read_unverified: impl FnOnce(&str) -> Option<String>,
     ) {
         let fingerprint = fingerprint(token);
         let entries = self.entries.read();
@@ -124,20 +128,25 @@ impl Addresses {
         let addresses: Vec<_> = addresses
             .filter(|address| is_segment(&escape_name(address)))
             .collect();
+        let unverified = read_unverified(token).map(|one| one.to_lowercase());
         let is_news = match known {
             Some(Entry { login, .. }) => {
+                let is_known = |one: &String| {
+                    login.addresses.contains(one)
+                        && (unverified.as_ref() == Some(one) || !login.unverified.contains(one))
+                };
                 now_ms.saturating_sub(login.seen_ms) > SEEN_PRECISION_MS
-                    || !addresses.iter().all(|one| login.addresses.contains(one))
+                    || !addresses.iter().all(is_known)
             }
             None => !addresses.is_empty() || display_name(name).contains('@'),
         };
         drop(entries);
         if is_news {
-            self.add(name, addresses, now_ms);
+            self.add(name, addresses, unverified.as_deref(), now_ms);
         }
     }
 
-    fn add(&self, name: &str, addresses: Vec<String>, now_ms: u64) {
+    fn add(&self, name: &str, addresses: Vec<String>, unverified: Option<&str>, now_ms: u64) {
         let mut entries = self.entries.write();
         let mut unsaved = self.unsaved.lock();
         if entries.len() >= USERS_MAX && !entries.contains_key(name) {
@@ -151,11 +160,17 @@ impl Addresses {
         let Entry { login, shard, .. } =
             entry.or_insert_with(|| Entry::new(name, Login::default()));
         for address in addresses {
+            if unverified != Some(address.as_str()) {
+                login.unverified.retain(|known| *known != address);
+            } else if !login.addresses.contains(&address) {
+                login.unverified.push(address.clone());
+            }
             login.addresses.retain(|known| *known != address);
             login.addresses.push(address);
         }
         let excess = login.addresses.len().saturating_sub(ADDRESSES_MAX);
         login.addresses.drain(..excess);
+        login.unverified.retain(|one| login.addresses.contains(one));
         login.seen_ms = now_ms;
         unsaved.insert(*shard);
         self.changed.notify_one();
@@ -168,17 +183,25 @@ impl Addresses {
 
     /// The users who have had this address, in any case. It may be escaped as in policies.
     pub fn users(&self, address: &str) -> Vec<CallerId> {
-        let address = if address.contains('@') {
-            address.to_lowercase()
-        } else {
-            display_name(address).to_lowercase()
-        };
+        let address = stored_form(address);
         let entries = self.entries.read();
         entries
             .iter()
             .filter(|(_, entry)| entry.login.addresses.contains(&address))
             .filter_map(|(name, _)| self.id(name))
             .collect()
+    }
+
+    /// The user whose data may be erased for this address: the only one who has had it, apart from
+    /// those for whom it was unverified. An address can be chosen by a user, or pass to another one.
+    pub fn sole_user(&self, address: &str) -> Option<CallerId> {
+        let address = stored_form(address);
+        let entries = self.entries.read();
+        let mut users = entries.iter().filter(|(_, Entry { login, .. })| {
+            login.addresses.contains(&address) && !login.unverified.contains(&address)
+        });
+        let (name, _) = users.next()?;
+        self.id(name).filter(|_| users.next().is_none())
     }
 
     fn id(&self, name: &str) -> Option<CallerId> {
@@ -248,6 +271,15 @@ impl Addresses {
     }
 }
 
+/// An address in lower case, and not escaped as in policies.
+fn stored_form(address: &str) -> String {
+    if address.contains('@') {
+        address.to_lowercase()
+    } else {
+        display_name(address).to_lowercase()
+    }
+}
+
 /// Hashes the end of a token, where its signature is.
 fn fingerprint(token: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -266,7 +298,8 @@ mod tests {
     /// Here a token is its addresses.
     fn log_in(addresses: &Addresses, name: &str, token: &str, now_ms: u64) {
         let read = |token: &str| token.split_whitespace().map(str::to_owned).collect();
-        addresses.note(name, token, now_ms, read);
+        let unverified = |token: &str| token.strip_suffix(" unverified").map(str::to_owned);
+        addresses.note(name, token, now_ms, read, unverified);
         addresses.save().unwrap();
     }
 
@@ -292,6 +325,22 @@ mod tests {
         let counts = ["0@x", "1@x", "8_40x"].map(|address| open(&dir).users(address).len());
         assert_eq!(counts, [1, 1, 1]);
         assert_eq!(addresses.users("0@x")[0].name(), "oauth.1");
+    }
+
+    #[test]
+    fn an_address_has_a_sole_user_only_if_one_login_has_had_it_verified() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, token, expected) in [
+            ("oauth.1", "Ada@x unverified", None),
+            ("oauth.1", "ada@x", Some("oauth.1")),
+            ("oauth.1", "ada@x unverified", Some("oauth.1")),
+            ("oauth.2", "ada@x unverified", Some("oauth.1")),
+            ("oauth.2", "ada@x", None),
+        ] {
+            log_in(&open(&dir), name, token, 0);
+            let found = open(&dir).sole_user("ADA@x");
+            assert_eq!(found.as_ref().map(CallerId::name), expected, "{token}");
+        }
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub struct KeyIdentity<T> {
     pub issued_ms: fn(&str) -> u64,
     /// Returns the email addresses in a verified token.
     pub addresses: fn(&str) -> Vec<String>,
+    /// Returns the one of those addresses that the issuer has not verified.
+    pub unverified_address: fn(&str) -> Option<String>,
 }
 
 impl<T> KeyIdentity<T> {
@@ -50,7 +52,8 @@ impl<T: Identity> Identity for KeyIdentity<T> {
                 let token = token.unwrap_or_default();
                 if principal.has_oauth_token() {
                     let addresses = &self.keys.addresses;
-                    addresses.note(principal.name(), token, now_ms, self.addresses);
+                    let name = principal.name();
+                    addresses.note(name, token, now_ms, self.addresses, self.unverified_address);
                 }
                 self.check_removals(&principal, token)?;
                 Ok(principal)

@@ -206,10 +206,26 @@ impl RemovedUsers {
         users
     }
 
-    /// The changes of addresses that some cluster has not applied. A change is left out once it no
-    /// longer holds for this cluster's own user, whom an earlier release or her ID can readmit.
+    /// The logins that are removed only because they had this address when it was removed.
+    pub fn removed_with(&self, address: &str) -> Vec<CallerId> {
+        let change = self.addresses.get(address).unwrap_or_default();
+        let mut logins = change.logins.unwrap_or_default();
+        // A later removal had another reason.
+        logins.retain(|login| {
+            let removed_ms = self.removed_ms(login.parts());
+            removed_ms.is_some_and(|at_ms| at_ms <= change.applied_ms)
+        });
+        logins
+    }
+
+    /// The changes of addresses that some cluster has not applied, or has warned of. A change is left
+    /// out once it no longer holds for this cluster's own user, whom an earlier release or her ID can
+    /// readmit. The oldest is first, because a later one can remove its author.
     pub fn unfinished(&self) -> Vec<AddressChange> {
-        let mut changes = self.addresses.filter(|change| !change.unreached.is_empty());
+        let mut changes = self
+            .addresses
+            .filter(|change| !change.unreached.is_empty() || !change.notes.is_empty());
+        changes.sort_by_key(|change| change.asked_ms);
         changes.retain(|change| {
             let user = CallerId::external_user(&self.trust_domain, "", &change.address);
             user.is_ok_and(|user| self.removed_ms(user.parts()).is_some() == change.is_removed)
@@ -418,5 +434,26 @@ mod tests {
             removals.add_to(to.path()).unwrap();
             assert_eq!(open(to.path()).removed_ms(id(SAM).parts()), Some(6_001));
         }
+    }
+
+    #[test]
+    fn unfinished_changes_are_in_the_order_of_their_commands() {
+        let dir = tempfile::tempdir().unwrap();
+        let removed = RemovedUsers::open(dir.path().into(), "m", &[]).unwrap();
+        for (address, asked_ms) in [("zed@x", 1), ("ada@x", 2)] {
+            let user = CallerId::external_user("m", "", address).unwrap();
+            removed.remove(&[user], asked_ms).unwrap();
+            let change = AddressChange {
+                address: address.to_owned(),
+                is_removed: true,
+                asked_ms,
+                unreached: [("eu".to_owned(), crate::Unreached::default())].into(),
+                ..AddressChange::default()
+            };
+            removed.addresses.add(change).unwrap();
+        }
+        let changes = removed.unfinished().into_iter();
+        let order = Vec::from_iter(changes.map(|change| change.address));
+        assert_eq!(order, ["zed@x", "ada@x"]);
     }
 }

@@ -32,10 +32,17 @@ pub struct AddressChange {
     pub applied_ms: u64,
     /// The IDs that the address can have in the other members. Sidecars compare only IDs.
     pub foreign_ids: Vec<CallerId>,
+    /// The logins that were removed only for having the address. An audit event does not tell.
+    #[serde(default)]
+    pub logins: Option<Vec<CallerId>>,
     /// This cluster's administrator, in whose name the other clusters are asked.
     pub by: Option<CallerId>,
     /// The clusters that have not applied it, by name.
     pub unreached: BTreeMap<String, Unreached>,
+    /// The warnings of the clusters that applied it late, which no command has shown. Each has the
+    /// time of its arrival.
+    #[serde(default)]
+    pub notes: Vec<(u64, String)>,
 }
 
 /// Why a cluster has not applied an [`AddressChange`].
@@ -70,6 +77,10 @@ impl AddressChanges {
                 if change.by.is_none() {
                     change.by.clone_from(&last.by);
                     change.unreached.clone_from(&last.unreached);
+                    change.notes.clone_from(&last.notes);
+                }
+                if change.logins.is_none() {
+                    change.logins.clone_from(&last.logins);
                 }
                 if change.foreign_ids.is_empty() {
                     change.foreign_ids.clone_from(&last.foreign_ids);
@@ -185,6 +196,7 @@ impl RemovedAddresses {
         &self,
         change: &AddressChange,
         answers: Vec<(String, Option<Unreached>)>,
+        notes: Vec<(u64, String)>,
     ) -> Result<(), Failure> {
         self.edit(|changes| {
             let stored = changes.0.get_mut(&key(&local_user(&change.address)));
@@ -194,6 +206,7 @@ impl RemovedAddresses {
             let Some(stored) = stored.filter(is_same) else {
                 return;
             };
+            stored.notes.extend(notes);
             for (cluster, answer) in answers {
                 // A slow failure must not undo the success of another attempt.
                 let was_unreached = stored.unreached.remove(&cluster).is_some();
@@ -307,7 +320,9 @@ mod tests {
         addresses.add(own(false, 2)).unwrap();
         for (answered, left) in [(own(true, 1), 1), (own(false, 2), 0)] {
             let done = vec![("eu".to_owned(), None)];
-            addresses.note_answers(&answered, done).unwrap();
+            let notes = vec![(3, "check her keys".to_owned())];
+            addresses.note_answers(&answered, done, notes).unwrap();
+            assert_eq!(open(&dir).get(ADA).unwrap().notes.len(), 1 - left);
             assert_eq!(open(&dir).get(ADA).unwrap().unreached.len(), left);
         }
     }

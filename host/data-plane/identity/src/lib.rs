@@ -19,7 +19,7 @@ pub mod keyring;
 pub mod kubernetes;
 mod user;
 
-pub use addresses::addresses;
+pub use addresses::{addresses, unverified_address};
 pub use authenticator::Authenticator;
 pub use authority::{Authority, Error, Grant, TTL_MAX};
 pub use issuer::{Issuer, IssuerKeys, IssuerSettings};

@@ -190,6 +190,7 @@ impl Nucleus {
             keys: Arc::clone(&api_keys),
             issued_ms: kgents_identity::kubernetes::issued_ms,
             addresses: kgents_identity::addresses,
+            unverified_address: kgents_identity::unverified_address,
             tokens: Authenticator {
                 authority: Arc::clone(&state.authority),
                 issuer: issuer.clone(),

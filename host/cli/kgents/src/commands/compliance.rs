@@ -240,6 +240,7 @@ format!(
 };
         items(&result, "clusters")
             .map(line)
+            .chain(items(&result, "clusters").flat_map(skipped_logins))
             .chain(unmatched)
             .chain([end])
             .collect::<Vec<_>>()
@@ -250,6 +251,20 @@ format!(
     } else {
         Exit::Unavailable
     })
+}
+
+/// Describes each login that a cluster did not erase with an address.
+fn skipped_logins(result_of_cluster: &Value) -> Vec<String> {
+    let cluster = field(result_of_cluster, "cluster");
+    let logins = items(result_of_cluster, "skipped_logins").filter_map(Value::as_str);
+    let note = |login: &str| {
+        let login = crate::output::safe(&kgents_types::caller::shell_word(login));
+        format!(
+            "note: a login in {cluster} has had this address, but may be another person's; if it is \
+             hers, run `kgents compliance erase --subject {login}` there"
+        )
+    };
+    logins.map(note).collect()
 }
 
 async fn hold(

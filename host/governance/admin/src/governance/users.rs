@@ -2,9 +2,11 @@
 //!
 //! The removal itself is stored first, and locks her out everywhere. The other steps only ensure
 //! that nothing of hers is left to a readmission, so a repeated command completes them.
-//! `clusters` then takes the change of an email address to the other clusters.
+//! `clusters` then takes the change of an email address to the other clusters, and `repeats` to those
+//! that were down.
 
 mod clusters;
+mod repeats;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,7 +59,7 @@ impl UserService {
         if request.dry_run {
             interaction.set_action_type(ActionType::Explain);
         }
-        let user = self.find(interaction, principal, &request.user)?;
+        let user = self.find(interaction, principal, &request.user, true)?;
         if user.ids.is_empty() || user.has_id(principal.svid()) {
             let message = "you cannot remove yourself, or the user `anonymous`";
             return Err(Failure::new(FailureKind::Refused, message)
@@ -113,7 +115,7 @@ impl UserService {
         principal: &Principal,
         request: UserToReadmit,
     ) -> Result<ReadmittedUser, Failure> {
-        let user = self.find(interaction, principal, &request.user)?;
+        let user = self.find(interaction, principal, &request.user, false)?;
         // Otherwise a leaked key could leave access that survives its revocation. For a caller of
         // another cluster, that cluster checks it.
         if principal.api_key().is_some() {
@@ -147,6 +149,7 @@ impl UserService {
         drop(changing);
         let policies = user.grant_ids().into_iter().chain(user.others.clone());
         let notes = policies.map(|name| format!("`{name}` applies to her again"));
+        let notes = notes.chain(user.doubts.clone());
         let mut readmitted = ReadmittedUser {
             users: self.names(&user),
             notes: notes.chain(self.address_note(&user)).collect(),
@@ -181,7 +184,8 @@ impl UserService {
             return Ok(());
         }
         let message = format!("`{typed}` is not a removed user");
-        let hint = self.address_note(user);
+        let hint = user.doubts.first().cloned();
+        let hint = hint.or_else(|| self.address_note(user));
         let hint =
             hint.unwrap_or_else(|| "`kgents access show` lists the removed users".to_owned());
         Err(Failure::new(FailureKind::Refused, message).hint(hint))
@@ -210,6 +214,7 @@ impl UserService {
         interaction: &mut Interaction,
         principal: &Principal,
         name: &str,
+        is_removal: bool,
     ) -> Result<UserPolicies, Failure> {
         let decision = self.context.administrator_rights(principal)?;
         let is_administrator = decision.allowed;
@@ -222,7 +227,9 @@ impl UserService {
         let mut holders: Vec<String> = keys.map(|key| key.subject).collect();
         let connections = self.connections.of_users(|_| true).into_iter();
         holders.extend(connections.map(|(svid, _)| svid));
-        let user = self.review.user_policies(principal, name, &holders)?;
+        let user = self
+            .review
+            .user_policies(principal, name, &holders, is_removal)?;
         interaction.set_target(user.ids.first().map_or("", CallerId::as_str));
         if principal.home_cluster().is_some() && user.address.is_none() {
             return Err(invalid(

@@ -32,7 +32,7 @@ use crate::output::safe;
 
 pub async fn run(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> {
     let mut target = find_target(&args.caller, context)?;
-    target.ids.extend(find_logins(&target, &context.data_dir)?);
+    let skipped = add_login(&mut target, &context.data_dir)?;
     let mut tombstones = Tombstones {
         data_dir: &context.data_dir,
         written: HashSet::new(),
@@ -43,7 +43,10 @@ pub async fn run(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> 
         _ => erase_stored_feedback(&target, &mut tombstones, &context.data_dir)?,
     };
     let erased = had_key || feedback > 0;
-    let result = json!({ "caller": target.id, "erased": erased, "feedback": feedback });
+    let mut result = json!({ "caller": target.id, "erased": erased, "feedback": feedback });
+    if let Some(fields) = result.as_object_mut().filter(|_| !skipped.is_empty()) {
+        fields.insert("skipped_logins".to_owned(), json!(skipped));
+    }
     context.output.show(&result, |_| {
         let caller = safe(&display_path(target.id.as_str()));
         match (erased, feedback) {
@@ -52,6 +55,13 @@ pub async fn run(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> 
             _ => format!("erased the question text and the feedback of {caller}"),
         }
     });
+    for login in &skipped {
+        context.output.note(&format!(
+            "a login has had this address, but may be another person's; if it is hers, run \
+             `kgents router forget {}`",
+            safe(&caller::shell_word(login))
+        ));
+    }
     Ok(Exit::Done)
 }
 
@@ -60,7 +70,7 @@ struct Target<'a> {
     name: &'a CallerName,
     /// The caller that the name means as it stands.
     id: CallerId,
-    /// Every ID that follows from the name, including `id`, and the logins with that address.
+    /// Every ID that follows from the name, including `id`, and the only login with that address.
     ids: Vec<CallerId>,
     /// The prefix of the OAuth issuer's users, if the mesh is known to have an issuer.
     issuer_prefix: Option<String>,
@@ -116,15 +126,22 @@ fn find_target<'a>(name: &'a CallerName, context: &Context) -> Result<Target<'a>
     })
 }
 
-/// Finds the single sign-on users who have had the target's address.
-fn find_logins(target: &Target<'_>, data_dir: &Path) -> Result<Vec<CallerId>, Failure> {
+/// Adds the single sign-on user who has had the target's address, if there is no doubt about her.
+/// Returns the names of the logins that are left out.
+fn add_login(target: &mut Target<'_>, data_dir: &Path) -> Result<Vec<String>, Failure> {
     let documents = kgents_cli_base::state::open(data_dir)?.documents();
     let addresses = Addresses::open(&documents, target.id.parts().trust_domain());
     let addresses = addresses.map_err(|error| {
         let message = format!("cannot read the addresses of users: {error}");
         Failure::new(Exit::Failed, "STATE", message)
     })?;
-    Ok(addresses.users(target.name.as_str()))
+    let address = target.name.as_str();
+    target.ids.extend(addresses.sole_user(address));
+    let logins = addresses.users(address).into_iter();
+    let skipped = logins.filter(|login| target.select(login.as_str()).is_none());
+    Ok(skipped
+        .map(|login| login.display_name().into_owned())
+        .collect())
 }
 
 /// Writes one tombstone for each caller, before its data is deleted.

@@ -2,34 +2,32 @@
 //!
 //! Any other name can be another person's there, so its change stays in this cluster. A cluster
 //! that is asked passes nothing on, so a change cannot loop. The clusters to ask are stored with
-//! the change, and are asked until they apply or refuse it.
+//! the change, for `repeats`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kgents_api_keys::{AddressChange, ApiKeys, Unreached};
 use kgents_exchange::Interaction;
+use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
-use kgents_ports::{FastRandom, Random as _, blocking};
 use kgents_types::caller::{CallerRef, shell_word};
 use kgents_types::json::clip;
 use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind, Payload};
 use serde::Deserialize;
 
 use super::UserService;
-use crate::context::{ADMINISTRATOR, CHANGE_TIMEOUT, sentence};
+use crate::context::{ADMINISTRATOR, sentence};
 use crate::review::access::{
     ClusterResult, ClusterState, RemovedUser, UserPolicies, UserToReadmit, UserToRemove,
 };
 
-/// A cluster that returns serves her for about this long.
-const REPEAT_EVERY: Duration = Duration::from_secs(3);
 /// TLS refuses a cluster whose clock is further ahead.
 const SKEW_MS_MAX: u64 = 60_000;
 /// The longest reason of another cluster that is stored.
 const REASON_CHARS_MAX: usize = 500;
+/// The most warnings that are stored from one repeat.
+const NOTES_MAX: usize = 32;
 
 /// Another cluster's response. Only a removal has items and failures.
 #[derive(Deserialize)]
@@ -44,7 +42,7 @@ enum Response {
 pub(super) struct Answers {
     pub clusters: Vec<ClusterResult>,
     pub notes: Vec<String>,
-    failures: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 impl Answers {
@@ -105,6 +103,7 @@ impl UserService {
             address: address.clone(),
             is_removed,
             foreign_ids: user.foreign_ids.clone(),
+            logins: Some(user.logins.clone()),
             ..AddressChange::default()
         };
         let Some(sender) = principal.home_cluster() else {
@@ -125,6 +124,7 @@ impl UserService {
         if let Some(own) = last.filter(|last| last.is_removed == is_removed) {
             // This cluster goes on asking the others for the same change, which the sender has made.
             change.by = own.by;
+            change.notes = own.notes;
             change.unreached = own.unreached;
             change.unreached.remove(&sender.name);
         }
@@ -139,7 +139,8 @@ impl UserService {
         change: &AddressChange,
     ) -> Answers {
         let members = change.unreached.keys().cloned().collect();
-        self.ask_and_note(trace, principal, change, members).await
+        self.ask_and_note(trace, principal, change, members, false)
+            .await
     }
 
     /// Adds what the other clusters would remove.
@@ -182,12 +183,15 @@ impl UserService {
         answers
     }
 
-    async fn ask_and_note(
+    /// Asks for a change, and stores the answers. No command shows the warnings of a repeat, so
+    /// those are stored too.
+    pub(super) async fn ask_and_note(
         &self,
         trace: &TraceContext,
         principal: &Principal,
         change: &AddressChange,
         clusters: Vec<String>,
+        is_repeat: bool,
     ) -> Answers {
         let answers = self.ask(trace, principal, clusters, &call_of(change)).await;
         let results = answers.clusters.iter().map(|result| {
@@ -198,71 +202,24 @@ impl UserService {
             (result.cluster.clone(), unreached)
         });
         let results = results.collect();
+        let mut notes = Vec::new();
+        if is_repeat {
+            let now_ms = self.context.now_ms();
+            // A cluster's doubts about her names are the last of its notes, and matter most.
+            let warnings = answers.notes.iter().rev().chain(&answers.failures);
+            let warnings = warnings.take(NOTES_MAX);
+            notes.extend(warnings.map(|text| (now_ms, clip(text, REASON_CHARS_MAX))));
+        }
         let keys = Arc::clone(&self.keys);
         let change = change.clone();
-        let noting = blocking(move || keys.removed_users.addresses.note_answers(&change, results));
+        let noting = blocking(move || {
+            keys.removed_users
+                .addresses
+                .note_answers(&change, results, notes)
+        });
         // The store logs a failure. The clusters are then asked again, which does no harm.
         _ = noting.await;
         answers
-    }
-
-    /// Asks the clusters that were down or ran an earlier release again. Never returns.
-    pub async fn repeat_unfinished(&self) {
-        loop {
-            self.context.clock().sleep(REPEAT_EVERY).await;
-            let changes = self.keys.removed_users.unfinished();
-            if changes.is_empty() {
-                continue;
-            }
-            // A former member is asked again only if it joins again.
-            let mut members = BTreeSet::from_iter(self.context.peer_names());
-            for change in changes {
-                self.repeat(&change, &mut members).await;
-            }
-        }
-    }
-
-    /// Repeats one change at those of `members` that lack it, and drops those that still fail.
-    async fn repeat(&self, change: &AddressChange, members: &mut BTreeSet<String>) {
-        let mut clusters = due(change, self.context.now_ms());
-        clusters.retain(|cluster| members.contains(cluster));
-        let Some(by) = change.by.as_ref().filter(|_| !clusters.is_empty()) else {
-            return;
-        };
-        let principal = Principal::new(by.parts(), self.context.trust_domain());
-        let mut random = [0; 24];
-        FastRandom.fill(&mut random);
-        let trace = TraceContext::new(None, random);
-        let answers = self
-            .ask_and_note(&trace, &principal, change, clusters)
-            .await;
-        let is_removal = change.is_removed;
-        for ClusterResult { cluster, state, .. } in answers.clusters {
-            match state {
-                ClusterState::Done => {
-                    tracing::info!(
-                        cluster,
-                        is_removal,
-                        "a cluster applied the change of a user"
-                    );
-                }
-                ClusterState::Refused => tracing::warn!(
-                    cluster,
-                    is_removal,
-                    "a cluster refused the change of a user; see `kgents access show`"
-                ),
-                ClusterState::Unavailable | ClusterState::Unsupported => {
-                    members.remove(&cluster);
-                }
-            }
-        }
-        if !answers.failures.is_empty() {
-            let failures = answers.failures.len();
-            tracing::warn!(
-                failures,
-                "another cluster locked a user out, but did not revoke all her items; repeat `kgents access remove-user`"
-            );
-        }
     }
 
     /// Says where a user who was not named by her address keeps her access.
@@ -274,8 +231,10 @@ impl UserService {
             return (!members.is_empty()).then(|| {
                 format!(
                     "no other cluster is asked, because only an email address names the same person \
-                     there; if she has a login in `{}`, remove her address, or run the command there",
-                    members.join("`, `")
+                     there; if she has a login in `{}`, remove her address, or run \
+                     `kgents access remove-user {}` there",
+                    members.join("`, `"),
+                    shell_word(&id.display_name())
                 )
             });
         }
@@ -341,16 +300,6 @@ fn call_of(change: &AddressChange) -> AdminCall {
         let body = Payload::of(&UserToReadmit { user, asked_ms });
         AdminCall::new(AdminOperation::ReadmitUser, Some(body))
     }
-}
-
-/// The clusters to ask again. The command's own attempt gets its time first.
-fn due(change: &AddressChange, now_ms: u64) -> Vec<String> {
-    let age = Duration::from_millis(now_ms.abs_diff(change.applied_ms));
-    let clusters = change.unreached.iter();
-    clusters
-        .filter(|(_, last)| !last.is_refused && (last.error.is_some() || age > CHANGE_TIMEOUT))
-        .map(|(cluster, _)| cluster.clone())
-        .collect()
 }
 
 /// Whether an opposite change was asked for later: of her address, or a removal of one of her IDs.
@@ -425,22 +374,6 @@ mod tests {
             let found = is_superseded(&late, last.as_ref(), id_removed_ms);
             assert_eq!(found, expected, "{is_removal} {last:?} {id_removed_ms:?}");
         }
-    }
-
-    #[test]
-    fn a_cluster_is_asked_again_unless_it_refused_or_is_being_asked() {
-        let mut change = change(true, 0, 0);
-        for (cluster, has_answered, is_refused) in [
-            ("down", true, false),
-            ("interrupted", false, false),
-            ("refusing", true, true),
-        ] {
-            let error = has_answered.then(String::new);
-            let unreached = Unreached { error, is_refused };
-            change.unreached.insert(cluster.to_owned(), unreached);
-        }
-        assert_eq!(due(&change, 1), ["down"]);
-        assert_eq!(due(&change, 60_000), ["down", "interrupted"]);
     }
 
     #[test]

@@ -68,6 +68,10 @@ pub enum ClusterErasure {
         cluster: String,
         /// The name of the audit event that confirms it.
         done: String,
+        /// The logins that have had the address, but may be other people's, and so were not erased.
+        /// Erase hers by these names.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        skipped_logins: Vec<String>,
         /// The amounts of data.
         #[serde(flatten)]
         counts: ErasedCounts,
@@ -198,15 +202,17 @@ async fn erase_here(
     let subject = subject.to_owned();
     let name = request.to_owned();
     let home = principal.trust_domain().to_owned();
-    let (tombstones, counts) = blocking(move || {
+    let (tombstones, counts, skipped) = blocking(move || {
         let callers = Callers::find(&shared, &subject, &home);
         tracing::debug!(
             request = name,
             callers = callers.known.len(),
+            skipped = callers.doubtful.len(),
             "erasing a data subject"
         );
         let tombstones = write_tombstones(&shared, &subject, &callers, name)?;
-        Ok((tombstones, destroy(&shared, &subject, &callers)?))
+        let counts = destroy(&shared, &subject, &callers)?;
+        Ok((tombstones, counts, callers.doubtful))
     })
     .await?;
     let diff = Some(Tombstone::to_diff(&tombstones));
@@ -215,9 +221,13 @@ async fn erase_here(
         .record_with_diff(event(ActionType::ErasureDone, principal, request), diff)
         .await?;
     let cluster = handles.context.cluster().to_owned();
+    let skipped = skipped
+        .iter()
+        .map(|login| login.display_name().into_owned());
     Ok(ClusterErasure::Done {
         cluster,
         done,
+        skipped_logins: skipped.collect(),
         counts,
     })
 }

@@ -20,7 +20,8 @@ use crate::review::user_names::UserNames;
 /// The claims that have an email address.
 const ADDRESS_CLAIMS: [&str; 3] = ["email", "preferred_username", "upn"];
 
-/// How long a cluster's refusal is listed. This cluster may never learn that it was resolved there.
+/// How long a cluster's refusal or warning is listed. This cluster may never learn that it was
+/// resolved there.
 const REFUSAL_SHOWN_MS: u64 = 30 * 24 * 3600 * 1000;
 
 /// A person's names, and the policies that have one of them.
@@ -32,7 +33,9 @@ pub(crate) struct UserPolicies {
     pub address: Option<String>,
     /// The IDs that her address can have in the other clusters.
     pub foreign_ids: Vec<CallerId>,
-    /// The other names under which she may log in, if the mesh has such users.
+    /// The logins that are, or are to be, removed only for having her address.
+    pub logins: Vec<CallerId>,
+    /// Notes on the other names under which she may log in, if the mesh has such users.
     pub doubts: Vec<String>,
     /// The grants that the mesh wrote, and so can revoke.
     grants: Vec<(Grant, Listed)>,
@@ -68,6 +71,7 @@ impl ReviewService {
         principal: &Principal,
         name: &str,
         holders: &[String],
+        is_removal: bool,
     ) -> Result<UserPolicies, Failure> {
         let viewer = Viewer::with_role(&self.handles, principal, true);
         let sources = viewer.sources()?;
@@ -76,7 +80,10 @@ impl ReviewService {
                 ids: vec![id],
                 ..UserPolicies::default()
             },
-            None => self.local_user(&viewer, name, viewer.stored_names(&sources, holders))?,
+            None => {
+                let stored = viewer.stored_names(&sources, holders);
+                self.local_user(&viewer, name, stored, is_removal)?
+            }
         };
         let home = self.handles.context.trust_domain();
         for source in sources {
@@ -101,23 +108,60 @@ impl ReviewService {
         viewer: &Viewer,
         name: &str,
         stored: Vec<String>,
+        is_removal: bool,
     ) -> Result<UserPolicies, Failure> {
         let name = &viewer.without_kind(name)?;
         let mut ids = viewer.person(name, stored)?;
-        let logins = self.handles.api_keys.addresses.users(name);
-        for login in &logins {
-            let id = removal_id(login.as_str()).parse().ok();
-            ids.extend(id.filter(|id| !ids.contains(id)));
+        let address = bare_address(&viewer.user_names(), name);
+        let removed = &self.handles.api_keys.removed_users;
+        let mut logins = address.map_or_else(Vec::new, |address| removed.removed_with(address));
+        let linked = self.handles.api_keys.addresses.users(name);
+        let has_login = !linked.is_empty();
+        let mut others: Vec<CallerId> = linked
+            .iter()
+            .filter_map(|login| removal_id(login.as_str()).parse().ok())
+            .filter(|id| !ids.contains(id) && !logins.contains(id))
+            .collect();
+        ids.extend(logins.iter().cloned());
+        let is_removed = |id: &CallerId| removed.removed_ms(id.parts()).is_some();
+        let doubts = if is_removal {
+            ids.extend(others.iter().cloned());
+            logins.extend(others.into_iter().filter(|id| !is_removed(id)));
+            self.doubts(viewer, name, &ids, has_login)
+        } else {
+            // A user can choose the addresses in her tokens, so they must not readmit her.
+            others.retain(is_removed);
+            others.iter().map(stays_removed).collect()
+        };
+        let mut foreign_ids = Vec::new();
+        if let Some(address) = address {
+            for trust_domain in self.handles.context.peer_trust_domains() {
+                foreign_ids.extend(removed.addresses.ids_in(&trust_domain, address));
+            }
         }
+        Ok(UserPolicies {
+            ids,
+            address: address.map(str::to_owned),
+            foreign_ids,
+            logins,
+            doubts,
+            ..UserPolicies::default()
+        })
+    }
+
+    /// Describes the names that may be hers, and that the removal of `ids` does not cover.
+    fn doubts(
+        &self,
+        viewer: &Viewer,
+        name: &str,
+        ids: &[CallerId],
+        has_login: bool,
+    ) -> Vec<String> {
         let doubt = |other| {
             format!("`{other}` is another user; if she logs in under that name, remove it too")
         };
-        let mut doubts: Vec<String> = viewer
-            .namesakes(name, &ids)
-            .into_iter()
-            .map(doubt)
-            .collect();
-        let oauth = self.handles.oauth.iter().filter(|_| logins.is_empty());
+        let mut doubts: Vec<String> = viewer.namesakes(name, ids).into_iter().map(doubt).collect();
+        let oauth = self.handles.oauth.iter().filter(|_| !has_login);
         let oauth =
             oauth.filter(|oauth| name.contains('@') && !ADDRESS_CLAIMS.contains(&&*oauth.subject));
         doubts.extend(oauth.map(|oauth| {
@@ -128,21 +172,7 @@ impl ReviewService {
                 oauth.subject, oauth.prefix
             )
         }));
-        let address = bare_address(&viewer.user_names(), name);
-        let addresses = &self.handles.api_keys.removed_users.addresses;
-        let mut foreign_ids = Vec::new();
-        if let Some(address) = address {
-            for trust_domain in self.handles.context.peer_trust_domains() {
-                foreign_ids.extend(addresses.ids_in(&trust_domain, address));
-            }
-        }
-        Ok(UserPolicies {
-            ids,
-            address: address.map(str::to_owned),
-            foreign_ids,
-            doubts,
-            ..UserPolicies::default()
-        })
+        doubts
     }
 
     /// Revokes all her grants that it can. Returns the ID and the failure of each other one.
@@ -155,6 +185,15 @@ impl ReviewService {
         }
         failures
     }
+}
+
+fn stays_removed(login: &CallerId) -> String {
+    let name = login.display_name();
+    format!(
+        "`{name}` has had this address, but was removed separately and stays so; if that login is \
+         hers, run `kgents access readmit-user {}`",
+        shell_word(&name)
+    )
 }
 
 /// The text, if it is an email address without an issuer's prefix.
@@ -293,7 +332,8 @@ impl Viewer {
             .collect()
     }
 
-    /// Tells an administrator of the members that have not applied a removal or a readmission.
+    /// Tells an administrator of the members that have not applied a removal or a readmission, and of
+    /// the warnings of those that did so late.
     pub(super) fn unfinished_removals(&self) -> Vec<String> {
         if !self.is_administrator {
             return Vec::new();
@@ -301,17 +341,19 @@ impl Viewer {
         let members = self.handles.context.peer_names();
         let mut notes = Vec::new();
         for change in self.handles.api_keys.removed_users.unfinished() {
-            let age_ms = self
-                .handles
-                .context
-                .now_ms()
-                .saturating_sub(change.applied_ms);
+            let now_ms = self.handles.context.now_ms();
+            let age_ms = now_ms.saturating_sub(change.applied_ms);
             let address = change.address;
             let verb = if change.is_removed {
                 "removed"
             } else {
                 "readmitted"
             };
+            for (at_ms, note) in change.notes {
+                if now_ms.saturating_sub(at_ms) <= REFUSAL_SHOWN_MS {
+                    notes.push(format!("`{address}` was {verb} late; {note}"));
+                }
+            }
             for (cluster, unreached) in change.unreached {
                 let why = unreached.error.as_deref().unwrap_or("it is being asked");
                 let is_outdated = unreached.is_refused && age_ms > REFUSAL_SHOWN_MS;

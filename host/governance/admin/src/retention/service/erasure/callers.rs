@@ -19,6 +19,8 @@ pub(super) struct Callers {
     pub known: BTreeSet<String>,
     /// All IDs that the name can have. Their data can outlast the audit trail.
     pub possible: BTreeSet<String>,
+    /// The logins that have had her address, but may be other people's. Their data stays.
+    pub doubtful: Vec<CallerId>,
 }
 
 impl Callers {
@@ -48,8 +50,8 @@ impl Callers {
         let connections = handles.connections.of_users(is_hers).into_iter();
         callers.known.extend(connections.map(|(id, _)| id));
         let addresses = &handles.api_keys.addresses;
-        let logins = addresses.users(subject).into_iter();
-        callers.known.extend(logins.map(String::from));
+        let login = addresses.sole_user(subject);
+        callers.known.extend(login.map(String::from));
         let domain = handles.context.trust_domain();
         let logins = addresses.names().into_iter();
         let logins =
@@ -59,6 +61,10 @@ impl Callers {
             .extend(logins.map(String::from).filter(|id| is_hers(id)));
         let ids = name.ids(home, &prefixes).unwrap_or_default();
         callers.possible.extend(ids.into_iter().map(String::from));
+        callers.doubtful = addresses.users(subject);
+        callers
+            .doubtful
+            .retain(|login| !callers.known.contains(login.as_str()));
         callers
     }
 }

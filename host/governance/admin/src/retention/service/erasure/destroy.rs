@@ -75,7 +75,10 @@ pub(super) fn destroy(
         remove_copies(handles)?;
     }
     let addresses = &handles.api_keys.addresses;
-    let logins = addresses.erase(|user, _, _| subjects.ids.contains(user.as_str()));
+    // The doubtful links go too. Otherwise a repeated erasure could take the last one for hers.
+    let logins = addresses.erase(|user, _, _| {
+        subjects.ids.contains(user.as_str()) || callers.doubtful.contains(user)
+    });
     counts.logins = logins.map_err(unavailable)?;
     counts.keys += usize::from(handles.subjects.destroy(subject).map_err(unavailable)?);
     Ok(counts)
