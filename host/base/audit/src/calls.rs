@@ -1,6 +1,6 @@
 //! Pairs the two events of a call that both ends recorded, so that it counts once.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -26,9 +26,57 @@ pub enum Pairing {
 pub struct Calls {
     /// Maps (caller, caller's event name) to the name and side of the event seen so far.
     #[serde(with = "crate::pairs")]
-    unpaired: HashMap<(SmolStr, SmolStr), (SmolStr, Side)>,
-    order: VecDeque<(SmolStr, SmolStr)>,
+    unpaired: HashMap<Key, (SmolStr, Side)>,
+    order: Order,
     unpaired_max: Option<usize>,
+}
+
+type Key = (SmolStr, SmolStr);
+
+/// The keys in the order of their events, for each party.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Order {
+    /// Each key with its number. No queue is empty.
+    by_party: HashMap<SmolStr, VecDeque<(u64, Key)>>,
+    /// The parties, by the number of their oldest key.
+    by_age: BTreeMap<u64, SmolStr>,
+    len: usize,
+    next: u64,
+}
+
+impl Order {
+    /// Adds a key, and returns the one to forget. A party has at most `share` keys, and leaves as
+    /// many to the others.
+    fn push(&mut self, party: &str, key: Key, share: usize) -> Option<Key> {
+        let mut party = SmolStr::from(party);
+        let own = self.by_party.entry(party.clone()).or_default();
+        if own.is_empty() {
+            self.by_age.insert(self.next, party.clone());
+        }
+        own.push_back((self.next, key));
+        self.next += 1;
+        self.len += 1;
+        if own.len() <= share {
+            if self.len <= share.saturating_mul(2) {
+                return None;
+            }
+            party.clone_from(self.by_age.first_key_value()?.1);
+        }
+        let queue = self.by_party.get_mut(&party)?;
+        let (number, oldest) = queue.pop_front()?;
+        self.len -= 1;
+        self.by_age.remove(&number);
+        // The memory of a party's burst would otherwise stay as long as its last key.
+        if queue.capacity() > 4 * queue.len() {
+            queue.shrink_to_fit();
+        }
+        if let Some((number, _)) = queue.front() {
+            self.by_age.insert(*number, party);
+        } else {
+            self.by_party.remove(&party);
+        }
+        Some(oldest)
+    }
 }
 
 /// In order of preference.
@@ -40,7 +88,8 @@ enum Side {
 }
 
 impl Calls {
-    /// Remembers at most `unpaired_max` unpaired events. For long-running readers.
+    /// Remembers at most `unpaired_max` unpaired events of one party, and twice as many in all. For
+    /// long-running readers.
     #[must_use]
     pub fn limited(unpaired_max: usize) -> Self {
         Self {
@@ -75,10 +124,10 @@ impl Calls {
         }
         self.unpaired
             .insert(key.clone(), (metadata.name.clone(), side));
-        self.order.push_back(key);
-        if self.order.len() > self.unpaired_max.unwrap_or(UNPAIRED_MAX)
-            && let Some(oldest) = self.order.pop_front()
-        {
+        // Earlier reports must stay recomputable, so their window has no parties.
+        let party = self.unpaired_max.map_or("", |_| event.party());
+        let share = self.unpaired_max.unwrap_or(UNPAIRED_MAX);
+        if let Some(oldest) = self.order.push(party, key, share) {
             self.unpaired.remove(&oldest);
         }
         Pairing::First

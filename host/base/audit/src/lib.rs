@@ -62,6 +62,7 @@ pub mod merkle;
 pub mod note;
 mod open_intents;
 pub mod pairs;
+mod parties;
 mod position;
 mod queue;
 mod recent;

@@ -10,12 +10,11 @@ use jiff::Timestamp;
 use kgents_audit::{AgentAuditEvent, Intent, restores};
 use kgents_types::audit::{ActionType, Reason};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// The state of one trail after the records so far.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Tracker {
-    /// Intents without an outcome, by event.
+    /// Intents without an outcome, by [`Intent::key`].
     open: HashMap<String, Intent>,
     /// The intents without an outcome whose process has restarted.
     interrupted: HashMap<String, Intent>,
@@ -89,15 +88,15 @@ pub struct Missing {
 
 impl Tracker {
     pub fn intent(&mut self, intent: Intent) {
-        self.open.insert(intent.event.to_string(), intent);
+        self.open.insert(intent.key(), intent);
     }
 
     pub fn outcome(&mut self, event: &AgentAuditEvent, time: Timestamp) {
-        let name = event.metadata.name.as_str();
+        let key = event.intent_key();
         let action = &event.spec.action;
         self.open
-            .remove(name)
-            .or_else(|| self.interrupted.remove(name));
+            .remove(&*key)
+            .or_else(|| self.interrupted.remove(&*key));
         let recorder = &event.metadata.recorded_by;
         // Only the nucleus reports on sidecars.
         let about = action
@@ -117,7 +116,7 @@ impl Tracker {
         match (&action.kind, about) {
             (ActionType::Recover, _) => self.interrupted.extend(
                 self.open
-                    .extract_if(|_, intent| sidecar(intent) == *recorder),
+                    .extract_if(|_, intent| intent.sidecar() == *recorder),
             ),
             (ActionType::Gap, Some(id)) => self.lost.push((id.to_owned(), time)),
             (ActionType::Sidecar, Some(id)) if has_returned() => {
@@ -135,7 +134,7 @@ impl Tracker {
             .extend(self.interrupted.values().filter_map(began));
         for intent in self.open.values() {
             let is_lost = |id: String| self.lost.iter().any(|(lost, _)| *lost == id);
-            if sidecar(intent).is_some_and(is_lost) {
+            if intent.sidecar().is_some_and(is_lost) {
                 missing.interrupted.extend(began(intent))
             } else {
                 missing.running.extend(began(intent))
@@ -149,8 +148,44 @@ impl Tracker {
     }
 }
 
-/// The sidecar that shipped an intent, as the nucleus's journal noted it.
-fn sidecar(intent: &Intent) -> Option<String> {
-    let carried: Value = serde_json::from_str(intent.carried.as_ref()?.get()).ok()?;
-    Some(carried.pointer("/sidecar/id")?.as_str()?.to_owned())
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn intent(sidecar: Option<&str>) -> Intent {
+        let intent = json!({ "event": "evt", "timestamp_ms": 1, "svid": "a", "action": "INVOKE",
+            "target": "b", "carried": sidecar.map(|id| json!({ "sidecar": { "id": id } })) });
+        serde_json::from_str(&intent.to_string()).unwrap()
+    }
+
+    fn outcome(sidecar: Option<&str>) -> AgentAuditEvent {
+        serde_json::from_value(json!({
+            "apiVersion": "audit.kgents.io/v1", "kind": "AgentAuditEvent",
+            "metadata": { "name": "evt", "recordedBy": sidecar },
+            "spec": {
+                "timestamp": "2025-12-01T00:00:00.000Z",
+                "agent": { "name": "a", "svid": "a", "cluster": "eu" },
+                "action": { "type": "INVOKE", "target": "b", "method": "m", "input_hash": "" },
+                "decision": { "outcome": "ALLOWED", "policy": "p", "policies_checked": [], "latency_ms": 1 },
+                "trace": { "trace_id": "0", "span_id": "0" },
+            },
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn only_the_process_that_wrote_an_intent_completes_it() {
+        for owner in [None, Some("honest")] {
+            let mut tracker = Tracker::default();
+            tracker.intent(intent(owner));
+            tracker.intent(intent(Some("liar")));
+            tracker.outcome(&outcome(Some("liar")), Timestamp::UNIX_EPOCH);
+            tracker.outcome(&outcome(Some("liar")), Timestamp::UNIX_EPOCH);
+            assert_eq!(tracker.open.len(), 1);
+            tracker.outcome(&outcome(owner), Timestamp::UNIX_EPOCH);
+            assert!(tracker.open.is_empty());
+        }
+    }
 }

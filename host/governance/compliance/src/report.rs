@@ -29,7 +29,8 @@ pub use cache::Cache;
 /// its residency figures omit model calls and data classes that are not labels. Version 3 has no
 /// spending and no loops. Version 4 takes each id that administration names for a target of access.
 /// Version 5 calls every gap a lost sidecar, and omits the writes that a database lost.
-pub(crate) const VERSION: u32 = 6;
+/// Version 6 lets one caller fill the list of tools.
+pub(crate) const VERSION: u32 = 7;
 /// The most violations to list. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 

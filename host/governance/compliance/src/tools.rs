@@ -9,11 +9,16 @@ use kgents_types::audit::{ActionType, Method};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::anomalies::entry;
 use crate::period::Period;
 use crate::trails::Row;
 
-/// The most tools to list. A caller can make up any number of names.
+/// The most tools that one party adds to the list. A caller can make up any number of names.
 const TOOLS_MAX: usize = 1000;
+/// The list has room for the tools of this many such parties.
+const SHARES: usize = 4;
+/// The first report version with shares. Earlier ones list `TOOLS_MAX` tools in all.
+const SHARES_SINCE: u32 = 7;
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CallCounts {
@@ -57,11 +62,13 @@ pub(crate) struct ToolCounter {
     #[serde(with = "kgents_audit::pairs")]
     by_tool: BTreeMap<(String, String), CallCounts>,
     unlisted: Option<CallCounts>,
+    /// The number of tools that each party has added.
+    added: HashMap<String, usize>,
 }
 
 impl ToolCounter {
     /// Counts an event of the period, if it is a tool call.
-    pub fn add(&mut self, row: &Row<'_>) {
+    pub fn add(&mut self, row: &Row<'_>, version: u32) {
         let action = &row.event.spec.action;
         let is_call = row.is_interaction && action.kind == ActionType::Invoke;
         let Some(tool) = action.tool.as_ref().filter(|_| is_call) else {
@@ -69,11 +76,21 @@ impl ToolCounter {
         };
         self.total.add(row);
         let key = (action.target.to_string(), tool.clone());
-        if self.by_tool.len() < TOOLS_MAX || self.by_tool.contains_key(&key) {
+        let party = (version >= SHARES_SINCE).then(|| row.event.party());
+        if self.by_tool.contains_key(&key) || self.take_room(party.unwrap_or_default()) {
             self.by_tool.entry(key).or_default().add(row);
         } else {
             self.unlisted.get_or_insert_default().add(row);
         }
+    }
+
+    fn take_room(&mut self, party: &str) -> bool {
+        if self.by_tool.len() >= SHARES * TOOLS_MAX {
+            return false;
+        }
+        let added = entry(&mut self.added, party, || 0);
+        *added += 1;
+        *added <= TOOLS_MAX
     }
 
     /// Returns `None` if no event named a tool.
@@ -197,6 +214,10 @@ mod tests {
     }
 
     fn count(events: &[AgentAuditEvent]) -> Value {
+        count_as(SHARES_SINCE, events)
+    }
+
+    fn count_as(version: u32, events: &[AgentAuditEvent]) -> Value {
         let period = Period::parse(Some("2025-12-01"), Some("2025-12-01"), "UTC").unwrap();
         let mut tools = ToolCounter::default();
         let mut approvals = ApprovalTracker::default();
@@ -205,7 +226,7 @@ mod tests {
         for event in events {
             let row = Row::new(event, ("eu", 0), &mut calls, |_| false).unwrap();
             interactions += u64::from(row.is_interaction);
-            tools.add(&row);
+            tools.add(&row, version);
             approvals.add(&row, period.day_of(row.time));
         }
         json!({ "interactions": interactions, "tools": tools.finish(), "approvals": approvals.finish(&period) })
@@ -262,5 +283,19 @@ mod tests {
         );
         assert_eq!(tools["unlisted"]["denials"], 2);
         assert!(count(&[])["tools"].is_null());
+    }
+
+    #[test]
+    fn made_up_tools_leave_room_for_those_of_other_callers() {
+        let made_up = (0..SHARES * TOOLS_MAX).map(|number| {
+            let mut call = event("eve INVOKE tools/call ALLOWED");
+            call.spec.action.tool = Some(format!("tool-{number}"));
+            call
+        });
+        let honest = event("ada INVOKE tools/call ALLOWED");
+        let events: Vec<_> = made_up.chain([honest]).collect();
+        let first = |version| count_as(version, &events)["tools"]["by_tool"][0]["tool"].clone();
+        assert_eq!(first(SHARES_SINCE), "refund");
+        assert_eq!(first(SHARES_SINCE - 1), "tool-0");
     }
 }

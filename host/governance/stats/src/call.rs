@@ -1,7 +1,7 @@
 //! Reduces an audit event to a key and its totals. Pure.
 
+use kgents_audit::DecisionOutcome;
 use kgents_audit::event::GENERATED;
-use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::Row;
 use kgents_types::FailureKind;
 use kgents_types::audit::{ActionType, Reason};
@@ -105,15 +105,6 @@ impl<'a> Key<&'a str> {
 
 /// Has room for the longest SPIFFE ID. A sidecar writes its own events, and could send longer names.
 const NAME_BYTES_MAX: usize = 512;
-
-/// The party that controls the sidecar of an event: its namespace with a leading dot, or else its
-/// agent. A tenant can create any number of identities.
-pub(crate) fn reporter_of(event: &AgentAuditEvent) -> Option<&str> {
-    // The nucleus accepts only the identity's name, a hyphen and eight bytes as a sidecar's id.
-    let id = event.metadata.recorded_by.as_deref()?;
-    let name = id.get(..id.len().saturating_sub(9)).unwrap_or(id);
-    name.get(name.rfind('.').unwrap_or(0)..)
-}
 
 /// The totals of one event. A call's second event adds only a model's usage, which the first lacks.
 pub(crate) fn totals_of(row: &Row<'_>) -> Totals {

@@ -74,3 +74,37 @@ fn two_ends_of_a_call_pair_once_and_in_either_order() {
         assert_eq!(calls.pair(&event), expected, "{}", event.metadata.name);
     }
 }
+
+#[test]
+fn a_flood_of_one_namespace_does_not_double_the_call_of_another() {
+    let event = |number, caller: &str| {
+        let Record::Outcome(crate::Outcome { mut event, .. }) = outcome(number) else {
+            unreachable!()
+        };
+        event.spec.agent.svid = format!("spiffe://mesh.local/agents/{caller}").into();
+        event.metadata.recorded_by = Some(format!("{caller}-01234567"));
+        event
+    };
+    let relayed = |number, caller| {
+        let mut event = event(number, caller);
+        event.metadata.recorded_by = None;
+        event.metadata.caller_event = Some(super::name(number));
+        event
+    };
+    let mut calls = Calls::limited(2);
+    calls.pair(&relayed(0, "a.honest"));
+    calls.pair(&relayed(1, "a.honest"));
+    for number in 2..50 {
+        let mut made_up = event(number, &format!("n{number}.liar"));
+        if number % 2 == 0 {
+            made_up.spec.agent.svid = "".into();
+        }
+        calls.pair(&made_up);
+    }
+    assert_eq!(calls.pair(&event(0, "a.honest")), Pairing::Repeats);
+    // The window still has an end.
+    for number in 50..54 {
+        calls.pair(&event(number, &format!("a.n{number}")));
+    }
+    assert_eq!(calls.pair(&event(1, "a.honest")), Pairing::First);
+}

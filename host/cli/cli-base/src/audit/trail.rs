@@ -114,6 +114,7 @@ impl Latest {
     fn add(&mut self, index: u64, record: Record) {
         match record {
             Record::Intent(intent) => {
+                let key = intent.key();
                 let unknown = Unknown {
                     outcome: "unknown",
                     event: intent.event.to_string(),
@@ -122,10 +123,10 @@ impl Latest {
                     action: intent.action,
                     target: intent.target.into(),
                 };
-                self.open.insert(intent.event.into(), (index, unknown));
+                self.open.insert(key, (index, unknown));
             }
             Record::Outcome(outcome) => {
-                self.open.remove(outcome.event.metadata.name.as_str());
+                self.open.remove(&*outcome.event.intent_key());
                 match self.calls.pair(&outcome.event) {
                     Pairing::First => {}
                     Pairing::Repeats if names_change(&outcome.event) => {}
@@ -317,6 +318,16 @@ mod tests {
             latest.add(index, record);
         }
         latest
+    }
+
+    #[test]
+    fn a_sidecar_does_not_complete_the_intent_of_another_process() {
+        let mut forged = outcome("a", "ALLOWED");
+        if let Record::Outcome(outcome) = &mut forged {
+            outcome.event.metadata.recorded_by = Some("liar".to_owned());
+        }
+        let entries = latest(9, vec![intent("a"), forged]).take();
+        assert!(matches!(entries[..], [Entry::Unknown(_), Entry::Ended(_)]));
     }
 
     #[test]

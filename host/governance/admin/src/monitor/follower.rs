@@ -32,7 +32,7 @@ const BATCH: usize = 4096;
 /// Holds the records of 50,000 calls a second between two polls. Further ones are read from the disk.
 const UNREAD_BYTES_MAX: usize = 20 * 1024 * 1024;
 const RECENT_MAX: usize = 1000;
-/// Maximum calls waiting for their second event; about 10 MB.
+/// Maximum calls of one party waiting for their second event; about 20 MB for all parties.
 const UNPAIRED_MAX: usize = 1 << 15;
 /// Maximum warning pheromones per batch. Further anomalies are only counted.
 const WARNINGS_MAX: usize = 10;

@@ -20,7 +20,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::monitor::Handles;
 
-/// Calls that a sidecar relays through the nucleus wait for their second event; about 2 MB.
+/// Calls that a sidecar relays through the nucleus wait for their second event; about 4 MB.
 const UNPAIRED_MAX: usize = 1 << 13;
 /// How long a 429 without `Retry-After` makes an agent scarce.
 const SCARCE_SECONDS: u32 = 30;

@@ -60,7 +60,7 @@ impl Tally {
         }
         if period.has(day) {
             self.counts.add(row, day, &self.settings.residency);
-            self.tools.add(row);
+            self.tools.add(row, version);
             if version >= 4 {
                 self.spending.add(row);
                 self.loops.add(row, day);

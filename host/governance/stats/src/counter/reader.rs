@@ -9,12 +9,12 @@ use kgents_types::audit::ActionType;
 
 use super::DAY_MS;
 use super::days::Days;
-use crate::call::{Key, reporter_of, totals_of};
+use crate::call::{Key, totals_of};
 use crate::day::{DAY_MINUTES, MINUTE_MS};
 use crate::error::Error;
 use crate::totals::Totals;
 
-/// Maximum calls waiting for their second event; about 10 MB.
+/// Maximum calls of one party waiting for their second event; about 20 MB for all parties.
 const UNPAIRED_MAX: usize = 1 << 15;
 /// After a start so many counted records are read again, for calls with a second event to come and
 /// for long lists of groups.
@@ -130,7 +130,7 @@ impl Reader {
         };
         let day = self.days.change(at_ms / DAY_MS, now_ms / DAY_MS)?;
         if index >= day.end {
-            let key = day.keys.number(key, groups, reporter_of(event));
+            let key = day.keys.number(key, groups, event.reporter());
             day.add((index, at_ms / MINUTE_MS % DAY_MINUTES), key, &totals);
             self.bookmark
                 .into_iter()
