@@ -207,6 +207,8 @@ impl Exchange {
         let mut grant = None;
         if case.needs(Step::Approval) {
             if approval::is_needed(context, &checked) {
+                readiness::check_not_paused_at_home(call.get(), the_agent()?)
+                    .map_err(|failure| Step::Approval.log_refused(failure.into()))?;
                 // Boxed, so that it does not enlarge every call's future.
                 let seeking = Box::pin(self.seek_approval(
                     interaction,

@@ -24,14 +24,7 @@ pub(super) fn check_protocol(call: &Call, agent: Option<&Agent>) -> Result<(), F
 /// Refuses new work for a paused agent. Its tasks can be continued, and its tools listed.
 /// Another cluster enforces its own pause, of which this one learns only later.
 pub(super) fn check_not_paused(call: &Call, agent: Option<&Agent>) -> Result<(), Failure> {
-    let is_new_work = || match &call.operation {
-        Operation::Mcp(request) => matches!(
-            &*request.method,
-            "tools/call" | "prompts/get" | "resources/read"
-        ),
-        _ => message_of(call).is_some_and(|message| message.task_id.is_none()),
-    };
-    let Some(agent) = agent.filter(|agent| agent.is_paused_here() && is_new_work()) else {
+    let Some(agent) = agent.filter(|agent| agent.is_paused_here() && is_new_work(call)) else {
         return Ok(());
     };
     let name = &agent.name;
@@ -43,6 +36,32 @@ pub(super) fn check_not_paused(call: &Call, agent: Option<&Agent>) -> Result<(),
             .caused_by(kgents_types::Cause::Paused)
             .undelivered(),
     )
+}
+
+/// Refuses new work for an agent that another cluster has paused. It is for a call that needs
+/// approval, which would reach that cluster only after a person has decided.
+pub(super) fn check_not_paused_at_home(call: &Call, agent: &Agent) -> Result<(), Failure> {
+    if !(agent.is_paused_at_home() && is_new_work(call)) {
+        return Ok(());
+    }
+    let cluster = &agent.cluster;
+    let message = format!("`{}` is paused in `{cluster}`", agent.home_name());
+    Err(Failure::new(FailureKind::Unavailable, message)
+        .hint(format!(
+            "an operator of `{cluster}` can end the pause with `kgents agents resume`"
+        ))
+        .caused_by(kgents_types::Cause::Paused)
+        .undelivered())
+}
+
+fn is_new_work(call: &Call) -> bool {
+    match &call.operation {
+        Operation::Mcp(request) => matches!(
+            &*request.method,
+            "tools/call" | "prompts/get" | "resources/read"
+        ),
+        _ => message_of(call).is_some_and(|message| message.task_id.is_none()),
+    }
 }
 
 /// Refuses a user who has not logged in at a server that needs that.
@@ -119,6 +138,21 @@ mod tests {
         check(message()).unwrap();
         agent.set_paused(true);
         assert_eq!(check(message()).unwrap_err().kind, FailureKind::Unavailable);
+        check(Message {
+            task_id: Some("t1".to_owned()),
+            ..message()
+        })
+        .unwrap();
+    }
+
+    #[test]
+    fn a_pause_in_another_cluster_refuses_new_work_before_its_approval() {
+        let agent = agent();
+        let check = |message| check_not_paused_at_home(&send(message), &agent);
+        check(message()).unwrap();
+        agent.set_paused_at_home(true);
+        let cause = check(message()).unwrap_err().cause();
+        assert_eq!(cause, Some(kgents_types::Cause::Paused));
         check(Message {
             task_id: Some("t1".to_owned()),
             ..message()
