@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::path::Path;
 
 use kgents_audit::timestamp;
 use kgents_config::paths::STATE_FILE;
@@ -20,6 +21,8 @@ use crate::mesh_folder::ran_on_defaults;
 use crate::undone::{Folders, Outcome, RevertedChanges, read_json};
 
 const TOMBSTONES: &str = "tombstones.json";
+/// The folder of the pinned tools. Each file is `AGENT.json` or `AGENT.NAMESPACE.json`.
+const PINS: &str = "tools";
 
 /// The removals that earlier restores found in a trail which they then replaced. Each has its time,
 /// in milliseconds since the epoch, since it applies only to older backups.
@@ -103,7 +106,11 @@ impl Folders<'_> {
         kept.agents_removed = later(&all.agents);
         kept.requests_stopped = later(&all.stops);
         Documents::from(self.backup).write(TOMBSTONES, &serde_json::to_vec(&all)?)?;
-        self.change_tables(kept, &later(&all.webhooks), now_ms)
+        self.change_tables(kept, &later(&all.webhooks), now_ms)?;
+        if undone.is_present_newer {
+            keep_pins(self.present, self.backup, &kept.agents_removed)?;
+        }
+        Ok(())
     }
 
     /// Deletes the removed agents, and adds the stops. Deletes the webhooks of removed users, and all of
@@ -182,6 +189,27 @@ impl Folders<'_> {
     }
 }
 
+/// Gives the removed agents the pins that the data folder has, which are usually none. Deleting them
+/// all would unpin a server that was removed with `--keep-access`, or that took the name later.
+fn keep_pins(present: &Path, backup: &Path, removed: &BTreeSet<String>) -> Outcome {
+    let [present, backup] = [present, backup].map(|dir| Documents::from(dir).folder(PINS));
+    let is_removed = |file: &String| {
+        let agent = file.split_once('.');
+        agent.is_some_and(|(agent, _)| removed.contains(agent))
+    };
+    for file in backup.list()?.into_iter().filter(is_removed) {
+        match present.read(&file)? {
+            Some(later) => {
+                serde_json::from_slice::<Value>(&later)
+                    .map_err(|_| format!("`{PINS}/{file}` is damaged"))?;
+                backup.write(&file, &later)?;
+            }
+            None => drop(backup.remove(&file)?),
+        }
+    }
+    Ok(())
+}
+
 /// The file of a policy source. The name of a source in YAML is `FILE/RESOURCE`.
 fn file_of(source: &str) -> &str {
     let is_yaml = |file: &&str| kgents_config::walk::has_extension(file.as_ref(), &["yaml", "yml"]);
@@ -193,5 +221,26 @@ fn keep_latest(times: &mut BTreeMap<String, u64>, others: &BTreeMap<String, u64>
     for (name, other_ms) in others {
         let at_ms = times.entry(name.clone()).or_default();
         *at_ms = (*at_ms).max(*other_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_brings_back_no_pins_that_ended_with_their_agent() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [present, backup] = dirs.each_ref().map(tempfile::TempDir::path);
+        let pins = |dir: &Path| Documents::from(dir).folder(PINS);
+        let removed = ["gone", "kept"].map(str::to_owned).into();
+        keep_pins(present, backup, &removed).unwrap();
+        for file in ["gone.json", "gone.team.json", "gone-2.json", "kept.json"] {
+            pins(backup).write(file, b"1").unwrap();
+        }
+        pins(present).write("kept.json", b"2").unwrap();
+        keep_pins(present, backup, &removed).unwrap();
+        assert_eq!(pins(backup).list().unwrap(), ["gone-2.json", "kept.json"]);
+        assert_eq!(pins(backup).read_existing("kept.json").unwrap(), b"2");
     }
 }
