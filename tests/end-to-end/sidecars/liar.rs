@@ -1,5 +1,6 @@
 //! A sidecar with a valid certificate lies about its budget, as the caller and as the callee.
 
+use kgents_peer::receipt::free_of_charge;
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Client, Mesh, Sidecar, until};
 use serde_json::{Value, json};
@@ -107,7 +108,7 @@ fn a_caller_that_reports_nothing_is_charged_and_stopped_at_every_callee() {
     let other_agent = Agent::start();
     let other = Sidecar::join(&pair.mesh, "other", Some(&other_agent.card_url()));
     let bot = Pod::start(&pair.mesh, "bot");
-    report(&bot, &json!({ "wanted": 200 }));
+    report(&bot, &json!({ "needed": 200 }));
     assert!(is_served(&say(&bot, &pair.parrot, "use 600")));
     until_used(&pair.mesh, "bot", 400);
 
@@ -155,7 +156,7 @@ fn usage_that_the_reports_omit_is_charged_although_the_lease_covers_it() {
 fn a_lease_that_is_kept_does_not_outlast_a_spent_budget() {
     let pair = pair_with_budgets();
     let bot = Pod::start(&pair.mesh, "bot");
-    report(&bot, &json!({ "wanted": 200 }));
+    report(&bot, &json!({ "needed": 200 }));
     assert!(is_served(&say(&bot, &pair.parrot, "hello")));
     let token = pair.mesh.token(&["--agent", "bot"]);
     let at_nucleus = Client::new(pair.mesh.url(), Some(&token));
@@ -164,6 +165,20 @@ fn a_lease_that_is_kept_does_not_outlast_a_spent_budget() {
         let response = say(&bot, &pair.parrot, "hello");
         response.contains("has 0 tokens available").then_some(())
     });
+}
+
+#[test]
+fn receipts_that_predate_the_nucleus_do_not_exceed_the_budget() {
+    let pair = pair_with_budgets();
+    let bot = Pod::start(&pair.mesh, "bot");
+    report(&bot, &json!({ "needed": 200 }));
+    let say_backdated = || {
+        let mut call = bot.peer_call("parrot", "SendMessage", &message("use 600"));
+        call["event"] = json!(bot.receipt("parrot", now_ms() - 170_000));
+        bot.post_to(&pair.parrot, &call)
+    };
+    let served = (0..5).filter(|_| is_served(&say_backdated())).count();
+    assert!((1..=2).contains(&served), "{served}");
 }
 
 #[test]
@@ -233,6 +248,11 @@ fn a_callee_cannot_charge_a_caller_without_its_receipt_or_twice() {
         claim("again", "bot", &receipt),
         claim("other-caller", "planner", &receipt),
         claim("other-callee", "bot", &bot.receipt("parrot", now_ms())),
+        claim(
+            "free",
+            "bot",
+            &bot.receipt(&free_of_charge("liar"), now_ms()),
+        ),
         claim("own-receipt", "bot", &liar.receipt("liar", now_ms())),
     ]);
     // A report has the nucleus charge all that is due.
@@ -252,12 +272,16 @@ fn a_callee_cannot_charge_a_caller_without_its_receipt_or_twice() {
 }
 
 #[test]
-fn usage_that_is_reported_after_it_was_charged_counts_once() {
-    let pair = pair_with_budgets();
+fn usage_that_is_reported_after_it_was_charged_counts_once_also_after_a_kill() {
+    let mut pair = pair_with_budgets();
     let bot = Pod::start(&pair.mesh, "bot");
-    report(&bot, &json!({ "wanted": 200 }));
+    report(&bot, &json!({ "needed": 200 }));
     assert!(is_served(&say(&bot, &pair.parrot, "use 600")));
     until_used(&pair.mesh, "bot", 400);
+    // A later call waits until its record, and so the charge, is durable.
+    event_of(&pair.mesh.client().say("/agents/parrot", "hello"));
+    pair.mesh.kill();
+    pair.mesh.up();
     report(&bot, &json!({ "granted": 200, "used": 600, "calls": 1 }));
     assert_eq!(used(&pair.mesh, "bot"), 600);
 }

@@ -70,6 +70,9 @@ pub struct LedgerCheckpoint {
     /// The lease and audit position of each sidecar, by its id.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub sidecars: std::collections::BTreeMap<String, SidecarAccount>,
+    /// The charges without a report, by the name of a sidecar's identity.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub advances: std::collections::BTreeMap<SmolStr, kgents_budget::lease::Advance>,
     /// The calls of each standby replica, by its id.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub standbys: std::collections::BTreeMap<String, StandbyAccount>,

@@ -181,15 +181,13 @@ impl Sidecars {
                     claim_tokens_max: exchange.limits.claim_tokens_max,
                     chain_age_ms_max: exchange.delegation.settings.age_ms_max,
                 };
-                let without_receipts = sidecars.members.lock().without_receipts();
-                let mut served = sidecars.served_calls(&principal, &records, &without_receipts);
+                let mut served = sidecars.served_calls(&principal, &records);
                 let mut facts = Facts {
                     sidecars: &sidecars,
                     sender: &sender,
                     directory: &directory,
                     quota: &sidecars.quotas.of(&principal),
                     called: &mut view.called,
-                    without_receipts,
                     open_calls: None,
                     failure: None,
                 };

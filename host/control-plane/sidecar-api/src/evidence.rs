@@ -6,7 +6,7 @@ use crate::sidecars::Sidecars;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Record};
 use kgents_directory::Directory;
 use kgents_peer::chain::seal::{Claim, Verified};
-use kgents_peer::receipt::ReceiptKey;
+use kgents_peer::receipt::{ReceiptKey, free_of_charge};
 use kgents_ports::Action;
 use kgents_ports::delegation::{OpenCall, PROOF_TTL_MS};
 use kgents_ports::principal::Principal;
@@ -23,7 +23,6 @@ pub(crate) struct Facts<'a> {
     pub directory: &'a Directory,
     pub quota: &'a Quota,
     pub called: &'a mut HashSet<String>,
-    pub without_receipts: HashSet<String>,
     /// The nucleus's open calls by request, once a record has needed them.
     pub open_calls: Option<HashMap<String, Vec<Arc<OpenCall>>>>,
     /// Set if the policies could not be evaluated. The sidecar then ships the batch again.
@@ -85,8 +84,14 @@ impl Evidence for Facts<'_> {
         let caller_event = event.metadata.caller_event.as_deref();
         let key = ReceiptKey::new(&self.sidecars.receipt_key.derive(svid));
         let callee = self.sender.principal.agent_name();
-        let Some(receipt) = caller_event.filter(|text| key.verifies(text, callee)) else {
-            return caller_event.is_some() && self.without_receipts.contains(svid);
+        let spec = &event.spec;
+        let is_free = spec.action.kind != ActionType::Invoke && spec.processing.tokens.is_none();
+        // A sidecar of an earlier release makes the same receipt for every request.
+        let is_valid = |text: &&str| {
+            (is_free && key.verifies(text, &free_of_charge(callee))) || key.verifies(text, callee)
+        };
+        let Some(receipt) = caller_event.filter(is_valid) else {
+            return false;
         };
         // A call that a draining replica has refused goes to another one with the same receipt.
         let has_failed = event.spec.decision.outcome == DecisionOutcome::Failed;

@@ -34,7 +34,9 @@ impl Sidecars {
         let catalog = Arc::clone(&self.services.exchange.catalog);
         let is_own_agents = |agent: &String| query.caller == conversations_with(agent);
         let conversation = served.clone().filter(is_own_agents).zip(query.task.clone());
+        let quota = self.quotas.of(&principal);
         let reading = blocking(move || {
+            let _permit = permit;
             let own_name = caller(&principal);
             let is_visible = |owner: &TaskOwner| {
                 let holder = if owner.is_task() {
@@ -63,10 +65,11 @@ impl Sidecars {
                     ..owner
                 }));
             }
-            Ok((owners, permit))
+            Ok(owners)
         });
-        let (mut owners, _permit) = reading.await?;
+        let mut owners = reading.await?;
         if let Some((agent, context)) = conversation.filter(|_| owners.is_empty()) {
+            let _permit = quota.enter_fan_out().await?;
             owners = self.owners_at_replicas(&agent, &context).await?;
         }
         Ok(json(&owners))

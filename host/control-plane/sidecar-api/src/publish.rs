@@ -22,7 +22,7 @@ use kgents_reflex_host::reflexes::{LimitSpec, Reflexes};
 use kgents_routing::model::{ModelSource as _, Overrides};
 use kgents_svid::Revocations;
 use kgents_view::detect::Versions;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 /// The inputs of a snapshot that come from this crate instead of from [`Services`].
@@ -31,6 +31,7 @@ pub(crate) struct SidecarState<'a> {
     pub bundle: Vec<Vec<u8>>,
     pub revoked: &'a Revocations,
     pub processes: usize,
+    pub without_receipts: HashSet<String>,
     pub credit: Arc<Tables>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
 }
@@ -49,6 +50,8 @@ pub(crate) struct Snapshot {
     pub namespaces: Arc<BTreeMap<String, Vec<Arc<str>>>>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
     pub credit: Arc<Tables>,
+    /// The identities with a sidecar that sends no receipts. Their calls must be relayed.
+    pub without_receipts: Arc<HashSet<String>>,
     pub unhealthy: Arc<BTreeMap<String, Status>>,
     pub paused: Arc<Vec<String>>,
     pub steering: Arc<kgents_ports::steering::Table>,
@@ -115,8 +118,12 @@ impl Published {
         ] {
             self.next.common.insert(key, value);
         }
-        if self.next.endpoints != sidecar_state.endpoints {
-            self.next.endpoints = sidecar_state.endpoints;
+        if self.next.endpoints != sidecar_state.endpoints
+            || *self.next.without_receipts != sidecar_state.without_receipts
+        {
+            // Views select the endpoints again when this `Arc` changes.
+            self.next.endpoints = Arc::new(Arc::unwrap_or_clone(sidecar_state.endpoints));
+            self.next.without_receipts = Arc::new(sidecar_state.without_receipts);
             self.next.number += 1;
         }
         if !Arc::ptr_eq(&self.next.credit, &sidecar_state.credit) {

@@ -29,6 +29,8 @@ const STARTS: (u32, u32) = (20, 1024);
 const BUCKETS_MAX: usize = 1024;
 /// The maximum number of shipped intents without an outcome. The audit log keeps them in memory.
 const OPEN_INTENTS_MAX: usize = 16_384;
+/// The most requests that wait for other sidecars. One can wait a second for a replica that hangs.
+const FAN_OUTS_MAX: usize = 1024;
 const IDENTITIES_MAX: usize = 4096;
 
 /// Quotas by namespace, or by SPIFFE ID outside Kubernetes. Only the operator can create such keys.
@@ -55,6 +57,7 @@ impl Default for Quotas {
 pub(crate) struct Quota {
     began: Instant,
     requests: Arc<Semaphore>,
+    fan_outs: Arc<Semaphore>,
     full_syncs: Arc<Semaphore>,
     starts: RateLimiter,
     embeddings: RateLimiter,
@@ -93,6 +96,7 @@ impl Default for Quota {
         Self {
             began: Instant::now(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            fan_outs: Arc::new(Semaphore::new(FAN_OUTS_MAX)),
             full_syncs: Arc::new(Semaphore::new(full_syncs_max() / 2)),
             starts: RateLimiter::new(STARTS.0, SECOND, STARTS.1),
             embeddings: RateLimiter::new(rate * EMBEDDING_SHARES, SECOND, burst * EMBEDDING_SHARES),
@@ -113,6 +117,12 @@ impl Quota {
     /// Waits for a request permit.
     pub async fn enter(&self) -> Result<OwnedSemaphorePermit, Failure> {
         let acquired = Arc::clone(&self.requests).acquire_owned().await;
+        acquired.map_err(|_| bug())
+    }
+
+    /// Waits for a turn to ask other sidecars. A slow one must not delay leases and records.
+    pub async fn enter_fan_out(&self) -> Result<OwnedSemaphorePermit, Failure> {
+        let acquired = Arc::clone(&self.fan_outs).acquire_owned().await;
         acquired.map_err(|_| bug())
     }
 

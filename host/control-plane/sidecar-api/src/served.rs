@@ -10,7 +10,7 @@ use kgents_peer::receipt::{self, ReceiptKey, began_ms};
 use kgents_ports::principal::Principal;
 use kgents_records::journal::Shipped;
 use kgents_types::audit::{ActionType, Reason};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 
 /// The number of receipts with usage that are remembered; about 12 MB when full.
@@ -49,7 +49,6 @@ impl Sidecars {
         &self,
         callee: &Principal,
         records: &[(u64, Record)],
-        without_receipts: &HashSet<String>,
     ) -> Vec<ServedCall> {
         let directory = self.services.registry.directory();
         let agent = directory.agent(callee.agent_name());
@@ -70,7 +69,9 @@ impl Sidecars {
                 spec.action.kind == ActionType::Invoke && spec.action.target == agent.name;
             let receipt = outcome.event.metadata.caller_event.as_deref();
             let receipt = receipt.filter(|_| is_call && tokens > 0)?;
-            let caller = spec.agent.svid.as_str();
+            // One sidecar alone must not be able to push the others' receipts out of the memory.
+            let caller =
+                Some(spec.agent.svid.as_str()).filter(|caller| *caller != callee.svid())?;
             let key = ReceiptKey::new(&self.receipt_key.derive(caller));
             Some(ServedCall {
                 index: *index,
@@ -79,8 +80,7 @@ impl Sidecars {
                 event: record.event().to_owned(),
                 tokens: tokens.min(claim_tokens_max),
                 caller_event: receipt::event(receipt).to_owned(),
-                is_verified: key.verifies(receipt, &agent.name)
-                    || without_receipts.contains(caller),
+                is_verified: key.verifies(receipt, &agent.name),
             })
         };
         records.iter().filter_map(served).collect()
@@ -131,7 +131,9 @@ impl Receipts {
         let Some(began_ms) = began_ms(&call.caller_event).filter(|_| call.is_verified) else {
             return Finding::Forged;
         };
-        let is_too_old = began_ms < self.complete_from_ms;
+        if began_ms < self.complete_from_ms {
+            return Finding::TooOld;
+        }
         self.seen.insert(receipt, event);
         // A receipt from the future must not make all others too old.
         self.order.push_back((receipt, began_ms.min(now_ms)));
@@ -141,11 +143,7 @@ impl Receipts {
             self.seen.remove(&oldest);
             self.complete_from_ms = self.complete_from_ms.max(at_ms.saturating_add(1));
         }
-        if is_too_old {
-            Finding::TooOld
-        } else {
-            Finding::Counts
-        }
+        Finding::Counts
     }
 }
 

@@ -254,7 +254,9 @@ impl Sidecars {
         self.find_endpoints();
         let encoder = self.services.registry.embedder().name().map(str::to_owned);
         let credit = self.credit_tables();
+        let without_receipts = self.members.lock().without_receipts();
         let sidecar_state = SidecarState {
+            without_receipts,
             credit,
             settings: items::Settings {
                 encoder,

@@ -137,10 +137,13 @@ impl View {
                 .set(items::WHITENING, current.whitening.clone());
         }
         if is_new || !Arc::ptr_eq(&before.endpoints, &current.endpoints) {
-            let endpoints = current
-                .endpoints
-                .iter()
-                .filter(|(name, item)| !item.lacks_reflexes && self.calls_directly(name));
+            // The nucleus could not charge a direct call that has no receipt.
+            let has_receipts = !current.without_receipts.contains(self.principal.svid());
+            let endpoints = current.endpoints.iter().filter(|(name, item)| {
+                // A sidecar finds the paths of its agent in its own endpoint.
+                Some(name.as_str()) == self.served()
+                    || (has_receipts && !item.lacks_reflexes && self.calls_directly(name))
+            });
             let endpoints = endpoints.map(|(name, item)| (name.as_str(), json(item)));
             self.replace(items::ENDPOINT, endpoints.collect());
         }

@@ -40,6 +40,12 @@ impl ReceiptKey {
     }
 }
 
+/// The name under which a receipt is made for a request to `callee` that costs no tokens. The callee
+/// cannot have usage charged with such a receipt. No agent has this name.
+pub fn free_of_charge(callee: &str) -> String {
+    [callee, ":free"].concat()
+}
+
 /// An event's name without its receipt.
 pub fn event(text: &str) -> &str {
     text.split_once('.').map_or(text, |(event, _)| event)

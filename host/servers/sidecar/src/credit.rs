@@ -3,13 +3,14 @@
 //! This side charges nothing. It refuses a call that the caller's credit does not cover, and its
 //! records let the nucleus charge the usage that the caller does not report.
 
-use crate::credit_book::{CreditBook, Shortfall};
+use crate::credit_book::{Counted, CreditBook, RECEIPT_AGE_MAX, Shortfall};
 use crate::link::{FailureLog, Link};
 use crate::replica::Replica;
 use crate::rounds::Rounds;
 use crate::shipper::Shipper;
 use futures_util::future::BoxFuture;
-use kgents_audit::Intent;
+use kgents_audit::event::read_timestamp;
+use kgents_audit::{AgentAuditEvent, Intent};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
 use kgents_peer::credit::{CALLERS_MAX, CREDIT, CallerCredit, CreditAnswer, CreditRequest};
 use kgents_peer::receipt;
@@ -24,8 +25,8 @@ use tracing::debug;
 
 /// The published credit includes a record well within this time after the nucleus has it.
 const PUBLISHED_AFTER: Duration = Duration::from_secs(1);
-/// The clocks may differ by a minute, and the caller's sidecar may wait 30 s for a lease.
-const RECEIPT_AGE_MS_MAX: u64 = 3 * 60 * 1000;
+/// A receipt is seldom older than this when its call arrives.
+const RECEIPT_AGE_MS_USUAL: u64 = 5000;
 const USE_OWN_SIDECAR: &str = "send the call to your own sidecar, or to the nucleus";
 
 pub struct Credit {
@@ -46,7 +47,7 @@ pub fn check_receipt(caller_event: Option<&str>, now_ms: u64) -> Result<(), Fail
         return Err(Failure::new(FailureKind::Denied, message).hint(USE_OWN_SIDECAR));
     };
     let age_ms = began_ms.abs_diff(now_ms);
-    if age_ms <= RECEIPT_AGE_MS_MAX {
+    if Duration::from_millis(age_ms) <= RECEIPT_AGE_MAX {
         return Ok(());
     }
     debug!(age_ms, "refusing a direct call whose receipt is not recent");
@@ -57,6 +58,17 @@ pub fn check_receipt(caller_event: Option<&str>, now_ms: u64) -> Result<(), Fail
     Err(Failure::new(FailureKind::Unavailable, message)
         .hint("synchronise the clocks of their machines")
         .undelivered())
+}
+
+/// Whether the receipt of a call was older than usual when the call arrived.
+pub fn had_old_receipt(event: &AgentAuditEvent) -> bool {
+    let receipt = event.metadata.caller_event.as_deref();
+    let times = receipt
+        .and_then(receipt::began_ms)
+        .zip(read_timestamp(&event.spec.timestamp));
+    times.is_some_and(|(began_ms, arrived_ms)| {
+        arrived_ms.saturating_sub(began_ms) > RECEIPT_AGE_MS_USUAL
+    })
 }
 
 impl Credit {
@@ -88,13 +100,16 @@ impl Credit {
                 ?shortfall,
                 "the caller's credit does not cover a call"
             );
-            refusal(caller, tokens, shortfall)
+            let mut failure = refusal(caller, tokens, shortfall);
+            // Another replica of the agent may still reach the nucleus.
+            failure.is_undelivered = !self.link.is_up();
+            failure
         })
     }
 
-    /// Ends the reservation of an event, whose outcome has this index in the log.
-    pub fn settle(&self, event: &str, used: u64, index: u64) {
-        self.book.lock().settle(event, used, index);
+    /// Ends the reservation of an event.
+    pub fn settle(&self, event: &str, used: u64, counted: Counted) {
+        self.book.lock().settle(event, used, counted);
     }
 
     /// Waits for the caller's exact credit. Resolves to whether calls have ended meanwhile: the caller

@@ -11,6 +11,19 @@ use std::time::{Duration, Instant};
 /// How long an exact amount replaces the published one.
 const EXACT_FOR: Duration = Duration::from_secs(1);
 
+/// The clocks may differ by a minute, and the caller's sidecar may wait 30 s for a lease.
+pub const RECEIPT_AGE_MAX: Duration = Duration::from_secs(3 * 60);
+
+/// When the caller's credit will include a call.
+#[derive(Clone, Copy)]
+pub enum Counted {
+    /// When the nucleus has the record with this index in the log.
+    AtRecord(u64),
+    /// Perhaps never: its record is lost, or its receipt may predate the nucleus. From this time, the
+    /// call counts here for as long as the caller can make more such receipts.
+    Doubtful(Instant),
+}
+
 /// Why a reservation is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortfall {
@@ -33,10 +46,12 @@ pub struct CreditBook {
 
 struct Caller {
     key: String,
-    /// The reservations of its calls in flight, and the usage in `served`.
+    /// The reservations of its calls in flight, and the usage in `served` and `doubtful`.
     outstanding: u64,
     /// The log index and usage of the calls that the credit does not include yet, oldest first.
     served: VecDeque<(u64, u64)>,
+    /// The time and usage of the calls that the credit may never include, oldest first.
+    doubtful: VecDeque<(Instant, u64)>,
     exact: Option<Exact>,
 }
 
@@ -95,16 +110,18 @@ impl CreditBook {
         Ok(())
     }
 
-    /// Replaces a call's reservation by its usage, whose record has this index in the log.
-    pub fn settle(&mut self, event: &str, used: u64, index: u64) {
+    /// Replaces a call's reservation by its usage.
+    pub fn settle(&mut self, event: &str, used: u64, counted: Counted) {
         let Some((svid, reserved)) = self.open.remove(event) else {
             return;
         };
         let caller = self.caller(&svid);
         let others = caller.outstanding.saturating_sub(reserved);
         caller.outstanding = others.saturating_add(used);
-        if used > 0 {
-            caller.served.push_back((index, used));
+        match counted {
+            _ if used == 0 => {}
+            Counted::AtRecord(index) => caller.served.push_back((index, used)),
+            Counted::Doubtful(at) => caller.doubtful.push_back((at, used)),
         }
     }
 
@@ -135,6 +152,11 @@ impl CreditBook {
     pub fn forget_before(&mut self, count: u64, now: Instant) {
         self.callers.retain(|_, caller| {
             caller.forget_before(count);
+            let is_old =
+                |(at, _): &mut (Instant, u64)| now.saturating_duration_since(*at) > RECEIPT_AGE_MAX;
+            while let Some((_, tokens)) = caller.doubtful.pop_front_if(is_old) {
+                caller.outstanding = caller.outstanding.saturating_sub(tokens);
+            }
             let is_recent = |exact: Exact| now.saturating_duration_since(exact.at) < EXACT_FOR;
             caller.outstanding > 0 || caller.exact.is_some_and(is_recent)
         });
@@ -145,6 +167,7 @@ impl CreditBook {
             key: caller_key(svid),
             outstanding: 0,
             served: VecDeque::new(),
+            doubtful: VecDeque::new(),
             exact: None,
         })
     }
@@ -174,12 +197,18 @@ mod tests {
         reserve(&mut book, "a").unwrap();
         reserve(&mut book, "b").unwrap();
         assert_eq!(reserve(&mut book, "c"), short(56));
-        book.settle("a", 0, 1);
-        book.settle("b", 600, 2);
+        book.settle("a", 0, Counted::AtRecord(1));
+        book.settle("b", 600, Counted::AtRecord(2));
         book.forget_before(2, now);
         assert_eq!(reserve(&mut book, "c"), short(0));
         book.forget_before(3, now);
         reserve(&mut book, "c").unwrap();
+
+        book.settle("c", 600, Counted::Doubtful(now));
+        book.forget_before(9, now + RECEIPT_AGE_MAX);
+        assert_eq!(reserve(&mut book, "d"), short(0));
+        book.forget_before(9, now + 2 * RECEIPT_AGE_MAX);
+        reserve(&mut book, "d").unwrap();
     }
 
     #[test]

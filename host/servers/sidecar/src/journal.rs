@@ -1,5 +1,7 @@
 //! The audit port: the sidecar's own log, in the format of the nucleus's, and its reservations.
 
+use crate::credit::{Credit, had_old_receipt};
+use crate::credit_book::Counted;
 use crate::leases::Leases;
 use crate::shipper::Shipper;
 use futures_util::future::BoxFuture;
@@ -10,11 +12,13 @@ use kgents_ports::{Audit, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
 use serde_json::value::to_raw_value;
 use std::sync::Arc;
+use std::time::Instant;
 
 #[derive(Clone)]
 pub struct Journal {
     pub log: Log,
     pub leases: Arc<Leases>,
+    pub credit: Arc<Credit>,
     pub shipper: Arc<Shipper>,
     pub steering: Arc<kgents_ports::steering::Steering>,
     /// Whether a record is durable only once the nucleus has it.
@@ -36,6 +40,10 @@ impl Audit for Journal {
         mut intent: Intent,
         reserve: Option<Reservation>,
     ) -> Result<LogPosition, Failure> {
+        if let Some(reservation) = reserve.as_ref().filter(|_| self.is_inbound) {
+            self.credit
+                .reserve(&intent, &reservation.consumer, reservation.tokens)?;
+        }
         let Some(reservation) = reserve.filter(|reservation| !reservation.account.is_empty())
         else {
             return self.append(Record::Intent(intent));
@@ -76,7 +84,15 @@ impl Audit for Journal {
         } else {
             to_raw_value(&cancelled).ok()
         };
-        self.append(Record::outcome(event, carried))
+        let name = event.metadata.name.clone();
+        let is_doubtful = effects.used > 0 && had_old_receipt(&event);
+        let appended = self.append(Record::outcome(event, carried));
+        let counted = match &appended {
+            Ok(position) if !is_doubtful => Counted::AtRecord(position.index()),
+            _ => Counted::Doubtful(Instant::now()),
+        };
+        self.credit.settle(&name, effects.used, counted);
+        appended
     }
 
     fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {

@@ -21,6 +21,8 @@ mod catalog;
 mod chain_files;
 mod chains;
 mod control;
+mod credit;
+mod credit_book;
 mod deciders;
 mod drain;
 mod folder;

@@ -12,6 +12,7 @@ use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_directory::Agent;
 use kgents_peer::call::{self, PeerCall};
 use kgents_peer::items::EndpointItem;
+use kgents_peer::receipt::free_of_charge;
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
@@ -70,6 +71,14 @@ impl Outbound {
             Some(reflex) => Err(RelayReason::Reflex(reflex)),
             None => Ok(sidecars),
         }
+    }
+
+    /// Whether the nucleus knows the receipts of free requests. An earlier one charges by no receipt.
+    fn has_free_receipts(&self) -> bool {
+        let settings = self.replica.settings.load();
+        settings
+            .as_ref()
+            .is_some_and(|settings| settings.has_credit)
     }
 
     /// The sidecars of an agent, if it can be called directly.
@@ -192,8 +201,10 @@ impl AgentTransport for Outbound {
             Ok(item) => Box::pin(async move {
                 debug!(event, agent = %agent.name, "calling the agent's sidecar directly");
                 let key = self.replica.receipt_key.load_full();
+                let free =
+                    (!spends && self.has_free_receipts()).then(|| free_of_charge(&agent.name));
                 let call = PeerCall::new(target, operation, about)
-                    .with_receipt(key.as_deref(), &agent.name);
+                    .with_receipt(key.as_deref(), free.as_ref().unwrap_or(&agent.name));
                 let peers = &self.link.peers;
                 let to = &item.endpoint;
                 let call = call.with_chain(peers, to, about)?;

@@ -100,10 +100,20 @@ impl Shipper {
         failures.push_back((event.to_owned(), text));
     }
 
+    /// The number of records that the nucleus has.
+    pub fn position(&self) -> u64 {
+        self.shipped.load(Ordering::Acquire)
+    }
+
     pub fn unshipped(&self) -> u64 {
         self.log
             .records()
             .saturating_sub(self.shipped.load(Ordering::Acquire))
+    }
+
+    /// Waits for one shipment, which may fail.
+    pub async fn ship_now(&self) {
+        self.rounds.request().await;
     }
 
     /// Waits until the nucleus has the first `count` records.

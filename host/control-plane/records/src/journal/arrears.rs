@@ -5,10 +5,18 @@ use super::effects::RecordEffects;
 use super::state::JournalState;
 use kgents_audit::{AgentAuditEvent, Record};
 use kgents_budget::Entry;
-use kgents_budget::lease::{Arrears, Cover, Credit};
+use kgents_budget::lease::{Advance, Arrears, Cover, Credit, Renewal};
 use kgents_ports::Reservation;
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+
+/// The effect of one lease report.
+pub(super) struct CountedReport {
+    /// The reported tokens, less their refund.
+    paid: u64,
+    /// The rest of the identity's advance, if a part was refunded.
+    pub advance: Option<Advance>,
+}
 
 impl Journal {
     /// Counts the usage that a callee's record proves for `caller`.
@@ -56,7 +64,11 @@ impl Journal {
                 reserved: quote.clone(),
                 used: tokens,
             };
+            let advance = state.advances.get(caller.entity());
+            let mut advance = advance.cloned().unwrap_or_default();
+            advance.add(Reservation { tokens, ..quote }, now_ms);
             let effects = RecordEffects {
+                advance: Some(advance.clone()),
                 at_ms: now_ms,
                 ledger: vec![entry.clone()],
                 ..RecordEffects::default()
@@ -64,8 +76,8 @@ impl Journal {
             let record = Record::outcome(event(caller, tokens), effects.raw());
             state.append(&self.log, record)?;
             state.ledger.replay(&entry, now_ms);
-            let charged = Reservation { tokens, ..quote };
-            state.arrears_of(caller).add_charge(charged, now_ms);
+            state.set_advance(advance);
+            state.arrears_of(caller).add_paid(tokens);
         }
         Ok(())
     }
@@ -76,6 +88,53 @@ impl JournalState {
         let entry = self.arrears.entry(caller.entity().to_owned());
         let (_, arrears) = entry.or_insert_with(|| (caller.clone(), Arrears::default()));
         arrears
+    }
+
+    pub(super) fn set_advance(&mut self, advance: Advance) {
+        let consumer = advance.charged.consumer.clone();
+        if advance.charged.tokens == 0 {
+            self.advances.remove(&consumer);
+        } else {
+            self.advances.insert(consumer, advance);
+        }
+    }
+
+    /// Counts a renewal's report, and adds the refund of what was charged before it arrived.
+    pub(super) fn count_report(
+        &mut self,
+        caller: &Principal,
+        renewal: &mut Renewal,
+        now_ms: u64,
+    ) -> CountedReport {
+        let mut counted = CountedReport {
+            paid: renewal.reported,
+            advance: None,
+        };
+        if let Some(mut advance) = self.advances.get(caller.entity()).cloned()
+            && let Some((tokens, refund)) = advance.refund(renewal.reported)
+        {
+            self.ledger.replay(&refund, now_ms);
+            renewal.entries.push(refund);
+            self.set_advance(advance.clone());
+            counted.paid -= tokens;
+            counted.advance = Some(advance);
+        }
+        self.arrears_of(caller).add_paid(counted.paid);
+        counted
+    }
+
+    /// Reverses [`Self::count_report`], except for its ledger entry.
+    pub(super) fn undo_report(
+        &mut self,
+        caller: &Principal,
+        reported: u64,
+        counted: CountedReport,
+    ) {
+        self.arrears_of(caller).undo_paid(counted.paid);
+        if let Some(mut advance) = counted.advance {
+            advance.charged.tokens += reported - counted.paid;
+            self.set_advance(advance);
+        }
     }
 
     /// Whether a renewal of one of the identity's leases may still be undone.

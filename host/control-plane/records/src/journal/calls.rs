@@ -104,6 +104,7 @@ impl Journal {
             self.tasks.remember(owner);
         }
         let effects = RecordEffects {
+            advance: None,
             at_ms,
             ledger,
             task,

@@ -4,7 +4,7 @@ use super::standbys::Origin;
 use itoa::Buffer;
 use kgents_audit::{Record, needs_escaping};
 use kgents_budget::Entry;
-use kgents_budget::lease::Grant;
+use kgents_budget::lease::{Advance, Grant};
 use kgents_ports::Reservation;
 use kgents_ports::delegation::ChainEffects;
 use kgents_ports::ownership::TaskOwner;
@@ -31,6 +31,9 @@ pub(super) struct RecordEffects {
     /// A change to a sidecar's state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarChange>,
+    /// The new total of an identity's charges without a report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advance: Option<Advance>,
     /// Set if a standby serves the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<Origin>,
@@ -103,7 +106,8 @@ impl RecordEffects {
     pub fn raw(&self) -> Option<Box<RawValue>> {
         let has_owners = self.task.is_some() || !self.conversations.is_empty();
         let has_sender = self.sidecar.is_some() || self.standby.is_some();
-        let is_only_ledger = !has_owners && !has_sender && self.chain.is_empty();
+        let is_only_ledger =
+            !has_owners && !has_sender && self.chain.is_empty() && self.advance.is_none();
         let plain = match self.ledger.as_slice() {
             [] if is_only_ledger => return None,
             [entry] if is_only_ledger => plain_json(self.at_ms, entry),

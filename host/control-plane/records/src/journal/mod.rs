@@ -165,6 +165,7 @@ impl Journal {
             ledger: checkpoint.ledger.with_shares(shares),
             open: checkpoint.open.into_iter().collect(),
             sidecars: checkpoint.sidecars,
+            advances: checkpoint.advances,
             standbys: standbys::Standbys::restore(checkpoint.standbys, now_ms),
             ..JournalState::default()
         };

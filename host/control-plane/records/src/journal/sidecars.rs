@@ -6,7 +6,7 @@ use super::state::JournalState;
 use crate::store::SidecarAccount;
 use kgents_audit::{AgentAuditEvent, Record};
 use kgents_budget::Entry;
-use kgents_budget::lease::{Answer, LeaseLimits, Renewal, Report};
+use kgents_budget::lease::{Advance, Answer, Cover, LeaseLimits, Renewal, Report};
 use kgents_ports::delegation::{ChainEffects, Restorer};
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::principal::Principal;
@@ -38,18 +38,24 @@ impl Journal {
     /// Forgets the sidecars that hold no tokens, unless `keep` accepts their id.
     pub fn retain_sidecars(&self, keep: impl Fn(&str) -> bool) {
         let JournalState {
-            sidecars, arrears, ..
+            sidecars,
+            arrears,
+            advances,
+            ..
         } = &mut *self.state.lock();
         let is_gone =
             |id: &String, account: &mut SidecarAccount| account.grant.held() == 0 && !keep(id);
         for (_, SidecarAccount { grant, .. }) in sidecars.extract_if(.., is_gone) {
             if let Some((_, arrears)) = arrears.get_mut(grant.consumer()) {
-                arrears.add_paid(grant.forfeited());
+                let mut cover = Cover::default();
+                grant.add_to(&mut cover, "");
+                arrears.add_paid(cover.forfeited);
             }
         }
         let holders = sidecars.values().map(|account| account.grant.consumer());
         let holders: foldhash::HashSet<_> = holders.collect();
         arrears.retain(|name, (_, arrears)| arrears.is_behind() || holders.contains(name.as_str()));
+        advances.retain(|name, _| holders.contains(name.as_str()));
     }
 
     /// Renews a sidecar's lease durably. `event` builds the audit event if the ledger changes.
@@ -85,14 +91,9 @@ impl Journal {
             }
             let after = grant.clone();
             account.is_renewing = true;
-            let arrears = state.arrears_of(principal);
-            let refund = arrears.refund(renewal.reported);
-            let counted = arrears.add_report(renewal.reported);
-            if let Some(refund) = refund {
-                state.ledger.replay(&refund, now_ms);
-                renewal.entries.push(refund);
-            }
-            let appended = self.append_lease(state, id, event(&renewal), renewal.entries.clone());
+            let counted = state.count_report(principal, &mut renewal, now_ms);
+            let changes = (renewal.entries.clone(), counted.advance.clone());
+            let appended = self.append_lease(state, id, event(&renewal), changes);
             (answer, renewal, before, after, counted, appended)
         };
         let result = self.wait_durable(appended.map(Some)).await;
@@ -103,7 +104,7 @@ impl Journal {
         if result.is_err() && account.grant == after {
             renewal.undo(&mut state.ledger, now_ms);
             account.grant = before;
-            state.arrears_of(principal).undo_report(counted);
+            state.undo_report(principal, renewal.reported, counted);
         }
         result.map(|()| answer)
     }
@@ -122,7 +123,7 @@ impl Journal {
         let account = state.sidecars.entry(id.to_owned()).or_default();
         let event = event(account);
         let entry = account.grant.forfeit(&mut state.ledger, now_ms);
-        self.append_lease(state, id, event, entry.into_iter().collect())
+        self.append_lease(state, id, event, (entry.into_iter().collect(), None))
     }
 
     /// Durably appends a sidecar's records, which start at index `from` of its log, and skips
@@ -261,11 +262,12 @@ impl Journal {
         state: &mut JournalState,
         id: &str,
         event: AgentAuditEvent,
-        ledger: Vec<Entry>,
+        (ledger, advance): (Vec<Entry>, Option<Advance>),
     ) -> Result<LogPosition, Failure> {
         let grant = state.sidecars.get(id).map(|account| account.grant.clone());
         let effects = RecordEffects {
             at_ms: self.clock.now_ms(),
+            advance,
             sidecar: Some(SidecarChange {
                 id: id.to_owned(),
                 shipped: None,

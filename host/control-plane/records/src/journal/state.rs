@@ -7,7 +7,7 @@ use super::{DiskShares, Error, unavailable};
 use crate::store::{LedgerCheckpoint, SidecarAccount};
 use crate::tasks::Tasks;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Log, Record};
-use kgents_budget::lease::Arrears;
+use kgents_budget::lease::{Advance, Arrears};
 use kgents_budget::{Entry, Ledger, ModelUsage};
 use kgents_ports::LogPosition;
 use kgents_ports::Reservation;
@@ -27,6 +27,7 @@ pub(super) struct JournalState {
     pub sidecars: BTreeMap<String, SidecarAccount>,
     /// By the name of a sidecar's identity. It is not stored, and begins with this process.
     pub arrears: foldhash::HashMap<String, (Principal, Arrears)>,
+    pub advances: BTreeMap<SmolStr, Advance>,
     pub standbys: Standbys,
     pub disk_shares: Arc<DiskShares>,
     /// The newest record; none while nothing was appended.
@@ -89,6 +90,7 @@ impl JournalState {
             ledger: self.ledger.clone(),
             open: self.open.clone().into_iter().collect(),
             sidecars: self.sidecars.clone(),
+            advances: self.advances.clone(),
             standbys: self.standbys.accounts.clone(),
             handover: self.handover.clone(),
         }
@@ -196,6 +198,9 @@ impl JournalState {
             for entry in &change.ledger {
                 self.ledger.replay(entry, carried.at_ms);
             }
+        }
+        if let Some(advance) = carried.advance {
+            self.set_advance(advance);
         }
         for entry in carried.ledger {
             match entry {

@@ -5,6 +5,7 @@
 //! refunded if the report arrives after all.
 
 use kgents_ports::Reservation;
+use serde::{Deserialize, Serialize};
 
 use crate::{Entry, Ledger};
 
@@ -18,7 +19,7 @@ pub struct Cover {
     pub held: u64,
     /// The part of `held` that is reserved in the account which pays now.
     pub usable: u64,
-    /// Charged already, for leases that were written off.
+    /// Charged by this process, for leases that were written off.
     pub forfeited: u64,
     /// The time of the oldest of the last reports of the sidecars that hold tokens.
     pub reported_ms: Option<u64>,
@@ -33,11 +34,40 @@ pub struct Credit {
     pub leased: u64,
 }
 
-/// The effect of one report on [`Arrears`].
-#[derive(Clone, Copy, Debug)]
-pub struct CountedReport {
-    paid: u64,
-    refunded: u64,
+/// The tokens that an identity was charged without a report. It is stored, so that a report which
+/// arrives after a restart is refunded too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Advance {
+    /// The account, consumer and tokens.
+    pub charged: Reservation,
+    /// The time of the last charge.
+    pub charged_ms: u64,
+}
+
+impl Advance {
+    /// Adds a charge. Earlier ones of another account can no longer be refunded.
+    pub fn add(&mut self, mut charged: Reservation, now_ms: u64) {
+        if self.charged.account == charged.account {
+            charged.tokens = charged.tokens.saturating_add(self.charged.tokens);
+        }
+        self.charged = charged;
+        self.charged_ms = now_ms;
+    }
+
+    /// Takes the part of a report that was charged before it arrived. Returns its tokens, and the
+    /// entry that refunds them.
+    pub fn refund(&mut self, reported: u64) -> Option<(u64, Entry)> {
+        let tokens = Some(self.charged.tokens.min(reported)).filter(|tokens| *tokens > 0)?;
+        self.charged.tokens -= tokens;
+        let entry = Entry::Refund {
+            charged: Reservation {
+                tokens,
+                ..self.charged.clone()
+            },
+            charged_ms: self.charged_ms,
+        };
+        Some((tokens, entry))
+    }
 }
 
 /// The usage of one identity's direct calls, since this process started.
@@ -49,8 +79,6 @@ pub struct Arrears {
     paid: u64,
     /// An earlier value of `served`, which the next reports must include, and its time.
     checkpoint: (u64, u64),
-    /// The charges without a report, and the time of the last one.
-    advance: Option<(Reservation, u64)>,
 }
 
 impl Arrears {
@@ -59,42 +87,14 @@ impl Arrears {
         self.served = self.served.saturating_add(tokens);
     }
 
-    /// Counts tokens that the ledger has charged for the identity's leases.
+    /// Counts tokens that the ledger has charged the identity, less their refund.
     pub const fn add_paid(&mut self, tokens: u64) {
         self.paid = self.paid.saturating_add(tokens);
     }
 
-    /// The entry that refunds the part of a report which was charged before it arrived.
-    pub fn refund(&self, reported: u64) -> Option<Entry> {
-        let (advance, charged_ms) = self.advance.as_ref()?;
-        let charged = Reservation {
-            tokens: advance.tokens.min(reported),
-            ..advance.clone()
-        };
-        (charged.tokens > 0).then_some(Entry::Refund {
-            charged,
-            charged_ms: *charged_ms,
-        })
-    }
-
-    /// Counts a report that was charged, with its [`Self::refund`].
-    pub fn add_report(&mut self, reported: u64) -> CountedReport {
-        let mut refunded = 0;
-        if let Some((advance, _)) = &mut self.advance {
-            refunded = advance.tokens.min(reported);
-            advance.tokens -= refunded;
-        }
-        let paid = reported - refunded;
-        self.add_paid(paid);
-        CountedReport { paid, refunded }
-    }
-
-    /// Reverses [`Self::add_report`], because the report's record was lost.
-    pub fn undo_report(&mut self, report: CountedReport) {
-        self.paid = self.paid.saturating_sub(report.paid);
-        if let Some((advance, _)) = &mut self.advance {
-            advance.tokens = advance.tokens.saturating_add(report.refunded);
-        }
+    /// Reverses [`Self::add_paid`], because the record of the charge was lost.
+    pub const fn undo_paid(&mut self, tokens: u64) {
+        self.paid = self.paid.saturating_sub(tokens);
     }
 
     /// The tokens to charge now: those that no lease covers, or that all sidecars have omitted.
@@ -108,16 +108,6 @@ impl Arrears {
             self.checkpoint = (self.served, now_ms);
         }
         unpaid.saturating_sub(covered)
-    }
-
-    /// Counts a charge without a report.
-    pub fn add_charge(&mut self, mut charged: Reservation, now_ms: u64) {
-        self.add_paid(charged.tokens);
-        let earlier = self.advance.take().map(|(advance, _)| advance);
-        let earlier = earlier.filter(|earlier| earlier.account == charged.account);
-        let earlier = earlier.map_or(0, |earlier| earlier.tokens);
-        charged.tokens = charged.tokens.saturating_add(earlier);
-        self.advance = Some((charged, now_ms));
     }
 
     /// The identity's credit, if `payer` is its account.
@@ -179,7 +169,7 @@ mod tests {
         ] {
             let mut arrears = Arrears::default();
             arrears.add_served(served);
-            arrears.add_report(reported);
+            arrears.add_paid(reported);
             assert_eq!(arrears.due(cover(held, forfeited), 0), expected);
         }
     }
@@ -200,24 +190,18 @@ mod tests {
 
     #[test]
     fn a_report_that_arrives_after_the_charge_is_refunded_once() {
-        let mut arrears = Arrears::default();
-        arrears.add_served(600);
-        let due = arrears.due(cover(500, 0), 7);
-        arrears.add_charge(tokens(due), 7);
-        assert_eq!(arrears.due(cover(500, 0), 7), 0);
-        let refund = Entry::Refund {
-            charged: tokens(100),
-            charged_ms: 7,
+        let mut advance = Advance::default();
+        advance.add(tokens(70), 5);
+        advance.add(tokens(30), 7);
+        let refund = |refunded| {
+            let entry = Entry::Refund {
+                charged: tokens(refunded),
+                charged_ms: 7,
+            };
+            Some((refunded, entry))
         };
-        assert_eq!(arrears.refund(600), Some(refund));
-        let lost = arrears.add_report(600);
-        arrears.undo_report(lost);
-        assert!(arrears.refund(600).is_some());
-        arrears.add_report(600);
-        assert_eq!(arrears.refund(600), None);
-
-        // The refund does not pay for a later call.
-        arrears.add_served(50);
-        assert_eq!(arrears.due(Cover::default(), 7), 50);
+        assert_eq!(advance.refund(40), refund(40));
+        assert_eq!(advance.refund(600), refund(60));
+        assert_eq!(advance.refund(600), None);
     }
 }

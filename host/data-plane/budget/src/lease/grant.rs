@@ -31,6 +31,9 @@ pub struct Grant {
     /// The tokens charged without a usage report, over all leases of the holder.
     #[serde(default)]
     forfeited: u64,
+    /// The part of `forfeited` that this process has charged.
+    #[serde(skip)]
+    forfeited_here: u64,
     /// When this process got the holder's last report.
     #[serde(skip)]
     reported_ms: u64,
@@ -96,6 +99,7 @@ impl Grant {
             *self = Self {
                 lease: report.lease,
                 forfeited: self.forfeited,
+                forfeited_here: self.forfeited_here,
                 ..Self::default()
             };
         }
@@ -237,6 +241,7 @@ impl Grant {
         // A new ancestor was never charged, so a refund would create tokens there.
         if ledger.ancestors(&self.account).eq(write_off.ancestors) {
             self.forfeited = self.forfeited.saturating_sub(held.tokens);
+            self.forfeited_here = self.forfeited_here.saturating_sub(held.tokens);
             entries.push(Entry::Refund {
                 charged: held.clone(),
                 charged_ms: write_off.at_ms,
@@ -263,6 +268,7 @@ impl Grant {
         let entry = (reserved.tokens > 0).then_some(Entry::Settle { reserved, used })?;
         ledger.replay(&entry, now_ms);
         self.forfeited = self.forfeited.saturating_add(used);
+        self.forfeited_here = self.forfeited_here.saturating_add(used);
         Some(entry)
     }
 
@@ -289,7 +295,7 @@ impl Grant {
     /// Adds this lease to those of its identity, whose calls the account `payer` pays now.
     pub fn add_to(&self, cover: &mut Cover, payer: &str) {
         cover.held = cover.held.saturating_add(self.held());
-        cover.forfeited = cover.forfeited.saturating_add(self.forfeited);
+        cover.forfeited = cover.forfeited.saturating_add(self.forfeited_here);
         if self.held() > 0 {
             let others = cover.reported_ms.unwrap_or(u64::MAX);
             cover.reported_ms = Some(others.min(self.reported_ms));

@@ -13,7 +13,7 @@ mod grant;
 mod simulation;
 mod wallet;
 
-pub use arrears::{Arrears, CountedReport, Cover, Credit};
+pub use arrears::{Advance, Arrears, Cover, Credit};
 pub use grant::{Grant, LeaseLimits, Renewal};
 pub use wallet::Wallet;
 

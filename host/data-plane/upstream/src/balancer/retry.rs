@@ -34,8 +34,13 @@ pub fn verdict(failure: &Failure) -> Verdict {
     let code = failure.agent_error.as_ref().map(|error| error.code);
     match failure.kind {
         _ if failure.metadata.iter().any(|(name, _)| name == USER_TOKEN) => Verdict::Answered,
-        // `Denied` is a peer with the wrong certificate.
-        Kind::Unreachable | Kind::Unavailable | Kind::TimedOut | Kind::Denied
+        // `Denied` is a peer with the wrong certificate. `BudgetExhausted` is a sidecar that cannot
+        // ask the nucleus for the caller's credit.
+        Kind::Unreachable
+        | Kind::Unavailable
+        | Kind::TimedOut
+        | Kind::Denied
+        | Kind::BudgetExhausted
             if failure.is_undelivered =>
         {
             Verdict::Undelivered
