@@ -75,3 +75,25 @@ fn a_rate_limit_does_not_multiply_by_replicas() {
         assert!(refused.header("retry-after").is_some());
     }
 }
+
+#[test]
+fn an_idle_caller_has_its_share_of_a_rate_as_soon_as_the_nucleus_is_killed() {
+    let mut setup = setup("");
+    let spec = "  trigger: { request: { from: busy } }\n  then: [{ limit: { caller: busy, rate: 8/h, for: 1h } }]\n";
+    setup
+        .files
+        .push(("reflexes/slow.yaml".to_owned(), reflex("slow", spec)));
+    let mut pair = Pair::in_mesh(Mesh::with(setup));
+    let busy = Sidecar::join(&pair.mesh, "busy", None);
+    let say = || busy.client().say("/agents/parrot", "hello");
+    until("an answer", || is_answered(&say()).then_some(()));
+    pair.mesh.kill();
+    // Three sidecars and the nucleus share the burst.
+    for _ in 0..2 {
+        let answer = say();
+        assert!(is_answered(&answer), "{:?}", answer.text());
+    }
+    for _ in 0..5 {
+        assert_eq!(say().refusal().reason, "RATE_LIMITED");
+    }
+}

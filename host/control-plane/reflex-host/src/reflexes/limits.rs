@@ -106,6 +106,7 @@ struct Limit {
     /// In a sidecar: used instead of the bucket, for a fixed rate.
     permits: Option<Mutex<Permits>>,
     /// In the nucleus: sidecars may draw from the bucket until this time, even if the limit has expired.
+    /// In a sidecar: its share of the rate is kept until this time.
     lent_until: Duration,
 }
 

@@ -8,6 +8,8 @@ use std::time::Duration;
 const VALID_FOR: Duration = Duration::from_secs(2);
 /// A sidecar prefetches permits for about this much time at its current request rate.
 const PREFETCH: Duration = Duration::from_secs(1);
+/// The most permits that a share starts with. Other processes may have used the limit's own burst.
+const FIRST_BURST: usize = 5;
 
 pub use kgents_ports::resilience::PermitGrant;
 
@@ -22,8 +24,10 @@ pub(super) struct Permits {
     /// Requests since `requested_at`.
     requests_seen: u32,
     requested_at: Duration,
-    /// This process's share of the rate, while the nucleus does not answer.
-    standby: Option<RateLimiter>,
+    /// This process's share of the rate. It outlasts an outage, so that the next one does not refill it.
+    share: Option<RateLimiter>,
+    /// Whether the last request for permits got no answer.
+    is_cut_off: bool,
 }
 
 impl Permits {
@@ -32,9 +36,13 @@ impl Permits {
         self.requests_seen = self.requests_seen.saturating_add(1);
         if self.left > 0 && now < self.valid_until {
             self.left -= 1;
+            // A busy sidecar must not save up its share for the next outage.
+            if let Some(share) = &self.share {
+                let _ = share.take(now);
+            }
             return Ok(());
         }
-        if let Some(standby) = &self.standby {
+        if let Some(standby) = self.standby() {
             return standby.take(now);
         }
         let wait = self.empty_until.saturating_sub(now);
@@ -42,8 +50,13 @@ impl Permits {
         Err(wait)
     }
 
+    /// Returns the share, while it replaces the nucleus's bucket.
+    fn standby(&self) -> Option<&RateLimiter> {
+        self.share.as_ref().filter(|_| self.is_cut_off)
+    }
+
     pub fn refund(&mut self) {
-        match &self.standby {
+        match self.standby() {
             Some(standby) => standby.refund(),
             None => self.left = self.left.saturating_add(1),
         }
@@ -66,21 +79,27 @@ impl Permits {
         self.requests_seen = 0;
         self.waiting = 0;
         self.requested_at = now;
-        (count > 0 || self.standby.is_some()).then_some(count)
+        (count > 0 || self.is_cut_off).then_some(count)
     }
 
     pub fn lent(&mut self, lent: PermitGrant, now: Duration) {
         self.left = self.left.saturating_add(lent.permits);
         self.valid_until = now + VALID_FOR;
         self.empty_until = now.saturating_add(lent.wait);
-        self.standby = None;
+        self.is_cut_off = false;
     }
 
-    /// Falls back to the local limiter `share`, which starts empty.
+    /// Falls back to the local limiter `share`. The first starts with a few permits, and a later one
+    /// with what is left of the one before.
     pub fn unanswered(&mut self, share: RateLimiter, now: Duration) {
-        self.standby.get_or_insert_with(|| {
-            while share.take(now).is_ok() {}
-            share
+        self.is_cut_off = true;
+        self.share = Some(match &self.share {
+            Some(before) => share.with_fill_ratio_of(before, now),
+            None => {
+                let burst = std::iter::from_fn(|| share.take(now).ok()).count();
+                (0..burst.min(FIRST_BURST)).for_each(|_| share.refund());
+                share
+            }
         });
     }
 }

@@ -217,9 +217,11 @@ impl Limits {
         processes: u32,
         now: Duration,
     ) {
-        let active = self.active.read();
-        let mut limits = active.get(&request.limit.key()).into_iter().flatten();
-        let limit = limits.find(|limit| limit.origin == request.limit.origin());
+        let mut active = self.active.write();
+        let mut limits = active.get_mut(&request.limit.key()).into_iter().flatten();
+        let Some(limit) = limits.find(|limit| limit.origin == request.limit.origin()) else {
+            return;
+        };
         let (
             Some(permits),
             Allowance::Rate {
@@ -227,19 +229,23 @@ impl Limits {
                 per,
                 burst,
             },
-        ) = (limit.and_then(Limit::permits), request.limit.allowance)
+        ) = (limit.permits(), request.limit.allowance)
         else {
             return;
         };
-        match lent {
-            Some(lent) => permits.lock().lent(lent, now),
-            None => {
-                let per_day =
-                    f64::from(requests) * DAY.div_duration_f64(per) / f64::from(processes.max(1));
-                let share = RateLimiter::new(per_day as u32, DAY, burst / processes.max(1));
-                permits.lock().unanswered(share, now);
-            }
+        if let Some(lent) = lent {
+            return permits.lock().lent(lent, now);
         }
+        let per_day = f64::from(requests) * DAY.div_duration_f64(per) / f64::from(processes.max(1));
+        // Only a rate of zero may round to no calls at all.
+        let per_day = (per_day as u32).max(requests.min(1));
+        let burst = (burst / processes.max(1)).max(1);
+        permits
+            .lock()
+            .unanswered(RateLimiter::new(per_day, DAY, burst), now);
+        // A limit that expires and is set again must not get a new share.
+        let refill = DAY.saturating_mul(burst).checked_div(per_day);
+        limit.lent_until = now.saturating_add(refill.unwrap_or_default().min(DAY));
     }
 }
 
@@ -298,7 +304,68 @@ mod tests {
 
     #[test]
     fn without_the_nucleus_each_sidecar_has_its_share() {
-        assert!((95..=100).contains(&passed(1, None)));
-        assert!((950..=1000).contains(&passed(10, None)));
+        // 5 a second, and a tenth of the burst.
+        assert!((100..=102).contains(&passed(1, None)));
+        assert!((1000..=1020).contains(&passed(10, None)));
+    }
+
+    /// Sets a limit for half a second, then makes a call in one of three processes.
+    fn passes(sidecar: &Limits, rate: Allowance, lent: Option<PermitGrant>, second: u64) -> bool {
+        let origin = Origin {
+            reflex: "limit".into(),
+            place: 0,
+        };
+        let now = Duration::from_secs(second);
+        let lasts = Duration::from_millis(500);
+        sidecar.expire(now);
+        sidecar
+            .set(&origin, &Scope::default(), rate, lasts, now, || true)
+            .unwrap();
+        let check = || sidecar.check_rate_limit(LimitedCall::Message("agent"), "caller", now);
+        let first = check();
+        for request in sidecar.requests(now) {
+            sidecar.answered(&request, lent, 3, now);
+        }
+        first.is_ok() || check().is_ok()
+    }
+
+    fn rate(requests: u32, seconds: u64) -> Allowance {
+        Allowance::Rate {
+            requests,
+            per: Duration::from_secs(seconds),
+            burst: requests,
+        }
+    }
+
+    #[test]
+    fn an_idle_sidecar_has_a_small_burst_as_soon_as_the_nucleus_is_lost() {
+        for (rate, expected) in [
+            (rate(4, 60), 1),
+            (rate(12, 60), 4),
+            (rate(600, 60), 5),
+            (rate(1, 86_400), 1),
+            (rate(0, 60), 0),
+        ] {
+            let sidecar = Limits::leased();
+            let passed = (0..20).filter(|_| passes(&sidecar, rate, None, 80));
+            assert_eq!(passed.count(), expected, "{rate:?}");
+        }
+    }
+
+    #[test]
+    fn neither_a_flapping_link_nor_an_expiring_limit_refills_a_share() {
+        let empty = PermitGrant {
+            permits: 0,
+            wait: Duration::ZERO,
+        };
+        for between in [None, Some(empty)] {
+            let sidecar = Limits::leased();
+            let passed = (0..120).filter(|second| {
+                let lent = between.filter(|_| second % 2 == 1);
+                passes(&sidecar, rate(12, 60), lent, *second)
+            });
+            // The burst of 4, then one in 15 s.
+            assert_eq!(passed.count(), 11);
+        }
     }
 }
