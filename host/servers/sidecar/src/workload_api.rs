@@ -1,5 +1,7 @@
 //! Serves the X.509 part of the SPIFFE Workload API, which is gRPC on a Unix socket.
 
+mod authority;
+
 use anyhow::Context as _;
 use bytes::{BufMut as _, Bytes};
 use futures_util::StreamExt as _;
@@ -75,11 +77,14 @@ pub async fn serve(listener: UnixListener, current: Current) {
         });
         tokio::spawn(async move {
             let socket = kgents_listener::serve::after_preface(socket).await?;
+            let (reader, writer) = tokio::io::split(socket);
+            let (repaired, sink) = tokio::io::duplex(authority::FRAME_MAX);
+            let copying = tokio::spawn(authority::copy_repaired(reader, sink));
+            let socket = TokioIo::new(tokio::io::join(repaired, writer));
             let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-            server
-                .serve_connection(TokioIo::new(socket), service)
-                .await
-                .ok()
+            let served = server.serve_connection(socket, service).await;
+            copying.abort();
+            served.ok()
         });
     }
 }
