@@ -151,6 +151,25 @@ fn a_caller_refers_to_her_tasks_at_any_agent_and_to_no_others() {
 }
 
 #[test]
+fn another_callers_conversation_is_a_refusal_that_names_no_owner() {
+    let mesh = Mesh::with(setup("", ""));
+    let _planner = Relay::join(&mesh, "planner");
+    let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
+    talk(&ada, "planner", "task", "c1");
+    assert_eq!(talk(&bob, "planner", "task", "c1"), NO_CONVERSATION);
+    for asker in [bob, mesh.client()] {
+        let why = until("the explanation", || {
+            Some(asker.get("/v1/why").json()).filter(|why| why["event"].is_string())
+        });
+        assert_eq!(why["calls"][0]["outcome"], "denied", "{why}");
+        let text = why["text"].as_str().unwrap();
+        assert!(text.contains("belongs to another caller"), "{text}");
+        assert!(text.contains("a new `contextId`"), "{text}");
+        assert!(!text.contains(" ada") && !text.contains("`ada"), "{text}");
+    }
+}
+
+#[test]
 fn an_agent_shares_the_conversation_of_its_request_and_no_other() {
     let mesh = Mesh::with(setup("", ""));
     let [planner, _flights, _hotels, helper] = NAMES.map(|name| Relay::join(&mesh, name));

@@ -95,6 +95,15 @@ fn a_call_that_no_sidecar_has_sent_is_refused_and_told_where_to_go() {
     assert!(refused.contains("has no sidecar"), "{refused}");
     assert_eq!(arrivals(&pair.agent, "hello"), before);
 
+    let [unreceipted, _] = ["no-receipt", "no-sidecar"].map(|rule| {
+        let is_by_rule = |event: &Value| event["spec"]["decision"]["policy"] == rule;
+        until(rule, || pair.mesh.trail().into_iter().find(is_by_rule))
+    });
+    let event = unreceipted["metadata"]["name"].as_str().unwrap();
+    let why = pair.mesh.json(&["why", event]);
+    assert_eq!(why["cause"]["caller"], "bot (unverified)", "{why}");
+    assert_eq!(why["cause"]["name"], "no-receipt", "{why}");
+
     // Behind a gateway, the nucleus takes no direct calls.
     if !pair.mesh.has_suite() {
         let nucleus = pair.mesh.nucleus_url().trim_start_matches("http://");

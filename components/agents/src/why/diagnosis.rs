@@ -58,7 +58,7 @@ pub(super) struct Diagnosis {
 
 /// The mesh's own rules, which an event names in place of a policy.
 #[rustfmt::skip]
-const MESH_RULES: [(&str, Step, &str); 7] = [
+const MESH_RULES: [(&str, Step, &str); 12] = [
     ("invalid-chain", Step::Delegation, "its chain of callers was changed, had ended or was not its own"),
     ("stale-chain", Step::Delegation, "its MCP session may have carried another user's chain"),
     ("request-stopped", Step::Delegation, "its request had been stopped"),
@@ -66,6 +66,11 @@ const MESH_RULES: [(&str, Step, &str); 7] = [
     ("loop-limit", Step::Delegation, "its request reached a loop limit of `delegation` in mesh.yaml"),
     ("request-cap", Step::Budget, "its request had used up its cap"),
     ("not-connected", Step::Login, "its user had not logged in at that server"),
+    ("removed-user", Step::Authentication, "an administrator had removed its caller"),
+    ("conversation-owner", Step::Request, "its `contextId` belongs to another caller"),
+    ("no-receipt", Step::Authentication, "it reached the port of its target's sidecar without passing its caller's sidecar"),
+    ("no-sidecar", Step::Authentication, "its caller had no sidecar that may call its target's"),
+    ("forged-receipt", Step::Authentication, "its caller had sent its target a forged receipt within the last hour"),
 ];
 
 /// Each code of a cause, with what it says about the target.

@@ -163,6 +163,10 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
         (Step::Timeout, _) if is_operator && !call.was_sent && !call.approval.is_empty() => {
             approval(call)
         }
+        (Step::Request, _) if call.policy == "conversation-owner" => advice(
+            "send the message with a new `contextId`, or without one",
+            None,
+        ),
         (Step::Policy, _) => permission(call, is_operator)?,
         (Step::Login, _) => advice(
             "the user logs in there with",
@@ -220,6 +224,18 @@ fn general(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             None,
         ),
         Step::Caller => advice("raise the timeout of the caller's own client", None),
+        Step::Authentication if call.policy == "removed-user" => advice(
+            "an administrator can undo that with `kgents access readmit-user`",
+            None,
+        ),
+        Step::Authentication if ["no-receipt", "no-sidecar"].contains(&&*call.policy) => advice(
+            "have the caller send its calls to its own sidecar, or to the nucleus",
+            None,
+        ),
+        Step::Authentication if call.policy == "forged-receipt" => advice(
+            "the caller's certificate may be stolen; revoke it with `kgents identity revoke`",
+            None,
+        ),
         Step::Authentication => advice(
             "have the client log in, or send a key from `kgents keys create` as its bearer token",
             None,

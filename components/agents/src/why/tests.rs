@@ -239,6 +239,21 @@ fn a_sidecars_refusal_is_never_the_agents_answer() {
 }
 
 #[test]
+fn a_rule_of_the_mesh_has_its_own_advice_also_without_the_errors_hint() {
+    for (rule, expected) in [
+        ("removed-user", "readmit-user"),
+        ("conversation-owner", "a new `contextId`"),
+        ("no-receipt", "its own sidecar"),
+        ("no-sidecar", "its own sidecar"),
+        ("forged-receipt", "identity revoke"),
+    ] {
+        let (_, message, next) = explained("books", "DENIED", |call| call.policy = rule.into());
+        assert!(message.starts_with("No policy refused it"), "{message}");
+        assert!(next.text.contains(expected), "{}", next.text);
+    }
+}
+
+#[test]
 fn another_clusters_refusal_is_not_the_agents_answer() {
     let (step, message, _) = explained("books--eu", "RATE_LIMITED", |call| {
         call.cluster = "eu".into();

@@ -265,10 +265,6 @@ impl Federation {
         mut call: PeerCall,
     ) -> Result<(Peer, Call), Failure> {
         let principal = self.visitor(member, caller)?;
-        if let Err(removed) = self.services.exchange.check_caller(&principal) {
-            self.refuse_call(member, caller, "mesh", Reason::Failure(removed.kind));
-            return Err(removed);
-        }
         // Earlier releases pass on whatever an agent sends.
         Token::remove(&mut call.context().propagated);
         let (call, event) = call.decode(self.is_primary());

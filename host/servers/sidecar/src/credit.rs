@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, Intent};
 use kgents_codecs::reply::RETRY_AFTER_FACT;
+use kgents_exchange::Refusal;
 use kgents_peer::credit::{CALLERS_MAX, CREDIT, CallerCredit, CreditAnswer, CreditRequest};
 use kgents_peer::receipt;
 use kgents_types::caller::display;
@@ -44,7 +45,7 @@ pub fn check_receipt(caller_event: Option<&str>, now_ms: u64) -> Result<(), Fail
         debug!("refusing a direct call without a receipt");
         let message = "this port takes messages and tool calls only from other sidecars, \
                        which charge them to a budget";
-        return Err(Failure::new(FailureKind::Denied, message).hint(USE_OWN_SIDECAR));
+        return Err(denial("no-receipt", message).hint(USE_OWN_SIDECAR));
     };
     let age_ms = began_ms.abs_diff(now_ms);
     if Duration::from_millis(age_ms) <= RECEIPT_AGE_MAX {
@@ -171,6 +172,10 @@ impl Credit {
     }
 }
 
+fn denial(rule: &str, message: &str) -> Failure {
+    Refusal::naming_rule(rule, Failure::new(FailureKind::Denied, message))
+}
+
 fn refusal(caller: &str, tokens: u64, shortfall: Shortfall) -> Failure {
     let caller = display(caller);
     let exhausted = |message: String, available: u64, seconds: u64| {
@@ -199,14 +204,14 @@ fn refusal(caller: &str, tokens: u64, shortfall: Shortfall) -> Failure {
             }
             CallerCredit::NoSidecar => {
                 let message = format!("`{caller}` has no sidecar that may call this one");
-                Failure::new(FailureKind::Denied, message).hint(USE_OWN_SIDECAR)
+                denial("no-sidecar", &message).hint(USE_OWN_SIDECAR)
             }
             CallerCredit::Forged => {
                 let message = format!(
                     "`{caller}` has sent this agent a call with a forged receipt, so its direct \
                      calls are refused for an hour"
                 );
-                Failure::new(FailureKind::Denied, message).hint(format!(
+                denial("forged-receipt", &message).hint(format!(
                     "its certificate may be stolen; revoke it with: kgents identity revoke {caller}"
                 ))
             }

@@ -36,6 +36,9 @@ pub struct Facts {
     pub reflexes: Vec<ReflexMatch>,
     /// The id of its approval.
     pub approval: Option<String>,
+    /// The caller's name, if it rests only on the report of the callee's sidecar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unverified_caller: Option<String>,
     /// The error's message, hint and source, while the cluster has them in memory.
     pub texts: Option<(String, String, String)>,
 }
@@ -79,6 +82,10 @@ impl Facts {
             }),
             reflexes: reflexes.collect(),
             approval: cut(&spec.action.approval),
+            unverified_caller: event
+                .metadata
+                .caller_unverified
+                .then(|| short(&spec.agent.name)),
             texts: None,
         }
     }

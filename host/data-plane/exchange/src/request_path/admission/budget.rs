@@ -140,7 +140,9 @@ impl Reserver<'_> {
         agent: &Agent,
     ) -> Result<(), Refusal> {
         let context = &self.context;
-        budget.check_chargeable(context.caller.caller_event(), context.timing.began_ms)?;
+        budget
+            .check_chargeable(context.caller.caller_event(), context.timing.began_ms)
+            .map_err(Refusal::by_named_rule)?;
         let payer = self.payer(principal);
         let tokens = agent.reserve_tokens().min(tokens_max);
         let started = Instant::now();
@@ -163,7 +165,8 @@ impl Reserver<'_> {
                 break;
             }
         }
-        Ok(self.intended(reserved?).await?)
+        let position = reserved.map_err(Refusal::by_named_rule)?;
+        Ok(self.intended(position).await?)
     }
 
     fn may_fit_under_cap(&self, tokens: u64) -> bool {

@@ -6,6 +6,7 @@
 //!
 //! The records at the message's agent decide. If it has none, the id's first use at any agent does.
 
+use crate::request_path::Refusal;
 use crate::request_path::operation_facts::message_of;
 use kgents_directory::Agent;
 use kgents_ports::delegation::{Hop, Role};
@@ -164,7 +165,9 @@ fn claim_among<'a>(
 
 fn not_found(context: &str) -> Failure {
     let message = format!("conversation `{context}` not found");
-    Failure::new(FailureKind::InvalidParams, message).hint("omit `contextId` to start a new one")
+    let failure = Failure::new(FailureKind::InvalidParams, message)
+        .hint("omit `contextId` to start a new one");
+    Refusal::naming_rule(Refusal::CONVERSATION_OWNER, failure)
 }
 
 /// Whether agents used the conversation for the original caller before its id reached her. An

@@ -251,7 +251,8 @@ impl Exchange {
             let conversations = self.conversations();
             let hop = interaction.context.trace.hop.as_deref();
             let claiming = conversations.claim(principal, hop, the_agent()?, call.get());
-            if let Some(claim) = Step::Conversation.report(claiming.await)? {
+            let claimed = claiming.await.map_err(Refusal::by_named_rule);
+            if let Some(claim) = Step::Conversation.report(claimed)? {
                 interaction.record_claim(claim);
             }
         }

@@ -4,7 +4,7 @@ use kgents_ports::PolicyDecision;
 use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 
-/// The failure metadata key for the policy that has ended a stream.
+/// The failure metadata key for the policy or rule that has refused a call, or ended its stream.
 const POLICY: &str = "policy";
 const POLICY_CHARS_MAX: usize = 256;
 
@@ -18,6 +18,11 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// The rule that refuses a message with another caller's `contextId`.
+    pub const CONVERSATION_OWNER: &'static str = "conversation-owner";
+    /// The rule that refuses a removed user of another cluster.
+    pub const REMOVED_USER: &'static str = "removed-user";
+
     /// A refusal whose audit event has this decision.
     pub fn new(decision: PolicyDecision, failure: Failure) -> Self {
         let decision = Some(Box::new((decision, false)));
@@ -39,7 +44,7 @@ impl Refusal {
         (!decision.allowed).then_some(&*decision.policy)
     }
 
-    /// Names the denying policy in the failure, for [`Self::by_other_end`].
+    /// Names the denying policy in the failure, for [`Self::by_named_rule`].
     pub(crate) fn naming_policy(mut self) -> Self {
         if let Some((decision, false)) = self.decision.as_deref() {
             self.failure = self.failure.fact(POLICY, &*decision.policy);
@@ -47,9 +52,19 @@ impl Refusal {
         self
     }
 
-    /// The denial with which a sidecar or another cluster has ended a stream. Earlier releases do not
-    /// name the policy.
-    pub(crate) fn by_other_end(failure: Failure) -> Self {
+    /// Names one of the mesh's own rules in a failure, so that the audit event can name it too.
+    pub fn naming_rule(rule: &str, failure: Failure) -> Failure {
+        failure.fact(POLICY, rule)
+    }
+
+    /// Whether this process, or one after it, has refused another caller's `contextId`.
+    pub(crate) fn is_of_conversation(failure: &Failure) -> bool {
+        failure.agent_error.is_none() && failure.find_fact(POLICY) == Some(Self::CONVERSATION_OWNER)
+    }
+
+    /// A refusal by the policy or rule that the failure names, if it names one. Earlier releases name
+    /// none when they end a stream.
+    pub(crate) fn by_named_rule(failure: Failure) -> Self {
         match failure.metadata.iter().find(|(name, _)| name == POLICY) {
             Some((_, policy)) => Self::by_rule(&clip(policy, POLICY_CHARS_MAX), failure),
             None => failure.into(),

@@ -7,6 +7,7 @@ pub(crate) mod shared_session;
 mod unauthenticated;
 pub(crate) mod unauthenticated_limit;
 
+use crate::request_path::Refusal;
 use crate::request_path::admission::chain::check_arriving;
 use crate::request_path::admission::{conversation, owner};
 use crate::request_path::audit_context::HeldCall;
@@ -58,6 +59,20 @@ impl Exchange {
         match (&call, identified) {
             (Ok(call), Ok(principal)) => {
                 let caller_event = peer.as_ref().and_then(|peer| peer.event.clone());
+                // Her own cluster has authenticated her, and may not know of her removal here.
+                if principal.home_cluster().is_some()
+                    && let Err(removed) = self.check_caller(&principal)
+                {
+                    let refusal = Refusal::by_rule(Refusal::REMOVED_USER, removed);
+                    // Boxed, so that it does not enlarge every call's future.
+                    return Box::pin(self.refuse_forwarded(
+                        Some(principal),
+                        caller_event,
+                        call,
+                        refusal,
+                    ))
+                    .await;
+                }
                 let credential = Credential {
                     peer,
                     token,

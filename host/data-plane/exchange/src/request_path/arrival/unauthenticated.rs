@@ -1,5 +1,6 @@
 //! Refuses requests that cannot be decoded or authenticated, or whose caller is not served at all.
 
+use crate::request_path::Refusal;
 use crate::request_path::{AuditContext, Exchange, Interaction, Reply};
 use kgents_types::{Call, Failure};
 use tokio::time::Instant;
@@ -24,8 +25,20 @@ impl Exchange {
         call: &Call,
         failure: Failure,
     ) -> Reply {
+        self.refuse_forwarded(principal, None, call, failure.into())
+            .await
+    }
+
+    /// Like [`Self::refuse_at_rate`], for a call that another process has recorded as `caller_event`.
+    pub(super) async fn refuse_forwarded(
+        &self,
+        principal: Option<Principal>,
+        caller_event: Option<String>,
+        call: &Call,
+        refusal: Refusal,
+    ) -> Reply {
         let Some(left_out) = self.0.unauthenticated_limit.record(Instant::now()) else {
-            return self.refuse(failure);
+            return self.refuse(refusal.failure);
         };
         let input_hash = self.audit.input_hash(input(&call.operation));
         let mut audit_context = AuditContext::open(
@@ -36,6 +49,8 @@ impl Exchange {
             self.clock.now_ms(),
             self.random.as_ref(),
         );
+        audit_context.caller.event = caller_event;
+        let failure = audit_context.refuse(refusal);
         let api_key = failure
             .metadata
             .iter()

@@ -377,6 +377,9 @@ fn outcome_of(audit_context: &AuditContext, failure: &Failure) -> DecisionOutcom
         | FailureKind::RateLimited => DecisionOutcome::Denied,
         // A denial, although the caller is told that the agent does not exist.
         FailureKind::UnknownAgent if audit_context.decision.is_hidden => DecisionOutcome::Denied,
+        FailureKind::InvalidParams if Refusal::is_of_conversation(failure) => {
+            DecisionOutcome::Denied
+        }
         _ => DecisionOutcome::Failed,
     }
 }

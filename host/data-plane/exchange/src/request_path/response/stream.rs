@@ -244,7 +244,7 @@ impl Relay {
             match received {
                 // The sidecar or cluster at the other end detected the revocation first.
                 Ok(Some(Err(failure))) if failure.kind == FailureKind::Denied => {
-                    Err(Refusal::by_other_end(failure))
+                    Err(Refusal::by_named_rule(failure))
                 }
                 received => Ok(received),
             }

@@ -5,9 +5,11 @@
 
 use kgents_compliance::tree::{CallOutcome, Facts, Node, Part, Source, Tree};
 use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Routing, RuleMatch};
+use kgents_exchange::Refusal;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::{Reason, RoutingMethod};
+use kgents_types::caller::display_name;
 use kgents_types::cause::bare_url;
 use kgents_types::json::escape_invisible;
 use kgents_types::{Cause, Failure, FailureKind};
@@ -103,6 +105,7 @@ impl Asker<'_> {
             let mut call = convert(node, nearest, deciding, cluster);
             call.depth = depth.unwrap_or(0);
             call.address = self.address(&node.target);
+            call.caller = qualified_caller(deciding).unwrap_or(call.caller);
             return Ok(Some(call));
         }
         let origin = nearest.earlier.first().map(String::as_str);
@@ -125,7 +128,8 @@ impl Asker<'_> {
         call.detail.clear();
         // An event names a denied model only if it exists.
         let is_denied_model = call.denied_action == Action::Infer.name();
-        let is_open = is_open_denial(&call.reason) && !is_denied_model;
+        let is_open = is_open_denial(&call.reason) && !is_denied_model
+            || call.policy == Refusal::CONVERSATION_OWNER;
         let is_concealed = !call.was_sent && !call.reason.is_empty() && !is_open;
         if !is_own || is_concealed {
             call.routing = None;
@@ -173,6 +177,16 @@ impl Asker<'_> {
         let interface = interface.filter(|interface| interface.url.contains("://"));
         interface.map_or_else(String::new, |interface| name(&bare_url(&interface.url)))
     }
+}
+
+/// The caller's name for an operator, where the plain one would not say whom to look for.
+fn qualified_caller(part: &Part) -> Option<String> {
+    if let Some(reported) = &part.facts.as_ref()?.unverified_caller {
+        return Some(format!("{} (unverified)", name(&display_name(reported))));
+    }
+    let is_removed = part.policy.as_deref() == Some(Refusal::REMOVED_USER);
+    let home = part.clusters.first().filter(|_| is_removed)?;
+    Some(name(&format!("{}@{home}", display_name(&part.caller))))
 }
 
 /// The record nearest to the caller, and the farthest one with the same outcome, where that

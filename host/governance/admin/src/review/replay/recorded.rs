@@ -28,13 +28,19 @@ const NOTICES: [Method; 7] = [
     Method::PolicyChange,
 ];
 /// The mesh's own rules that an event names in place of a policy.
-const RULES: [&str; 6] = [
+const RULES: [&str; 12] = [
     "invalid-chain",
     "request-stopped",
     "loop-limit",
     "request-cap",
     "stale-chain",
     "not-connected",
+    "task-cancelled",
+    "removed-user",
+    "conversation-owner",
+    "no-receipt",
+    "no-sidecar",
+    "forged-receipt",
 ];
 
 /// A request, as far as its event shows it.
