@@ -286,6 +286,52 @@ fn a_user_of_another_cluster_is_shut_out_with_her_streams_and_chains() {
 
 #[test]
 #[ignore = "slow"]
+fn both_clusters_explain_that_a_visitor_was_removed() {
+    let [us, eu] = clusters(ADMINISTRATORS);
+    let agent = Agent::start();
+    us.add(&agent);
+    until_health(&eu, "parrot--us", "healthy");
+    us.json(&["access", "remove-user", "spiffe://eu.example/users/gus"]);
+    let refused = eu.client_of("gus").say("/agents/parrot--us", "hi");
+    assert_eq!(outcome(&refused), "DENIED");
+    assert_has(refused.text(), "readmit-user");
+    let tail = us.cli(&["audit", "tail"]).ended(0).stdout;
+    assert_has(&tail, "INVOKE gus@eu → parrot  DENIED · by removed-user");
+    let event = refused.header("kgents-event").unwrap();
+    for mesh in [&us, &eu] {
+        let why = mesh.json(&["why", event]);
+        assert_eq!(why["cause"]["name"], "removed-user", "{why}");
+        for words in [
+            "gus@eu called parrot",
+            "had removed its caller",
+            "readmit-user",
+        ] {
+            assert_has(why["text"].as_str().unwrap(), words);
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_mistyped_trust_domain_is_refused_and_a_former_members_is_not() {
+    let [us, _eu] = clusters("");
+    let mistyped = us.cli(&["access", "remove-user", "spiffe://eu.exmaple/users/gus"]);
+    assert_has(
+        &mistyped.stderr,
+        "the trust domains are: eu.example, us.example",
+    );
+    assert_eq!(
+        us.json(&["access", "show"])["removed_users"][0],
+        Value::Null
+    );
+    us.cli(&["federation", "evict", "eu"]).ended(0);
+    for command in ["remove-user", "readmit-user"] {
+        us.json(&["access", command, "spiffe://eu.example/users/gus"]);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_restore_from_an_export_keeps_another_clusters_removal_and_spares_a_namesake() {
     let _folder = keep_state_in_folder();
     let [us, mut eu] = clusters(ADMINISTRATORS);

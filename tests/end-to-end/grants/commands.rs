@@ -265,3 +265,24 @@ fn only_an_administrator_grants_and_concurrent_grants_all_count() {
     assert_has(refused.text(), "--dry-run");
     assert!(!can_call(&clients[0], "lookup"));
 }
+
+#[test]
+fn a_grant_advises_an_api_key_only_for_an_agent_without_a_sidecar() {
+    let mesh = Mesh::with(crate::sidecars::setup(""));
+    let agent = kgents_tests::Agent::start();
+    mesh.add(&agent);
+    let _planner = kgents_tests::Sidecar::join(&mesh, "planner", None);
+    for (caller, needs_key) in [("planner", false), ("robot", true)] {
+        let grant = [
+            "access",
+            "grant",
+            "--calling-agent",
+            caller,
+            "--agent",
+            "parrot",
+            "--dry-run",
+        ];
+        let notes = mesh.cli(&grant).ended(0).stderr;
+        assert_eq!(notes.contains("keys create"), needs_key, "{notes}");
+    }
+}

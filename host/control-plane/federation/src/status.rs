@@ -63,6 +63,13 @@ impl Federation {
         members.map(|member| member.trust_domain.clone()).collect()
     }
 
+    /// Whether a cluster has left or was evicted. Its entry keeps only its name.
+    pub fn has_former_members(&self) -> bool {
+        let node = self.node.lock();
+        node.peers()
+            .any(|(_, cluster)| cluster.entry.member().is_none())
+    }
+
     /// The current status.
     pub fn status(&self) -> Status {
         let settings = &self.settings;

@@ -39,6 +39,9 @@ pub trait Peers: Send + Sync {
     /// Lists the trust domains of those members.
     fn trust_domains(&self) -> Vec<String>;
 
+    /// Whether a cluster has left or was evicted.
+    fn has_former_members(&self) -> bool;
+
     /// Sends an operation to a member's nucleus.
     fn call<'a>(
         &'a self,
@@ -261,6 +264,13 @@ impl AdminContext {
     pub(crate) fn peer_trust_domains(&self) -> Vec<String> {
         let federation = self.federation.iter();
         federation.flat_map(|peers| peers.trust_domains()).collect()
+    }
+
+    /// Whether the federation has had members whose trust domains are no longer known.
+    pub(crate) fn has_former_members(&self) -> bool {
+        self.federation
+            .iter()
+            .any(|peers| peers.has_former_members())
     }
 
     /// Asks these clusters at once for a change, on behalf of the caller. Returns each one's name

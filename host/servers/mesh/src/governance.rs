@@ -84,6 +84,10 @@ impl Peers for FederationPeers {
         self.0.trust_domains()
     }
 
+    fn has_former_members(&self) -> bool {
+        self.0.has_former_members()
+    }
+
     fn call<'a>(
         &'a self,
         cluster: &'a str,

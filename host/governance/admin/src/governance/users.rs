@@ -66,6 +66,7 @@ impl UserService {
                 .hint("ask another administrator, or set `anonymous: deny` in mesh.yaml"));
         }
         let mut found = self.inventory(&user);
+        self.require_known_domain(&user, &found)?;
         if request.dry_run {
             let description = self.describe(&user, &found.description());
             interaction.set_operation(format!("dry run: remove {description}"));

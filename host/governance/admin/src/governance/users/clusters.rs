@@ -222,6 +222,32 @@ impl UserService {
         answers
     }
 
+    /// Refuses a trust domain that is probably mistyped. One that may be a former member's passes,
+    /// with the warning of [`Self::reach_note`].
+    pub(super) fn require_known_domain(
+        &self,
+        user: &UserPolicies,
+        found: &RemovedUser,
+    ) -> Result<(), Failure> {
+        let mut known = self.context.peer_trust_domains();
+        known.push(self.context.trust_domain().to_owned());
+        known.sort();
+        let mut domains = user.ids.iter().map(|id| id.parts().trust_domain());
+        let Some(domain) = domains.find(|domain| !known.iter().any(|other| other == domain)) else {
+            return Ok(());
+        };
+        let is_stored = self.removed_ms(user).is_some()
+            || !user.others.is_empty()
+            || found.items().iter().any(|(_, names)| !names.is_empty());
+        if is_stored || self.context.has_former_members() {
+            return Ok(());
+        }
+        tracing::debug!("refusing to remove a user of an unknown trust domain");
+        let message = format!("no member of the federation has the trust domain `{domain}`");
+        Err(Failure::new(FailureKind::Refused, message)
+            .hint(format!("the trust domains are: {}", known.join(", "))))
+    }
+
     /// Says where a user who was not named by her address keeps her access.
     pub(super) fn reach_note(&self, user: &UserPolicies) -> Option<String> {
         let id = user.ids.first().filter(|_| user.address.is_none())?;

@@ -62,11 +62,10 @@ impl ReviewService {
             }
         }
         notes.extend(request.check(&viewer, &grant).await?);
-        notes.extend(
-            viewer
-                .removal_note(&grant.caller)
-                .or_else(|| viewer.doubt(&grant.caller)),
-        );
+        let doubting = viewer.clone();
+        let caller = grant.caller.clone();
+        let doubt = kgents_ports::blocking(move || Ok(doubting.doubt(&caller))).await?;
+        notes.extend(viewer.removal_note(&grant.caller).or(doubt));
         let mut changed = false;
         let is_needless = request.reflex.is_some() && grant.permits.is_empty();
         if !request.dry_run && !is_needless {

@@ -201,7 +201,7 @@ impl Viewer {
         }
     }
 
-    /// Says who would match a caller, unless the mesh knows that somebody does.
+    /// Says who would match a caller, unless the mesh knows that somebody does. Blocks.
     pub fn doubt(&self, caller: &Caller) -> Option<String> {
         let name = caller.entity().1;
         let kubernetes = self.handles.kubernetes.is_some();
@@ -210,6 +210,10 @@ impl Viewer {
             return None;
         }
         let is_agent = matches!(caller, Caller::CallingAgent(_));
+        let has_sidecar = || matches!(self.handles.sidecars.exists(name), Ok(true));
+        if is_agent && self.is_administrator && has_sidecar() {
+            return None;
+        }
         let oauth = self.handles.oauth.as_ref();
         if let Some(oauth) = oauth.filter(|oauth| !is_agent && name.starts_with(&oauth.prefix)) {
             let claim = match caller {
