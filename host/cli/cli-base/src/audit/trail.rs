@@ -225,6 +225,14 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
     for (field, value) in spec.action.details() {
         summary = format!("{summary}, {field} {value}");
     }
+    let chain = event.metadata.chain.as_ref();
+    let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+    if let Some(origin) = origin.filter(|_| !event.metadata.caller_unverified) {
+        summary = format!("{summary} for {}", display_name(&origin.name));
+        if origin.cluster != spec.agent.cluster || spec.processing.to_cluster.is_some() {
+            summary = format!("{summary}@{}", origin.cluster);
+        }
+    }
     let mut facts = Vec::new();
     facts.extend(spec.decision.reason.as_ref().map(ToString::to_string));
     if event.metadata.caller_unverified {
@@ -383,6 +391,23 @@ mod tests {
             text.contains("ada@example.com → users/bob@example.com"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_delegated_call_names_its_original_caller() {
+        for (cluster, expected) in [
+            ("local", "→ b-gent for eve@example.com  "),
+            ("eu", "→ b-gent for eve@example.com@eu  "),
+        ] {
+            let mut entries = latest(1, vec![outcome("evt-1", "ALLOWED")]).take();
+            if let Entry::Ended(event) = &mut entries[0] {
+                let origin = json!({ "name": "eve_40example.com", "svid": "", "cluster": cluster });
+                let chain = json!({ "request": "evt-0", "onBehalfOf": origin, "via": ["ada"] });
+                event.metadata.chain = serde_json::from_value(chain).unwrap();
+            }
+            let text = line(&entries[0], None, &Style::plain());
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]
