@@ -95,7 +95,7 @@ pub struct SidecarView {
     pub version: String,
     /// Where it takes calls, if it does.
     pub address: Option<String>,
-    /// Milliseconds since its last request.
+    /// Milliseconds since its last request. For an active sidecar, at most since the nucleus started.
     pub seen_ms_ago: u64,
     /// Changes that it has not confirmed.
     pub lag: u64,
@@ -145,6 +145,15 @@ impl Member {
         now.saturating_duration_since(self.seen)
     }
 
+    /// `seen_ms` is saved rarely, so after a restart it is too early for a sidecar that is active.
+    fn seen_ms_ago(&self, now_ms: u64) -> u64 {
+        let recorded_ms = now_ms.saturating_sub(self.seen_ms);
+        if !self.is_active() {
+            return recorded_ms;
+        }
+        recorded_ms.min(u64::try_from(self.silence().as_millis()).unwrap_or(u64::MAX))
+    }
+
     pub fn view(
         &self,
         id: &str,
@@ -166,7 +175,7 @@ impl Member {
             state: state.to_owned(),
             version: self.version.clone(),
             address: self.address.clone(),
-            seen_ms_ago: now_ms.saturating_sub(self.seen_ms),
+            seen_ms_ago: self.seen_ms_ago(now_ms),
             lag: published.saturating_sub(self.confirmed),
             unshipped: self.records.saturating_sub(account.shipped),
             leased_tokens: account.grant.held(),
@@ -426,6 +435,18 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn after_a_restart_an_active_sidecar_does_not_show_the_time_of_the_last_save() {
+        let seen_ms_ago = |state: &str| {
+            let stored = serde_json::json!({ "svid": "", "state": state, "version": "1", "seen_ms": 0, "records": 0 });
+            serde_json::from_value::<Member>(stored)
+                .unwrap()
+                .seen_ms_ago(360_000)
+        };
+        assert!(seen_ms_ago("running") < 60_000);
+        assert_eq!(seen_ms_ago("stopped"), 360_000);
+    }
 
     #[test]
     fn a_namespace_has_a_limited_number_of_identities_and_counts_only_its_own_sidecars() {
