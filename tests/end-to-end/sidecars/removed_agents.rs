@@ -140,3 +140,12 @@ fn registering_and_removing_a_name_does_not_revoke_anothers_sidecar() {
     let removed = eve.request("DELETE", PARROT).send().json();
     assert_eq!(removed["revoked"], json!(["identity:parrot"]));
 }
+
+#[test]
+fn a_removal_does_not_charge_the_unused_lease_of_the_agents_sidecar() {
+    let pair = Pair::start("");
+    pair.mesh.json(&["agents", "remove", "parrot"]);
+    let gap = pair.event_with("/spec/decision/reason", "SIDECAR_REVOKED");
+    let used = &pair.mesh.json(&["budget", "show", "mesh"])["used"];
+    assert_eq!(used, 0, "{gap}");
+}

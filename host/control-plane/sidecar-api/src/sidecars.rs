@@ -19,6 +19,7 @@ use kgents_listener::tls::Tls;
 use kgents_peer::items;
 use kgents_peer::receipt::ReceiptKey;
 use kgents_ports::principal::Principal;
+use kgents_records::store::SidecarAccount;
 use kgents_replication::signing::{PublicKey, Scope, Signer};
 use kgents_storage_api::Documents;
 use kgents_svid::Error;
@@ -296,18 +297,34 @@ impl Sidecars {
             } else {
                 (State::Lost, Reason::SidecarLost)
             };
-            let written_off = self.services.journal.forfeit_lease(&id, |account| {
+            let gap = |account: &SidecarAccount, held: u64| {
                 let shipped = account.shipped;
-                let held = account.grant.held();
                 let seen = timestamp(member.seen_ms);
                 let known = member.records.saturating_sub(shipped);
                 let gap = format!(
                     "records after the first {shipped} are missing, {known} or more; last heard {seen}; \
                      {held} leased tokens count as spent"
                 );
-                tracing::warn!(sidecar = id, gap, reason = reason.as_str(), "a sidecar is lost");
-                self.event(ActionType::Gap, &member.svid, &id, &gap, Some(reason.clone()))
-            });
+                tracing::warn!(
+                    sidecar = id,
+                    gap,
+                    reason = reason.as_str(),
+                    "a sidecar is lost"
+                );
+                self.event(
+                    ActionType::Gap,
+                    &member.svid,
+                    &id,
+                    &gap,
+                    Some(reason.clone()),
+                )
+            };
+            let journal = &self.services.journal;
+            let written_off = if state == State::Revoked {
+                journal.revoke_lease(&id, gap)
+            } else {
+                journal.forfeit_lease(&id, |account| gap(account, account.grant.held()))
+            };
             if written_off.is_ok() {
                 members.set_state(&id, state);
                 self.wake.notify_one();

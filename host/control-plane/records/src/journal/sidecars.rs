@@ -126,6 +126,25 @@ impl Journal {
         self.append_lease(state, id, event, (entry.into_iter().collect(), None))
     }
 
+    /// Ends the lease of a sidecar whose identity is revoked. `event` receives the account after
+    /// the change, and the tokens that count as spent.
+    ///
+    /// # Errors
+    /// `Unavailable` when the log cannot take the record.
+    pub fn revoke_lease(
+        &self,
+        id: &str,
+        event: impl FnOnce(&SidecarAccount, u64) -> AgentAuditEvent,
+    ) -> Result<LogPosition, Failure> {
+        let now_ms = self.clock.now_ms();
+        let state = &mut *self.state.lock();
+        let account = state.sidecars.entry(id.to_owned()).or_default();
+        let before = account.grant.forfeited();
+        let entry = account.grant.revoke(&mut state.ledger, now_ms);
+        let event = event(account, account.grant.forfeited().saturating_sub(before));
+        self.append_lease(state, id, event, (entry.into_iter().collect(), None))
+    }
+
     /// Durably appends a sidecar's records, which start at index `from` of its log, and skips
     /// duplicates. Returns how many of its records the trail has; less than `from` means that
     /// there is a gap. It stops early at the end of the sender's share of the disk. Not cancel safe.

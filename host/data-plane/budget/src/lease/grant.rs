@@ -9,6 +9,9 @@ use tracing::debug;
 use super::{Answer, Cover, Report};
 use crate::{Entry, Ledger};
 
+/// Three times the interval of a sidecar's reports.
+const RECENT_REPORT_MS: u64 = 15_000;
+
 /// The ledger's record of one lease. The holder's tokens count as `reserved` in the account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
@@ -223,6 +226,17 @@ impl Grant {
             ancestors: ledger.ancestors(&self.account).collect(),
         });
         Some(entry)
+    }
+
+    /// Takes the lease from a holder whose identity is revoked, and which therefore cannot return it.
+    /// If the holder has just reported, the rest is free again: the records of its callees prove
+    /// what it has spent since. Otherwise this is [`Self::forfeit`].
+    pub fn revoke(&mut self, ledger: &mut Ledger, now_ms: u64) -> Option<Entry> {
+        if self.held() > 0 && now_ms.abs_diff(self.reported_ms) <= RECENT_REPORT_MS {
+            self.end(ledger, self.used, now_ms)
+        } else {
+            self.forfeit(ledger, now_ms)
+        }
     }
 
     /// Reverses [`Self::forfeit`], if the lease was forfeited.
