@@ -5,7 +5,7 @@ mod replicas {
 
     use kgents_tests::{Agent, Mesh, Sidecar, until};
 
-    use crate::sidecars::{Pair, is_answered, reflex, setup};
+    use crate::sidecars::{Pair, event_of, is_answered, reflex, setup};
 
     /// A second pass would add another `!` to the request, or another `#` to the response.
     const RULES: [(&str, &str); 3] = [
@@ -57,6 +57,25 @@ mod replicas {
         assert_eq!(pair.mesh.json(&["budget", "show", "mesh"])["used"], 500);
     }
 
+    /// An old caller that cannot load a reflex relays its calls, so this mesh has none.
+    fn check_direct(caller: &Path) {
+        let mut pair = Pair::start("reflexes: { shipped: [] }");
+        restart_as(&mut pair.planner, Some(caller));
+        pair.until_answered();
+        // These exceed the first lease.
+        for _ in 0..5 {
+            event_of(&pair.say("use 20000"));
+        }
+        pair.mesh.kill();
+        event_of(&pair.say("use 500"));
+        pair.mesh.up();
+        pair.event_with("/metadata/name", &event_of(&pair.say("hello")));
+        pair.planner.stop();
+        pair.parrot.stop();
+        let used = &pair.mesh.json(&["budget", "show", "mesh"])["used"];
+        assert_eq!(used, 100_500);
+    }
+
     fn last_request(agent: &Agent) -> String {
         let mut seen = agent.seen().into_iter();
         seen.rfind(|one| one.line.starts_with("POST"))
@@ -72,5 +91,6 @@ mod replicas {
         };
         check(Some(&previous), None);
         check(None, Some(&previous));
+        check_direct(&previous);
     }
 }

@@ -162,12 +162,14 @@ impl Sidecars {
         }
         let journal = &self.services.journal;
         let credit = journal.credits(std::slice::from_ref(&caller)).pop();
+        let credit = credit.unwrap_or_default();
         let needed = directory
             .agent(agent)
             .map_or(1, |agent| agent.reserve_tokens());
         let now_ms = self.services.clock.now_ms();
         Ok(CallerCredit::Open {
-            tokens: credit.unwrap_or_default().spendable,
+            tokens: credit.spendable,
+            leased: credit.leased,
             retry_after_seconds: journal.ledger(|ledger| {
                 ledger.retry_after_seconds(&ledger.payer(&caller), needed, now_ms)
             }),

@@ -49,6 +49,8 @@ pub enum CallerCredit {
     Open {
         /// The amount.
         tokens: u64,
+        /// The part of them that its sidecars have leased.
+        leased: u64,
         /// When a call that the amount does not cover should be tried again.
         retry_after_seconds: u64,
     },

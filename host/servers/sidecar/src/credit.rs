@@ -91,10 +91,9 @@ impl Credit {
         }
         let tables = self.replica.credit.read();
         let call = (&intent.event, caller);
-        let reserved = self
-            .book
-            .lock()
-            .reserve(call, tokens, &tables, Instant::now());
+        let is_cut_off = !self.link.is_up();
+        let now = (Instant::now(), is_cut_off);
+        let reserved = self.book.lock().reserve(call, tokens, &tables, now);
         reserved.map_err(|shortfall| {
             debug!(
                 tokens,
@@ -103,7 +102,7 @@ impl Credit {
             );
             let mut failure = refusal(caller, tokens, shortfall);
             // Another replica of the agent may still reach the nucleus.
-            failure.is_undelivered = !self.link.is_up();
+            failure.is_undelivered = is_cut_off;
             failure
         })
     }

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 /// How long an exact amount replaces the published one.
 const EXACT_FOR: Duration = Duration::from_secs(1);
+/// How long the lease in an exact answer is kept for an outage. It exceeds the usual `max_age`.
+const EXACT_KEPT_FOR: Duration = Duration::from_secs(3600);
 
 /// The clocks may differ by a minute, and the caller's sidecar may wait 30 s for a lease.
 pub const RECEIPT_AGE_MAX: Duration = Duration::from_secs(3 * 60);
@@ -80,23 +82,28 @@ impl Caller {
 }
 
 impl CreditBook {
-    /// Reserves `tokens` of a caller's credit for the call with this event.
+    /// Reserves `tokens` of a caller's credit for the call with this event. `is_cut_off` says that
+    /// the nucleus cannot be reached.
     pub fn reserve(
         &mut self,
         (event, svid): (&SmolStr, &SmolStr),
         tokens: u64,
         tables: &Tables,
-        now: Instant,
+        (now, is_cut_off): (Instant, bool),
     ) -> Result<(), Shortfall> {
         let caller = self.caller(svid);
         let published = caller.published(tables);
-        let exact = caller.exact.filter(|exact| {
-            exact.published == published && now.saturating_duration_since(exact.at) < EXACT_FOR
-        });
+        let newer = caller.exact.filter(|exact| exact.published == published);
+        let exact = newer.filter(|exact| now.saturating_duration_since(exact.at) < EXACT_FOR);
+        // The nucleus may have stopped before it could publish a lease that it had named.
+        let lease = match newer.map(|exact| exact.credit) {
+            Some(CallerCredit::Open { leased, .. }) if is_cut_off => published.max(leased),
+            _ => published,
+        };
         let limit = match exact.map(|exact| exact.credit) {
             Some(CallerCredit::Open { tokens, .. }) => Some(tokens),
             Some(CallerCredit::Forged | CallerCredit::NoSidecar) => None,
-            None => (published > 0).then_some(published),
+            None => (lease > 0).then_some(lease),
         };
         let available = limit.unwrap_or(0).saturating_sub(caller.outstanding);
         if limit.is_none() || available < tokens {
@@ -157,7 +164,7 @@ impl CreditBook {
             while let Some((_, tokens)) = caller.doubtful.pop_front_if(is_old) {
                 caller.outstanding = caller.outstanding.saturating_sub(tokens);
             }
-            let is_recent = |exact: Exact| now.saturating_duration_since(exact.at) < EXACT_FOR;
+            let is_recent = |exact: Exact| now.saturating_duration_since(exact.at) < EXACT_KEPT_FOR;
             caller.outstanding > 0 || caller.exact.is_some_and(is_recent)
         });
     }
@@ -191,7 +198,7 @@ mod tests {
         let now = Instant::now();
         let tables = tables(&[256]);
         let reserve = |book: &mut CreditBook, event: &str| {
-            book.reserve((&event.into(), &CALLER), 100, &tables, now)
+            book.reserve((&event.into(), &CALLER), 100, &tables, (now, false))
         };
         let short = |available| Err(Shortfall::Published { available });
         reserve(&mut book, "a").unwrap();
@@ -215,27 +222,32 @@ mod tests {
     fn a_caller_without_credit_is_refused_even_a_free_call() {
         for tables in [tables(&[]), tables(&[256, 0])] {
             let call = (&"a".into(), &CALLER);
-            let reserved = CreditBook::default().reserve(call, 0, &tables, Instant::now());
+            let reserved = CreditBook::default().reserve(call, 0, &tables, (Instant::now(), false));
             assert_eq!(reserved, Err(Shortfall::Published { available: 0 }));
         }
     }
 
     #[test]
-    fn an_exact_amount_applies_for_a_second_or_until_another_is_published() {
+    fn an_exact_amount_applies_for_a_second_and_its_lease_in_an_outage_until_another_is_published()
+    {
         let now = Instant::now();
         let credit = CallerCredit::Open {
             tokens: 1000,
+            leased: 500,
             retry_after_seconds: 1,
         };
-        for (published, after, is_allowed) in [
-            (8, Duration::ZERO, true),
-            (8, EXACT_FOR, false),
-            (0, Duration::ZERO, false),
+        for (published, after, is_cut_off, is_allowed) in [
+            (8, Duration::ZERO, false, true),
+            (8, EXACT_FOR, false, false),
+            (8, EXACT_FOR, true, true),
+            (0, Duration::ZERO, false, false),
+            (0, EXACT_FOR, true, false),
         ] {
             let mut book = CreditBook::default();
             book.set_exact(&CALLER, (credit, 0), &tables(&[8]), now);
             let call = (&"a".into(), &CALLER);
-            let reserved = book.reserve(call, 100, &tables(&[published]), now + after);
+            let reserved =
+                book.reserve(call, 100, &tables(&[published]), (now + after, is_cut_off));
             assert_eq!(reserved.is_ok(), is_allowed);
         }
     }
