@@ -251,46 +251,52 @@ fn a_caller_of_another_cluster_owns_her_conversation_at_every_agent() {
     assert!(enters(&local, "hotels", "from-eu"));
 }
 
-#[test]
-#[ignore = "slow"]
-fn conversations_of_the_previous_release_keep_their_owners_through_an_upgrade_and_a_rollback() {
-    let Some(previous) = kgents_tests::previous_release() else {
-        return;
-    };
-    let mut mesh = Mesh::folders(setup("", ""));
-    mesh.set_binary(Some(&previous));
-    mesh.up();
-    let _agents = ["flights", "hotels", "taxis"].map(|name| Relay::join(&mesh, name));
-    let check = |mesh: &Mesh| {
-        let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
-        assert!(enters(&ada, "flights", "trip") && enters(&bob, "hotels", "trip"));
-        assert!(!enters(&ada, "hotels", "trip") && !enters(&bob, "flights", "trip"));
-    };
-    check(&mesh);
-    mesh.stop();
-    mesh.set_binary(None);
-    mesh.up();
-    check(&mesh);
-    assert!(!enters(&mesh.client_of("eve"), "taxis", "trip"));
+/// The suite `replicas` builds the previous release.
+mod replicas {
+    use super::*;
 
-    // Sidecars of the previous release call, and are called, as before.
-    let mut pods = pods(&mesh, ["old", "new"]);
-    let (relay, sidecar) = &mut pods[0];
-    sidecar.stop();
-    sidecar.release = Some(previous.clone());
-    sidecar.up();
-    relay.connect(sidecar.url(), None);
-    let [old, new] = pods.each_ref().map(|(relay, _)| relay.client(""));
-    until("the restarted sidecar", || {
-        (say(&new, "old", "on") == "on" && say(&mesh.client(), "old", "on") == "on").then_some(())
-    });
-    assert!(enters(&mesh.client_of("eve"), "old", "of-eve"));
-    assert!(enters(&new, "old", "of-new") && enters(&old, "new", "of-old"));
-    assert!(enters(&old, "taxis", "of-old") && !enters(&old, "new", "of-eve"));
-    drop(pods);
+    #[test]
+    #[ignore = "slow"]
+    fn conversations_of_the_previous_release_keep_their_owners_through_an_upgrade_and_a_rollback() {
+        let Some(previous) = kgents_tests::previous_release() else {
+            return;
+        };
+        let mut mesh = Mesh::folders(setup("", ""));
+        mesh.set_binary(Some(&previous));
+        mesh.up();
+        let _agents = ["flights", "hotels", "taxis"].map(|name| Relay::join(&mesh, name));
+        let check = |mesh: &Mesh| {
+            let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
+            assert!(enters(&ada, "flights", "trip") && enters(&bob, "hotels", "trip"));
+            assert!(!enters(&ada, "hotels", "trip") && !enters(&bob, "flights", "trip"));
+        };
+        check(&mesh);
+        mesh.stop();
+        mesh.set_binary(None);
+        mesh.up();
+        check(&mesh);
+        assert!(!enters(&mesh.client_of("eve"), "taxis", "trip"));
 
-    mesh.stop();
-    mesh.set_binary(Some(&previous));
-    mesh.up();
-    check(&mesh);
+        // Sidecars of the previous release call, and are called, as before.
+        let mut pods = pods(&mesh, ["old", "new"]);
+        let (relay, sidecar) = &mut pods[0];
+        sidecar.stop();
+        sidecar.release = Some(previous.clone());
+        sidecar.up();
+        relay.connect(sidecar.url(), None);
+        let [old, new] = pods.each_ref().map(|(relay, _)| relay.client(""));
+        until("the restarted sidecar", || {
+            (say(&new, "old", "on") == "on" && say(&mesh.client(), "old", "on") == "on")
+                .then_some(())
+        });
+        assert!(enters(&mesh.client_of("eve"), "old", "of-eve"));
+        assert!(enters(&new, "old", "of-new") && enters(&old, "new", "of-old"));
+        assert!(enters(&old, "taxis", "of-old") && !enters(&old, "new", "of-eve"));
+        drop(pods);
+
+        mesh.stop();
+        mesh.set_binary(Some(&previous));
+        mesh.up();
+        check(&mesh);
+    }
 }

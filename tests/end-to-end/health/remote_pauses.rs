@@ -121,23 +121,28 @@ fn a_pause_does_not_hide_the_outage_of_its_cluster() {
     until_paused(&us, true);
 }
 
-#[test]
-#[ignore = "slow"]
-fn beside_the_previous_release_a_paused_agent_is_still_left_out() {
-    let Some(previous) = kgents_tests::previous_release() else {
-        return;
-    };
-    let previous = Some(previous.as_path());
-    for (us, eu) in [(previous, None), (None, previous)] {
-        let agents = Flaky::pair(WEATHER);
-        let [us, eu] = clusters(&agents, us, eu);
-        eu.cli(&["agents", "pause", "weather-a"]).ended(0);
-        until("the agent to be left out", || {
-            let agent = us.json(&["agents", "show", REMOTE]);
-            (agent["health"] == "failed" || agent["paused"] == true).then_some(())
-        });
-        eu.cli(&["agents", "resume", "weather-a"]).ended(0);
-        federation::until_health(&us, REMOTE, "healthy");
+/// The suite `replicas` builds the previous release.
+mod replicas {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow"]
+    fn beside_the_previous_release_a_paused_agent_is_still_left_out() {
+        let Some(previous) = kgents_tests::previous_release() else {
+            return;
+        };
+        let previous = Some(previous.as_path());
+        for (us, eu) in [(previous, None), (None, previous)] {
+            let agents = Flaky::pair(WEATHER);
+            let [us, eu] = clusters(&agents, us, eu);
+            eu.cli(&["agents", "pause", "weather-a"]).ended(0);
+            until("the agent to be left out", || {
+                let agent = us.json(&["agents", "show", REMOTE]);
+                (agent["health"] == "failed" || agent["paused"] == true).then_some(())
+            });
+            eu.cli(&["agents", "resume", "weather-a"]).ended(0);
+            federation::until_health(&us, REMOTE, "healthy");
+        }
     }
 }
 

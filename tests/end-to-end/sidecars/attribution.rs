@@ -354,7 +354,10 @@ mod replicas {
         let Some(previous) = kgents_tests::previous_release() else {
             return;
         };
-        let mesh = Mesh::with(setup(""));
+        // The old sidecar may be unable to load a reflex, and would then relay its calls.
+        let mut setup = setup("");
+        setup.yaml += "reflexes: { shipped: [] }\n";
+        let mesh = Mesh::with(setup);
         let [(planner, mut old), _helper, _payments] =
             pods(&mesh, ["planner", "helper", "payments"]);
         old.stop();
@@ -362,17 +365,19 @@ mod replicas {
         old.up();
         planner.connect(old.url(), None);
         let bob = mesh.client_of("bob");
+        let mut calls_of_bob = 0;
         until("the sidecar", || {
+            calls_of_bob += 1;
             (say(&bob, "planner", "x") == "x").then_some(())
         });
         assert_eq!(
             say(&ada(&mesh), "planner", "call helper call payments x"),
             "x"
         );
-        let calls = |user| mesh.json(&["stats", "--user", user])["total"]["calls"].take();
-        until("the calls", || {
-            (calls("ada") == 2 && calls("helper") == 1).then_some(())
-        });
+        assert_eq!(
+            calls_by(&mesh, "user", calls_of_bob + 3),
+            json!({ "ada": 2, "bob": calls_of_bob, "helper": 1 })
+        );
         assert!(!json!(mesh.trail()).to_string().contains("RECORD_REJECTED"));
     }
 }
