@@ -2,97 +2,24 @@
 //! usage charged that callees prove and the caller does not report.
 
 use crate::accounting::Admission;
-use crate::served::{Finding, Receipts, ServedCall};
+use crate::credit_tables::{Tables, rounded};
+use crate::receipts::{Finding, ServedCall};
 use crate::sidecars::Sidecars;
 use bytes::Bytes;
-use kgents_peer::credit::{
-    CALLERS_MAX, CallerCredit, CreditAnswer, CreditRequest, CreditTable, caller_key,
-};
+use kgents_peer::credit::{CALLERS_MAX, CallerCredit, CreditAnswer, CreditRequest};
 use kgents_peer::identity;
 use kgents_peer::server::json;
-use kgents_ports::Action;
-use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
+use kgents_ports::{Action, blocking};
 use kgents_types::Failure;
 use kgents_types::audit::ActionType;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
 
 /// How long a callee refuses a caller that has sent it a forged receipt.
 const FORGED_FOR: Duration = Duration::from_secs(3600);
-/// The table of the callers that belong to no tenant.
-const MESH_TABLE: &str = "mesh";
-
-/// The [`CreditTable`]s in JSON, by name.
-pub(crate) type Tables = BTreeMap<String, Bytes>;
-
-/// The names of the tables that the sidecars of `callee` need.
-pub(crate) fn tables_for(callee: &Principal) -> impl Iterator<Item = String> {
-    let tenant = callee.namespace().map(tenant_table);
-    let own = [MESH_TABLE.to_owned(), forgers_table(callee.svid())];
-    own.into_iter().chain(tenant)
-}
-
-fn tenant_table(namespace: &str) -> String {
-    format!("namespace/{namespace}")
-}
-
-fn forgers_table(callee: &str) -> String {
-    format!("forged/{}", caller_key(callee))
-}
-
-/// The amount to publish for a caller that has `leased` tokens. Every change wakes all callees, so it
-/// is a power of two, and stays until it is too small or four times too large.
-fn rounded(published: u64, leased: u64) -> u64 {
-    if leased == 0 {
-        0
-    } else if leased <= published && leased > published / 4 {
-        published
-    } else {
-        leased.checked_next_power_of_two().unwrap_or(u64::MAX)
-    }
-}
-
-pub(crate) struct Credits {
-    receipts: Receipts,
-    /// The time of the last forged receipt, by the SPIFFE IDs of callee and caller.
-    forged: HashMap<(String, String), Instant>,
-    /// The identities with an active sidecar, and their published amounts.
-    callers: BTreeMap<String, (Principal, u64)>,
-    tables: Arc<Tables>,
-    is_changed: bool,
-}
-
-impl Credits {
-    pub fn new(now_ms: u64) -> Self {
-        Self {
-            receipts: Receipts::new(now_ms),
-            forged: HashMap::new(),
-            callers: BTreeMap::new(),
-            tables: Arc::default(),
-            is_changed: false,
-        }
-    }
-
-    fn build_tables(&self, mesh_namespace: Option<&str>) -> Tables {
-        let mut tables = BTreeMap::<String, CreditTable>::new();
-        for (caller, tokens) in self.callers.values().filter(|(_, tokens)| *tokens > 0) {
-            let tenant = caller.namespace();
-            let tenant = tenant.filter(|_| caller.leaves_its_tenant(None, mesh_namespace));
-            let name = tenant.map_or_else(|| MESH_TABLE.to_owned(), tenant_table);
-            let table = tables.entry(name).or_default();
-            table.insert(caller_key(caller.svid()), *tokens);
-        }
-        for (callee, caller) in self.forged.keys() {
-            let table = tables.entry(forgers_table(callee)).or_default();
-            table.insert(caller_key(caller), 0);
-        }
-        let encode = |(name, table)| (name, json(&table));
-        tables.into_iter().map(encode).collect()
-    }
-}
 
 impl Sidecars {
     /// The tables to publish. They are the same `Arc` until one changes.
@@ -235,24 +162,5 @@ impl Sidecars {
 
     fn mesh_namespace(&self) -> Option<&str> {
         self.settings().published.mesh_namespace.as_deref()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_published_amount_covers_the_lease_and_changes_seldom() {
-        for (published, leased, expected) in [
-            (0, 25_000, 32_768),
-            (32_768, 9_000, 32_768),
-            (32_768, 8_000, 8_192),
-            (32_768, 32_769, 65_536),
-            (32_768, 0, 0),
-            (0, u64::MAX - 1, u64::MAX),
-        ] {
-            assert_eq!(rounded(published, leased), expected);
-        }
     }
 }

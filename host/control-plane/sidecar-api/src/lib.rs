@@ -7,7 +7,8 @@
 //! - `publish`: snapshots of replicated state. `view`, `audience`, `model`: each identity's subset.
 //! - `revocation`: ends the identity of a removed agent.
 //! - `routes`, `relayed`, `accounting`, `owners`: request handlers. `quota`: their limits.
-//! - `shipped`, `origin`, `evidence`: audit record checks. `credit`, `served`: the callers' budgets at their callees.
+//! - `shipped`, `origin`, `evidence`: audit record checks.
+//! - `credit`, `credit_tables`, `served`, `receipts`: the callers' budgets at their callees.
 //!
 //! Invariant: any pod can get an identity, so a request is trusted only for that identity's own data.
 //!
@@ -23,6 +24,7 @@ mod audience;
 mod certificates;
 mod continuity;
 mod credit;
+mod credit_tables;
 mod detour;
 mod endpoint;
 mod evidence;
@@ -38,6 +40,7 @@ mod pem_files;
 mod pod_readiness;
 mod publish;
 mod quota;
+mod receipts;
 mod relayed;
 mod revocation;
 mod routes;

@@ -5,7 +5,7 @@ mod reflexes;
 
 pub(crate) use reflexes::ReflexEntry;
 
-use crate::credit::Tables;
+use crate::credit_tables::Tables;
 use crate::model::{Model, binary};
 use crate::services::Services;
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The sidecar service: its shared state, and its publishing and maintenance loops.
 
 use crate::certificates::Certificates;
-use crate::credit::Credits;
+use crate::credit_tables::Credits;
 use crate::detour::ToSidecars;
 use crate::joins::Joins;
 use crate::keys::Keys;

@@ -150,7 +150,7 @@ impl View {
         if is_new || !Arc::ptr_eq(&before.credit, &current.credit) {
             let names = self
                 .served()
-                .map(|_| crate::credit::tables_for(&self.principal));
+                .map(|_| crate::credit_tables::tables_for(&self.principal));
             let tables = names
                 .into_iter()
                 .flatten()
