@@ -47,11 +47,19 @@ fn has_address(mesh: &Mesh, address: &str) -> bool {
     folder.is_dir() && is_stored(&folder, address)
 }
 
+/// Whether a finished write has the address. Temporary files have no extension.
+fn has_saved(mesh: &Mesh, address: &str) -> bool {
+    let files = std::fs::read_dir(mesh.data().join("identity/logins"));
+    let paths = files.into_iter().flatten().map(|file| file.unwrap().path());
+    let mut saved = paths.filter(|path| path.extension().is_some());
+    saved.any(|path| std::fs::read_to_string(path).is_ok_and(|text| text.contains(address)))
+}
+
 fn log_in(mesh: &Mesh, issuer: &Hosted, sub: &str, email: &str) -> Client {
     let client = user(mesh, issuer, sub, email);
     assert_eq!(client.get("/v1/me").status, 200);
     until("the address to be stored", || {
-        has_address(mesh, &email.to_lowercase()).then_some(())
+        has_saved(mesh, &email.to_lowercase()).then_some(())
     });
     client
 }

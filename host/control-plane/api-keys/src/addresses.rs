@@ -228,7 +228,25 @@ impl Addresses {
             self.unsaved.lock().insert(*shard);
         }
         self.save().inspect_err(|_| self.changed.notify_one())?;
+        self.remove_interrupted_writes()?;
         Ok(erased.len())
+    }
+
+    /// Deletes the temporary files that a kill has left, which can hold an erased address.
+    fn remove_interrupted_writes(&self) -> io::Result<()> {
+        let _saving = self.saving.lock();
+        let file = self.folder.file(&document(0));
+        let folder = file.as_deref().and_then(std::path::Path::parent);
+        let Some(folder) = folder.filter(|folder| folder.is_dir()) else {
+            return Ok(());
+        };
+        for entry in std::fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_name().as_encoded_bytes().starts_with(b".tmp") {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
     }
 
     /// Copies the logins in some shards, each with its shard and its user's name.
