@@ -26,6 +26,7 @@ Reflex::"slow-down" | Reflex:slow-down limit a | Reflex:other limit a
 "payments-for-finance" | Agent:a invoke payments on_behalf_of=ada on_behalf_of.groups=finance | Agent:a invoke payments on_behalf_of=eve
 "payments-for-finance" | eve invoke payments | Agent:a invoke payments
 "share" | Gateway:federation export a | eve invoke a
+us.example.com/users/admin | spiffe://us.example.com/users/admin erase Mesh:m | admin erase Mesh:m
 "visitors" | eve+clusters invoke a | eve invoke a
 "cluster.eu" | eve+cluster.eu register a | eve+cluster.us register a
 "eu-data-stays-in-eu" | eve invoke a data_class=eu-personal .region=eu-1 | eve invoke a data_class=eu-personal .region=us-1
