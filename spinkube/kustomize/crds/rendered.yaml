@@ -104,7 +104,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed
+                  or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -314,7 +315,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed
+                  or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -615,7 +617,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed
+                  or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -772,7 +775,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed
+                  or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -959,7 +963,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed
+                  or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
@@ -1921,7 +1926,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               health:
-                description: 'Of an AgentCard: unknown, healthy, degraded, failed or paused.'
+                description: 'Of an AgentCard: unknown, healthy, degraded, failed
+                  or paused.'
                 type: string
               name:
                 description: 'Of a Reflex: its name in the mesh and in policies.'
