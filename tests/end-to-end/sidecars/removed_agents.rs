@@ -69,7 +69,9 @@ fn a_removal_that_keeps_access_or_is_refused_revokes_no_sidecar() {
         .mesh
         .json(&["agents", "remove", "parrot", "--keep-access"]);
     assert_eq!(kept["revoked"], Value::Null);
-    pair.until_answered();
+    until("the sidecar to register the card again", || {
+        (pair.mesh.client().get("/v1/agents/parrot").status == 200).then_some(())
+    });
 
     let card = pair.agent.card().to_string();
     pair.mesh.write(
@@ -88,7 +90,7 @@ fn a_removal_that_keeps_access_or_is_refused_revokes_no_sidecar() {
         (pair.mesh.client().get("/v1/agents/planner").status == 404).then_some(())
     });
     assert!(revoked(&pair.mesh).is_empty());
-    assert!(is_answered(&pair.say("hello")));
+    pair.until_answered();
 
     let removed = pair.mesh.json(&["agents", "remove", "planner"]);
     assert_eq!(removed["revoked"], json!(["identity:planner"]));
