@@ -471,6 +471,31 @@ fn a_message_that_is_routed_to_an_agent_without_a_sidecar_meets_a_rule_once() {
 
 #[test]
 #[ignore = "slow"]
+fn a_call_that_a_sidecar_relays_after_its_rules_is_redacted_once() {
+    let pair = Pair::in_mesh(mesh_with([rule(
+        "redact",
+        MESSAGES,
+        "true",
+        REDACT_CAPITALS,
+    )]));
+    let echoed = pair.planner.client().say("/", "@echo TOPVALUE").text();
+    assert!(echoed.contains("@echo [REDACTED:pattern]"), "{echoed}");
+
+    let hold = r#"@id("hold") @approval("needs a person")
+        forbid (principal, action == Action::"invoke", resource == Agent::"parrot");"#;
+    pair.mesh.write("policies/hold.cedar", hold);
+    let operator = pair.mesh.client();
+    let id = until("a held call", || {
+        pair.say("see TOPVALUE");
+        let listed = operator.get("/v1/approvals?status=pending").json();
+        listed["approvals"][0]["id"].as_str().map(str::to_owned)
+    });
+    let held = operator.get(&format!("/v1/approvals/{id}")).text();
+    assert!(held.contains("see [REDACTED:pattern]"), "{held}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn callers_relay_to_an_agent_whose_sidecar_cannot_load_their_rules() {
     let pair = Pair::start("");
     let mut planner = Pod::start(&pair.mesh, "planner");

@@ -161,6 +161,7 @@ impl Exchange {
             let checking = reflexes.check_target(context, state, principal, call.get());
             call.change(Step::TargetReflexes.report(checking.await)?);
         }
+        let unedited = call.changed.is_some().then_some(original);
         context.action.agent = agent.map(|agent| agent.name.as_str().into());
 
         case.run(Step::Protocol, || {
@@ -214,7 +215,7 @@ impl Exchange {
                     interaction,
                     principal,
                     the_agent()?,
-                    call.get(),
+                    (call.get(), unedited),
                     &checked,
                 ));
                 match seeking.await {

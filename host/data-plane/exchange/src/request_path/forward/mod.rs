@@ -14,6 +14,7 @@ use agent_call::AgentCall;
 use futures_util::{StreamExt, stream};
 use kgents_directory::Agent;
 use kgents_ports::affinity::Affinity;
+use kgents_ports::delegation::Role;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Answer, CallContext, CallOrigin};
 use kgents_types::{Call, Failure, FailureKind, Operation, ResultMetadata, Target};
@@ -79,6 +80,9 @@ impl Exchange {
                 principal,
                 agent,
             );
+            // A sidecar relays the message, and the nucleus runs the reflexes itself.
+            let is_relayed = self.delegation.role == Role::Outbound;
+            let call = if is_relayed { callee.call } else { call };
             let done = self
                 .control
                 .builtin(self, interaction, principal, &agent.name, message, call)

@@ -30,12 +30,13 @@ pub(crate) enum Sought {
 
 impl Exchange {
     /// Relays a call that needs approval, or else runs the approval step and holds the call if it must wait.
+    /// `unedited` is the call as it arrived, if a reflex has changed it.
     pub(crate) async fn seek_approval(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
         agent: &Arc<Agent>,
-        call: &Call,
+        (call, unedited): (&Call, Option<&Call>),
         checked: &Checked,
     ) -> Result<Sought, Failure> {
         let named = Call {
@@ -44,6 +45,8 @@ impl Exchange {
         };
         // A routed question stays one until its tool is known to be read-only.
         let relayed = checked.unknown_tool.as_ref().map_or(&named, |_| call);
+        // The nucleus runs the reflexes itself.
+        let relayed = unedited.unwrap_or(relayed);
         if let Some(relaying) = self.control.relay(self, interaction, relayed) {
             return relaying.await.map(Sought::Relayed);
         }
