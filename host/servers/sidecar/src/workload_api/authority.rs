@@ -107,4 +107,22 @@ mod tests {
             assert_eq!(block, expected);
         }
     }
+
+    #[test]
+    fn any_block_changes_in_at_most_one_run_of_bytes() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let alphabet = b"\x00\x01\x02\x05\x0f\x3f\x40\x41\x7f\x82\xff/";
+        for _ in 0..100_000 {
+            let length = random.usize(..24);
+            let sent: Vec<u8> = (0..length)
+                .map(|_| *random.choice(alphabet).unwrap())
+                .collect();
+            let mut block = sent.clone();
+            let is_repaired = repair(&mut block).is_some();
+            let changed: Vec<_> = (0..length).filter(|at| block[*at] != sent[*at]).collect();
+            assert!(is_repaired || changed.is_empty(), "{sent:?}");
+            assert!(changed.iter().all(|at| block[*at] == b'x'), "{sent:?}");
+            assert!(changed.is_sorted_by(|a, b| a + 1 == *b), "{sent:?}");
+        }
+    }
 }
