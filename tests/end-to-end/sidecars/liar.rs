@@ -89,7 +89,7 @@ fn a_call_that_no_sidecar_has_sent_is_refused_and_told_where_to_go() {
         assert!(refused.contains("clocks"), "{refused}");
     }
 
-    // It has a certificate, but has never synced.
+    // The caller still has its certificate, but no running sidecar.
     bot.ask("stop", &json!({ "id": bot.id, "is_drained": true }));
     let refused = say(&bot, &pair.parrot, "hello");
     assert!(refused.contains("has no sidecar"), "{refused}");

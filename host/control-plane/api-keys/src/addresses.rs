@@ -24,7 +24,7 @@ const ADDRESSES_MAX: usize = 8;
 /// The time of a login only orders evictions, so it is written at most once a week.
 const SEEN_PRECISION_MS: u64 = 7 * 24 * 3600 * 1000;
 
-/// What the mesh knows of a single sign-on user.
+/// The email addresses of a single sign-on user.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Login {
     /// In lower case, oldest first.

@@ -120,7 +120,7 @@ fn key(name: &str) -> String {
 /// The removed addresses of a running mesh.
 pub struct RemovedAddresses {
     documents: Documents,
-    /// What another cluster can put before an address: nothing, a usual prefix, or one of this mesh.
+    /// The issuer prefixes that an address can have in another cluster: none, a default, or this mesh's.
     prefixes: Vec<String>,
     /// Never locked during I/O.
     current: RwLock<AddressChanges>,

@@ -14,7 +14,7 @@ const STATUSES: [Status; 4] = [
 ];
 const NOT_PAUSED: char = '.';
 
-/// What a cluster reports about one of its agents.
+/// An agent's health and pause, as its own cluster reports them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AgentState {
     pub health: Status,

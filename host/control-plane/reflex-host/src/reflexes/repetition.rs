@@ -44,7 +44,7 @@ pub enum Unrepeatable {
 pub struct Candidate<'a> {
     /// The rule.
     pub rule: &'a dyn Rule,
-    /// What its expressions read, if its component says so.
+    /// The inputs that the rule's expressions read, if its component declares them.
     pub inputs: Option<ExpressionInputs>,
 }
 

@@ -27,7 +27,7 @@ pub(super) enum End {
     Callee,
 }
 
-/// What the repeated rules of one set share.
+/// The shared state of one set's rules that run at both ends of a call.
 pub(super) struct Repetition {
     end: End,
     /// The redacting rules.

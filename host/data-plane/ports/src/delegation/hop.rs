@@ -50,7 +50,7 @@ pub struct Hop {
     /// When the oldest of them was signed.
     #[serde(skip)]
     pub proven_ms: Option<u64>,
-    /// What a sidecar got to prove the request and its callers in its audit records.
+    /// The HMAC that proves the request and its callers in a sidecar's audit records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<SmolStr>,
     /// The request's cap, if it has one.
