@@ -100,8 +100,7 @@ pub struct Feature {
     #[serde(default)]
     #[schemars(range(min = 0.0))]
     pub price_factor: Option<f64>,
-    /// A fixed cost for each request with the feature. With `reservations: estimate`, the fee of a
-    /// hosted tool is charged for each use of the tool.
+    /// A fixed cost for each request with the feature, or for each use of a hosted tool.
     #[serde(default)]
     #[schemars(range(min = 0.0))]
     pub fee: f64,
@@ -132,6 +131,18 @@ pub struct Price {
     #[serde(default)]
     #[schemars(range(min = 0.0))]
     pub cache_write_1h: Option<f64>,
+    /// The same for twelve hours.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0))]
+    pub cache_write_12h: Option<f64>,
+    /// The price of audio input.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0))]
+    pub audio_input: Option<f64>,
+    /// The price of audio output.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0))]
+    pub audio_output: Option<f64>,
     /// The price of reasoning tokens. By default the `output` price.
     #[serde(default)]
     #[schemars(range(min = 0.0))]
@@ -141,6 +152,33 @@ pub struct Price {
     #[serde(default)]
     #[schemars(extend("additionalProperties" = {"type": "number", "minimum": 0}))]
     pub service_tiers: BTreeMap<String, f64>,
+    /// The prices of a call with a long prompt, such as `[{above: 200000, input: 6, output: 22.5}]`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub long_prompts: Vec<LongPrompt>,
+}
+
+/// The prices of all tokens of a call whose prompt is long. The model's other prices rise in the
+/// same proportion as `input` or `output`.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LongPrompt {
+    /// They apply to a prompt of more tokens than this, cached ones included.
+    pub above: u32,
+    /// The price of input tokens.
+    #[schemars(range(min = 0.0))]
+    pub input: f64,
+    /// The price of output tokens. By default the model's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0))]
+    pub output: Option<f64>,
+    /// The price of cached input, if it does not rise in proportion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0))]
+    pub cached_input: Option<f64>,
+    /// The price of cache writes, if it does not rise in proportion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0))]
+    pub cache_write: Option<f64>,
 }
 
 /// How much of the budget a model call reserves while it runs. `kgents init` writes `estimate`.

@@ -142,11 +142,17 @@ impl Callee for ModelCall<'_> {
             request = Request::parse(changed.clone(), self.catalog.mode)?;
             request.is_cap_added = !had_cap && request.cap().is_some();
         }
+        let providers = &self.catalog.providers;
+        let is_shared = |id: &str| providers.iter().any(|provider| provider.shares(id));
         let finding = self
             .services
             .owners
-            .find(self.records, self.principal, &request);
-        let Found { owned, taken } = finding.await?;
+            .find(self.records, self.principal, &request, is_shared);
+        let Found {
+            owned,
+            taken,
+            sizes,
+        } = finding.await?;
         let name = if request.call.api.is_stored_response() {
             let state = owned.values().flat_map(Owned::values).flatten().next();
             state.map(|state| state.model.clone()).ok_or_else(|| {
@@ -181,11 +187,11 @@ impl Callee for ModelCall<'_> {
                 target.provider.name.clone(),
                 target.model.clone(),
             );
-            let ids = owned.get(&target.provider.name).into_iter().flatten();
-            let owned =
-                ids.map(|(id, state)| (id.clone(), state.as_ref().and_then(|state| state.tokens)));
+            let provider = &target.provider.name;
+            let ids = owned.get(provider).into_iter().flat_map(Owned::keys);
             Offer {
-                owned: owned.collect(),
+                owned: ids.cloned().collect(),
+                sizes: sizes.get(provider).cloned().unwrap_or_default(),
                 taken: Arc::clone(&taken),
                 named: named.clone(),
                 precedent: self.services.prefixes.find(&scope, &request.prompt),

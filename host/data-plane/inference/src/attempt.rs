@@ -24,7 +24,7 @@ use crate::files;
 use crate::headers;
 use crate::meter::{Event, Meter};
 use crate::owners::Owners;
-use crate::request::Request;
+use crate::request::{Mode, Request};
 use crate::secrets::{Secrets, SplitMask};
 use crate::stored::{self, Issued};
 
@@ -351,9 +351,14 @@ impl Attempt<'_> {
         let api = self.request.call.api;
         let files = files::made(api, &value).into_iter();
         let files = files.map(|id| (id, Issued::Unsized));
-        for (id, issued) in stored::issued(api, &value).into_iter().chain(files) {
+        let ids = stored::issued(api, self.request.has_thread, &value);
+        for (id, issued) in ids.into_iter().chain(files) {
             if self.progress.issued.insert(id.to_owned(), issued).is_none() {
-                self.own(interaction, id, None);
+                // The caller can continue a history before this call is settled.
+                let is_history = matches!(issued, Issued::Response | Issued::Conversation);
+                let is_estimated = is_history && self.request.mode == Mode::Estimate;
+                let tokens = is_estimated.then_some(self.candidate.input);
+                self.own(interaction, id, tokens);
             }
         }
         if kind == Event::Error || event.is_error {

@@ -10,12 +10,14 @@ use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 
 use crate::catalog::Target;
-use crate::features::{CACHE_WRITES, Gap, is_dearer};
+use crate::features::{AUDIO_OUTPUT, CACHE_WRITES, Gap, TOOL, is_dearer};
 use crate::prefixes::{Estimate, Precedent, Scope, Stored};
 use crate::price::{Ceiling, Price};
 use crate::prompt::UNKNOWN_TOKENS;
 use crate::provider::Provider;
 use crate::request::{Mode, Request};
+use crate::stored::THREAD;
+use crate::tier::{self, TIER};
 
 /// The most characters of caller-supplied text to quote in an error.
 const NAME_CHARS_MAX: usize = 100;
@@ -25,8 +27,9 @@ const MARGIN_DIVISOR: u64 = 8;
 /// A target, and those ids in the request that its provider issued to the caller.
 pub(crate) struct Offer {
     pub target: Target,
-    /// Each id, with the tokens that it stands for if those are known.
-    pub owned: BTreeMap<String, Option<u64>>,
+    pub owned: BTreeSet<String>,
+    /// The tokens that each of those ids, and each shared one, stands for, if they are known.
+    pub sizes: BTreeMap<String, u64>,
     /// The labels in the request that some provider issued to another caller.
     pub taken: Arc<BTreeSet<String>>,
     /// The request's further models, by the names that prices have.
@@ -46,8 +49,8 @@ pub(crate) struct Payer<'a> {
 /// A target that may get the request.
 pub(crate) struct Candidate {
     pub target: Target,
-    /// The price, including the surcharges for the request's features.
-    pub price: Option<Price>,
+    /// The product of the factors of the request's features, apart from those of [`tier`].
+    pub price_factor: f64,
     pub ceiling: Ceiling,
     /// The fee of each feature that has one, in millionths.
     pub fees: Vec<(String, u64)>,
@@ -62,16 +65,6 @@ pub(crate) struct Candidate {
     pub estimate: Estimate,
     /// Ids that the caller does not own. They label self-contained items, so they are stripped.
     pub foreign_ids: BTreeSet<String>,
-}
-
-impl Candidate {
-    /// The price of another model in this call. The request's features multiply it too.
-    pub fn price_of(&self, model: &str) -> Option<Price> {
-        let mut price = self.target.provider.price(model)?;
-        let own = self.price.as_ref();
-        price.surcharge.price_factor = own.map_or(1.0, |own| own.surcharge.price_factor);
-        Some(price)
-    }
 }
 
 /// Returns the targets that may receive the request, in order of preference. The provider that
@@ -110,7 +103,7 @@ pub(crate) fn candidates(
 fn candidate(request: &Request, offer: &Offer, payer: Payer<'_>) -> Result<Candidate, Failure> {
     let mut candidate = Candidate {
         target: offer.target.clone(),
-        price: None,
+        price_factor: 1.0,
         ceiling: Ceiling::default(),
         fees: Vec::new(),
         named: offer.named.clone(),
@@ -135,16 +128,29 @@ fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
     } = &offer.target;
     let mut stored = Stored::default();
     let mut has_unsized = false;
+    let mut has_unsized_history = false;
+    let mut is_uncached = false;
     for reference in request
         .references
         .iter()
         .filter(|reference| !reference.has_content)
     {
-        match offer.owned.get(&reference.id).copied().flatten() {
-            Some(tokens) if reference.path == "previous_response_id" => stored.continued = tokens,
+        match offer.sizes.get(&reference.id).copied() {
+            _ if candidate.foreign_ids.contains(&reference.id) => {}
+            // A conversation can also grow outside the mesh, and by concurrent calls.
+            Some(tokens) if reference.is_conversation() && request.mode == Mode::WorstCase => {
+                stored.continued = tokens.max(provider.context_tokens);
+            }
+            Some(tokens) if reference.is_history() => {
+                stored.continued = stored.continued.saturating_add(tokens);
+                // Anthropic caches only what a request marks.
+                is_uncached |= reference.path == THREAD && !request.features.has_cache_marker();
+            }
             Some(tokens) => stored.other = stored.other.saturating_add(tokens),
-            None if candidate.foreign_ids.contains(&reference.id) => {}
-            None => has_unsized |= !is_own_field(request, provider, &reference.path),
+            None => {
+                has_unsized |= !is_own_field(request, provider, &reference.path);
+                has_unsized_history |= reference.is_history();
+            }
         }
     }
     if request.mode == Mode::Estimate {
@@ -154,8 +160,12 @@ fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
         candidate.estimate = offer
             .precedent
             .estimate(&request.prompt, stored, Instant::now());
+        if is_uncached {
+            candidate.estimate.cached = 0;
+        }
         candidate.input = candidate.estimate.tokens;
-        candidate.allowance = candidate.estimate.fresh / MARGIN_DIVISOR;
+        candidate.allowance = candidate.estimate.fresh / MARGIN_DIVISOR
+            + u64::from(has_unsized_history) * provider.context_tokens;
         return;
     }
     let is_open_ended = has_unsized || request.input.is_open_ended;
@@ -190,22 +200,35 @@ fn price(request: &Request, candidate: &mut Candidate, payer: Payer<'_>) -> Resu
         return Err(Failure::new(FailureKind::Refused, message)
             .hint("add it to `prices` of each of its providers in mesh.yaml"));
     }
-    candidate.price = provider.price(model);
     price_features(request, candidate, payer)?;
-    let hour = request.features.caches_for_an_hour;
-    let reserved = candidate.input.saturating_add(candidate.allowance).max(1);
-    let cached_share = candidate.estimate.cached as f64 / reserved as f64;
-    let own = candidate
-        .price
-        .as_ref()
-        .map(|price| price.ceiling(hour, cached_share));
-    let others = candidate
-        .named
-        .iter()
-        .filter_map(|model| candidate.price_of(model));
-    let others = others.map(|price| price.ceiling(hour, 0.0));
-    candidate.ceiling = others.fold(own.unwrap_or_default(), Ceiling::max);
+    candidate.ceiling = ceiling(request, candidate);
     Ok(())
+}
+
+/// The highest prices among the request's models, with its fees.
+fn ceiling(request: &Request, candidate: &Candidate) -> Ceiling {
+    let provider = &candidate.target.provider;
+    let reserved = candidate.input.saturating_add(candidate.allowance).max(1);
+    let of = |model: &str, cached_share: f64| {
+        let price = provider.price(model)?;
+        let factor = request.service.factor_max(provider, price) * candidate.price_factor;
+        let ceiling = price.ceiling(&request.features, reserved, cached_share);
+        Some(ceiling.times(factor))
+    };
+    let cached_share = candidate.estimate.cached as f64 / reserved as f64;
+    let own = of(&candidate.target.model, cached_share).map(|own| {
+        let fees = candidate.fees.iter().map(|(feature, fee)| {
+            let is_repeated = request.mode == Mode::WorstCase && feature.starts_with(TOOL);
+            let uses_max = u64::from(is_repeated) * request.features.tool_uses_max;
+            fee.saturating_mul(uses_max.max(1))
+        });
+        Ceiling {
+            fee_micros: fees.fold(0, u64::saturating_add),
+            ..own
+        }
+    });
+    let others = candidate.named.iter().filter_map(|model| of(model, 0.0));
+    others.fold(own.unwrap_or_default(), Ceiling::max)
 }
 
 fn price_features(
@@ -214,16 +237,18 @@ fn price_features(
     payer: Payer<'_>,
 ) -> Result<(), Failure> {
     let provider = &candidate.target.provider;
-    let price = &mut candidate.price;
+    let price = provider.price(&candidate.target.model);
     let account = payer.account;
     let has_cost_limit = payer.unspent.cost_micros.is_some();
     let mut allowance = 0;
     for (name, gap) in &request.features.gaps {
-        if price.as_ref().is_some_and(|price| covers(price, name)) {
+        if price.is_some_and(|price| covers(price, name)) {
             continue;
         }
         if let Some(surcharge) = provider.feature(name) {
-            price.iter_mut().for_each(|price| price.add(surcharge));
+            if !tier::is_option(name) {
+                candidate.price_factor *= surcharge.price_factor;
+            }
             candidate.fees.push((name.clone(), surcharge.fee_micros));
             continue;
         }
@@ -265,13 +290,17 @@ fn price_features(
 }
 
 /// Whether a model's prices include a feature.
-fn covers(price: &Price, feature: &str) -> bool {
-    match feature.strip_prefix("service_tier=") {
-        Some(tier) => price.service_tiers.contains_key(tier),
-        None => {
-            price.cache_write.is_some()
-                && (CACHE_WRITES.contains(&feature) || feature == "prompt_cache_options")
+pub(crate) fn covers(price: &Price, feature: &str) -> bool {
+    let rates = &price.rates;
+    match feature {
+        "content=audio_url" | "content=input_audio" => rates.audio_input.is_some(),
+        _ if AUDIO_OUTPUT.contains(&feature) => rates.audio_output.is_some(),
+        _ if CACHE_WRITES.contains(&feature) || feature == "prompt_cache_options" => {
+            rates.cache_write.is_some()
         }
+        _ => feature
+            .strip_prefix(TIER)
+            .is_some_and(|tier| price.service_tiers.contains_key(tier)),
     }
 }
 
@@ -286,7 +315,7 @@ fn foreign_ids(request: &Request, offer: &Offer) -> Result<BTreeSet<String>, Fai
     let provider = &offer.target.provider;
     let mut foreign = BTreeSet::new();
     for reference in &request.references {
-        if offer.owned.contains_key(&reference.id)
+        if offer.owned.contains(&reference.id)
             || (reference.is_label && !offer.taken.contains(&reference.id))
             || provider.shares(&reference.id)
             || is_own_field(request, provider, &reference.path)
@@ -337,7 +366,8 @@ pub(crate) mod tests {
         };
         Offer {
             target,
-            owned: BTreeMap::new(),
+            owned: BTreeSet::new(),
+            sizes: BTreeMap::new(),
             taken: Arc::default(),
             named: Vec::new(),
             scope: Scope::default(),
@@ -414,12 +444,9 @@ pub(crate) mod tests {
     #[test]
     fn a_further_model_is_reserved_at_its_own_price() {
         let mut pricing = provider("p");
-        let dear = Price {
-            input: 5.0,
-            output: 25.0,
-            ..Price::default()
-        };
-        pricing.prices.push(("dear".into(), dear));
+        pricing
+            .prices
+            .push(("dear".into(), crate::price::tests::flat(5.0, 25.0)));
         let offers = [Offer {
             named: vec!["dear".into()],
             ..offer(pricing)
@@ -452,11 +479,11 @@ pub(crate) mod tests {
         let mut sharing = provider("sharing");
         sharing.shared_ids = vec!["vs_*".into()];
         sharing.features = vec![("*".into(), Surcharge::default())];
-        let owned = [("mine".to_owned(), Some(2000))].into();
         let offers = [
             offer(sharing),
             Offer {
-                owned,
+                owned: ["mine".to_owned()].into(),
+                sizes: [("mine".to_owned(), 2000)].into(),
                 ..offer(provider("origin"))
             },
         ];
@@ -475,7 +502,8 @@ pub(crate) mod tests {
     #[test]
     fn a_stateless_history_prefers_its_provider_and_goes_to_others_without_its_ids() {
         let origin = Offer {
-            owned: [("mine".to_owned(), Some(2000))].into(),
+            owned: ["mine".to_owned()].into(),
+            sizes: [("mine".to_owned(), 2000)].into(),
             ..offer(provider("origin"))
         };
         let offers = [offer(provider("first")), origin];

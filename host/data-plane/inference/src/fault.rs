@@ -112,7 +112,9 @@ impl Fault {
             200 => FailureKind::InvalidAgentResponse,
             400 | 404 | 413 | 422 => FailureKind::InvalidParams,
             429 => FailureKind::RateLimited,
-            _ => FailureKind::Unreachable,
+            // The caller gets the mesh's own 502 for these, as for an agent.
+            300..=399 | 401 | 407 => FailureKind::Unreachable,
+            _ => FailureKind::Agent,
         };
         let failure = |why: &str| Failure::new(kind, format!("the provider `{provider}` {why}"));
         let detail = format!("HTTP {status}: {}", excerpt(error.body.as_bytes()));

@@ -35,6 +35,7 @@ const FIELDS: &[&str] = &[
     "verbosity",
     // Anthropic
     "container", "diagnostics", "output_config", "output_format", "safeguards", "stop_sequences",
+    "thread",
     // Compatible servers
     "add_generation_prompt", "add_special_tokens", "cache_prompt", "chat_template_kwargs",
     "client_metadata", "continue_final_message", "echo", "enable_thinking", "grammar",
@@ -107,6 +108,26 @@ const PARTS: [&str; 26] = [
 /// Content whose tokens cost more than text.
 const PRICED_PARTS: [&str; 4] = ["audio_url", "input_audio", "input_video", "video_url"];
 
+/// The features that bring audio tokens into a call's input, and into its output.
+#[rustfmt::skip]
+pub(crate) const AUDIO_INPUT: [&str; 5] = [
+    "audio", "content=audio_url", "content=input_audio", "content=input_video", "content=video_url",
+];
+pub(crate) const AUDIO_OUTPUT: [&str; 2] = ["audio", "modalities=audio"];
+/// The start of a tool's feature.
+pub(crate) const TOOL: &str = "tools=";
+pub(crate) const IMAGE_TOOL: &str = "tools=image_generation";
+
+/// How long a prompt is to be cached. A longer lifetime makes the write dearer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lifetime {
+    /// The provider's default: five minutes at Anthropic, and thirty at OpenAI.
+    #[default]
+    Short,
+    Hour,
+    TwelveHours,
+}
+
 /// Why a feature is not on the allowlist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gap {
@@ -129,8 +150,12 @@ pub(crate) struct Features {
     pub has_hosted_tool: bool,
     /// How many of the caller's tools the provider describes to the model in its own words.
     pub built_in_tools: u64,
-    /// Whether a part is to be cached for an hour.
-    pub caches_for_an_hour: bool,
+    /// The longest for which any part is to be cached.
+    pub cache_lifetime: Lifetime,
+    /// The highest limit that the request sets on the uses of its hosted tools; 0 without one.
+    pub tool_uses_max: u64,
+    /// The model that the image tool is to use.
+    pub image_model: Option<String>,
 }
 
 /// Whether the mesh gives a top-level field of this name a meaning.
@@ -154,8 +179,26 @@ impl Features {
         found
     }
 
+    pub fn has_audio_input(&self) -> bool {
+        AUDIO_INPUT.iter().any(|name| self.gaps.contains_key(*name))
+    }
+
+    pub fn has_audio_output(&self) -> bool {
+        AUDIO_OUTPUT
+            .iter()
+            .any(|name| self.gaps.contains_key(*name))
+    }
+
+    pub fn has_cache_marker(&self) -> bool {
+        CACHE_WRITES
+            .iter()
+            .any(|name| self.gaps.contains_key(*name))
+    }
+
     fn field(&mut self, name: &str, value: &Value) {
         match name {
+            "max_tool_calls" => self.limit_uses(value),
+            "prompt_cache_options" => self.cache(name, value),
             "messages" | "input" => each(value).for_each(|item| self.item(name, item)),
             "system" => each(value).for_each(|part| self.part(part)),
             "tools" => each(value).for_each(|tool| self.tool(tool)),
@@ -184,9 +227,7 @@ impl Features {
             _ if FIELDS.contains(&name) || LABELS.contains(&name) => {}
             _ if REFUSED.contains(&name) && *value == false => {}
             _ if CACHE_WRITES.contains(&name) => self.mark(name, value),
-            _ if PRICED_FIELDS.contains(&name) || name == "prompt_cache_options" => {
-                self.add(name.to_owned(), Gap::Unpriced);
-            }
+            _ if PRICED_FIELDS.contains(&name) => self.add(name.to_owned(), Gap::Unpriced),
             _ => self.add(name.to_owned(), Gap::Unknown),
         }
     }
@@ -236,6 +277,9 @@ impl Features {
         }
         let is_in =
             |families: &[&str], kind: &str| families.iter().any(|family| kind.starts_with(family));
+        let is_image_tool = tool
+            .get("type")
+            .is_some_and(|kind| kind == "image_generation");
         let is_local = tool
             .pointer("/environment/type")
             .is_some_and(|kind| kind == "local");
@@ -258,6 +302,10 @@ impl Features {
                     self.has_hosted_tool = true;
                     self.value("tools", value, &[], Gap::Unknown);
                 }
+                ("max_uses", _) => self.limit_uses(value),
+                ("model", Some(model)) if is_image_tool => {
+                    self.image_model = Some(model.to_owned())
+                }
                 ("tools", _) => each(value).for_each(|tool| self.tool(tool)),
                 _ => self.mark(&key, value),
             }
@@ -266,9 +314,24 @@ impl Features {
 
     fn mark(&mut self, key: &str, value: &Value) {
         if CACHE_WRITES.contains(&key) {
-            self.caches_for_an_hour |= value.get("ttl").is_some_and(|ttl| ttl != "5m");
-            self.add(key.to_owned(), Gap::Unpriced);
+            self.cache(key, value);
         }
+    }
+
+    fn cache(&mut self, feature: &str, options: &Value) {
+        for (_, ttl) in members(options).filter(|(key, _)| key == "ttl") {
+            let lifetime = match ttl.as_str() {
+                Some("5m" | "30m") => Lifetime::Short,
+                Some("1h") => Lifetime::Hour,
+                _ => Lifetime::TwelveHours,
+            };
+            self.cache_lifetime = self.cache_lifetime.max(lifetime);
+        }
+        self.add(feature.to_owned(), Gap::Unpriced);
+    }
+
+    fn limit_uses(&mut self, limit: &Value) {
+        self.tool_uses_max = self.tool_uses_max.max(limit.as_u64().unwrap_or(0));
     }
 
     fn value(&mut self, name: &str, value: &Value, allowed: &[&str], gap: Gap) {

@@ -13,12 +13,13 @@ use crate::admission::ModelCall;
 use crate::call::Services;
 use crate::catalog::{Catalog, regions};
 use crate::client::Client;
-use crate::listing::{Listing, decide};
+use crate::listing::{Detail, Listing, decide};
 use crate::metrics::Metrics;
 use crate::owners::Owners;
 use crate::prefixes::Prefixes;
 use crate::request::Request;
 use crate::reservation::Reservations;
+use crate::unpriced;
 
 /// The model gateway of a mesh.
 pub struct Gateway {
@@ -54,7 +55,7 @@ impl Gateway {
             client: &self.services.client,
         };
         let mut missing = Vec::new();
-        let models = listing.models(false, &mut missing).await;
+        let models = listing.models(Detail::Names, false, &mut missing).await;
         (models.into_keys().collect(), missing)
     }
 
@@ -84,6 +85,23 @@ impl Gateway {
         names: impl IntoIterator<Item = &'a String>,
     ) -> Result<Vec<PolicyDecision>, Failure> {
         decide(&self.catalog, exchange, principal, names)
+    }
+
+    /// Whether any model has a price.
+    pub fn has_prices(&self) -> bool {
+        let mut providers = self.catalog.providers.iter();
+        providers.any(|provider| !provider.prices.is_empty())
+    }
+
+    /// Whether a provider serves this model, and has no price for `name`, which is from the
+    /// `unpriced` of an audit event. Without a name, whether the model has no prices at all.
+    pub fn lacks_price(&self, provider: &str, model: &str, name: Option<&str>) -> bool {
+        let mut providers = self.catalog.providers.iter();
+        let found = providers.find(|other| other.name == provider && other.serves(model));
+        found.is_some_and(|provider| match name {
+            Some(name) => unpriced::lacks(provider, model, name),
+            None => provider.price(model).is_none(),
+        })
     }
 
     /// Whether a call can have this model or alias as its `context.model`.

@@ -7,6 +7,7 @@
 //!   features that the mesh or the operator can bound and price.
 //! - In [`Mode::Estimate`], it covers an estimate of the input, and unknown features pass.
 //! - Every model that a request names is authorized and priced. No caller's cap is raised.
+//! - What a call used without a price is named in its audit event.
 //! - A request goes only to providers in whose region it is authorized.
 //! - Requests, responses and errors pass as they were sent, except where the budget, the operator
 //!   or an alias requires a change.
@@ -15,12 +16,13 @@
 //! - Keys and prompts reach no log, span or audit event. A key that a provider repeats is masked.
 //!
 //! Reading order: the settings in `provider`, `price`, `catalog` and `error`; the pure `features`, `stored`,
-//! `files`, `named`, `input`, `prompt`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`, `meter`,
-//! `secrets` and `fault`; then `prefixes`, `owners`, `headers`, `client`, `gateway`, `admission`,
-//! `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
+//! `files`, `named`, `input`, `prompt`, `tier`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`,
+//! `meter`, `unpriced`, `bill`, `secrets` and `fault`; then `prefixes`, `owners`, `headers`, `client`,
+//! `gateway`, `admission`, `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
 mod attempt;
+mod bill;
 mod body;
 mod call;
 mod caller;
@@ -51,12 +53,14 @@ mod reservation;
 mod secrets;
 mod settlement;
 mod stored;
+mod tier;
+mod unpriced;
 mod usage;
 mod uses;
 
 pub use catalog::Catalog;
 pub use error::{CatalogError, HeaderProblem};
 pub use gateway::Gateway;
-pub use price::{Price, Surcharge};
+pub use price::{Price, Rates, Surcharge};
 pub use provider::Provider;
 pub use request::Mode;

@@ -17,6 +17,16 @@ use crate::provider::Provider;
 use crate::secrets::Secrets;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a provider whose models are all known by name, so that the list can do without it.
+const FIELDS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a list is needed for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    Names,
+    /// The providers' fields too, such as the size of the context.
+    Fields,
+}
 
 /// A model's fields, as its provider lists them.
 type Description = Map<String, Value>;
@@ -64,7 +74,9 @@ impl Listing<'_> {
             .iter()
             .any(|(name, _)| name == ANTHROPIC_VERSION.0);
         let mut missing = Vec::new();
-        let all = self.models(is_anthropic, &mut missing).await;
+        let all = self
+            .models(Detail::Fields, is_anthropic, &mut missing)
+            .await;
         interaction.set_missing(missing);
         let decisions = decide(self.catalog, interaction.exchange(), principal, all.keys())?;
         interaction.set_decision(decisions.iter().find(|decision| decision.allowed).cloned());
@@ -92,10 +104,10 @@ impl Listing<'_> {
         })
     }
 
-    /// All models and aliases. Providers are asked only to expand patterns; those that do not
-    /// answer are added to `missing`.
+    /// All models and aliases. A provider with patterns that does not answer is added to `missing`.
     pub async fn models(
         &self,
+        detail: Detail,
         is_anthropic: bool,
         missing: &mut Vec<String>,
     ) -> BTreeMap<String, Description> {
@@ -105,7 +117,8 @@ impl Listing<'_> {
             .providers
             .iter()
             .filter(|provider| speaks(provider));
-        let listed = providers.map(|provider| async move { (provider, self.ask(provider).await) });
+        let listed =
+            providers.map(|provider| async move { (provider, self.list(provider, detail).await) });
         let mut models = BTreeMap::new();
         for (provider, listed) in join_all(listed).await.into_iter().rev() {
             missing.extend(listed.is_none().then(|| provider.name.clone()));
@@ -123,26 +136,36 @@ impl Listing<'_> {
                 models.insert(name, model);
             }
         }
-        for alias in self.catalog.aliases.keys() {
+        let mut aliases = Vec::new();
+        for (alias, members) in &self.catalog.aliases {
             if self
                 .catalog
                 .targets(alias)
                 .iter()
                 .any(|target| speaks(&target.provider))
             {
-                models.insert(
-                    alias.clone(),
-                    describe(alias, "kgents", Description::new(), is_anthropic),
-                );
+                let limits = common_limits(members.iter().filter_map(|name| models.get(name)));
+                let model = describe(alias, "kgents", limits, is_anthropic);
+                aliases.push((alias.clone(), model));
             }
         }
+        models.extend(aliases);
         models
     }
 
-    async fn ask(&self, provider: &Provider) -> Option<Vec<Description>> {
-        if !provider.models.iter().any(|name| name.contains('*')) {
+    /// A provider's own list; `None` if the names of some of its models stay unknown.
+    async fn list(&self, provider: &Provider, detail: Detail) -> Option<Vec<Description>> {
+        if provider.models.iter().any(|name| name.contains('*')) {
+            return self.ask(provider).await;
+        }
+        if detail == Detail::Names {
             return Some(Vec::new());
         }
+        let listed = tokio::time::timeout(FIELDS_TIMEOUT, self.ask(provider)).await;
+        Some(listed.ok().flatten().unwrap_or_default())
+    }
+
+    async fn ask(&self, provider: &Provider) -> Option<Vec<Description>> {
         let (mut response, secrets) = self.send(provider).await?;
         // Anthropic serves chat completions in OpenAI's API, but its list only in its own.
         if matches!(response.status().as_u16(), 400 | 401) && !provider.is_anthropic {
@@ -179,6 +202,19 @@ impl Listing<'_> {
             .ok()?;
         Some((request.timeout(LIST_TIMEOUT).send().await.ok()?, secrets))
     }
+}
+
+/// The limits that hold whichever of these models answers: the lowest of each number that all have.
+fn common_limits<'a>(models: impl Iterator<Item = &'a Description> + Clone) -> Description {
+    let names = models.clone().take(1).flat_map(Description::keys);
+    let lowest = |name: &String| {
+        let limits = models.clone().map(|model| model.get(name)?.as_u64());
+        Some((name.clone(), limits.min().flatten()?.into()))
+    };
+    names
+        .filter(|name| *name != "created")
+        .filter_map(lowest)
+        .collect()
 }
 
 /// Completes a provider's description with the fields that the caller's API requires.

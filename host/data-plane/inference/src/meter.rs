@@ -9,6 +9,7 @@ use crate::input::BYTES_PER_TOKEN;
 use crate::lookup::at;
 use crate::prefixes::Estimate;
 use crate::prompt::UNKNOWN_TOKENS;
+use crate::tier::Service;
 use crate::usage::Usage;
 use crate::uses::Uses;
 
@@ -69,8 +70,10 @@ pub(crate) struct Bound {
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     reported: Usage,
-    /// The service tier that the provider reported.
-    pub tier: Option<String>,
+    /// How the provider said that it serves the call.
+    pub service: Service,
+    /// The tokens of the image tool.
+    pub images: Usage,
     /// The model that the provider last said was answering.
     pub model: Option<String>,
     /// The reported rounds, each with its model.
@@ -163,9 +166,8 @@ impl Meter {
             .find_map(|name| value.get(name));
         let response = inner.unwrap_or(value);
         let text = |value: Option<&Value>, name: &str| Some(value?.get(name)?.as_str()?.to_owned());
-        let tier = text(Some(response), "service_tier");
-        let tier = tier.or_else(|| text(response.get("usage"), "service_tier"));
-        self.tier = tier.or(self.tier.take());
+        self.service.observe(response);
+        self.images = Usage::of_images(response).unwrap_or(self.images);
         let fallback = value.get("content_block").and_then(|block| block.get("to"));
         self.model = text(fallback.or(Some(response)), "model").or(self.model.take());
         let rounds = has_usage.then(|| Usage::rounds(value));
@@ -173,6 +175,10 @@ impl Meter {
             self.rounds = rounds;
         }
         self.uses.observe(value);
+    }
+
+    pub const fn has_reported_input(&self) -> bool {
+        self.reported.input > 0
     }
 
     /// The reported usage, if its input is the request's prompt and nothing else.

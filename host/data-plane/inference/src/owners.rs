@@ -36,6 +36,8 @@ pub(crate) struct Found {
     pub owned: BTreeMap<String, Owned>,
     /// The labels that a provider issued to another caller.
     pub taken: BTreeSet<String>,
+    /// The largest size that any caller's call has recorded for an id, by provider and id.
+    pub sizes: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
 pub(crate) struct Owners(Cache<Key, (Instant, Records)>);
@@ -55,11 +57,13 @@ impl Owners {
         }
     }
 
+    /// `is_shared` tells whether every caller may use an id.
     pub async fn find(
         &self,
         catalog: &Arc<dyn Catalog>,
         principal: &Principal,
         request: &Request,
+        is_shared: impl Fn(&str) -> bool,
     ) -> Result<Found, Failure> {
         let caller = stored::caller(principal);
         // Each lookup, and whether it may be cached.
@@ -69,6 +73,10 @@ impl Owners {
             .iter()
             .filter(|reference| stored::is_valid(&reference.id))
         {
+            // Other callers add to a shared history, so their records have its size.
+            if reference.is_history() && is_shared(&reference.id) {
+                keys.insert((ANY_CALLER.to_owned(), reference.id.clone()), false);
+            }
             let owner = if reference.is_label {
                 ANY_CALLER
             } else {
@@ -87,6 +95,11 @@ impl Owners {
                     continue;
                 };
                 let id = record.task.clone();
+                if let Some(tokens) = record.stored.as_ref().and_then(|state| state.tokens) {
+                    let sizes = found.sizes.entry(provider.to_owned()).or_default();
+                    let size = sizes.entry(id.clone()).or_default();
+                    *size = tokens.max(*size);
+                }
                 if record.belongs_to(&caller) && record.is_visible_to(principal, None) {
                     if !record.is_tombstone() {
                         let owned = found.owned.entry(provider.to_owned()).or_default();

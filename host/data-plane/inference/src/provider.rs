@@ -127,12 +127,18 @@ impl Provider {
             .any(|pattern| kgents_wildcard::matches(pattern, model))
     }
 
-    pub(crate) fn price(&self, model: &str) -> Option<Price> {
-        longest_match(&self.prices, model)
+    pub(crate) fn price(&self, model: &str) -> Option<&Price> {
+        longest_match(&self.prices, model).map(|(_, price)| price)
     }
 
     pub(crate) fn feature(&self, name: &str) -> Option<Surcharge> {
-        longest_match(&self.features, name)
+        longest_match(&self.features, name).map(|(_, surcharge)| *surcharge)
+    }
+
+    /// Like [`Self::feature`], but a bare `*` only allows features, and prices none.
+    pub(crate) fn feature_price(&self, name: &str) -> Option<Surcharge> {
+        let (pattern, surcharge) = longest_match(&self.features, name)?;
+        (pattern != "*" || *surcharge != Surcharge::default()).then_some(*surcharge)
     }
 
     /// Whether it allows a feature by exact name, not by a wildcard.
@@ -147,24 +153,18 @@ impl Provider {
     }
 }
 
-fn longest_match<T: Clone>(by_pattern: &[(String, T)], text: &str) -> Option<T> {
+fn longest_match<'a, T>(by_pattern: &'a [(String, T)], text: &str) -> Option<&'a (String, T)> {
     by_pattern
         .iter()
         .filter(|(pattern, _)| kgents_wildcard::matches(pattern, text))
         .max_by_key(|(pattern, _)| pattern.len())
-        .map(|(_, value)| value.clone())
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::{InferenceApi, Price, Provider};
+    use super::{InferenceApi, Provider};
 
     pub fn provider(name: &str) -> Provider {
-        let price = Price {
-            input: 1.0,
-            output: 4.0,
-            ..Price::default()
-        };
         Provider {
             name: name.into(),
             url: String::new(),
@@ -175,7 +175,7 @@ pub(crate) mod tests {
             key_header: None,
             headers: Vec::new(),
             session_header: None,
-            prices: vec![("*".into(), price)],
+            prices: vec![("*".into(), crate::price::tests::flat(1.0, 4.0))],
             default_cap: None,
             output_tokens: 128_000,
             cap_field: None,

@@ -12,6 +12,7 @@ use crate::input::Input;
 use crate::named::Named;
 use crate::prompt::Prompt;
 use crate::stored::{self, Reference};
+use crate::tier::Service;
 
 /// The lowest output cap that the mesh sets. It is also the Responses API's minimum.
 const OUTPUT_TOKENS_MIN: u64 = 16;
@@ -42,7 +43,10 @@ pub(crate) struct Request {
     /// Whether the caller asked for the usage chunk of a chat stream.
     pub wants_usage: bool,
     pub has_stream_options: bool,
-    pub service_tier: Option<String>,
+    /// The service that it asks for.
+    pub service: Service,
+    /// Whether the provider is to store the message with its history, for a later request.
+    pub has_thread: bool,
     pub features: Features,
     pub references: BTreeSet<Reference>,
     pub named: Named,
@@ -109,7 +113,8 @@ impl Request {
             model: text("model").unwrap_or_default(),
             wants_usage: below("stream_options", "include_usage") == Some(&Value::Bool(true)),
             has_stream_options: fields.contains_key("stream_options"),
-            service_tier: text("service_tier"),
+            service: Service::requested(text("service_tier"), &features),
+            has_thread: set("thread").is_some(),
             input: Input::of(&fields, call.body.as_bytes().len() as u64, &features),
             features,
             references,

@@ -3,14 +3,12 @@
 use kgents_exchange::Interaction;
 
 use crate::attempt::Attempt;
-use crate::candidates::Candidate;
+use crate::bill::Used;
 use crate::cap;
-use crate::meter::{Bound, Ending, Meter};
+use crate::meter::{Bound, Ending};
 use crate::prefixes::Prefixes;
-use crate::price::Price;
-use crate::request::{Mode, Request};
+use crate::request::Mode;
 use crate::stored::Issued;
-use crate::usage::Usage;
 
 /// Sets what the attempt is charged, and the size of the state that it stored.
 pub(crate) fn settle(
@@ -30,43 +28,82 @@ pub(crate) fn settle(
     } else {
         Default::default()
     };
+    let used = Used {
+        request,
+        candidate,
+        meter: &progress.meter,
+        usage,
+        is_estimate,
+    };
+    let bill = used.bill();
+    let cost_micros = bill.as_ref().map(|bill| bill.micros);
+    let unpriced = bill.unwrap_or_default().unpriced;
+    if !unpriced.is_empty() {
+        tracing::debug!(event = %interaction.context().event, provider = candidate.target.provider.name, model = candidate.target.model, ?unpriced, "a model call used something without a price");
+    }
+    let charged = if usage.total() > 0 {
+        usage.plus(progress.meter.images)
+    } else {
+        usage
+    };
     let some = |tokens: u64| (tokens > 0).then_some(tokens);
     let first_token = progress.first_token.filter(|_| bound.is_stream);
     let first_token = first_token.map(|at| at - interaction.context().timing.started);
-    interaction.used(usage.total());
+    interaction.used(charged.total());
     interaction.set_inference(kgents_audit::Inference {
         model: candidate.target.model.clone(),
         alias: candidate.target.is_aliased.then(|| attempt.name.to_owned()),
         provider: Some(candidate.target.provider.name.clone()),
-        input_tokens: Some(usage.input),
-        output_tokens: Some(usage.output),
-        cost_micros: cost(request, candidate, &progress.meter, usage, is_estimate),
+        input_tokens: Some(charged.input),
+        output_tokens: Some(charged.output),
+        cost_micros,
         cached_input_tokens: some(usage.cached),
         cache_write_tokens: some(usage.cache_write),
         reasoning_tokens: some(usage.reasoning),
         estimated: is_estimate,
         output_cap: attempt.additions.cap,
         first_token_ms: first_token.map(|elapsed| elapsed.as_millis() as u64),
+        unpriced,
     });
     if request.mode == Mode::Estimate && usage.input > 0 {
         let scope = candidate.scope.clone();
         let report = progress.meter.prompt_usage();
         prefixes.record(scope, &request.prompt, candidate.estimate, report);
     }
+    record_sizes(attempt, &used, bound, interaction);
+}
+
+/// Records how much input a later reference to each of the call's ids adds.
+fn record_sizes(
+    attempt: &Attempt<'_>,
+    used: &Used<'_>,
+    bound: Bound,
+    interaction: &mut Interaction,
+) {
+    let request = attempt.request;
+    let usage = used.usage;
     // An estimate is no upper bound, so a follow-up's worst case is the bound itself.
-    let is_bounded = is_estimate && request.mode == Mode::WorstCase;
+    let is_bounded = used.is_estimate && request.mode == Mode::WorstCase;
     let (input, output) = if is_bounded {
         (bound.input, bound.output)
     } else {
-        (usage.input, usage.output)
+        // Each round reads the history again, so the usage has it several times.
+        let longest = used.meter.rounds.iter().map(|(_, round)| round.input).max();
+        (longest.unwrap_or(usage.input), usage.output)
     };
-    for (id, kind) in &progress.issued {
+    let mut issued = attempt.progress.issued.clone();
+    let references = request.references.iter();
+    let conversations = references.filter(|reference| reference.is_conversation());
+    issued.extend(conversations.map(|reference| (reference.id.clone(), Issued::Conversation)));
+    for (id, kind) in &issued {
         let tokens = match kind {
-            Issued::Response => input.saturating_add(output),
+            // A call that failed leaves the conversation as it was.
+            Issued::Conversation if usage.total() == 0 => continue,
+            Issued::Response | Issued::Conversation => input.saturating_add(output),
             Issued::Item => output,
             Issued::Unsized => continue,
         };
-        let context = candidate.target.provider.context_tokens;
+        let context = attempt.candidate.target.provider.context_tokens;
         let tokens = Some(tokens).filter(|tokens| !is_bounded || *tokens < context);
         attempt.own(interaction, id, tokens);
     }
@@ -92,62 +129,4 @@ fn bound(attempt: &Attempt<'_>, ending: Ending) -> Bound {
         is_stream,
         estimate: (request.mode == Mode::Estimate).then_some(candidate.estimate),
     }
-}
-
-/// The cost in millionths: each model's tokens at its own prices, and the fees.
-fn cost(
-    request: &Request,
-    candidate: &Candidate,
-    meter: &Meter,
-    usage: Usage,
-    is_estimate: bool,
-) -> Option<u64> {
-    let own = candidate.price.as_ref()?;
-    // A call that used nothing has no fee.
-    if usage.total() == 0 {
-        return Some(0);
-    }
-    let tiers = [meter.tier.as_deref(), request.service_tier.as_deref()];
-    let mut rest = usage;
-    let mut micros = 0_u64;
-    for (model, round) in &meter.rounds {
-        if let Some(price) = model
-            .as_deref()
-            .and_then(|it| other_price(candidate, it, true))
-        {
-            micros = micros.saturating_add(price.micros(round, tiers));
-            rest = rest.without(*round);
-        }
-    }
-    // Without rounds, only the response's `model` tells that a fallback answered.
-    let answered = meter.model.as_deref().filter(|_| meter.rounds.is_empty());
-    let price = answered.and_then(|model| other_price(candidate, model, false));
-    micros = micros.saturating_add(price.as_ref().unwrap_or(own).micros(&rest, tiers));
-    for (feature, fee) in &candidate.fees {
-        let tool = feature
-            .strip_prefix("tools=")
-            .filter(|_| request.mode == Mode::Estimate);
-        let uses =
-            tool.and_then(|tool| meter.uses.of(tool, request.shows_tool_uses(), !is_estimate));
-        micros = micros.saturating_add(fee.saturating_mul(uses.unwrap_or(1)));
-    }
-    Some(micros)
-}
-
-/// The price of a model that a provider reports, unless that is the call's own or has none. Providers
-/// add a date to the name that they were given.
-fn other_price(candidate: &Candidate, reported: &str, may_be_unnamed: bool) -> Option<Price> {
-    let own = &candidate.target.model;
-    let is_named = |name: &&String| {
-        let rest = reported.strip_prefix(name.as_str());
-        rest.is_some_and(|rest| !rest.contains(char::is_alphabetic))
-    };
-    let names = candidate.named.iter().chain([own]);
-    let model = match names.filter(is_named).max_by_key(|name| name.len()) {
-        Some(name) if name == own => return None,
-        Some(name) => name,
-        None if may_be_unnamed => reported,
-        None => return None,
-    };
-    candidate.price_of(model)
 }

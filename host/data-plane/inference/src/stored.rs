@@ -32,6 +32,8 @@ const STATE: [&str; 9] = [
 ];
 /// No provider issues a shorter id, and clients count their own from 1.
 const LABEL_BYTES_MIN: usize = 6;
+/// The path of the message whose thread a request continues.
+pub(crate) const THREAD: &str = "thread.previous_message_id";
 const PROVIDER_PREFIX: &str = "provider/";
 /// Ids that only link parts of one request, or that refer to no caller's state.
 #[rustfmt::skip]
@@ -62,6 +64,18 @@ pub(crate) struct Reference {
     pub prefers_issuer: bool,
     /// Whether its field is not known to give access, so that a client may have made it up.
     pub is_label: bool,
+}
+
+impl Reference {
+    /// Whether it names the history that the request continues, all of which is input again.
+    pub fn is_history(&self) -> bool {
+        self.is_conversation() || ["previous_response_id", THREAD].contains(&self.path.as_str())
+    }
+
+    /// Whether it names a conversation, which grows under one id.
+    pub fn is_conversation(&self) -> bool {
+        matches!(self.path.as_str(), "conversation" | "conversation.id")
+    }
 }
 
 /// Builds the ownership record for an id that a provider issued to `principal`; `None` if the id is
@@ -184,7 +198,7 @@ fn note(path: String, value: &Value, item: Option<&Value>, found: &mut BTreeSet<
             id,
             is_optional: has_content,
             // Diagnostics only compare the request with that message's.
-            has_content: has_content || path.ends_with("previous_message_id"),
+            has_content: has_content || path == "diagnostics.previous_message_id",
             path,
             is_label: false,
             prefers_issuer: has("type") && !is_portable,
@@ -248,14 +262,16 @@ pub(crate) enum Issued {
     Response,
     /// A part of a response's output.
     Item,
-    /// A message, or state that later calls can add to, such as a container or a conversation.
+    /// A conversation, to which each call adds its input and output.
+    Conversation,
+    /// A message outside a thread, a file or a container.
     Unsized,
 }
 
 /// Returns the ids that a response or event issues. Only fields that the provider sets count, since
-/// a response also echoes the caller's input.
-pub(crate) fn issued(api: InferenceApi, value: &Value) -> Vec<(&str, Issued)> {
-    use Issued::{Item, Response, Unsized};
+/// a response also echoes the caller's input. `has_thread` is whether the request has one.
+pub(crate) fn issued(api: InferenceApi, has_thread: bool, value: &Value) -> Vec<(&str, Issued)> {
+    use Issued::{Conversation, Item, Response, Unsized};
     fn at<'a>(value: &'a Value, places: &[(&str, Issued)]) -> Vec<(&'a str, Issued)> {
         let id = |(pointer, kind): &(&str, Issued)| {
             Some((crate::lookup::at(value, pointer)?.as_str()?, *kind))
@@ -263,14 +279,15 @@ pub(crate) fn issued(api: InferenceApi, value: &Value) -> Vec<(&str, Issued)> {
         places.iter().filter_map(id).collect()
     }
     if api == InferenceApi::Messages {
+        let message = if has_thread { Response } else { Unsized };
         let places = [
-            "/id",
-            "/message/id",
-            "/container/id",
-            "/message/container/id",
-            "/delta/container/id",
+            ("/id", message),
+            ("/message/id", message),
+            ("/container/id", Unsized),
+            ("/message/container/id", Unsized),
+            ("/delta/container/id", Unsized),
         ];
-        return at(value, &places.map(|pointer| (pointer, Unsized)));
+        return at(value, &places);
     }
     if api == InferenceApi::Compact {
         let output = value.get("output").into_iter().flat_map(each);
@@ -299,7 +316,7 @@ pub(crate) fn issued(api: InferenceApi, value: &Value) -> Vec<(&str, Issued)> {
         .flat_map(|item| at(item, &places))
         .chain(at(
             response,
-            &[("/id", Response), ("/conversation/id", Unsized)],
+            &[("/id", Response), ("/conversation/id", Conversation)],
         ))
         .collect()
 }
@@ -329,6 +346,7 @@ mod tests {
             (json!({"prompt": {"variables": {"metadata": {"file_id": "x"}}}}), "prompt.variables.metadata.file_id"),
             (json!({"new": {"earlier_response_id": "x"}}), "new.earlier_response_id"),
             (json!({"diagnostics": {"previous_message_id": "x"}}), "diagnostics.previous_message_id"),
+            (json!({"thread": {"type": "continue", "previous_message_id": "x"}}), THREAD),
             (json!({"input": {"id": "x"}}), "input.id"),
             (json!({"store": false, "input": [{"id": "x"}]}), "input.id"),
             (json!({"store": false, "input": [{"type": "item_reference", "id": "x"}]}), "input.id"),
@@ -402,7 +420,7 @@ mod tests {
             "output": [{"id": "item", "container_id": "box", "tools": [{"id": "c"}]}],
         });
         for value in [json!({"response": response}), response] {
-            let ids = issued(InferenceApi::Responses, &value);
+            let ids = issued(InferenceApi::Responses, false, &value);
             assert_eq!(
                 ids,
                 [

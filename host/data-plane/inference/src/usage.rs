@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::features::Lifetime;
 use crate::lookup::at;
 
 /// Where the APIs and compatible servers put the usage in a response or an event.
@@ -12,15 +13,19 @@ const PLACES: [&str; 5] =
 /// The tokens of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// All input, including `cached` and `cache_write`.
+    /// All input, including `cached`, `cache_write` and `audio_input`.
     pub input: u64,
     pub cached: u64,
-    /// Includes `cache_write_1h`.
+    /// Includes the next three, which are 0 if the provider does not report lifetimes.
     pub cache_write: u64,
+    pub cache_write_short: u64,
     pub cache_write_1h: u64,
-    /// All output, including `reasoning`.
+    pub cache_write_12h: u64,
+    pub audio_input: u64,
+    /// All output, including `reasoning` and `audio_output`.
     pub output: u64,
     pub reasoning: u64,
+    pub audio_output: u64,
 }
 
 impl Usage {
@@ -29,9 +34,7 @@ impl Usage {
         let totals = Self::read(place(value)?);
         // Anthropic leaves the rounds of compactions and advisors out of the totals.
         let rounds = Self::rounds(value).into_iter();
-        let sum = rounds.fold(Self::default(), |sum, (_, round)| {
-            sum.combine(round, u64::saturating_add)
-        });
+        let sum = rounds.fold(Self::default(), |sum, (_, round)| sum.plus(round));
         Some(totals.merged(sum))
     }
 
@@ -44,6 +47,27 @@ impl Usage {
             .flatten()
             .map(|it| (model(it), Self::read(it)))
             .collect()
+    }
+
+    /// The tokens of a response's image tool, which its usage leaves out.
+    pub fn of_images(response: &Value) -> Option<Self> {
+        at(response, "/tool_usage/image_gen").map(Self::read)
+    }
+
+    /// Gives the cache writes this lifetime, unless the provider has reported theirs.
+    pub fn written_for(mut self, lifetime: Lifetime) -> Self {
+        let reported = [
+            self.cache_write_short,
+            self.cache_write_1h,
+            self.cache_write_12h,
+        ];
+        match lifetime {
+            _ if reported != [0; 3] => {}
+            Lifetime::Short => {}
+            Lifetime::Hour => self.cache_write_1h = self.cache_write,
+            Lifetime::TwelveHours => self.cache_write_12h = self.cache_write,
+        }
+        self
     }
 
     fn read(usage: &Value) -> Self {
@@ -69,6 +93,7 @@ impl Usage {
         let reasoning = count(&[
             "/completion_tokens_details/reasoning_tokens",
             "/output_tokens_details/reasoning_tokens",
+            "/output_tokens_details/thinking_tokens",
         ]);
         let cached = count(&[
             "/prompt_tokens_details/cached_tokens",
@@ -78,13 +103,31 @@ impl Usage {
         let cache_write = count(&[
             "/prompt_tokens_details/cache_write_tokens",
             "/input_tokens_details/cache_write_tokens",
+            "/prompt_tokens_details/cache_creation_input_tokens",
         ])
         .max(written);
+        let written_for = |pointers: &[&str]| count(pointers).min(cache_write);
         Self {
             input,
             cached: cached.max(read).min(input),
             cache_write: cache_write.min(input),
-            cache_write_1h: count(&["/cache_creation/ephemeral_1h_input_tokens"]).min(cache_write),
+            cache_write_short: written_for(&[
+                "/cache_creation/ephemeral_5m_input_tokens",
+                "/input_tokens_details/cache_write_tokens_details/ttl_30m_tokens",
+            ]),
+            cache_write_1h: written_for(&["/cache_creation/ephemeral_1h_input_tokens"]),
+            cache_write_12h: written_for(&[
+                "/input_tokens_details/cache_write_tokens_details/ttl_12h_tokens",
+                "/prompt_tokens_details/cache_write_tokens_details/ttl_12h_tokens",
+            ]),
+            audio_input: count(&[
+                "/prompt_tokens_details/audio_tokens",
+                "/input_tokens_details/audio_tokens",
+            ]),
+            audio_output: count(&[
+                "/completion_tokens_details/audio_tokens",
+                "/output_tokens_details/audio_tokens",
+            ]),
             output: output + unlisted,
             reasoning: reasoning.max(unlisted).min(output + unlisted),
         }
@@ -100,12 +143,21 @@ impl Usage {
         self.combine(part, u64::saturating_sub)
     }
 
+    /// The sum of two parts of a call.
+    pub fn plus(self, other: Self) -> Self {
+        self.combine(other, u64::saturating_add)
+    }
+
     fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
         Self {
             input: with(self.input, other.input),
             cached: with(self.cached, other.cached),
             cache_write: with(self.cache_write, other.cache_write),
             cache_write_1h: with(self.cache_write_1h, other.cache_write_1h),
+            cache_write_short: with(self.cache_write_short, other.cache_write_short),
+            cache_write_12h: with(self.cache_write_12h, other.cache_write_12h),
+            audio_input: with(self.audio_input, other.audio_input),
+            audio_output: with(self.audio_output, other.audio_output),
             output: with(self.output, other.output),
             reasoning: with(self.reasoning, other.reasoning),
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::features::each;
+use crate::lookup::at;
 
 /// Items that ask the caller to run a tool.
 #[rustfmt::skip]
@@ -43,6 +44,10 @@ impl Uses {
             self.reported
                 .extend(count.as_u64().map(|count| (tool.to_owned(), count)));
         }
+        let searches = at(response, "/tool_usage/web_search/num_requests");
+        if let Some(count) = searches.and_then(Value::as_u64) {
+            self.reported.insert("web_search".to_owned(), count);
+        }
         let whole = ["output", "content"]
             .iter()
             .filter_map(|name| response.get(name));
@@ -64,6 +69,12 @@ impl Uses {
             let id = text("id").map_or_else(|| index.to_string(), str::to_owned);
             self.seen.insert(id, (!is_free).then(|| tool.to_owned()));
         }
+    }
+
+    /// The tools that the provider has counted, each with its uses.
+    pub fn reported(&self) -> impl Iterator<Item = (&str, u64)> {
+        let counts = self.reported.iter();
+        counts.map(|(tool, count)| (tool.as_str(), *count))
     }
 
     /// The uses of all tools.

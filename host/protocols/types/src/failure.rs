@@ -129,7 +129,7 @@ pub enum FailureKind {
     ///
     /// Send `A2A-Version: 1.0` with an A2A 1.0 request.
     VersionNotSupported,
-    /// The agent returned an error of its own. The mesh forwards its code, message and details.
+    /// The agent or model provider returned an error. The mesh forwards its code, message and details.
     ///
     /// Read the message, and the agent's log.
     Agent,

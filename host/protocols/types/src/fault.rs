@@ -104,7 +104,12 @@ impl Failure {
         let status = self.find_fact(AGENT_STATUS);
         let status = status.and_then(|status| status.parse::<u16>().ok());
         let codes = self.codes();
-        match (self.kind, status) {
+        // A provider's error has no code to go by, so its status decides.
+        let kind = match self.kind {
+            Kind::Agent if self.provider_error.is_some() => Kind::Unreachable,
+            kind => kind,
+        };
+        match (kind, status) {
             (Kind::RateLimited, Some(429)) => Some(AgentFault::Overloaded),
             (Kind::TimedOut, _) => Some(AgentFault::Timeout),
             (Kind::Unreachable, Some(401 | 403 | 407)) => Some(AgentFault::Credentials),

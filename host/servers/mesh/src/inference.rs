@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_config::Config;
-use kgents_config::providers::{self, Api, CapField, Feature, KeyHeader, Reservations};
-use kgents_inference::{Catalog, Gateway, Mode, Price, Provider, Surcharge};
+use kgents_config::providers::{self, Api, CapField, Feature, KeyHeader, LongPrompt, Reservations};
+use kgents_inference::{Catalog, Gateway, Mode, Price, Provider, Rates, Surcharge};
 use kgents_ports::Accounts;
 use kgents_types::resources::{EnvValue, HeaderCredential};
 use prometheus_client::registry::Registry;
@@ -120,7 +120,7 @@ pub fn header(name: &str, value: &EnvValue, dir: &Path) -> HeaderCredential {
 fn price(listed: &providers::Price, settings: &providers::Provider) -> Price {
     let anthropic =
         (settings.api == Some(Api::Anthropic)).then_some(listed.input * CACHE_WRITE_FACTOR);
-    Price {
+    let rates = Rates {
         input: listed.input,
         cached_input: listed.cached_input.unwrap_or(listed.input),
         cache_write: listed.cache_write.or(anthropic),
@@ -129,8 +129,42 @@ fn price(listed: &providers::Price, settings: &providers::Provider) -> Price {
             .unwrap_or(listed.input * CACHE_WRITE_1H_FACTOR),
         output: listed.output,
         reasoning: listed.reasoning.unwrap_or(listed.output),
+        cache_write_12h: listed.cache_write_12h,
+        audio_input: listed.audio_input,
+        audio_output: listed.audio_output,
+    };
+    let long_prompts = listed.long_prompts.iter();
+    Price {
+        rates,
+        long_prompts: long_prompts
+            .map(|long| (long.above.into(), long_rates(&rates, long)))
+            .collect(),
         service_tiers: listed.service_tiers.clone(),
-        surcharge: Surcharge::default(),
+    }
+}
+
+/// The prices for a long prompt. Those that it does not list keep their ratio to its input or output.
+fn long_rates(short: &Rates, long: &LongPrompt) -> Rates {
+    let output = long.output.unwrap_or(short.output);
+    let scaled = |price: f64, from: f64, to: f64| {
+        if from > 0.0 {
+            price * to / from
+        } else {
+            price.max(to)
+        }
+    };
+    let of_input = |price| scaled(price, short.input, long.input);
+    let of_output = |price| scaled(price, short.output, output);
+    Rates {
+        input: long.input,
+        cached_input: long.cached_input.unwrap_or(of_input(short.cached_input)),
+        cache_write: long.cache_write.or(short.cache_write.map(of_input)),
+        cache_write_1h: of_input(short.cache_write_1h),
+        cache_write_12h: short.cache_write_12h.map(of_input),
+        audio_input: short.audio_input.map(of_input),
+        output,
+        reasoning: of_output(short.reasoning),
+        audio_output: short.audio_output.map(of_output),
     }
 }
 
