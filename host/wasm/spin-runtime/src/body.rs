@@ -11,8 +11,9 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
-use tokio::time::Instant;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
+
+use crate::request_clock::RequestClock;
 
 /// The response body of a [`crate::Runner`]. Dropping it before its end cancels the component
 /// and discards the instance.
@@ -42,8 +43,8 @@ struct Buffered {
 
 /// State shared between a streaming body and the task that runs its component.
 pub(crate) struct StreamProgress {
-    started: Instant,
-    /// Time of the last frame read, in milliseconds since `started`.
+    clock: Arc<RequestClock>,
+    /// Time of the last frame read, or else of the headers, in milliseconds on `clock`.
     last_frame_ms: AtomicU64,
     aborted: AtomicBool,
     /// Notified when the body is read to its end or dropped.
@@ -51,17 +52,19 @@ pub(crate) struct StreamProgress {
 }
 
 impl StreamProgress {
-    pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self {
-            started: Instant::now(),
+    pub(crate) fn new(clock: Arc<RequestClock>) -> Arc<Self> {
+        let progress = Self {
+            clock,
             last_frame_ms: AtomicU64::new(0),
             aborted: AtomicBool::new(false),
             done: Notify::new(),
-        })
+        };
+        progress.record_frame();
+        Arc::new(progress)
     }
 
     fn record_frame(&self) {
-        let ms = self.started.elapsed().as_millis();
+        let ms = self.clock.elapsed().as_millis();
         let ms = u64::try_from(ms).unwrap_or(u64::MAX);
         self.last_frame_ms.store(ms, Ordering::Relaxed);
     }
@@ -76,13 +79,11 @@ impl StreamProgress {
     pub(crate) async fn stalled(&self, timeout: Duration) {
         loop {
             let last_frame = Duration::from_millis(self.last_frame_ms.load(Ordering::Relaxed));
-            let Some(until) = (self.started + last_frame).checked_add(timeout) else {
-                return std::future::pending().await;
-            };
-            if until <= Instant::now() {
+            let until = last_frame.saturating_add(timeout);
+            if until <= self.clock.elapsed() {
                 return;
             }
-            tokio::time::sleep_until(until).await;
+            self.clock.reach(until).await;
         }
     }
 
@@ -333,7 +334,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_aborted_stream_ends_with_an_error() {
-        let progress = StreamProgress::new();
+        let progress = StreamProgress::new(RequestClock::start());
         let task = tokio::spawn(std::future::pending::<()>());
         let body = RunnerBody::streaming(
             hyper("half"),
@@ -350,7 +351,7 @@ mod tests {
 
     #[tokio::test]
     async fn dropping_the_body_cancels_the_component() {
-        let progress = StreamProgress::new();
+        let progress = StreamProgress::new(RequestClock::start());
         let task = tokio::spawn(std::future::pending::<()>());
         let body =
             RunnerBody::streaming(hyper("x"), None, Arc::clone(&progress), task.abort_handle());
@@ -361,7 +362,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_component_keeps_running_after_its_body_was_read() {
-        let progress = StreamProgress::new();
+        let progress = StreamProgress::new(RequestClock::start());
         let task = tokio::spawn(async { 7 });
         let body =
             RunnerBody::streaming(hyper("x"), None, Arc::clone(&progress), task.abort_handle());
@@ -372,7 +373,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_with_a_content_length_ends_at_its_last_byte() {
-        let progress = StreamProgress::new();
+        let progress = StreamProgress::new(RequestClock::start());
         let task = tokio::spawn(async { 7 });
         let mut body = RunnerBody::streaming(
             hyper("five!"),
@@ -388,8 +389,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_stalls_when_no_frame_is_read_within_the_timeout() {
-        let started = Instant::now();
-        let progress = StreamProgress::new();
+        let started = tokio::time::Instant::now();
+        let progress = StreamProgress::new(RequestClock::start());
         tokio::time::sleep(Duration::from_millis(40)).await;
         progress.record_frame();
         progress.stalled(Duration::from_millis(60)).await;

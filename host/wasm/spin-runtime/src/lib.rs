@@ -6,7 +6,7 @@
 //! - [`engine`]: pooled wasmtime, with a cache of compiled code;
 //! - `check`, `bindings`, `link`: the allowed imports and exports, and the linker;
 //! - [`runner`], `headers`: loads an application and routes requests to components;
-//! - `component`, `compute_pool`: instances, their reuse and their scheduling;
+//! - `component`, `compute_pool`, `request_clock`: instances, their reuse, scheduling and timeouts;
 //! - `permissions`, `state`, `files`, `guest_stdio`, `store`, `key_value`,
 //!   `variables`, `outbound`: the capabilities and limits of one guest;
 //! - [`body`]: response bodies.
@@ -18,7 +18,7 @@
 //! - exceed its memory limit, 2,000 host resources, or 64 KiB in one header map; the host
 //!   memory behind those resources stays below about 200 MB in the worst case;
 //! - starve other guests: CPU-bound guests move to threads of their own, and every request ends
-//!   at its timeout;
+//!   at its timeout, which does not count its waits for a thread;
 //! - flood the log: the limits are 64 KiB per request and stream, and 256 KiB per second and
 //!   component.
 //!
@@ -50,6 +50,7 @@ mod key_value;
 mod link;
 mod outbound;
 mod permissions;
+mod request_clock;
 pub mod runner;
 pub mod settings;
 mod state;

@@ -20,6 +20,7 @@ use crate::engine::Engine;
 use crate::guest_stdio::LogDecision;
 use crate::outbound::{Dispatch, Outbound};
 use crate::permissions::Permissions;
+use crate::request_clock::RequestClock;
 use crate::state::Guest;
 
 pub(crate) use instance_pool::{IDLE_MAX, InstancePool};
@@ -127,13 +128,15 @@ impl LoadedComponent {
             call,
             sender,
         ));
+        let clock = RequestClock::start();
+        let work = Box::pin(Arc::clone(&clock).measure(work));
         let mut work: Work = Demotable::new(work, &self.cpu_usage);
         let sent = tokio::select! {
             // Poll the component first, since most finish without ever yielding.
             biased;
             done = &mut work => return self.buffered_response(RunOutcome::of(done), head.try_recv().ok()),
             sent = &mut head => sent,
-            () = tokio::time::sleep(timeout) => return Err(Failure::TimedOut(timeout)),
+            () = clock.reach(timeout) => return Err(Failure::TimedOut(timeout)),
             _ = stop.wait_for(|stop| *stop) => return Err(Failure::Closing),
         };
         let response = match sent {
@@ -145,7 +148,7 @@ impl LoadedComponent {
                 ));
             }
         };
-        let progress = StreamProgress::new();
+        let progress = StreamProgress::new(clock);
         let length = content_length(response.headers());
         let remainder = Arc::clone(self).finish_response(work, Arc::clone(&progress), stop);
         let task = tokio::spawn(remainder).abort_handle();

@@ -83,7 +83,7 @@ impl Runner {
     /// a route, 500 if the component fails (no body, as in Spin), 503 at capacity and 504 on timeout.
     ///
     /// The component's timeout applies until the response headers, and then to each gap between
-    /// body frames, so an active stream can run indefinitely.
+    /// body frames, so an active stream can run indefinitely. It does not count waits for a thread.
     ///
     /// Dropping the future or the response body cancels the component.
     pub async fn answer<B>(&self, request: Request<B>, client: SocketAddr) -> Response<RunnerBody>

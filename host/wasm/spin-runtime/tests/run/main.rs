@@ -11,6 +11,7 @@
 mod closing;
 mod limits;
 mod outbound;
+mod queueing;
 mod refused;
 mod responses;
 mod reuse;
