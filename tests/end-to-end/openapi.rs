@@ -123,11 +123,11 @@ fn routing(tour: &mut Tour) {
     let feedback = tour.post("/v1/router/feedback", draft);
     tour.get("/v1/router/feedback");
     tour.delete(&format!("/v1/router/feedback/{}", text(&feedback["id"])));
-    tour.post(
-        "/v1/pheromones",
-        json!({ "type": "WARNING", "payload": [1] }),
-    );
+    let draft = json!({ "type": "WARNING", "target": "parrot", "payload": [1] });
+    let pheromone = tour.post("/v1/pheromones", draft);
+    tour.get("/v1/agents/parrot");
     tour.get("/v1/pheromones?type=WARNING&limit=5");
+    tour.delete(&format!("/v1/pheromones/{}", text(&pheromone["id"])));
     let reflexes = tour.get("/v1/reflexes");
     let path = format!("/v1/reflexes/{}", text(&reflexes["reflexes"][0]["name"]));
     tour.get(&path);

@@ -3,6 +3,7 @@
 mod add;
 mod last_error;
 mod lifecycle;
+mod settings;
 
 use std::collections::BTreeMap;
 
@@ -275,6 +276,9 @@ fn agent_text(agent: &Value, style: &Style) -> String {
             "interface",
             format!("{}  {}", text(interface, "binding"), text(interface, "url")),
         );
+    }
+    for (name, value) in settings::facts(agent) {
+        fact(name, value);
     }
     for skill in items(agent, "skills") {
         fact(

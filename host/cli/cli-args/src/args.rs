@@ -301,6 +301,12 @@ pub enum PheromonesCommand {
         after_help = "Examples:\n  kgents pheromones emit WARNING --intensity 0.9 --target planner --payload '{\"about\": \"rail strike\"}'"
     )]
     Emit(EmitArgs),
+    /// Withdraw a pheromone before it has decayed
+    #[command(after_help = "Examples:\n  kgents pheromones withdraw 12")]
+    Withdraw {
+        /// The pheromone's ID
+        id: String,
+    },
 }
 
 /// `kgents pheromones list`
@@ -403,7 +409,7 @@ pub struct ModelInstallArgs {
 /// `kgents check`
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// The mesh folder [default: the running mesh's folder, or the current folder]
+    /// The mesh folder [default: the running mesh's, else the current folder, else that of the last start]
     #[arg(value_name = "MESH_DIR")]
     pub mesh_dir: Option<PathBuf>,
     /// Check the installation in this context of the kubeconfig instead

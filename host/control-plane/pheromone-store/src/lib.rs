@@ -6,10 +6,13 @@ mod declared;
 mod record;
 mod rows;
 mod steering;
+mod targets;
 mod views;
+mod withdrawal;
 
 pub use declared::{Declared, DeclaredBy};
 pub use views::{PheromoneList, ShownPheromone};
+pub use withdrawal::Emission;
 
 use kgents_engine::Pheromones as Decider;
 use kgents_engine::deciders::pheromone::{Draft, Filter, Pheromone, Problem, Sensed};
@@ -65,8 +68,8 @@ pub struct Pheromones {
     history: Option<History>,
     /// The declared pheromones, each with its source and row number.
     declared: Mutex<Vec<(DeclaredBy, Declared, u64)>>,
-    /// Notified of each new row.
-    added: tokio::sync::Notify,
+    /// Notified of each emission and withdrawal.
+    changed: tokio::sync::Notify,
 }
 
 impl Pheromones {
@@ -91,7 +94,7 @@ impl Pheromones {
             is_failing: AtomicBool::new(false),
             history: None,
             declared: Mutex::default(),
-            added: tokio::sync::Notify::new(),
+            changed: tokio::sync::Notify::new(),
         })
     }
 
@@ -154,7 +157,7 @@ impl Pheromones {
         rows.next = number.saturating_add(1);
         rows.remove(&expired);
         rows.push(number, row);
-        self.added.notify_one();
+        self.changed.notify_one();
         Ok(payload)
     }
 
@@ -224,7 +227,7 @@ impl Pheromones {
             .map_err(|problems| invalid_params(&problems))
     }
 
-    /// Returns a counter that increases with every emission.
+    /// Returns a counter that increases with every emission and withdrawal.
     pub fn emitted(&self) -> u64 {
         self.rows.read().next
     }

@@ -10,9 +10,9 @@ use kgents_types::Failure;
 const STEPS: f64 = 100.0;
 
 impl Pheromones {
-    /// Resolves once a pheromone has been emitted. Only one task may wait.
-    pub async fn added(&self) {
-        self.added.notified().await;
+    /// Resolves once a pheromone has been emitted or withdrawn. Only one task may wait.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     /// Returns the current intensities of the pheromones that steer.

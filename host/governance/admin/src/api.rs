@@ -53,6 +53,18 @@ pub struct AgentState {
     pub paused: bool,
 }
 
+/// A pheromone that was withdrawn.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct WithdrawnPheromone {
+    /// The id that it had.
+    pub id: String,
+    /// Its type.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The target agent; null for a broadcast.
+    pub target: Option<String>,
+}
+
 /// The body of `POST /v1/agents/{id}/retire`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

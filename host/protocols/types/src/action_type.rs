@@ -35,6 +35,8 @@ crate::open_enum! {
         Remove = "REMOVE",
         /// An emission of a pheromone.
         Emit = "EMIT",
+        /// A withdrawal of a pheromone.
+        Withdraw = "WITHDRAW",
         /// A read of pheromones.
         Sense = "SENSE",
         /// An operation on routing feedback.

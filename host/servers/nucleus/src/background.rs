@@ -156,7 +156,9 @@ impl Nucleus {
             }
             // Keeps this work to a tenth of a core during a flood of pheromones.
             tokio::time::sleep(began.elapsed().saturating_mul(9).min(DECAY_INTERVAL)).await;
-            clock.timeout(DECAY_INTERVAL, self.pheromones.added()).await;
+            clock
+                .timeout(DECAY_INTERVAL, self.pheromones.changed())
+                .await;
         }
     }
 

@@ -32,6 +32,7 @@ fn what_needs_the_leader_works_through_a_standby_and_is_audited_once() {
         ("built-in agents", built_in_agents_answer),
         ("sessions", an_mcp_session_continues_through_any_replica),
         ("approvals", a_held_call_runs_once_it_is_approved),
+        ("pheromones", a_pheromone_is_withdrawn),
         ("subjects", a_data_subject_is_recorded),
         ("tasks", tasks_are_listed_and_get_push_configs),
         ("pages", the_console_and_the_body_limit_apply),
@@ -106,6 +107,20 @@ fn a_held_call_runs_once_it_is_approved(replicas: &Replicas) {
         read.contains("TASK_STATE_COMPLETED").then_some(())
     });
     assert_eq!(arrivals(&replicas.agent, "supervised"), 1);
+}
+
+fn a_pheromone_is_withdrawn(replicas: &Replicas) {
+    let [first, second] = replicas.standbys.each_ref().map(|standby| standby.client());
+    let draft = json!({ "type": "STATE", "target": "parrot" });
+    let request = first.request("POST", "/v1/pheromones").json(&draft);
+    let emitted = forwarded(replicas, request, &["EMIT"]).json();
+    let path = format!("/v1/pheromones/{}", emitted["id"].as_str().unwrap());
+    let request = second.request("DELETE", &path);
+    assert_eq!(forwarded(replicas, request, &["WITHDRAW"]).status, 200);
+    assert_eq!(
+        first.get("/v1/pheromones?type=STATE").json()["pheromones"],
+        json!([])
+    );
 }
 
 fn a_data_subject_is_recorded(replicas: &Replicas) {

@@ -1,5 +1,6 @@
-//! `kgents pheromones`: emits and lists pheromones (decaying signals).
+//! `kgents pheromones`: emits, lists and withdraws pheromones (decaying signals).
 
+use kgents_admin::api;
 use kgents_types::caller::display_path;
 use serde::Serialize;
 use serde_json::Value;
@@ -14,6 +15,7 @@ pub async fn run(command: PheromonesCommand, context: &Context) -> Result<Exit, 
     match command {
         PheromonesCommand::List(args) => list(&args, context).await,
         PheromonesCommand::Emit(args) => emit(&args, context).await,
+        PheromonesCommand::Withdraw { id } => withdraw(&id, context).await,
     }
 }
 
@@ -63,6 +65,7 @@ fn list_text(listing: &Value, now_ms: u64, columns: Option<usize>, style: &Style
                 .filter(|payload| !payload.is_null());
             let source = text(pheromone, "source").unwrap_or_default();
             vec![
+                text(pheromone, "id").unwrap_or_default(),
                 text(pheromone, "type").unwrap_or_default(),
                 strength.map(percent).unwrap_or_default(),
                 display_path(&source).into_owned(),
@@ -72,14 +75,16 @@ fn list_text(listing: &Value, now_ms: u64, columns: Option<usize>, style: &Style
             ]
         })
         .collect();
-    let head = ["TYPE", "STRENGTH", "FROM", "FOR", "EMITTED", "PAYLOAD"];
+    let head = [
+        "ID", "TYPE", "STRENGTH", "FROM", "FOR", "EMITTED", "PAYLOAD",
+    ];
     table(
         style,
         columns,
         &head,
         &rows,
         |_, column, cell| match column {
-            0 => style.bold(cell),
+            1 => style.bold(cell),
             _ => cell.to_owned(),
         },
     )
@@ -92,6 +97,21 @@ async fn emit(args: &EmitArgs, context: &Context) -> Result<Exit, Failure> {
             "{} {}",
             style.green("emitted"),
             style.bold(&safe(&args.kind))
+        )
+    });
+    Ok(Exit::Done)
+}
+
+async fn withdraw(id: &str, context: &Context) -> Result<Exit, Failure> {
+    let mesh = context.mesh()?;
+    let withdrawn = mesh.call::<api::WithdrawPheromone>(id, &()).await?;
+    context.output.show(&withdrawn, |style| {
+        let target = withdrawn.target.as_deref().unwrap_or("all");
+        format!(
+            "{} {} for {}",
+            style.green("withdrew"),
+            style.bold(&safe(&withdrawn.kind)),
+            safe(target)
         )
     });
     Ok(Exit::Done)
@@ -148,15 +168,15 @@ mod tests {
     #[test]
     fn signals_are_listed_with_their_strength_and_age() {
         let listing = json!({"pheromones": [
-            {"type": "WARNING", "intensity": 0.49, "source": "ada", "target": null,
+            {"id": "3", "type": "WARNING", "intensity": 0.49, "source": "ada", "target": null,
              "emittedAt": "1970-01-01T00:00:10.000Z", "payload": {"about": "rail"}},
-            {"type": "STATE", "intensity": 0.1, "source": "b", "target": "planner", "emittedAt": 70_000},
+            {"id": "12", "type": "STATE", "intensity": 0.1, "source": "b", "target": "planner", "emittedAt": 70_000},
         ]});
         assert_eq!(
             list_text(&listing, 70_000, None, &Style::plain()),
-            "TYPE     STRENGTH  FROM  FOR      EMITTED    PAYLOAD\n\
-             WARNING  49 %      ada   all      1 min ago  {\"about\":\"rail\"}\n\
-             STATE    10 %      b     planner  just now"
+            "ID  TYPE     STRENGTH  FROM  FOR      EMITTED    PAYLOAD\n\
+             3   WARNING  49 %      ada   all      1 min ago  {\"about\":\"rail\"}\n\
+             12  STATE    10 %      b     planner  just now"
         );
         assert_eq!(
             list_text(&json!({}), 0, None, &Style::plain()),

@@ -127,6 +127,12 @@ function list(all, filter, figures) {
     table(["Agent", "Health", "Cluster", "Trend", "Calls", "Success", "p95", "Last failure"], rows, "No agent matches.", "figures agents"));
 }
 
+/** The settings that differ from their defaults. @param {Json} settings */
+const settings = ({ timeout_ms: timeout, ca_file: caFile, forward_headers: headers, credentials, program, endpoint }) => [
+  ["Endpoint", endpoint], ["Program", program?.command], ["Variables", program?.env.join(", ")], ["Directory", program?.cwd],
+  ["Timeout", timeout && duration(timeout)], ["CA file", caFile], ["Forwarded headers", headers?.join(", ")], ["Credentials", credentials?.join("; ")],
+].filter(([, value]) => value);
+
 /** @param {Json} agent */
 function details(agent) {
   return html`<div class="grid two top">
@@ -139,6 +145,9 @@ function details(agent) {
       ["Card signature", agent.signature?.state ?? "none"],
       ...agent.interfaces.map((/** @type {Json} */ one) => [one.binding, one.url]),
       ["Labels", Object.entries(agent.labels ?? {}).map((pair) => pair.join("=")).join(", ") || "none"],
+      ...settings(agent.settings ?? {}),
+      ...(agent.pheromones ?? []).map((/** @type {Json} */ one) => [`Pheromone ${one.id}`, `${one.type} at ${one.intensity.toFixed(2)}`]),
+      ...(agent.pheromones_error ? [["Pheromones", agent.pheromones_error]] : []),
     ]))}
     ${card("Skills", table(["Skill", "Description"], agent.skills.map((/** @type {Json} */ skill) => [skill.name, skill.description]), "None."))}
   </div>`;

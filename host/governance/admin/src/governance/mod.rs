@@ -13,6 +13,7 @@ mod inquiries;
 mod keys;
 mod log_level;
 mod names;
+mod pheromones;
 mod users;
 
 pub use names::NameService;
@@ -77,6 +78,7 @@ pub struct Governance {
     agents: agents::AgentService,
     approvals: ApprovalService,
     keys: KeyService,
+    pheromones: pheromones::PheromoneService,
     names: Arc<NameService>,
     users: users::UserService,
     connections: ConnectionService,
@@ -136,6 +138,10 @@ impl Governance {
             keys: KeyService {
                 context: context.clone(),
                 keys: api_keys,
+            },
+            pheromones: pheromones::PheromoneService {
+                context: context.clone(),
+                store: Arc::clone(&monitor.pheromones),
             },
             webhook: webhook_url
                 .map(Webhook::new)
@@ -273,7 +279,7 @@ impl Governance {
             GetStatus => monitor.status(interaction, principal, includes_peers).await,
             GetLogLevel => Ok(log_level::get()),
             SetLogLevel(settings) => log_level::set(&self.context, interaction, principal, settings),
-            ListBudgets => monitor.list_budgets(interaction, principal),
+            ListBudgets(query) => monitor.list_budgets(interaction, principal, &query),
             GetStats(query) => monitor.ask_stats(interaction, principal, query, Counter::stats).await,
             RebuildStats => monitor.rebuild_stats().await.map(|()| api::Empty {}),
             ListCalls(query) => monitor.ask_stats(interaction, principal, query, Counter::calls).await,
@@ -333,6 +339,7 @@ impl Governance {
             BeginConnection(request) => self.connections.begin(interaction, principal, id, request).await,
             CompleteConnection(redirect) => self.connections.complete(interaction, principal, id, redirect).await,
             DeleteConnection => self.connections.delete(interaction, principal, id).await,
+            WithdrawPheromone => self.pheromones.withdraw(interaction, principal, id).await,
         }
     }
 

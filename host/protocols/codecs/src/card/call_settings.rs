@@ -71,6 +71,12 @@ impl CallSettings {
         self.timeout.map(|timeout| timeout.min(TIMEOUT_MAX))
     }
 
+    /// The names of the caller's headers that the agent gets, in lower case.
+    #[must_use]
+    pub fn forward_headers(&self) -> &[String] {
+        &self.forward_headers
+    }
+
     /// Selects the caller's headers that the agent gets.
     pub fn forwarded<'a>(
         &'a self,

@@ -24,7 +24,7 @@ macro_rules! admin_operations {
         /// Set the log level of the nucleus, its standbys and its sidecars; for administrators
         SetLogLevel: "POST" "/v1/log-level" body LogSettings -> LogSettings, SetLogLevel;
         /// List the budgets whose balance the caller may read
-        ListBudgets: "GET" "/v1/budgets" -> BudgetList, Observe;
+        ListBudgets: "GET" "/v1/budgets" query BudgetQuery -> BudgetList, Observe;
         /// Sum up calls, tokens and cost over time; only your own without the `audit` permission
         GetStats: "GET" "/v1/stats" query StatsQuery -> Stats, Observe;
         /// Discard the stored statistics, and count the audit trail again
@@ -143,6 +143,9 @@ macro_rules! admin_operations {
         /// Delete the caller's tokens for an MCP server, and have them revoked
         DeleteConnection: "DELETE" "/v1/connections/{id}" ("The server's name")
             -> Disconnected, DisconnectAccount fails [Refused];
+        /// Withdraw a pheromone: your own, or one about an agent that you may remove
+        WithdrawPheromone: "DELETE" "/v1/pheromones/{id}" ("The pheromone's id")
+            -> WithdrawnPheromone, Withdraw fails [Refused];
     } };
 }
 
@@ -172,7 +175,7 @@ macro_rules! nucleus_operations {
             -> PheromoneList<'static>, Sense fails [InvalidParams, Denied];
         /// Emit a pheromone: a decaying signal to other agents
         EmitPheromone: "POST" "/v1/pheromones"
-            body PheromoneDraft -> ShownPheromone<'static>, Emit fails [Denied];
+            body PheromoneDraft -> ShownPheromone<'static>, Emit fails [Denied, UnknownAgent];
         /// List routing feedback about agents visible to the caller
         ListFeedback: "GET" "/v1/router/feedback"
             -> FeedbackList, Teach needs "teach" fails [Denied];

@@ -2,6 +2,7 @@
 //! notifications. Each operation runs inside an interaction of the exchange, which authorizes
 //! and audits it.
 
+mod agent_settings;
 mod builtin;
 mod extended;
 mod feedback;
@@ -10,6 +11,7 @@ mod hidden_tools;
 mod kubernetes;
 pub mod openapi;
 mod operation;
+mod pheromone_targets;
 mod primary;
 mod push;
 mod questions;

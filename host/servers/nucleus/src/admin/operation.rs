@@ -103,7 +103,7 @@ impl Admin {
                     .perform(interaction, principal, call)
                     .await?
             }
-            Operation::Rights => self.rights(interaction, principal)?,
+            Operation::Rights => self.current_rights(interaction, principal).await?,
             Operation::ListReflexes => Payload::of(&self.services.reflexes.list()),
             Operation::DescribeReflex { name } => {
                 Payload::of(&self.services.reflexes.describe(name)?)
@@ -164,6 +164,9 @@ impl Admin {
         let policy_request =
             PolicyRequest::emit(&draft.kind, draft.target.as_deref(), draft.intensity);
         self.authorize(interaction, principal, policy_request, &draft.kind)?;
+        if let Some(target) = &draft.target {
+            self.check_pheromone_target(principal, target)?;
+        }
         self.intend(interaction).await?;
         let pheromones = Arc::clone(&self.services.pheromones);
         let draft = draft.clone();
@@ -377,10 +380,6 @@ impl Admin {
         target: &Target,
     ) -> Result<Payload, Failure> {
         let agent = self.visible(interaction, principal, target)?;
-        Ok(Payload::of(&self.shown(
-            principal,
-            &agent,
-            self.may_observe(principal)?,
-        )?))
+        Ok(Payload::of(&self.shown_in_full(principal, &agent)?))
     }
 }

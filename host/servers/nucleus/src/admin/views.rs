@@ -1,12 +1,14 @@
 //! The REST representations of agents.
 
 use super::Admin;
+use super::agent_settings::Settings;
 use kgents_codecs::{Interface, Skill};
 use kgents_directory::Signature;
 use kgents_directory::{Agent, Origin, Status};
+use kgents_pheromone_store::ShownPheromone;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_types::{Binding, Failure};
+use kgents_types::{Binding, Failure, Payload};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -59,6 +61,16 @@ pub struct ShownAgent<'a> {
     revision: u64,
     /// Labels that policies can match on.
     labels: &'a BTreeMap<String, String>,
+    /// How the mesh calls it. Absent in lists, and unless the caller may `remove` the agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settings: Option<Settings<'a>>,
+    /// The 20 strongest pheromones about it that the caller may sense. Absent in lists.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(default, with = "Vec<ShownPheromone<'static>>")]
+    pheromones: Vec<Payload>,
+    /// Why its pheromones cannot be listed at the moment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pheromones_error: Option<String>,
 }
 
 /// A skill of an agent.
@@ -176,7 +188,29 @@ impl Admin {
             },
             revision: agent.revision,
             labels: &agent.card.labels,
+            settings: None,
+            pheromones: Vec::new(),
+            pheromones_error: None,
         })
+    }
+
+    /// An agent with its settings and pheromones, which a list leaves out.
+    pub(super) fn shown_in_full<'a>(
+        &self,
+        principal: &Principal,
+        agent: &'a Agent,
+    ) -> Result<ShownAgent<'a>, Failure> {
+        let mut shown = self.shown(principal, agent, self.may_observe(principal)?)?;
+        // They name files and variables of the mesh's machine.
+        if !agent.is_builtin() && self.may_manage(principal, agent)? {
+            shown.settings = Some(Settings::of(agent));
+        }
+        // A remote decider that is down must not hide the rest.
+        match self.pheromones_about(principal, &agent.name) {
+            Ok(pheromones) => shown.pheromones = pheromones,
+            Err(failure) => shown.pheromones_error = Some(failure.message),
+        }
+        Ok(shown)
     }
 }
 

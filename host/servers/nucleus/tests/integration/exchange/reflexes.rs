@@ -481,9 +481,10 @@ async fn memory_can_be_cleared_also_after_the_reflex_is_removed() {
 #[tokio::test]
 async fn a_target_and_a_source_of_one_name_have_separate_memory() {
     let world = World::new();
-    once(world.ask("", signal("WARNING", Some("ada"))).await).unwrap();
+    let warning = signal("WARNING", Some("helper"));
+    once(world.ask_as("helper", "", warning).await).unwrap();
     let counts = |stimulus: &Stimulus, memory: &[Entry]| match stimulus.group.as_deref() {
-        Some("ada") => Ok(Ok(Reaction {
+        Some("helper") => Ok(Ok(Reaction {
             fired: true,
             actions: vec![ReflexAction::Count(Count {
                 name: "seen".into(),
