@@ -2,8 +2,8 @@
 //! JSON Schema of its type, so editors, the validator and the type cannot disagree. All errors
 //! are reported together, each with its position.
 //!
-//! Reading order: [`encoding`] (bytes to text), [`node`] (the document tree), [`stream`]
-//! (multi-document files), [`kubernetes`] (resources), [`shape`] (schema validation), [`read`]
+//! Reading order: [`encoding`] (bytes to text), `spaces` (pasted no-break spaces), [`node`] (the
+//! document tree), [`stream`] (multi-document files), [`kubernetes`] (resources), [`shape`] (schema validation), [`read`]
 //! (text to type).
 //!
 //! Design:
@@ -15,6 +15,7 @@ pub mod kubernetes;
 pub mod node;
 pub mod read;
 pub mod shape;
+mod spaces;
 pub mod stream;
 
 pub use encoding::decode;
@@ -22,3 +23,4 @@ pub use kgents_types::spelling::distance;
 pub use node::{Key, Mistake, Node, Value};
 pub use read::{parse, parse_node, schema_of};
 pub use shape::Formats;
+pub use spaces::is_typographic_space;

@@ -75,7 +75,8 @@ impl Node {
                 max_total_scalar_bytes: text.len().saturating_add(REPEATED_BYTES_MAX),
             },
         };
-        match serde_saphyr::from_str_with_options::<Self>(text, options) {
+        match serde_saphyr::from_str_with_options::<Self>(&crate::spaces::normalize(text), options)
+        {
             Ok(node) => Ok(node),
             Err(error) => Err(Mistake {
                 line: error.location().map_or(0, |location| location.line()),

@@ -251,6 +251,18 @@ fn number_mistake(node: &Node, schema: &Json) -> Option<String> {
 }
 
 fn unknown_key<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> String {
+    let is_invisible = |letter: &char| {
+        matches!(
+            letter,
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}'
+        )
+    };
+    if let Some(letter) = name.chars().find(is_invisible) {
+        let code = u32::from(letter);
+        return format!(
+            "unknown key `{name}`: it has the invisible character U+{code:04X}; type it again"
+        );
+    }
     let known: Vec<&str> = known.map(String::as_str).collect();
     let nearest = known
         .iter()

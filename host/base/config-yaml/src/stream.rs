@@ -2,6 +2,7 @@
 //! document marker, even inside a scalar, so no parser is needed. Source: YAML 1.2.2 §9.1.2.
 
 use crate::node::{Mistake, Node, Value};
+use crate::spaces::is_gap;
 
 /// The most documents in one file.
 pub const DOCUMENTS_MAX: usize = 1000;
@@ -92,11 +93,11 @@ pub fn documents(text: &str) -> Result<Vec<Document<'_>>, Mistake> {
 
 fn after_marker<'a>(line: &'a str, marker: &str) -> Option<&'a str> {
     let rest = line.strip_prefix(marker)?;
-    (rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n'])).then_some(rest)
+    (rest.is_empty() || rest.starts_with(is_gap)).then_some(rest)
 }
 
 fn is_blank(line: &str) -> bool {
-    let line = line.trim_ascii_start();
+    let line = line.trim_start_matches(is_gap);
     line.is_empty() || line.starts_with('#')
 }
 

@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use kgents_config_yaml::is_typographic_space;
+
 use super::Problem;
 use super::string_literal;
 
@@ -91,7 +93,9 @@ pub fn tokens(text: &str, from: usize, braced: bool) -> Result<(Vec<Token>, usiz
 fn skip_space(text: &str, mut offset: usize) -> Result<usize, Problem> {
     loop {
         let rest = text.get(offset..).unwrap_or_default();
-        let after = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
+        let after = rest.trim_start_matches(|letter| {
+            matches!(letter, ' ' | '\t' | '\n' | '\r' | '\x0c') || is_typographic_space(letter)
+        });
         offset += rest.len() - after.len();
         if !after.starts_with("//") {
             return Ok(offset);
