@@ -57,7 +57,7 @@ pub use external::{External, check_external, is_external};
 use program::{Kind, Program};
 use rule::part::Part;
 use rule::trigger::guess_trigger;
-use rule::{Reader, unsupported};
+use rule::{Reader, misplaced, unsupported};
 
 /// Maximum size of a specification, in bytes.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
@@ -110,10 +110,8 @@ fn check_with<T>(
     kgents_config_yaml::kubernetes::strip_server_fields(&mut document);
     unsupported::complete(&mut document);
     let schema_errors = shape::check(&document, schema, formats::check);
-    let mut reader = Reader::new(
-        text,
-        schema_errors.into_iter().map(unsupported::reword).collect(),
-    );
+    let reword = |error| misplaced::reword(unsupported::reword(error), schema);
+    let mut reader = Reader::new(text, schema_errors.into_iter().map(reword).collect());
     let checked = read(&mut reader, &document);
     reader.mistakes.extend(bidi_errors);
     match checked {

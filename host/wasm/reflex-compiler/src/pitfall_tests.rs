@@ -154,3 +154,35 @@ fn the_shipped_and_documented_rules_get_no_such_warning() {
     }
     assert!(count > 20, "{count}");
 }
+
+#[test]
+fn a_key_under_another_name_or_in_another_place_gets_a_hint() {
+    let inside = "go inside `redact`";
+    #[rustfmt::skip]
+    let cases = [
+        ("mask: { detect: [secret] }", "unknown key `mask`; did you mean `redact`?"),
+        ("block: { reason: a }", "did you mean `deny`?"),
+        ("redact: { detect: [secret], mask: true }", "`with`"),
+        ("redact: { detect: [secret] }, restore: true", inside),
+        ("restore: true", inside),
+        ("redact: { pattern: a }, detect: [secret]", "it belongs to `redact`"),
+    ];
+    for (action, expected) in cases {
+        let mistakes = check(&rule(ALL, "true", action)).unwrap_err();
+        let is_hinted = mistakes
+            .iter()
+            .any(|mistake| mistake.to_string().contains(expected));
+        assert!(is_hinted, "{action}: {mistakes:#?}");
+    }
+}
+
+#[test]
+fn a_rule_with_no_break_spaces_is_the_same_rule() {
+    let typed = rule(ALL, "request.text != 'a' && has(request.skill)", LOG);
+    let condition = |text: &str| check(text).unwrap().program.when.kind.clone();
+    let pasted = typed
+        .replace(": ", ":\u{a0}")
+        .replace("\n  ", "\n\u{a0}\u{a0}");
+    assert_eq!(condition(&pasted), condition(&typed));
+    assert!(check(&typed.replace(" && ", "\u{a0}&&\u{a0}")).is_ok());
+}

@@ -6,6 +6,7 @@
 
 pub mod actions;
 mod changes;
+pub(crate) mod misplaced;
 pub mod part;
 mod pitfalls;
 mod redact;
