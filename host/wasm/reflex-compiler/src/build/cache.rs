@@ -1,7 +1,7 @@
 //! A content-addressed cache of build outputs. Files are written atomically, so several
 //! processes can share the directory.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -34,6 +34,8 @@ pub(super) struct Cache(pub(super) PathBuf);
 
 /// The file extension of checksummed build outputs.
 const EXTENSION: &str = ".reflex";
+/// Starts the name of a temporary file or folder.
+const WORK_PREFIX: &str = "work-";
 /// Length of the checksum that precedes each cached output.
 const CHECKSUM_BYTES: usize = 32;
 
@@ -46,6 +48,7 @@ impl Cache {
             return None;
         }
         let cache = Self(folder.to_owned());
+        cache.remove_abandoned_work();
         cache.prune(SystemTime::now());
         Some(cache)
     }
@@ -61,23 +64,38 @@ impl Cache {
         is_intact.then(|| component.to_vec())
     }
 
+    /// Creates the folder, and takes a shared lock that protects the caller's temporary files. The
+    /// kernel releases it if the process is killed.
+    pub(super) fn lock_for_work(&self) -> Result<Option<File>, Error> {
+        fs::create_dir_all(&self.0).map_err(at(&self.0))?;
+        // Where a folder cannot be locked, no process gets the exclusive lock either.
+        let folder = File::open(&self.0).ok();
+        Ok(folder.filter(|folder| folder.lock_shared().is_ok()))
+    }
+
+    /// Deletes the temporary files of killed processes, unless a process is compiling.
+    pub(super) fn remove_abandoned_work(&self) {
+        let folder = File::open(&self.0).ok();
+        let Some(_lock) = folder.filter(|folder| folder.try_lock().is_ok()) else {
+            return;
+        };
+        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            if entry.file_name().to_string_lossy().starts_with(WORK_PREFIX) {
+                remove(&entry.path());
+            }
+        }
+    }
+
     /// Deletes entries that have long been unused: old rule versions, runtimes of old compilers, and
-    /// work folders of killed processes.
+    /// work folders on a file system without locks.
     pub(super) fn prune(&self, now: SystemTime) {
-        const PREFIXES: [&str; 3] = ["libruntime-", "refused-", "work-"];
+        const PREFIXES: [&str; 3] = ["libruntime-", "refused-", WORK_PREFIX];
         for path in unused(&self.0, now) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_ours =
                 name.ends_with(EXTENSION) || PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-            let removed = if !is_ours {
-                Ok(())
-            } else if path.is_dir() {
-                fs::remove_dir_all(&path)
-            } else {
-                fs::remove_file(&path)
-            };
-            if let Err(error) = removed {
-                tracing::warn!(path = %path.display(), %error, "cannot delete an unused cache entry");
+            if is_ours {
+                remove(&path);
             }
         }
     }
@@ -113,18 +131,29 @@ impl Cache {
         self.0.join(format!("libruntime-{}.rlib", key.0))
     }
 
-    /// Creates a temporary work folder, which is deleted on drop.
+    /// Creates a temporary work folder, which is deleted on drop. The caller must hold
+    /// [the lock](Self::lock_for_work).
     pub(super) fn folder(&self) -> Result<tempfile::TempDir, Error> {
-        fs::create_dir_all(&self.0).map_err(at(&self.0))?;
-        tempfile::TempDir::with_prefix_in("work-", &self.0).map_err(at(&self.0))
+        tempfile::TempDir::with_prefix_in(WORK_PREFIX, &self.0).map_err(at(&self.0))
     }
 
     fn write_temporary(&self, parts: &[&[u8]]) -> Result<NamedTempFile, Error> {
-        let mut file = NamedTempFile::with_prefix_in("work-", &self.0).map_err(at(&self.0))?;
+        let mut file = NamedTempFile::with_prefix_in(WORK_PREFIX, &self.0).map_err(at(&self.0))?;
         for part in parts {
             file.write_all(part).map_err(at(&self.0))?;
         }
         Ok(file)
+    }
+}
+
+fn remove(path: &Path) {
+    let removed = if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
+    if let Err(error) = removed {
+        tracing::warn!(path = %path.display(), %error, "cannot delete an unused cache entry");
     }
 }
 
@@ -152,6 +181,19 @@ fn create_private(folder: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn the_work_of_a_killed_process_is_deleted_and_that_of_a_live_one_is_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let cache = Cache(folder.path().to_owned());
+        let lock = cache.lock_for_work().unwrap().unwrap();
+        let work = cache.folder().unwrap().keep();
+        cache.remove_abandoned_work();
+        assert!(work.exists());
+        lock.unlock().unwrap();
+        cache.remove_abandoned_work();
+        assert!(!work.exists());
+    }
 
     #[test]
     fn unused_entries_are_pruned() {

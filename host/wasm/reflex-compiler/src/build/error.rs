@@ -94,6 +94,14 @@ impl Error {
         matches!(self, Self::Large)
     }
 
+    /// Whether rustc or its target must be installed or updated.
+    pub const fn is_of_toolchain(&self) -> bool {
+        matches!(
+            self,
+            Self::NoRustc | Self::OldRustc { .. } | Self::NoTarget { .. }
+        )
+    }
+
     /// Converts a hit resource limit to [`Self::Large`], for an error from compiling a rule.
     pub(super) fn for_rule(self) -> Self {
         match self {

@@ -86,6 +86,18 @@ const RUNTIME: &[(&str, &str)] = &[
         "detect_vendors.rs",
         include_str!("../../runtime/src/detect_vendors.rs"),
     ),
+    (
+        "detect_diff.rs",
+        include_str!("../../runtime/src/detect_diff.rs"),
+    ),
+    (
+        "detect_marked.rs",
+        include_str!("../../runtime/src/detect_marked.rs"),
+    ),
+    (
+        "detect_pem.rs",
+        include_str!("../../runtime/src/detect_pem.rs"),
+    ),
     ("nfa.rs", include_str!("../../runtime/src/nfa.rs")),
     ("scan.rs", include_str!("../../runtime/src/scan.rs")),
     ("redact.rs", include_str!("../../runtime/src/redact.rs")),
@@ -138,10 +150,13 @@ pub struct Built {
 
 impl Builder {
     /// Creates a builder that caches in `folder`, which other processes may share. Write access to
-    /// that folder gives control over the code of reflexes.
+    /// that folder gives control over the code of reflexes. Deletes what killed compilations have
+    /// left there.
     pub fn new(folder: impl Into<PathBuf>) -> Self {
+        let cache = Cache(folder.into());
+        cache.remove_abandoned_work();
         Self {
-            cache: Cache(folder.into()),
+            cache,
             runtime_dir: None,
             toolchain: Mutex::default(),
         }
@@ -185,6 +200,7 @@ impl Builder {
         if let Some(component) = self.cache.get(&key) {
             return Ok((component, true));
         }
+        let _working = self.cache.lock_for_work()?;
         let module = self.compile(program, root, rule, &runtime)?;
         let component = match program.calls {
             Some(_) => shell::around_call(&module),
@@ -253,7 +269,11 @@ impl Builder {
             "runtime",
             output,
         )?;
-        if let Some(Err(error)) = shared.map(|shared| shared.keep(&key, &bytes)) {
+        let share = |shared: Cache| {
+            let _working = shared.lock_for_work()?;
+            shared.keep(&key, &bytes)
+        };
+        if let Some(Err(error)) = shared.map(share) {
             tracing::info!(%error, "cannot share the reflex runtime library");
         }
         self.cache.keep_runtime(&key, &bytes)
@@ -330,6 +350,15 @@ impl Builder {
         *cached = Some(found.clone());
         Ok(found)
     }
+}
+
+/// Checks that this machine can compile rules, without compiling one.
+///
+/// # Errors
+/// If rustc is missing, too old, or lacks the WebAssembly target.
+pub fn check_toolchain() -> Result<(), Error> {
+    // Not the current folder, whose rust-toolchain.toml a compilation would not use.
+    Toolchain::find(&std::env::temp_dir()).map(drop)
 }
 
 /// Hashes the runtime's sources, so that any change to them invalidates the build cache.
