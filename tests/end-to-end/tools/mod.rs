@@ -14,6 +14,7 @@ mod pins;
 mod policies;
 mod removed_pins;
 mod server;
+mod shown_decisions;
 mod skill_schemas;
 mod waiting;
 

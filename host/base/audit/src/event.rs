@@ -8,6 +8,7 @@
 mod decision;
 mod time;
 
+use kgents_types::AdminOperation;
 use kgents_types::audit::{ActionType, Method, RoutingMethod};
 use kgents_types::caller::{self, CallerRef};
 use schemars::JsonSchema;
@@ -288,6 +289,10 @@ pub struct Inference {
     /// The time from the request's arrival to the first token of a stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_token_ms: Option<u64>,
+    /// What the call used that has no price, such as `service_tier=priority`. The provider may bill
+    /// more than `cost_micros`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unpriced: Vec<String>,
 }
 
 impl Processing {
@@ -302,6 +307,25 @@ impl Processing {
 impl Action {
     /// The `operation` of a `REGISTER` event in which a primary authorizes a replica's own agent.
     pub const AT_REPLICA: &str = "at its replica";
+    /// The `operation` of an `APPROVE` event in which a caller withdraws her own held call.
+    pub const CANCELLED: &str = "cancelled";
+
+    /// The type as people read it. Every decision about a held call or a proposal is stored as
+    /// `APPROVE`, which would misname a refusal.
+    #[must_use]
+    pub fn shown_type(&self) -> &str {
+        let is_cancelled = self.operation.as_deref() == Some(Self::CANCELLED);
+        match (&self.kind, &self.method) {
+            (ActionType::Approve, Method::Admin(AdminOperation::DenyApproval)) if is_cancelled => {
+                "CANCEL_APPROVAL"
+            }
+            (ActionType::Approve, Method::Admin(AdminOperation::DenyApproval)) => "DENY_APPROVAL",
+            (ActionType::Approve, Method::Admin(AdminOperation::RejectProposal)) => {
+                "REJECT_PROPOSAL"
+            }
+            (kind, _) => kind.as_str(),
+        }
+    }
 }
 
 /// The caller of an interaction.

@@ -79,7 +79,7 @@ pub struct Filter {
     pub trace: Option<String>,
     /// The pseudonym of its data subject.
     pub subject: Option<String>,
-    /// Its action type; any if empty.
+    /// Its action type, as stored or as shown; any if empty.
     pub actions: Vec<String>,
 }
 
@@ -118,10 +118,10 @@ impl Filter {
             })
             && (self.subject.is_none() || self.subject == spec.processing.subject)
             && (self.actions.is_empty()
-                || self
-                    .actions
-                    .iter()
-                    .any(|kind| kind.eq_ignore_ascii_case(spec.action.kind.as_str())))
+                || self.actions.iter().any(|kind| {
+                    kind.eq_ignore_ascii_case(spec.action.kind.as_str())
+                        || kind.eq_ignore_ascii_case(spec.action.shown_type())
+                }))
             && (self.tool.is_none() || self.tool == spec.action.tool)
             && (self.task.is_none() || self.task == spec.processing.task)
             && self

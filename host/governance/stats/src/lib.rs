@@ -19,6 +19,7 @@ mod error;
 mod keys;
 mod listing;
 mod model;
+mod page;
 mod range;
 mod selection;
 mod summary;

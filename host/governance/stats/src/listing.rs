@@ -15,6 +15,7 @@ use crate::counter::{Counter, DAY_MS};
 use crate::day::{Day, MINUTE_MS};
 use crate::error::Error;
 use crate::model::{CallList, ListedCall};
+use crate::page::{Found, Page};
 use crate::range::TimeRange;
 use crate::selection::{Selection, Viewer};
 use crate::totals::Totals;
@@ -52,8 +53,8 @@ impl Counter {
         let mut days: BinaryHeap<_> = days.map(|(number, (end, _))| (*end, *number)).collect();
         let limit = query.limit.unwrap_or(50).clamp(1, LIMIT_MAX) as usize;
         let mut before = query.before.unwrap_or(u64::MAX);
-        let mut calls = Vec::new();
-        let older = loop {
+        let mut page = Page::new(limit);
+        let unread = loop {
             let newest = search.newest(snapshot.first_kept..before);
             if let Some(&(end, number)) = days.peek()
                 && newest
@@ -69,22 +70,19 @@ impl Counter {
             let Some(records) = newest else {
                 break None;
             };
-            if calls.len() == limit
+            if page.is_settled(records.end)
                 || (began.elapsed() > SEARCH_TIME && Some(before) != query.before)
             {
                 break Some(before);
             }
             before = records.start.max(records.end.saturating_sub(CHUNK_RECORDS));
             for (index, call) in self.read(&search, before..records.end)?.into_iter().rev() {
-                if calls.len() == limit {
-                    before = index + 1;
-                    break;
-                }
-                add_once(&mut calls, call);
+                page.add(index, call);
             }
         };
+        let (calls, older) = page.finish(unread);
         Ok(CallList {
-            calls: calls.into_iter().map(|(_, call)| call).collect(),
+            calls,
             older,
             currency: viewer.currency.clone(),
             complete: snapshot.is_complete,
@@ -107,24 +105,6 @@ impl Counter {
             }
         }
         Ok(found)
-    }
-}
-
-/// A call, with the name of its event at its caller's sidecar or else its own.
-type Found = (String, ListedCall);
-
-/// Adds a call, unless it is a sidecar's record of one that the nucleus has recorded too.
-fn add_once(calls: &mut Vec<Found>, (name, call): Found) {
-    let is_relayed = name != call.event;
-    let is_same = |(other, known): &&mut Found| {
-        *other == name
-            && known.labels.caller_id == call.labels.caller_id
-            && is_relayed == (*other == known.event)
-    };
-    match calls.iter_mut().find(is_same) {
-        Some((_, known)) if is_relayed => *known = call,
-        Some(_) => {}
-        None => calls.push((name, call)),
     }
 }
 
@@ -242,8 +222,12 @@ impl<'a> Search<'a> {
                 .map_or(0.0, |micros| *micros as f64 / 1e6),
             generated: key.is_generated,
         })?;
-        let at_caller = metadata.caller_event.as_ref().unwrap_or(&call.event);
-        Some((at_caller.clone(), call))
+        let at_sidecar = match (&metadata.caller_event, &metadata.recorded_by) {
+            _ if metadata.caller_unverified => None,
+            (Some(name), _) => Some(name.clone()),
+            (None, recorded_by) => recorded_by.as_ref().map(|_| call.event.clone()),
+        };
+        Some(Found { call, at_sidecar })
     }
 
     fn is_member(&self, row: &Row<'_>, group: &str) -> bool {

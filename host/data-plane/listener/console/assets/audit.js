@@ -42,12 +42,24 @@ const reflexMatch = ({ name, mode, actions = [], categories = [] }) => `${name}$
 /** Marks a name that rests only on a sidecar's word. @param {Json} metadata */
 const unverified = ({ callerUnverified, chain }) => callerUnverified ? " (unverified)" : chain?.unverifiedOrigin === undefined ? "" : " (for an unverified caller)";
 
+/** Every decision is stored as APPROVE. This follows `Action::shown_type` in `host/base/audit/src/event.rs`. @param {Json} action */
+function shownType({ type, method, operation }) {
+  if (type === "APPROVE" && method === "DenyApproval") return operation === "cancelled" ? "CANCEL_APPROVAL" : "DENY_APPROVAL";
+  return type === "APPROVE" && method === "RejectProposal" ? "REJECT_PROPOSAL" : type;
+}
+
+/** Of a held call, only the wait was allowed. @param {Json} spec */
+const outcome = ({ action, decision }) => (action.type === "HOLD_CALL" && decision.outcome === "ALLOWED" ? "held" : decision.outcome.toLowerCase());
+
+/** A proposal's id and its new phase. @param {Json} action */
+const phase = ({ type, operation = "" }) => (type === "PROPOSAL" ? escapeInvisible(operation) : "");
+
 /** @param {Json[]} events @param {boolean} withDetails */
 function list(events, withDetails) {
   const rows = [...events].reverse().map(({ spec, metadata }) => [
-    utc(spec.timestamp), displayName(spec.agent.name) + unverified(metadata), spec.action.type, displayAccount(spec.action.target),
+    utc(spec.timestamp), displayName(spec.agent.name) + unverified(metadata), shownType(spec.action), displayAccount(spec.action.target),
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
-    html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
+    html`${badge(outcome(spec))} <span class="dim">${spec.decision.reason ?? phase(spec.action)}</span>${spec.action.input_hash === "generated" && html` <span class="badge dim">generated</span>`}`,
     spec.decision.policy,
     escapeInvisible((spec.processing?.reflexes ?? []).map(reflexMatch).join("; ")),
     spec.trace?.trace_id && html`<a href=${link("audit", { trace: spec.trace.trace_id })}><code>${spec.trace.trace_id.slice(0, 8)}…</code></a>`,

@@ -66,7 +66,8 @@ function callTable({ calls, currency }, whenEmpty, withFigures) {
       ${withFigures && ["Latency", "Tokens", "Cost"].map((name) => html`<th scope="col" class="amount">${name}</th>`)}
     </tr></thead>
     <tbody>${calls.map((/** @type {Json} */ call) => html`<tr key=${call.event}>
-      <td class="nowrap"><a href=${link("request", { id: call.event })} title="Show the request">${TIME.format(call.start_ms)}</a></td>
+      <td class="nowrap"><a href=${link("request", { id: call.event })} title="Show the request">${TIME.format(call.start_ms)}</a>
+        ${call.generated && html` <span class="badge dim" title="The demo made up this call">generated</span>`}</td>
       <td>${nameLink("caller", call.caller, call.caller_id)}
         ${call.user && call.user_id !== call.caller_id && html` <span class="dim">for</span> ${nameLink("user", call.user, call.user_id)}`}</td>
       <td class="target">${call.model ? nameLink("model", call.model) : nameLink("agent", call.agent ?? "(none)")}${call.tool && ` / ${escapeInvisible(call.tool)}`}</td>

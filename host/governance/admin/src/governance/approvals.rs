@@ -157,6 +157,9 @@ impl ApprovalService {
             (_, true) => Status::Cancelled,
             (_, false) => Status::Denied,
         };
+        if status == Status::Cancelled {
+            interaction.set_operation(kgents_audit::Action::CANCELLED.to_owned());
+        }
         // No call may run on a decision that the trail knows nothing of.
         self.context.record_intent(interaction).await?;
         let store = Arc::clone(&self.store);

@@ -29,7 +29,7 @@ pub(super) fn api_activity(row: &Row<'_>) -> Value {
         | ActionType::Notify
         | ActionType::ToolChange
         | ActionType::PolicyChange => 3,
-        ActionType::Remove => 4,
+        ActionType::Remove | ActionType::Withdraw => 4,
         _ => 99,
     };
     let is_denied = spec.decision.outcome == DecisionOutcome::Denied;
@@ -62,7 +62,9 @@ pub(super) fn api_activity(row: &Row<'_>) -> Value {
     }
     if let Some(unmapped) = event.get_mut("unmapped").and_then(Value::as_object_mut) {
         let diff = spec.action.diff.as_deref().map(|diff| ("diff", diff));
-        for (field, value) in spec.action.details().chain(diff) {
+        let operation = spec.action.operation.as_deref();
+        let operation = operation.map(|operation| ("operation", operation));
+        for (field, value) in spec.action.details().chain(diff).chain(operation) {
             unmapped.insert(field.to_owned(), value.into());
         }
         unmapped.extend(row.chain().map(|chain| ("chain".to_owned(), json!(chain))));

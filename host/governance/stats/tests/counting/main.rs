@@ -188,8 +188,6 @@ fn check_a_random_question(world: &mut World) {
         calls.filter(|it| (since_ms..until_ms).contains(&it.at_ms) && it.outcome == outcome);
     pairs.extend([("outcome", outcome), ("limit", "40")]);
     let mut events = listed(world, &pairs, None);
-    // A relayed call can be listed again, if its sidecar's record is on another page.
-    events.retain(|event| !event.ends_with("-at-sidecar"));
     let mut expected = Vec::from_iter(calls.map(|call| call.event.clone()));
     [&mut events, &mut expected]
         .into_iter()
@@ -328,6 +326,16 @@ fn a_user_is_found_by_her_email_address_and_a_relayed_call_is_listed_once() {
     let mut expected = Vec::from_iter(his.map(|call| &call.event));
     expected.retain(|event| !events.contains(event));
     assert!(expected.is_empty() && !events.iter().any(|it| it.ends_with("-at-sidecar")));
+}
+
+#[test]
+fn a_relayed_call_is_on_one_page_whatever_the_size_of_pages() {
+    let world = saved_world(3);
+    let on_one_page = listed(&world, &[("user", "ada"), ("limit", "500")], None);
+    for limit in ["1", "7"] {
+        let pairs = [("user", "ada"), ("limit", limit)];
+        assert_eq!(listed(&world, &pairs, None), on_one_page, "{limit}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! An operator sees all. Any other caller sees her own calls with the errors that she was told, and
 //! the codes of the calls below them to targets that she may use.
 
+use kgents_approvals::Status;
 use kgents_compliance::tree::{CallOutcome, Facts, Node, Part, Source, Tree};
 use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Routing, RuleMatch};
 use kgents_exchange::Refusal;
@@ -61,7 +62,8 @@ impl Asker<'_> {
                 continue;
             }
             let below = match self.visible_call(node, depth)? {
-                Some(call) => {
+                Some(mut call) => {
+                    self.add_decision(&mut call);
                     focus = if is_focus { calls.len() as u32 } else { focus };
                     let below = Some(call.depth + 1);
                     calls.push(call);
@@ -83,6 +85,25 @@ impl Asker<'_> {
             missing: missing.collect(),
         };
         Ok((request, costs))
+    }
+
+    /// Adds the decision about a held call, which came after its event and is not in its tree.
+    fn add_decision(&self, call: &mut Call) {
+        if call.ending != Ending::Held || call.approval.is_empty() || !call.decided_in.is_empty() {
+            return;
+        }
+        let now_ms = self.handles.context.now_ms();
+        let approval = self.handles.approvals.get(&call.approval, now_ms);
+        match approval.map(|approval| approval.status) {
+            Some(Status::Pending) => {}
+            Some(status @ (Status::Denied | Status::Expired | Status::Cancelled)) => {
+                call.ending = Ending::Denied;
+                call.reason = FailureKind::Denied.code().to_owned();
+                call.message = format!("it is {}", status.name());
+            }
+            // Nobody is to be told to approve it, or to wait for it.
+            _ => call.approval.clear(),
+        }
     }
 
     /// Whether the call with `event` is among these, and is the asker's.

@@ -11,6 +11,7 @@ mod waterfall;
 use std::sync::Arc;
 
 use kgents_audit::AgentAuditEvent;
+use kgents_audit::event::GENERATED;
 use kgents_compliance::tree::{CallKind, Part, Tree};
 use kgents_engine::Agents;
 use kgents_engine::deciders::agents::explaining::Ending;
@@ -66,6 +67,9 @@ impl<'a> Asker<'a> {
     ) -> Result<Why, Failure> {
         let id = id.map(str::trim).filter(|id| !id.is_empty());
         let found = self.find_event(id).await?;
+        let is_generated = found
+            .as_ref()
+            .is_some_and(|event| event.spec.action.input_hash == GENERATED);
         let read = found.clone().filter(lookup::saw_failed_task);
         let message = match &read {
             Some(read) => self.find_message(read).await?,
@@ -112,7 +116,7 @@ impl<'a> Asker<'a> {
             .explain(&request, &surroundings)
             .map_err(decider_failed)?;
         let waterfall = Waterfall::new(&tree, &request, &costs);
-        Ok(Why::new(&request, explanation, waterfall))
+        Ok(Why::new(&request, explanation, waterfall, is_generated))
     }
 
     /// The tree of an event's request. An operation that is no call stands alone.

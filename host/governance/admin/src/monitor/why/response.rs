@@ -26,6 +26,9 @@ pub struct Why {
     /// The request's calls with their times, costs and rules.
     #[serde(default)]
     pub waterfall: Waterfall,
+    /// Whether the demo generated the request.
+    #[serde(default)]
+    pub generated: bool,
 }
 
 /// A call of an explained request.
@@ -82,7 +85,16 @@ pub struct NextStep {
 }
 
 impl Why {
-    pub(super) fn new(request: &Request, explanation: Explanation, waterfall: Waterfall) -> Self {
+    pub(super) fn new(
+        request: &Request,
+        explanation: Explanation,
+        waterfall: Waterfall,
+        generated: bool,
+    ) -> Self {
+        let mut text = explanation.text;
+        if generated {
+            text.push_str("\n\nGenerated history: the demo made up this request.");
+        }
         let call = |index: u32| request.calls.get(index as usize);
         let present = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let cause_index = explanation.cause.as_ref().map(|cause| cause.index);
@@ -116,7 +128,7 @@ impl Why {
         });
         Self {
             event: call(request.focus).map(|call| call.event.clone()),
-            text: explanation.text,
+            text,
             summary: explanation.summary,
             calls: calls.collect(),
             cause,
@@ -125,6 +137,7 @@ impl Why {
                 command: next.command,
             }),
             waterfall,
+            generated,
         }
     }
 }

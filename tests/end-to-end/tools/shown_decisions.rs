@@ -1,0 +1,50 @@
+//! The views of a held call say what was decided.
+
+use kgents_tests::until;
+use serde_json::json;
+
+use super::{Shop, data_message, large_refund};
+use crate::governance::assert_has;
+
+#[test]
+fn tail_search_and_why_agree_on_a_denied_a_cancelled_and_an_approved_call() {
+    let shop = Shop::start("");
+    let text = |args: &[&str]| shop.mesh.cli(args).stdout;
+    for (decider, verb, shown, explained) in [
+        (&shop.reviewer, "deny", "DENY_APPROVAL", "is denied"),
+        (&shop.ada, "deny", "CANCEL_APPROVAL", "is cancelled"),
+        (&shop.reviewer, "approve", "APPROVE", "had to wait"),
+    ] {
+        let message = data_message("refund", &large_refund(shown));
+        let held = shop.ada.rpc("/agents/shop", "SendMessage", &message);
+        let event = held.header("kgents-event").unwrap();
+        let id = shop.pending();
+        assert_has(text(&["why", event]), "kgents approvals approve");
+        let decided = decider.post(&format!("/v1/approvals/{id}/{verb}"), &json!({}));
+        assert_eq!(decided.status, 200, "{}", decided.text());
+
+        let has_line = |lines: &str, words: &str| {
+            lines
+                .lines()
+                .any(|line| line.contains(&id) && line.contains(words))
+        };
+        let decision = format!("allowed  {shown} ");
+        let tail = until("the decision's line", || {
+            Some(text(&["audit", "tail", "-n", "500"])).filter(|tail| has_line(tail, &decision))
+        });
+        assert!(has_line(&tail, "held     HOLD_CALL ada"), "{tail}");
+        assert_eq!(has_line(&tail, " APPROVE "), verb == "approve", "{tail}");
+        assert!(has_line(
+            &text(&["audit", "search", "--target", "shop"]),
+            &decision
+        ));
+        let found = shop
+            .mesh
+            .client()
+            .get(&format!("/v1/audit/events?action={shown}"));
+        assert_has(found.text(), &id);
+        let why = text(&["why", event]);
+        assert_has(&why, explained);
+        assert!(!why.contains("kgents approvals approve"), "{why}");
+    }
+}
