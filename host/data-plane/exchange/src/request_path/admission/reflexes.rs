@@ -3,13 +3,18 @@
 use super::items::{Items, note_item};
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::{AuditContext, Refusal};
+use kgents_mcp::message_to_tool_call::named_tool;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
     Audit, Budget, Catalog, InterceptedCall, Interceptor, Masks, PolicyDecision, RouteOverride,
     Rule, RuleDenial, Verdict, blocking,
 };
+use kgents_types::json::clip;
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
+
+/// The length of a tool's name in an audit event.
+const TOOL_CHARS_MAX: usize = 256;
 
 /// The inputs of the reflex steps.
 pub(crate) struct Reflexes<'a> {
@@ -87,6 +92,7 @@ impl Reflexes<'_> {
                     .name_tool(context, principal, &server, call, message),
             );
             let call = naming.await.map_err(|failure| context.refusal(failure))?;
+            note_tool(context, &call);
             named = Some(Box::new(call));
         }
         let call = named.as_deref().unwrap_or(call);
@@ -182,6 +188,12 @@ impl ReflexState {
             note_item(context, request);
         }
     }
+}
+
+/// Names the tool that a message to an MCP server asks for in the audit event, unless that has one.
+pub(crate) fn note_tool(context: &mut AuditContext, call: &Call) {
+    let named = || Some(clip(&named_tool(message_of(call)?)?, TOOL_CHARS_MAX));
+    context.action.tool = context.action.tool.take().or_else(named);
 }
 
 /// Converts a reflex's route override to the router's input.

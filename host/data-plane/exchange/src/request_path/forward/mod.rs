@@ -6,6 +6,7 @@ mod failover;
 mod follow_up;
 
 use crate::request_path::admission::items::note_item;
+use crate::request_path::admission::reflexes::note_tool;
 use crate::request_path::arrival::declared::{note_sent, note_subject};
 use crate::request_path::operation_facts::message_of;
 use crate::request_path::tasks::subscription::check_task_not_finished;
@@ -59,7 +60,17 @@ impl Exchange {
         let admitted = match self.admit(interaction, principal, call, callee).await {
             Ok(Admission::Admitted(admitted)) => admitted,
             Ok(Admission::Answered(done)) => return Ok(done),
-            Err(refusal) => return Err(interaction.refuse(refusal)),
+            Err(refusal) => {
+                // The event of an agent that is hidden from the caller must not show what it is.
+                if refusal.failure.kind != FailureKind::UnknownAgent
+                    && let Target::Agent(name) = &call.target
+                    && let Some(agent) = self.catalog.directory().agent(name)
+                    && agent.card.is_server()
+                {
+                    note_tool(&mut interaction.context, call);
+                }
+                return Err(interaction.refuse(refusal));
+            }
         };
         let agent = &admitted.target;
         let grant = admitted.grant.as_ref();
