@@ -9,14 +9,15 @@ use serde_json::json;
 
 use crate::governance::{assert_has, setup};
 
-/// Fails three calls to a mock agent, and waits until the mesh has noticed.
+/// Fails five calls of two callers to a mock agent, and waits until the mesh has noticed.
 pub fn fail_calls(mesh: &Mesh, name: &str) {
-    let client = mesh.client();
     let path = format!("/agents/{name}");
-    (0..3).for_each(|_| drop(client.say(&path, "garbage")));
+    for (client, calls) in [(mesh.client(), 3), (mesh.client_of("second"), 2)] {
+        (0..calls).for_each(|_| drop(client.say(&path, "garbage")));
+    }
     until("the failed calls to show", || {
-        let agent = mesh.json(&["agents", "show", name]);
-        (agent["health"] == "degraded").then_some(())
+        let alerts = mesh.client().get("/v1/status").json()["alerts"].to_string();
+        alerts.contains("AgentCallsFailing").then_some(())
     });
 }
 
@@ -56,7 +57,7 @@ fn the_commands_show_an_agents_calls_and_speak_of_failures_only_after_one() {
     }
 
     fail_calls(&mesh, "parrot");
-    for part in ["parrot degraded", "25.0%", "MALFORMED, "] {
+    for part in ["parrot degraded", "16.7%", "MALFORMED, "] {
         assert_has(row(&mesh, "parrot"), part);
     }
     assert_has(

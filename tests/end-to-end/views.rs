@@ -310,7 +310,7 @@ fn the_console_and_the_terminal_show_failing_and_paused_agents() {
         terminal.press(&["1"], "Paused 1 (idle)");
         terminal.press(&["2"], "idle ● paused");
         let screen = terminal.press(&["/", "parrot", "Enter"], "LAST FAILURE MALFORMED, ");
-        assert_has(screen, "25.0%");
+        assert_has(screen, "16.7%");
         terminal.tmux(&["resize-window", "-x", "140", "-y", "24"]);
         terminal.press(&[], "SUCCESS P50 P95 LAST FAILURE DESCRIPTION");
     }

@@ -50,12 +50,25 @@ tests:
             exp_annotations:
               summary: Calls to calc fail
               description: >-
-                An agent's calls or tasks keep failing, although the agent may still pass its health probes. The alert
-                fires once for each such agent, and names it in the label `agent`.
+                An agent keeps failing the calls or tasks of several callers, although it may pass its health probes.
+                The label `agent` names it.
               action: >-
                 Look at the agent's last failure and its audit event. Fix the agent, or pause it with `kgents agents
                 pause NAME` so that questions go to another agent.
               command: kgents agents show NAME
+  - name: an alert fires once for each subject, and ends for the one whose cause has gone
+    interval: 1m
+    input_series:
+      - { series: 'kgents_status_alert{alert="BudgetExceeded",mesh_cluster="eu"}', values: 1x10 }
+      - { series: 'kgents_status_alert_subject{alert="BudgetExceeded",subject="sales",mesh_cluster="eu"}', values: 1x10 }
+      - { series: 'kgents_status_alert_subject{alert="BudgetExceeded",subject="ops",mesh_cluster="eu"}', values: 1x3 stale }
+    promql_expr_test:
+      - expr: count by (subject) (ALERTS{alertname="KgentsBudgetExceeded",alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{subject="ops"}', value: 1 }, { labels: '{subject="sales"}', value: 1 }]
+      - expr: count by (subject) (ALERTS{alertname="KgentsBudgetExceeded",alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{subject="sales"}', value: 1 }]
   - name: every alert of the status fires
     interval: 1m
     input_series:
@@ -81,10 +94,11 @@ tests:
       - { series: 'kgents_status_alert{alert="RetentionFailing",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="SidecarNotJoined",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="StatusStale",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="UsageUnpriced",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'up{job="kgents"}', values: 1x40 }
       - { series: kgents_spans_dropped_total, values: 0x40 }
     promql_expr_test:
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 22 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 23 }] }
   - name: a missing nucleus and lost spans fire
     interval: 1m
     input_series:

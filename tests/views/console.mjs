@@ -96,7 +96,7 @@ async function health() {
   await shows("agents whose calls fail: 1 (parrot)");
   await press("[aria-label=Alerts] a", "parrot");
   await shows("Last failure");
-  await shows("25.0%");
+  await shows("16.7%");
   await capture("failing-agent");
   await press("nav a", "Agents");
   await shows("Trend");

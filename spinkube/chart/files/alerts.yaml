@@ -1,4 +1,5 @@
 # docs/reference/alerts.md is generated from these rules and their annotations.
+# A rule with the label `subject` fires once for each subject, or once without that label if the mesh names none.
 groups:
   - name: kgents
     rules:
@@ -11,8 +12,8 @@ groups:
         annotations:
           summary: "Calls to {{ or $labels.agent `agents` }} fail"
           description: >-
-            An agent's calls or tasks keep failing, although the agent may still pass its health probes. The alert fires
-            once for each such agent, and names it in the label `agent`.
+            An agent keeps failing the calls or tasks of several callers, although it may pass its health probes. The
+            label `agent` names it.
           action: >-
             Look at the agent's last failure and its audit event. Fix the agent, or pause it with `kgents agents pause
             NAME` so that questions go to another agent.
@@ -35,18 +36,20 @@ groups:
             Read why the probe failed. Then restart the agent, or correct its address.
           command: kgents agents show NAME
       - alert: KgentsAnomalies
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="Anomalies"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="Anomalies"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="Anomalies"}) == 1
         for: 0m
         labels: { severity: warning }
         annotations:
-          summary: "Unusual access in the last hour"
+          summary: "Unusual access or a tool change in the last hour{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             In the last hour, the audit log showed unusual access, such as a burst of denials, or an MCP server changed
             the definition of a tool.
           action: >-
-            Look for denied calls in the audit log. Today's compliance report also lists the anomalies that still stand.
-            A changed tool appears in the audit log as a `TOOL_CHANGE` event.
-          command: kgents audit search --outcome denied
+            The status names the caller or tool. Allowing a blocked caller, deciding on a pinned tool, or removing the key,
+            user or agent ends the alert.
+          command: kgents status
       - alert: KgentsAuditFailing
         expr: max by (mesh_cluster) (kgents_status_alert{alert="AuditFailing"}) == 1
         for: 1m
@@ -61,49 +64,57 @@ groups:
             back. With PostgreSQL, check the database.
           command: kgents check
       - alert: KgentsBudgetExceeded
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="BudgetExceeded"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="BudgetExceeded"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="BudgetExceeded"}) == 1
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "A budget is used up"
+          summary: "A budget is used up{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             A budget has used up its tokens or its money. This includes each user's default budget, and budgets that
             only warn.
           action: >-
-            Find the budget, and see who spent most with `kgents budget show ACCOUNT`. Raise the budget, or stop that
+            See who spent most with `kgents budget show ACCOUNT`. Raise the budget, or stop that
             caller.
           command: kgents budget list
       - alert: KgentsBudgetNearLimit
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="BudgetNearLimit"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="BudgetNearLimit"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="BudgetNearLimit"}) == 1
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "At least 80% of a budget is used; kgents budget list names it"
+          summary: "At least 80% of a budget is used{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             A budget has used at least 80 % of its tokens or its money, and has some left. This includes each user's
             default budget, and budgets that only warn.
           action: >-
-            Find the budget, and see who spent most with `kgents budget show ACCOUNT`. Raise the budget, or stop that
+            See who spent most with `kgents budget show ACCOUNT`. Raise the budget, or stop that
             caller.
           command: kgents budget list
       - alert: KgentsBudgetProjectedOver
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="BudgetProjectedOver"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="BudgetProjectedOver"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="BudgetProjectedOver"}) == 1
         for: 15m
         labels: { severity: info }
         annotations:
-          summary: "A budget will run out today"
+          summary: "A budget will run out today{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             At the current rate of spending, a budget will run out of tokens today.
           action: >-
-            Find the budget, and see who spends most with `kgents budget show ACCOUNT`. Raise the budget, or stop that
+            See who spends most with `kgents budget show ACCOUNT`. Raise the budget, or stop that
             caller.
           command: kgents budget list
       - alert: KgentsClusterUnreachable
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="ClusterUnreachable"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="ClusterUnreachable"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="ClusterUnreachable"}) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Another cluster is not live"
+          summary: "Another cluster is not live{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             Another cluster of the federation does not answer.
           action: >-
@@ -111,27 +122,31 @@ groups:
             can reach its federation address.
           command: kgents federation status
       - alert: KgentsConfigurationDiffers
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="ConfigurationDiffers"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="ConfigurationDiffers"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="ConfigurationDiffers"}) == 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A replica's mesh folder differs or is invalid; kgents status names it"
+          summary: "A replica's mesh folder differs or is invalid{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             A replica's mesh folder is invalid, or differs from the configuration that is stored in the database.
           action: >-
-            Find the replica in the status. Finish rolling out your change to all replicas, or copy the stored files
-            into that replica's folder.
+            Finish rolling out your change to all replicas, or copy the stored files
+            into the replica's folder.
           command: kgents status
       - alert: KgentsCredentialsExpiring
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="CredentialsExpiring"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="CredentialsExpiring"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="CredentialsExpiring"}) == 1
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "An API key in use or a certificate is about to expire; kgents check names it"
+          summary: "An API key in use or a certificate is about to expire{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             An API key that is in use, or a certificate, expires soon.
           action: >-
-            Find the key or the certificate file, and replace it. Then revoke a replaced key with `kgents keys revoke
+            Replace the key or the certificate file. Then revoke a replaced key with `kgents keys revoke
             ID`, which ends the alert.
           command: kgents check
       - alert: KgentsDatabaseNotDurable
@@ -159,11 +174,13 @@ groups:
             Read the cause in the mesh's log. Check that the database is running, and that the mesh can reach it.
           command: kubectl -n kgents logs -l app.kubernetes.io/component=nucleus --tail 100
       - alert: KgentsDecidersUnreachable
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="DecidersUnreachable"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="DecidersUnreachable"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="DecidersUnreachable"}) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "A remote decider is down; kgents status names it"
+          summary: "A remote decider is down{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             A decider (a component that makes routing, policy or other decisions) runs outside the mesh's server
             process, and does not answer.
@@ -172,11 +189,13 @@ groups:
             `deciders` in mesh.yaml.
           command: kgents status
       - alert: KgentsDiskFilling
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="DiskFilling"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="DiskFilling"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="DiskFilling"}) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The data folder's disk is nearly full"
+          summary: "The data folder's disk is nearly full{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             The data folder's disk has less than 15 % and less than 10 GiB free. If you set `audit.capacity`, the same
             thresholds apply to that figure. When the disk is full, the mesh refuses calls.
@@ -184,11 +203,13 @@ groups:
             Free or add disk space, or shorten `audit.retention` in mesh.yaml and restart the mesh.
           command: kgents check
       - alert: KgentsLoopDetected
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="LoopDetected"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="LoopDetected"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="LoopDetected"}) == 1
         for: 0m
         labels: { severity: warning }
         annotations:
-          summary: "A request reached a loop limit in the last hour; kgents status names it"
+          summary: "A request reached a loop limit in the last hour{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             In the last hour, agents called each other so deeply or so often for one request that the mesh refused
             further calls.
@@ -210,16 +231,18 @@ groups:
             ready. `kgents status` says why a standby is not.
           command: kubectl -n kgents get pods
       - alert: KgentsPoliciesInvalid
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="PoliciesInvalid"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="PoliciesInvalid"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="PoliciesInvalid"}) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The latest policies did not load"
+          summary: "The latest policies did not load{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             The latest policies have an error, so the mesh did not load them. It keeps the last valid policies, if it
             has any.
           action: >-
-            Find the error, and correct the policy. In Kubernetes, `kubectl get policies.policy.kgents.io -A` shows
+            Correct the policy. In Kubernetes, `kubectl get policies.policy.kgents.io -A` shows
             which Policy is invalid.
           command: kgents policy check
       - alert: KgentsProposalBacklog
@@ -234,11 +257,13 @@ groups:
             Read each proposal with `kgents proposals show ID`, and approve or reject it.
           command: kgents proposals list
       - alert: KgentsReflexesNotInForce
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="ReflexesNotInForce"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="ReflexesNotInForce"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="ReflexesNotInForce"}) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A reflex lacks a permission or cannot run"
+          summary: "A reflex lacks a permission or cannot run{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             A reflex (a rule of your own) is not active. It may lack a permission, fail to load, run in a Spin
             application that is down, or be a deny rule that the mesh has suspended.
@@ -259,11 +284,13 @@ groups:
             variables.
           command: kubectl -n kgents logs -l app.kubernetes.io/component=nucleus --tail 100
       - alert: KgentsSidecarNotJoined
-        expr: max by (mesh_cluster) (kgents_status_alert{alert="SidecarNotJoined"}) == 1
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="SidecarNotJoined"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="SidecarNotJoined"}) == 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A sidecar needs a new join token"
+          summary: "A sidecar needs a new join token{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
             In the last six minutes, a sidecar tried to join the mesh without a valid join token. This can happen after
             you restore a backup.
@@ -281,12 +308,25 @@ groups:
           action: >-
             If the mesh has just started, wait. Otherwise give the mesh's server process more CPU.
           command: kgents status
+      - alert: KgentsUsageUnpriced
+        expr: >-
+          max by (mesh_cluster, subject) (kgents_status_alert_subject{alert="UsageUnpriced"}) == 1
+          or on (mesh_cluster) max by (mesh_cluster) (kgents_status_alert{alert="UsageUnpriced"}) == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "A price is missing{{ with $labels.subject }}: {{ . }}{{ end }}"
+          description: >-
+            In the last day, model calls used something without a price, so budgets may count too little.
+          action: >-
+            Add it to the provider's `prices` or `features` in mesh.yaml, and restart.
+          command: kgents status
       - alert: KgentsDown
         expr: up{job="kgents"} == 0 or absent(up{job="kgents"})
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "The nucleus cannot be scraped"
+          summary: "The nucleus cannot be scraped{{ with $labels.instance }}: {{ . }}{{ end }}"
           description: >-
             Prometheus cannot scrape a replica of the mesh's server process, or has no target in the job `kgents`.
           action: >-
@@ -309,7 +349,7 @@ groups:
         for: 15m
         labels: { severity: info }
         annotations:
-          summary: "Spans do not reach the collector"
+          summary: "Spans do not reach the collector{{ with $labels.instance }}: {{ . }}{{ end }}"
           description: >-
             The mesh drops trace spans, because the OpenTelemetry collector is slow or down. Calls are not affected.
           action: >-

@@ -39,7 +39,11 @@ fn a_key_in_use_raises_an_alert_near_its_expiry_until_it_is_revoked() {
     assert!(!problems(&mesh).contains(&used.id));
     clock.advance(Duration::from_secs(16 * 60));
     let message = until("the alert", || alert(&mesh));
-    assert_eq!(message, "API keys: 1, certificates: 0; see `kgents check`");
+    let expected = format!(
+        "API keys: 1, certificates: 0; see `kgents check` ({})",
+        used.id
+    );
+    assert_eq!(message, expected);
     let found = problems(&mesh);
     assert!(
         found.contains(&used.id) && !found.contains(&unused.id),
@@ -77,7 +81,13 @@ fn certificates_raise_an_alert_near_their_expiry_until_they_are_replaced() {
     mesh.write("ca.pem", &old_ca);
     mesh.up();
     let message = until("the alert", || alert(&mesh));
-    assert_eq!(message, "API keys: 0, certificates: 2; see `kgents check`");
+    for part in [
+        "API keys: 0, certificates: 2; see `kgents check` (",
+        "tls.crt, ",
+        "ca.pem)",
+    ] {
+        assert_has(&message, part);
+    }
     assert_has(mesh.log(), "tls.crt` expires at");
     assert_has(mesh.cli(&["check"]).stdout, "ca.pem");
     mesh.write("ca.pem", &(old_ca + &install(&mesh, 0)));

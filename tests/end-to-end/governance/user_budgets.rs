@@ -171,7 +171,7 @@ fn concurrent_model_calls_never_exceed_a_users_default() {
 }
 
 #[test]
-fn one_alert_counts_the_budgets_with_80_percent_used_and_names_none() {
+fn one_alert_counts_the_budgets_with_80_percent_used_and_names_them_to_those_who_may_see_them() {
     let provider = Scripted::start(generate);
     let agent = Agent::start();
     let mut setup = setup(&provider, &spec("{tokens: 1000}"));
@@ -189,11 +189,14 @@ fn one_alert_counts_the_budgets_with_80_percent_used_and_names_none() {
     until_alerts(&viewer, &["budgets with at least 80% used: 1"]);
     assert!(spend(&ada, 1));
     until_alerts(&viewer, &["budgets with at least 80% used: 2"]);
-    assert_has(mesh.cli(&["status"]).ended(0).stdout, "BudgetNearLimit");
+    assert_has(
+        mesh.cli(&["status"]).ended(0).stdout,
+        "80% used: 2 (kim, users/ada)",
+    );
     let metrics = mesh.metrics();
     let series: Vec<_> = metrics
         .lines()
-        .filter(|it| it.contains("NearLimit"))
+        .filter(|line| line.contains("NearLimit") && !line.contains("subject"))
         .collect();
     assert!(
         series.len() == 1 && series[0].ends_with(" 1.0"),

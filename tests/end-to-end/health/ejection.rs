@@ -216,8 +216,11 @@ fn an_agent_that_fails_its_tasks_raises_an_alert_and_keeps_its_questions() {
     let [first, second] = Flaky::pair(WEATHER);
     let mesh = mesh_of([&first, &second]);
     first.set(Mode::TaskState("TASK_STATE_FAILED"));
-    for _ in 0..6 {
-        assert_eq!(answerer(&ask(&mesh.client(), WEATHER)), Some("weather-a"));
+    for user in ["ada", "bob"].repeat(3) {
+        assert_eq!(
+            answerer(&ask(&mesh.client_of(user), WEATHER)),
+            Some("weather-a")
+        );
     }
     until("the alert", || {
         alerts(&mesh)

@@ -1,11 +1,14 @@
 //! Agents that fail, and how the mesh and its operator react.
 
+mod alert_subjects;
 mod connections;
 mod ejection;
 mod pauses;
 mod pheromones;
 mod programs;
 mod remote_pauses;
+mod shown_settings;
+mod withdrawal;
 
 use kgents_tests::http::{Answer, message};
 use kgents_tests::scripted::{Received, Reply, Scripted};

@@ -168,12 +168,19 @@ impl Sidecars {
 
     async fn svid(self: Arc<Self>, svid_request: SvidRequest) -> Result<Bytes, Failure> {
         let exchange = &self.services.exchange;
+        // Only a token of this mesh may name the agent of a refusal.
+        let token = match &svid_request.proof {
+            Proof::Secret { join, .. } => join.as_deref().and_then(JoinGrant::read),
+            Proof::ServiceAccount(_) => None,
+        };
+        let token = token.filter(|(signer, _)| *signer == self.mesh_key());
+        let target = token.as_ref().map_or("mesh", |(_, grant)| &grant.agent);
         let (id, granted_ms) = self
             .prove(svid_request.proof)
             .await
             .inspect_err(|failure| {
                 if failure.kind == FailureKind::Unauthenticated {
-                    exchange.refuse_peer("", "mesh", &failure.message, failure.kind.into());
+                    exchange.refuse_peer("", target, &failure.message, failure.kind.into());
                 }
             })?;
         let svid = self

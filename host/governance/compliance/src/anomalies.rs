@@ -27,7 +27,7 @@ const ADMINISTRATION_MIN: u64 = 100;
 /// The one target of all administration. Its events name ids, which are new each time.
 const ADMINISTRATION: &str = "mesh:administration";
 /// The action types of administration.
-const ADMINISTRATION_KINDS: [ActionType; 22] = [
+const ADMINISTRATION_KINDS: [ActionType; 23] = [
     ActionType::Approve,
     ActionType::ConnectAccount,
     ActionType::CreateKey,
@@ -50,6 +50,7 @@ const ADMINISTRATION_KINDS: [ActionType; 22] = [
     ActionType::SetLogLevel,
     ActionType::StopRequest,
     ActionType::Teach,
+    ActionType::Withdraw,
 ];
 /// The methods of administration that share their action type with calls, or have several.
 const ADMINISTRATION_METHODS: [Method; 4] = [
@@ -60,6 +61,8 @@ const ADMINISTRATION_METHODS: [Method; 4] = [
 ];
 /// The first report version that tells administration from access.
 const ADMINISTRATION_SINCE: u32 = 5;
+/// The kind of anomaly that a later allowed call of the same day undoes.
+pub(crate) const BLOCKED_CALLER: &str = "blocked_caller";
 /// The most events to list for one anomaly. `kgents audit search` finds the rest.
 pub(crate) const NAMED_MAX: usize = 10;
 
@@ -87,7 +90,7 @@ pub struct Anomaly {
 
 impl Anomaly {
     /// The description for people. `text` keeps the escaped name, since signed reports have it.
-    pub(crate) fn display_text(&self) -> String {
+    pub fn display_text(&self) -> String {
         match CallerRef::of(&self.caller) {
             Some(caller) => self.text.replacen(caller.name(), &caller.display_name(), 1),
             None => self.text.clone(),
@@ -187,6 +190,12 @@ impl Detector {
     /// a full baseline has passed since `first_day`.
     pub fn finish(&self, period: &Period, first_day: Date) -> Vec<Anomaly> {
         self.of_callers(self.callers.keys(), period, first_day)
+    }
+
+    /// Whether any call of this caller was allowed.
+    pub fn was_allowed(&self, caller: &str) -> bool {
+        let caller = self.callers.get(caller);
+        caller.is_some_and(|caller| !caller.allowed.is_empty())
     }
 
     /// Drops the counts that are not needed to evaluate `start` or any later day.
@@ -293,7 +302,7 @@ impl Detector {
             {
                 note(
                     day,
-                    "blocked_caller",
+                    BLOCKED_CALLER,
                     None,
                     tally,
                     format!("{name} attempted access (blocked)"),

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use jiff::civil::Date;
 use jiff::{Timestamp, ToSpan as _};
 
-use crate::anomalies::{Anomaly, Detector};
+use crate::anomalies::{Anomaly, BLOCKED_CALLER, Detector};
 use crate::loops::Loops;
 use crate::period::Period;
 use crate::report::VERSION;
@@ -54,6 +54,11 @@ impl LiveDetector {
                 self.active.insert(row.caller().to_owned());
             }
         }
+    }
+
+    /// Whether an anomaly still stands. A blocked caller is none once a call of hers is allowed.
+    pub fn stands(&self, anomaly: &Anomaly) -> bool {
+        anomaly.kind != BLOCKED_CALLER || !self.detector.was_allowed(&anomaly.caller)
     }
 
     /// Returns today's anomalies that have not been returned yet.

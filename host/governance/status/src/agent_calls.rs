@@ -11,16 +11,6 @@ use crate::model::{AgentCalls, BUCKETS_PER_OCTAVE, FailedCall};
 
 /// The window moves in these steps. Each agent has its own slots, so they are few.
 const SLOT_MS: u64 = 30_000;
-impl AgentCalls {
-    /// Whether at least five calls, and four in five, have failed, the latest as a failed task. Such a
-    /// task is no fault and ejects no agent, but some agents report each of their errors that way.
-    pub fn are_failed_tasks(&self) -> bool {
-        let is_task = |failure: &FailedCall| failure.reason == Reason::TaskFailed.as_str();
-        self.failed >= 5
-            && self.failed * 5 >= self.count * 4
-            && self.last_failure.as_ref().is_some_and(is_task)
-    }
-}
 
 #[derive(Default)]
 struct Slot {
@@ -33,6 +23,10 @@ struct Slot {
 struct Counts {
     slots: BTreeMap<u64, Slot>,
     last_failure: Option<FailedCall>,
+    /// The caller of the latest failed task, and when that ended.
+    failed_task: Option<(SmolStr, u64)>,
+    /// When a task of any other caller last failed.
+    other_failed_task_ms: Option<u64>,
 }
 
 /// The calls of all agents.
@@ -44,8 +38,8 @@ pub struct CallCounter {
 }
 
 impl CallCounter {
-    /// Counts a call that ended at `at_ms`.
-    pub fn add(&mut self, event: &AgentAuditEvent, at_ms: u64, now_ms: u64) {
+    /// Counts a call of `caller` that ended at `at_ms`.
+    pub fn add(&mut self, event: &AgentAuditEvent, caller: &SmolStr, at_ms: u64, now_ms: u64) {
         self.first_ms.get_or_insert(at_ms);
         let decision = &event.spec.decision;
         let counts = self
@@ -58,6 +52,13 @@ impl CallCounter {
             .as_ref()
             .filter(|reason| **reason == Reason::TaskFailed)
             .map(Reason::as_str);
+        if failed_task.is_some()
+            && let Some((previous, previous_ms)) =
+                counts.failed_task.replace((caller.clone(), at_ms))
+            && previous != *caller
+        {
+            counts.other_failed_task_ms = Some(previous_ms);
+        }
         let reason = decision.fault.as_deref().or(failed_task);
         if let Some(reason) = reason {
             counts.last_failure = Some(FailedCall {
@@ -71,6 +72,31 @@ impl CallCounter {
         *slot.buckets.entry(bucket as u8).or_default() += 1;
         slot.failed += u64::from(reason.is_some());
         counts.slots.retain(|slot, _| *slot >= first_slot(now_ms));
+    }
+
+    /// Whether at least five calls, and four in five, have failed: the latest as a failed task, and
+    /// tasks of at least two callers. Such a task is no fault and ejects no agent, but some agents
+    /// report each of their errors that way.
+    pub fn fails_tasks(&self, agent: &str, now_ms: u64) -> bool {
+        let other_ms = self
+            .agents
+            .get(agent)
+            .and_then(|counts| counts.other_failed_task_ms);
+        let is_task = |failure: &FailedCall| failure.reason == Reason::TaskFailed.as_str();
+        other_ms.is_some_and(|at_ms| at_ms / SLOT_MS >= first_slot(now_ms))
+            && self.of(agent, now_ms).is_some_and(|calls| {
+                calls.failed >= 5
+                    && calls.failed * 5 >= calls.count * 4
+                    && calls.last_failure.as_ref().is_some_and(is_task)
+            })
+    }
+
+    /// Ends [`Self::fails_tasks`] until tasks fail again. The counts stay.
+    pub fn forget_failed_tasks(&mut self, agent: &str) {
+        if let Some(counts) = self.agents.get_mut(agent) {
+            counts.failed_task = None;
+            counts.other_failed_task_ms = None;
+        }
     }
 
     /// Forgets the agents that are no longer registered.

@@ -11,6 +11,9 @@ use crate::names::AlertName;
 /// The most agents that have series of their own: about 0.6 MB in a scrape.
 pub const AGENT_LABELS_MAX: usize = 1000;
 
+/// The most subjects of one alert that have series.
+const SUBJECT_LABELS_MAX: usize = 20;
+
 type Series<'a> = Vec<(Vec<(&'static str, &'a str)>, f64)>;
 
 /// Reads the status at each scrape.
@@ -38,7 +41,7 @@ impl Collector for StatusCollector {
 }
 
 /// The gauges that name an agent or a caller.
-fn named_gauges<'a>(status: &'a Status) -> [(&'static str, &'static str, Series<'a>); 8] {
+fn named_gauges<'a>(status: &'a Status) -> [(&'static str, &'static str, Series<'a>); 9] {
     type Value<'a> = Option<(Option<(&'static str, &'a str)>, f64)>;
     let by_agent = |value: &dyn Fn(&'a ListedAgent) -> Value<'a>| -> Series<'a> {
         let series = |agent: &'a ListedAgent| {
@@ -69,7 +72,21 @@ fn named_gauges<'a>(status: &'a Status) -> [(&'static str, &'static str, Series<
         .flat_map(|tokens| &tokens.top_consumers);
     let consumers =
         consumers.map(|(name, tokens)| (vec![("consumer", name.as_str())], *tokens as f64));
+    let subjects = status.alerts.iter().flat_map(|alert| {
+        let subjects = alert.subjects.iter().take(SUBJECT_LABELS_MAX);
+        subjects.map(|subject| {
+            (
+                vec![("alert", alert.name.label()), ("subject", subject.as_str())],
+                1.0,
+            )
+        })
+    });
     [
+        (
+            "kgents_status_alert_subject",
+            "1 for each of the first 20 subjects of a firing alert",
+            subjects.collect(),
+        ),
         (
             "kgents_status_agent_state",
             "1 for the current state of an agent: healthy, degraded, failed, unknown or paused",

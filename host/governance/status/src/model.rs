@@ -270,6 +270,9 @@ pub struct Alert {
     pub cluster: String,
     /// The cause.
     pub message: String,
+    /// The first five agents, callers, accounts or files that it is about, of those that the viewer may see.
+    #[serde(default)]
+    pub subjects: Vec<String>,
 }
 
 /// The calls of one caller to one target.

@@ -1,36 +1,39 @@
 //! The agents in the status: their counts, the list of the notable ones, and their alerts.
 
 use kgents_directory::{Agent, Status as Health};
+use kgents_ports::steering::EVERYONE;
 use kgents_status::{
     AGENT_LABELS_MAX, AgentState, Agents, AlertName, CallCounter, ListedAgent, Status,
 };
 
 use crate::monitor::Handles;
+use crate::monitor::alerts::Condition;
 
 const AILING_MAX: usize = 20;
 /// Agents in the response of the API. Each costs a policy check.
 const LISTED_MAX: usize = 50;
-/// Agents that an alert names.
-const NAMED_MAX: usize = 5;
 
 /// Counts and lists this cluster's agents, and those of other clusters whose calls from here fail.
 pub(super) fn of_cluster(handles: &Handles, counter: &CallCounter, now_ms: u64) -> Agents {
     let mut agents = Agents::default();
+    let ejections = handles.health.steering().table().ejections;
     for agent in handles.registry.directory().agents() {
-        let has_failing_calls = !agent.is_paused() && handles.health.has_failing_calls(agent);
+        let is_degraded = !agent.is_paused() && handles.health.has_failing_calls(agent);
         let health = match agent.health() {
             _ if agent.is_builtin() => Health::Healthy,
-            Health::Healthy | Health::Unknown if has_failing_calls => Health::Degraded,
+            Health::Healthy | Health::Unknown if is_degraded => Health::Degraded,
             health => health,
         };
         if !agent.is_remote() {
             count(&mut agents, agent, health);
         }
         let calls = counter.of(&agent.name, now_ms);
-        let fails_tasks =
-            !agent.is_paused() && calls.as_ref().is_some_and(|calls| calls.are_failed_tasks());
-        let has_failing_calls = has_failing_calls || fails_tasks;
-        if (!agent.is_remote() && !agent.is_builtin()) || has_failing_calls {
+        // One caller can make most agents fail, so the alert needs the calls of two.
+        let ejected_for = ejections.get(&agent.name);
+        let is_ejected_for_all = ejected_for.is_some_and(|callers| callers.contains_key(EVERYONE));
+        let has_failing_calls =
+            !agent.is_paused() && (is_ejected_for_all || counter.fails_tasks(&agent.name, now_ms));
+        if (!agent.is_remote() && !agent.is_builtin()) || is_degraded || has_failing_calls {
             agents.listed.push(ListedAgent {
                 name: agent.name.clone(),
                 state: state(agent, health),
@@ -82,28 +85,29 @@ fn count(agents: &mut Agents, agent: &Agent, health: Health) {
     }
 }
 
-/// The alerts about agents, with whether each fires. [`show_to_caller`] adds the names.
-pub(super) fn alerts(agents: &Agents) -> [(AlertName, bool, String); 2] {
-    let failing = agents
-        .listed
-        .iter()
-        .filter(|agent| agent.has_failing_calls)
-        .count();
+/// The alerts about agents.
+pub(super) fn alerts(agents: &Agents) -> [Condition; 2] {
+    let names = |is_about: fn(&ListedAgent) -> bool| -> Vec<String> {
+        let found = agents.listed.iter().filter(|agent| is_about(agent));
+        found.map(|agent| agent.name.clone()).collect()
+    };
+    let failing = names(|agent| agent.has_failing_calls);
     [
-        (
+        Condition::about(
             AlertName::AgentCallsFailing,
-            failing > 0,
-            format!("agents whose calls fail: {failing}"),
+            format!("agents whose calls fail: {}", failing.len()),
+            failing,
         ),
-        (
-            AlertName::AgentsFailed,
-            agents.failed > 0,
-            format!("failed agents: {}", agents.failed),
-        ),
+        Condition {
+            name: AlertName::AgentsFailed,
+            fires: agents.failed > 0,
+            message: format!("failed agents: {}", agents.failed),
+            subjects: names(|agent| agent.state == AgentState::Failed),
+        },
     ]
 }
 
-/// Removes the agents that the caller may not list, and names the others in the alerts.
+/// Removes the agents that the caller may not list.
 pub(super) fn show_to_caller(status: &mut Status, may_list: impl Fn(&str) -> bool) {
     let agents = &mut status.agents;
     agents.ailing.retain(|(name, _)| may_list(name));
@@ -113,16 +117,4 @@ pub(super) fn show_to_caller(status: &mut Status, may_list: impl Fn(&str) -> boo
         .filter(|agent| may_list(&agent.name))
         .take(LISTED_MAX)
         .collect();
-    for alert in &mut status.alerts {
-        let is_about = |agent: &&ListedAgent| match alert.name {
-            AlertName::AgentCallsFailing => agent.has_failing_calls,
-            AlertName::AgentsFailed => agent.state == AgentState::Failed,
-            _ => false,
-        };
-        let names = agents.listed.iter().filter(is_about).take(NAMED_MAX);
-        let names: Vec<&str> = names.map(|agent| agent.name.as_str()).collect();
-        if !names.is_empty() {
-            alert.message = format!("{} ({})", alert.message, names.join(", "));
-        }
-    }
 }

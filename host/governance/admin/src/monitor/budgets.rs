@@ -10,12 +10,14 @@ use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_status::{AlertName, Burn, Tokens};
 use kgents_types::Failure;
-use kgents_types::caller::user_account;
+use kgents_types::admin::queries::BudgetQuery;
+use kgents_types::caller::{CallerId, PrincipalKind, display_account, user_account};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::monitor::Handles;
+use crate::monitor::alerts::Condition;
 use crate::monitor::breakdown::Breakdown;
 
 const CONSUMERS_MAX: usize = 5;
@@ -93,7 +95,8 @@ pub struct PerUserView {
 /// The accounts whose balance the caller may read.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct BudgetList {
-    /// The funded accounts, and then the 500 fullest default budgets of users.
+    /// The funded accounts, and then up to 500 default budgets of users: the fullest, or with `after`
+    /// the next ones by name.
     pub budgets: Vec<BudgetView>,
     /// The number of further default budgets.
     #[serde(default)]
@@ -101,6 +104,9 @@ pub struct BudgetList {
     /// The currency of each cost, such as `USD`.
     #[serde(default)]
     pub currency: String,
+    /// What identity providers put before their users' names, as in the accounts `users/PREFIXNAME`.
+    #[serde(default)]
+    pub user_prefixes: Vec<String>,
 }
 
 pub(crate) struct Budgets {
@@ -225,6 +231,7 @@ impl Budgets {
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
+        query: &BudgetQuery,
     ) -> Result<BudgetList, Failure> {
         let now_ms = self.handles.context.now_ms();
         let accounts = self.accounts(now_ms);
@@ -259,20 +266,23 @@ impl Budgets {
         let shows_all = budgets
             .iter()
             .any(|view| view.account == MESH_ACCOUNT && view.breakdown.is_some());
-        let (users, unlisted_users) = self.defaults(principal, shows_all, now_ms);
+        let after = query.after.as_deref();
+        let (users, unlisted_users) = self.defaults(principal, shows_all, after, now_ms);
         budgets.extend(users);
         Ok(BudgetList {
             budgets,
             unlisted_users,
             currency: self.handles.currency.clone(),
+            user_prefixes: self.handles.context.user_prefixes.to_vec(),
         })
     }
 
-    /// The fullest default budgets and the number of the others, or else only the caller's own.
+    /// A page of the default budgets and the number of the others, or else only the caller's own.
     fn defaults(
         &self,
         caller: &Principal,
         shows_all: bool,
+        after: Option<&str>,
         now_ms: u64,
     ) -> (Vec<BudgetView>, usize) {
         let ledger = self.ledger();
@@ -282,7 +292,15 @@ impl Budgets {
         } else {
             Vec::from_iter(user_of(&own).map(|user| (user, 0.0)))
         };
-        users.sort_by(|a, b| b.1.total_cmp(&a.1));
+        match after {
+            // Shares change between two pages, and names do not.
+            Some(after) => {
+                let after = user_of(after).unwrap_or(after);
+                users.retain(|(user, _)| *user > after);
+                users.sort_by_key(|(user, _)| *user);
+            }
+            None => users.sort_by(|a, b| b.1.total_cmp(&a.1)),
+        }
         let views = users.iter().take(USERS_LISTED_MAX).filter_map(|(user, _)| {
             let name = user_account(user).to_string();
             let account = ledger.account(&name, now_ms)?;
@@ -302,21 +320,26 @@ impl Budgets {
         self.handles.journal.ledger(Clone::clone)
     }
 
-    /// The alerts about `views` and the users' default budgets. They name no account.
-    pub fn alerts(&self, views: &[BudgetView]) -> [(AlertName, bool, String); 3] {
-        let ledger = self.ledger();
-        let users = ledger.default_users(self.handles.context.now_ms());
-        let shares = views.iter().map(|view| view.used_share);
-        let shares = shares.chain(users.iter().map(|(_, share)| *share));
-        let spent = shares.clone().filter(|share| *share >= 1.0).count();
-        let near_limit = f64::from(NEAR_LIMIT_PERCENT) / 100.0..1.0;
-        let near = shares.filter(|share| near_limit.contains(share)).count();
+    /// The alerts about `views` and the users' default budgets. Their subjects are the accounts,
+    /// fullest first.
+    pub fn alerts(&self, views: &[BudgetView]) -> [Condition; 3] {
+        let near_limit = f64::from(NEAR_LIMIT_PERCENT) / 100.0;
+        let funded = views.iter().filter(|view| view.used_share >= near_limit);
+        let mut full: Vec<_> = funded
+            .map(|view| (view.account.clone(), view.used_share))
+            .collect();
+        full.extend(self.full_defaults(near_limit));
+        full.sort_by(|a, b| b.1.total_cmp(&a.1));
+        let spent_count = full.partition_point(|(_, share)| *share >= 1.0);
+        let mut spent: Vec<String> = full.into_iter().map(|(account, _)| account).collect();
+        let near = spent.split_off(spent_count);
         let heading_over = views
             .iter()
             .filter(|view| {
                 view.used_share < 1.0 && view.projected.is_some_and(|end| end > view.limit)
             })
-            .count();
+            .map(|view| view.account.clone())
+            .collect();
         let nearly = format!("with at least {NEAR_LIMIT_PERCENT}% used");
         [
             (AlertName::BudgetExceeded, spent, "used up"),
@@ -327,7 +350,30 @@ impl Budgets {
                 "that will run out today",
             ),
         ]
-        .map(|(name, count, text)| (name, count > 0, format!("budgets {text}: {count}")))
+        .map(|(name, accounts, text)| {
+            Condition::about(
+                name,
+                format!("budgets {text}: {}", accounts.len()),
+                accounts,
+            )
+        })
+    }
+
+    /// The default budgets with at least this used share, by their names for people. That of a
+    /// removed user stops nobody, and is left out.
+    fn full_defaults(&self, share_min: f64) -> Vec<(String, f64)> {
+        let context = &self.handles.context;
+        let is_removed = |user: &str| {
+            let id = CallerId::new(context.trust_domain(), PrincipalKind::User, user);
+            let removed = &self.handles.api_keys.removed_users;
+            id.is_ok_and(|id| removed.removed_ms(id.parts()).is_some())
+        };
+        let ledger = self.ledger();
+        let users = ledger.default_users(context.now_ms()).into_iter();
+        users
+            .filter(|(user, share)| *share >= share_min && !is_removed(user))
+            .map(|(user, share)| (display_account(&user_account(user)).into_owned(), share))
+            .collect()
     }
 
     /// Whether the caller may see the consumers of every account in the status's totals.

@@ -6,6 +6,7 @@ use kgents_status::{AlertName, Database, Replica};
 use parking_lot::Mutex;
 
 use crate::monitor::Handles;
+use crate::monitor::alerts::Condition;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 /// Without a sample for this long, the database counts as unreachable.
@@ -73,8 +74,8 @@ pub(crate) async fn sample(handles: &Handles, latest: &Mutex<Sample>) {
     }
 }
 
-/// The alerts about a database: their names, whether they fire, and their messages.
-pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(AlertName, bool, String); 4] {
+/// The alerts about a database.
+pub(crate) fn alerts(sample: &Sample, now: Instant) -> [Condition; 4] {
     let database = sample.database(now);
     let risk = database.as_ref().and_then(|database| {
         if !database.has_fsync {
@@ -90,27 +91,29 @@ pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(AlertName, bool, String
         Some(format!("the mesh folder of {} {problem}", replica.address))
     };
     let replicas = database.iter().flat_map(|database| &database.replicas);
-    let folders: Vec<String> = replicas.filter_map(describe).collect();
+    let folders: Vec<String> = replicas.clone().filter_map(describe).collect();
+    let differing = replicas.filter(|replica| replica.folder_problem.is_some());
+    let differing = differing.map(|replica| replica.address.clone()).collect();
     [
-        (
+        Condition::about(
             AlertName::ConfigurationDiffers,
-            !folders.is_empty(),
             folders.join("; "),
+            differing,
         ),
-        (
+        Condition::when(
             AlertName::DatabaseNotDurable,
             risk.is_some(),
-            risk.unwrap_or_default().to_owned(),
+            risk.unwrap_or_default(),
         ),
-        (
+        Condition::when(
             AlertName::DatabaseUnreachable,
             sample.is_unreachable(now),
-            "the database does not answer; see the log".to_owned(),
+            "the database does not answer; see the log",
         ),
-        (
+        Condition::when(
             AlertName::NoStandby,
             database.is_some_and(|database| database.standbys() == 0),
-            "no replica can take over from the leader".to_owned(),
+            "no replica can take over from the leader",
         ),
     ]
 }
@@ -123,8 +126,8 @@ mod tests {
     fn a_database_that_can_lose_calls_or_is_silent_raises_an_alert() {
         let start = Instant::now();
         let firing = |sample: &Sample, now: Instant| -> Vec<AlertName> {
-            let fired = alerts(sample, now).into_iter().filter(|alert| alert.1);
-            fired.map(|alert| alert.0).collect()
+            let fired = alerts(sample, now).into_iter().filter(|alert| alert.fires);
+            fired.map(|alert| alert.name).collect()
         };
         assert!(firing(&Sample::default(), start + STALE_AFTER).is_empty());
         for (has_fsync, has_synchronous_standby, standbys, expected) in [

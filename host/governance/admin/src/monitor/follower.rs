@@ -10,16 +10,18 @@ use kgents_audit::calls::Calls;
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, Bookmark, Outcome, Record};
 use kgents_compliance::{Anomaly, LiveDetector, Row};
+use kgents_directory::Directory;
 use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_status::{Activity, Metering};
-use kgents_types::audit::ActionType;
 use kgents_types::{Payload, PheromoneDraft};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
+use crate::monitor::findings::{Finding, Findings};
 use crate::monitor::outcomes::Outcomes;
+use crate::monitor::prices::Unpriced;
 use crate::monitor::{Handles, tool_changes};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -56,33 +58,18 @@ pub(crate) struct State {
     detector: LiveDetector,
     pub activity: Activity,
     pub metering: Metering,
+    pub unpriced: Unpriced,
     pub outcomes: Outcomes,
     /// The latest events with their indices, oldest first.
     pub recent: VecDeque<(u64, Box<AgentAuditEvent>)>,
     /// When the end of the trail was last reached.
     pub current_ms: Option<u64>,
-    pub last_anomaly_ms: Option<u64>,
-    /// The time and the description of the latest change to a tool.
-    pub tool_change: Option<(u64, String)>,
-    /// When the latest request in a loop was found, and its first event.
-    pub last_loop: Option<(u64, String)>,
-    /// When the nucleus last refused a sidecar for lack of a valid join token.
-    pub join_refused_ms: Option<u64>,
+    pub findings: Findings,
 }
 
 /// Converts milliseconds since the Unix epoch to a timestamp.
 pub fn time(ms: u64) -> Timestamp {
     Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default()
-}
-
-fn is_refused_join(event: &AgentAuditEvent) -> bool {
-    let action = &event.spec.action;
-    action.kind == ActionType::Connect
-        && event.metadata.recorded_by.is_none()
-        && action
-            .operation
-            .as_ref()
-            .is_some_and(|why| why.contains("join"))
 }
 
 impl Follower {
@@ -93,13 +80,11 @@ impl Follower {
             detector: LiveDetector::new(time(handles.context.now_ms())),
             activity: Activity::default(),
             metering: Metering::default(),
+            unpriced: Unpriced::default(),
             outcomes: Outcomes::new(),
             recent: VecDeque::new(),
             current_ms: None,
-            last_anomaly_ms: None,
-            tool_change: None,
-            last_loop: None,
-            join_refused_ms: None,
+            findings: Findings::default(),
         };
         handles.log.keep_recent(UNREAD_BYTES_MAX);
         let context = &handles.context;
@@ -166,12 +151,17 @@ impl Follower {
             let Record::Outcome(Outcome { event, .. }) = record else {
                 continue;
             };
-            if is_refused_join(&event) {
-                state.join_refused_ms = read_timestamp(&event.spec.timestamp);
-            }
+            state.findings.note(&event, |id| {
+                let approval = handles.approvals.get(id, now_ms);
+                approval.is_some_and(|approval| approval.kind == kgents_approvals::Kind::Tool)
+            });
             if let Some(change) = tool_changes::anomaly_of(&event) {
-                let at_ms = read_timestamp(&event.spec.timestamp);
-                state.tool_change = at_ms.map(|at_ms| (at_ms, change.text.clone()));
+                state.findings.add(Finding {
+                    at_ms: read_timestamp(&event.spec.timestamp).unwrap_or(0),
+                    anomaly: change.clone(),
+                    agent: Some(event.spec.action.target.to_string()),
+                    api_key: None,
+                });
                 changes.push(change);
             }
             state
@@ -189,16 +179,7 @@ impl Follower {
         } else {
             state.detector.take_new(time(now_ms))
         };
-        if !is_old && !found.is_empty() {
-            state.last_anomaly_ms = Some(now_ms);
-            if let Some(request) = found
-                .iter()
-                .rev()
-                .find_map(|anomaly| anomaly.request.clone())
-            {
-                state.last_loop = Some((now_ms, request));
-            }
-        }
+        state.keep_findings(if is_old { &[] } else { &found }, &directory, now_ms);
         let batch = state.outcomes.take_batch(&directory, now_ms);
         drop(state);
         batch.publish(handles);
@@ -249,8 +230,26 @@ impl Follower {
 }
 
 impl State {
+    /// Keeps new anomalies for their alerts, and drops those that have ended.
+    fn keep_findings(&mut self, found: &[Anomaly], directory: &Directory, now_ms: u64) {
+        for anomaly in found {
+            let mut recent = self.recent.iter().rev().map(|(_, event)| event);
+            let latest = recent.find(|event| event.attributed_caller().1 == anomaly.caller);
+            let agent = anomaly.target.clone();
+            self.findings.add(Finding {
+                at_ms: now_ms,
+                anomaly: anomaly.clone(),
+                agent: agent.filter(|name| directory.agent(name).is_some()),
+                api_key: latest.and_then(|event| event.metadata.api_key.clone()),
+            });
+        }
+        self.findings
+            .expire(now_ms, |anomaly| self.detector.stands(anomaly));
+    }
+
     fn add(&mut self, event: Box<AgentAuditEvent>, cluster: &str, index: u64, now_ms: u64) {
         self.metering.add(&event);
+        self.unpriced.add(&event);
         if let Some(row) = Row::new(&event, (cluster, index), &mut self.calls, |_| false) {
             self.detector.add(&row);
             if row.is_interaction {

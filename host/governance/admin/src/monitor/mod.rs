@@ -1,19 +1,22 @@
 //! Collects the status of a running mesh, and serves its audit trail.
 //!
-//! Reading order: `follower` (tails the audit trail), `outcomes` (of agents' calls), `agents`,
+//! Reading order: `follower` (tails the audit trail), `outcomes` (of agents' calls), `findings`, `agents`,
 //! `budgets` (burn rates), `breakdown` (model
-//! calls), `database`, `upkeep` (disk and expiry), `status`, `events` (search, files and reports),
+//! calls), `prices` (missing ones), `database`, `upkeep` (disk and expiry), `status`, `alerts`, `events` (search, files and reports),
 //! `stats` (totals over time), `searches` (their limit), `requests` (trees and
 //! stops) and `why` (explanations). The caller authorizes each operation but a stop and an explanation; results are filtered here.
 
 mod agents;
+mod alerts;
 mod breakdown;
 mod budgets;
 mod database;
 mod events;
+mod findings;
 mod follower;
 mod member;
 mod outcomes;
+mod prices;
 mod requests;
 mod searches;
 mod stats;
@@ -41,7 +44,7 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
 use kgents_status::{Status, StatusCollector, WaitingApprovals};
 use kgents_types::Failure;
-use kgents_types::admin::queries::{EventQuery, ReportQuery};
+use kgents_types::admin::queries::{BudgetQuery, EventQuery, ReportQuery};
 
 pub use breakdown::{Breakdown, BreakdownRow};
 pub use budgets::{BudgetList, BudgetView};
@@ -93,6 +96,8 @@ pub struct Handles {
     pub certificates: upkeep::Certificates,
     /// Whether an anomaly emits a `WARNING` pheromone.
     pub warn_of_anomalies: bool,
+    /// Has the prices, for the `UsageUnpriced` alert.
+    pub models: Arc<kgents_inference::Gateway>,
     /// The currency of the prices, such as `USD`.
     pub currency: String,
     /// `audit.capacity`.
@@ -208,8 +213,9 @@ impl Monitor {
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
+        query: &BudgetQuery,
     ) -> Result<BudgetList, Failure> {
-        self.budgets.list(interaction, principal)
+        self.budgets.list(interaction, principal, query)
     }
 
     /// Searches the audit trail by the request's query parameters.

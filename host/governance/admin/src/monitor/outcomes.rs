@@ -79,6 +79,7 @@ impl Outcomes {
         // Read from the trail, so that a restart of the mesh does not bring the faults back.
         if is_reset(event) {
             self.batch.calls.retain(|call| call.agent != *agent);
+            self.counter.forget_failed_tasks(agent);
             self.batch.reset.push(agent.clone());
         }
         if !is_outcome(event)
@@ -91,7 +92,6 @@ impl Outcomes {
         let at_ms = began_ms
             .saturating_add(spec.decision.latency_ms)
             .min(now_ms);
-        self.counter.add(event, at_ms, now_ms);
         // Another cluster could make up any number of callers.
         let is_local = spec.agent.cluster == cluster;
         let caller = if is_local {
@@ -99,6 +99,7 @@ impl Outcomes {
         } else {
             format_smolstr!("cluster:{}", spec.agent.cluster)
         };
+        self.counter.add(event, &caller, at_ms, now_ms);
         let fault = match spec.decision.fault.as_deref().and_then(AgentFault::of_name) {
             Some(AgentFault::Unreachable) => Some(Fault::Unreachable),
             Some(AgentFault::Timeout) => Some(Fault::Timeout),

@@ -10,12 +10,12 @@ use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_proposals::{Phase, Proposals};
-use kgents_status::{Alert, AlertName, Metering, Missing, OtherBudget, Status};
+use kgents_status::{Metering, Missing, OtherBudget, Status};
 use kgents_types::{AdminCall, AdminOperation, Failure};
 use parking_lot::Mutex;
 
 use crate::monitor::budgets::{BudgetView, Budgets};
-use crate::monitor::database::{self, Sample};
+use crate::monitor::database::Sample;
 use crate::monitor::follower::Follower;
 use crate::monitor::{Handles, agents, upkeep};
 
@@ -25,12 +25,7 @@ const FRESH_MS: u64 = 500;
 const STALE_MS: u64 = 10_000;
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const UNMETERED_MAX: usize = 20;
-const BACKLOG_MAX: u64 = 5;
-const HOUR_MS: u64 = 3_600_000;
-/// How long a refused join raises an alert. Kubernetes restarts a failing container at least this
-/// often.
-const JOIN_REFUSED_MS: u64 = 6 * 60 * 1000;
-const DAY_MS: u64 = 24 * HOUR_MS;
+const DAY_MS: u64 = 24 * 3_600_000;
 
 pub(crate) struct Statuses {
     pub handles: Arc<Handles>,
@@ -80,17 +75,11 @@ impl Statuses {
             handles.context.may(principal, request).unwrap_or(false)
         });
         let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
-        if !handles.context.may(principal, audit).unwrap_or(false) {
+        let may_audit = handles.context.may(principal, audit).unwrap_or(false);
+        if !may_audit {
             status.calls.clear();
-        } else if let Some(change) = self.recent_tool_change(status.at_ms)
-            && let Some(alert) = status
-                .alerts
-                .iter_mut()
-                .find(|alert| alert.name == AlertName::Anomalies)
-        {
-            // Only a reader of the trail may learn the names of servers and tools.
-            alert.message = format!("{}; latest: {change}", alert.message);
         }
+        self.name_subjects(&mut status.alerts, principal, may_audit);
         if let Some(tokens) = status
             .tokens
             .as_mut()
@@ -134,23 +123,6 @@ impl Statuses {
         Ok(status)
     }
 
-    /// Describes the latest change to a tool, if it was in the last hour.
-    fn recent_tool_change(&self, now_ms: u64) -> Option<String> {
-        let (at_ms, text) = self.follower.state.lock().tool_change.clone()?;
-        (now_ms.saturating_sub(at_ms) < HOUR_MS).then_some(text)
-    }
-
-    /// The alert about the latest request in a loop, which fires for an hour.
-    fn loop_alert(&self, now_ms: u64) -> Option<(AlertName, bool, String)> {
-        let (at_ms, request) = self.follower.state.lock().last_loop.clone()?;
-        let message = format!("a request reached a loop limit; see `kgents audit tree {request}`");
-        Some((
-            AlertName::LoopDetected,
-            now_ms.saturating_sub(at_ms) < HOUR_MS,
-            message,
-        ))
-    }
-
     fn compute(&self, now_ms: u64) -> Status {
         let handles = &self.handles;
         let budgets = self.budgets.views();
@@ -173,7 +145,7 @@ impl Statuses {
             components: (handles.components)(),
             ..Status::default()
         };
-        let last_anomaly_ms = {
+        {
             let state = self.follower.state.lock();
             if state
                 .current_ms
@@ -182,9 +154,8 @@ impl Statuses {
                 state.activity.fill(&mut status);
                 status.agents.unmetered = self.unmetered(&state.metering);
             }
-            state.last_anomaly_ms
-        };
-        status.alerts = self.alerts(&status, &budgets, last_anomaly_ms);
+        }
+        status.alerts = self.alerts(&status, &budgets);
         status
     }
 
@@ -212,110 +183,6 @@ impl Statuses {
             counts.rejected_today += u64::from(is_today && proposal.phase == Phase::Rejected);
         }
         counts
-    }
-
-    /// Messages hold no names of agents or accounts, which a viewer may not be allowed to see.
-    fn alerts(
-        &self,
-        status: &Status,
-        budgets: &[BudgetView],
-        last_anomaly_ms: Option<u64>,
-    ) -> Vec<Alert> {
-        let handles = &self.handles;
-        let silent: Vec<&str> = status
-            .peers
-            .iter()
-            .filter(|peer| peer.state != "live")
-            .map(|peer| peer.cluster.as_str())
-            .collect();
-
-        let failing = status
-            .components
-            .iter()
-            .filter(|component| component.problem.is_some());
-        let down: Vec<&str> = failing.map(|component| component.name.as_str()).collect();
-
-        let join_refused_ms = self.follower.state.lock().join_refused_ms;
-        let is_join_refused =
-            join_refused_ms.is_some_and(|at| status.at_ms.saturating_sub(at) < JOIN_REFUSED_MS);
-
-        let is_unusual =
-            last_anomaly_ms.is_some_and(|at| status.at_ms.saturating_sub(at) < HOUR_MS);
-        let has_tool_change = self.recent_tool_change(status.at_ms).is_some();
-        let anomalies = match (is_unusual, has_tool_change) {
-            (true, true) => "unusual access and a tool change in the last hour",
-            (false, true) => "a tool change in the last hour",
-            (_, false) => "unusual access in the last hour",
-        };
-
-        let all = [
-            (
-                AlertName::Anomalies,
-                is_unusual || has_tool_change,
-                anomalies.to_owned(),
-            ),
-            (
-                AlertName::AuditFailing,
-                handles.log.is_failing(),
-                "the audit log cannot be written".to_owned(),
-            ),
-            (
-                AlertName::ClusterUnreachable,
-                !silent.is_empty(),
-                format!("not live: {}", silent.join(", ")),
-            ),
-            (
-                AlertName::DecidersUnreachable,
-                !down.is_empty(),
-                format!("remote deciders that are down: {}", down.join(", ")),
-            ),
-            (
-                AlertName::PoliciesInvalid,
-                !handles.policies.status().problems.is_empty(),
-                "the latest policies are not in force".to_owned(),
-            ),
-            (
-                AlertName::ProposalBacklog,
-                status.proposals.human_queue > BACKLOG_MAX,
-                format!("{} proposals wait for review", status.proposals.human_queue),
-            ),
-            (
-                AlertName::ReflexesNotInForce,
-                handles.reflexes.is_any_unenforced(),
-                "a reflex lacks a permission or cannot run; see `kgents check`".to_owned(),
-            ),
-            (
-                AlertName::RetentionFailing,
-                (self.is_retention_failing)(),
-                "archiving or expiry fails; see the log".to_owned(),
-            ),
-            (
-                AlertName::SidecarNotJoined,
-                is_join_refused,
-                "a sidecar was refused; restart it with a token from `kgents identity join AGENT`"
-                    .to_owned(),
-            ),
-            (
-                AlertName::StatusStale,
-                status.requests.is_none(),
-                "the audit trail is still being read".to_owned(),
-            ),
-        ];
-        let of_database = database::alerts(&self.database.lock(), Instant::now());
-        agents::alerts(&status.agents)
-            .into_iter()
-            .chain(all)
-            .chain(self.budgets.alerts(budgets))
-            .chain(of_database)
-            .chain(upkeep::alerts(&self.upkeep.lock()))
-            .chain(self.loop_alert(status.at_ms))
-            .filter(|(_, fires, _)| *fires)
-            .map(|(name, _, message)| Alert {
-                name,
-                cluster: handles.context.cluster().to_owned(),
-                message,
-            })
-            .collect()
     }
 }
 

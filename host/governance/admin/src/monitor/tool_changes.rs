@@ -1,9 +1,20 @@
 //! Turns `TOOL_CHANGE` events into anomalies, and into the text of an alert.
 
-use kgents_audit::AgentAuditEvent;
+use kgents_audit::{Action, AgentAuditEvent};
 use kgents_compliance::Anomaly;
 use kgents_types::audit::ActionType;
 use kgents_types::json::escape_invisible;
+
+/// The kind of these anomalies.
+pub(crate) const KIND: &str = "tool_change";
+
+/// `SERVER/TOOL`, or the server alone for its instructions.
+pub(crate) fn subject(action: &Action) -> String {
+    match &action.tool {
+        Some(tool) => format!("{}/{tool}", action.target),
+        None => action.target.to_string(),
+    }
+}
 
 /// Returns the anomaly if the event is the nucleus's record of a changed tool.
 pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
@@ -13,17 +24,16 @@ pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
         return None;
     }
     let server = &action.target;
-    let tool = action.tool.as_ref().map(|tool| format!("/{tool}"));
+    let changed = subject(action);
     let text = format!(
-        "`{server}{}` {}; the diff is in its TOOL_CHANGE event: kgents audit search --target {server} --output json",
-        tool.unwrap_or_default(),
+        "`{changed}` {}; the diff is in its TOOL_CHANGE event: kgents audit search --target {server} --output json",
         action.operation.as_deref().unwrap_or_default()
     );
     Some(Anomaly {
         date: spec.timestamp.chars().take("YYYY-MM-DD".len()).collect(),
-        kind: "tool_change".to_owned(),
+        kind: KIND.to_owned(),
         caller: spec.agent.svid.to_string(),
-        target: Some(action.target.to_string()),
+        target: Some(changed),
         count: 1,
         text: escape_invisible(&text),
         events: vec![event.metadata.name.to_string()],

@@ -18,6 +18,7 @@ use kgents_storage_backend::space::{self, Space};
 use parking_lot::Mutex;
 
 use crate::monitor::Handles;
+use crate::monitor::alerts::Condition;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -60,6 +61,8 @@ pub enum Cause {
 pub struct Warning {
     /// Its cause.
     pub cause: Cause,
+    /// The folder, setting, namespace, key or file.
+    pub subject: String,
     /// Names the folder, key or file, so it is not for every viewer of the status.
     pub message: String,
     /// How to end it.
@@ -169,6 +172,7 @@ fn room(handles: &Handles) -> Option<Room> {
 fn of_capacity(space: Space) -> Option<Warning> {
     (space.free_bytes < low_bytes(space)).then(|| Warning {
         cause: Cause::Disk,
+        subject: "audit.capacity".to_owned(),
         message: format!("less than {FREE_PERCENT_MIN} % of `audit.capacity` is free"),
         fix: "add space and raise it, or shorten `audit.retention`",
     })
@@ -177,6 +181,7 @@ fn of_capacity(space: Space) -> Option<Warning> {
 fn of_tenant(tenant: &str) -> Warning {
     Warning {
         cause: Cause::Disk,
+        subject: format!("namespace {tenant}"),
         message: format!(
             "the namespace `{tenant}` has used its share of the audit trail's last space"
         ),
@@ -187,6 +192,7 @@ fn of_tenant(tenant: &str) -> Warning {
 fn of_disk(data_dir: &Path, space: Space) -> Option<Warning> {
     (space.free_bytes < low_bytes(space)).then(|| Warning {
         cause: Cause::Disk,
+        subject: data_dir.display().to_string(),
         message: format!(
             "the disk of `{}` has less than {FREE_PERCENT_MIN} % free",
             data_dir.display()
@@ -200,6 +206,7 @@ fn of_key(key: &ApiKey, now_ms: u64) -> Option<Warning> {
         key.status == Status::Active && now_ms.saturating_sub(key.last_used_ms?) < IN_USE_MS;
     (is_in_use && is_ending(key.created_ms..key.expires_ms, KEY_NOTICE_MS, now_ms)).then(|| Warning {
         cause: Cause::Key,
+        subject: key.id.clone(),
         message: format!("the API key {} is in use, and expires at {}", key.id, timestamp(key.expires_ms)),
         fix: "find its holder with `kgents keys list`, give them a new key, and revoke this one",
     })
@@ -213,6 +220,7 @@ fn of_certificate(path: &Path, validity: Range<u64>, now_ms: u64) -> Option<Warn
     };
     is_ending(validity.clone(), CERTIFICATE_NOTICE_MS, now_ms).then(|| Warning {
         cause: Cause::Certificate,
+        subject: path.display().to_string(),
         message: format!(
             "the certificate in `{}` {verb} at {}",
             path.display(),
@@ -255,28 +263,30 @@ pub(crate) async fn sample(handles: &Arc<Handles>, latest: &Mutex<Vec<Warning>>)
     }
 }
 
-/// The alerts about these warnings: their names, whether they fire, and their messages.
-pub(crate) fn alerts(warnings: &[Warning]) -> [(AlertName, bool, String); 2] {
-    let count = |cause| {
-        warnings
-            .iter()
-            .filter(|warning| warning.cause == cause)
-            .count()
+/// The alerts about these warnings.
+pub(crate) fn alerts(warnings: &[Warning]) -> [Condition; 2] {
+    let subjects = |cause| -> Vec<String> {
+        let found = warnings.iter().filter(|warning| warning.cause == cause);
+        found.map(|warning| warning.subject.clone()).collect()
     };
-    let keys = count(Cause::Key);
-    let certificates = count(Cause::Certificate);
+    let keys = subjects(Cause::Key);
+    let certificates = subjects(Cause::Certificate);
     [
-        (
+        Condition::about(
             AlertName::CredentialsExpiring,
-            keys + certificates > 0,
-            format!("API keys: {keys}, certificates: {certificates}; see `kgents check`"),
+            format!(
+                "API keys: {}, certificates: {}; see `kgents check`",
+                keys.len(),
+                certificates.len()
+            ),
+            [keys, certificates].concat(),
         ),
-        (
+        Condition::about(
             AlertName::DiskFilling,
-            count(Cause::Disk) > 0,
             format!(
                 "the data folder's disk, or `audit.capacity`, has less than {FREE_PERCENT_MIN} % free"
             ),
+            subjects(Cause::Disk),
         ),
     ]
 }
