@@ -1,5 +1,7 @@
 //! Built-in reflexes, and reflexes saved to the mesh folder at run time.
 
+mod loading;
+
 use kgents_tests::{Client, Mesh, Setup, until};
 use serde_json::{Value, json};
 use std::env;
@@ -229,7 +231,10 @@ fn a_slow_compilation_blocks_neither_policy_reloads_nor_renamed_reflexes() {
     let renamed = mesh.dir().join("reflexes/renamed.yaml");
     fs::rename(mesh.dir().join(FILE), renamed).unwrap();
     fs::remove_file(mesh.dir().join("reflexes/no-hearsay.yaml")).unwrap();
-    let other = deny_reflex("'some'").replace("no-gossip", "no-rumours");
+    // For another agent, since the calls of a new guard wait for it.
+    let other = deny_reflex("'some'")
+        .replace("no-gossip", "no-rumours")
+        .replace("request: {} }", "request: { to: l-gent } }");
     mesh.write("reflexes/first.yaml", &other);
     until("the compiler to begin", || started.exists().then_some(()));
     assert_eq!(status("some gossip"), 403, "the renamed rule stays active");
@@ -364,13 +369,13 @@ fn a_guard_that_is_not_in_force_at_the_start_keeps_the_mesh_unready_and_its_call
 
 #[test]
 #[ignore = "slow"]
-fn a_running_mesh_tolerates_a_malformed_file_but_not_a_guard_that_cannot_be_built() {
+fn a_running_mesh_refuses_calls_only_for_a_guard_that_cannot_be_built() {
     let audited = deny_reflex("'gossip'").replace("spec:\n", "spec:\n  mode: audit\n");
     let periodic = periodic_reflex("sensed.size() > 100");
     let files = [(FILE, &*audited), ("reflexes/lookout.yaml", &*periodic)];
     let mesh = mesh_with(&files, false);
     let status = || mesh.client().say("/agents/echo", "hello").status;
-    mesh.write("reflexes/typo.yaml", "{{{");
+    mesh.write("reflexes/typo.yaml", &periodic_reflex("sensed.sise() > 1"));
     until("the file to be reported", || {
         until_ready(&mesh, 200).contains("typo.yaml").then_some(())
     });

@@ -138,7 +138,7 @@ mod replicas {
         second.up();
         first.write("agents/new.yaml", BAD_CARD);
         first.write("budgets/new.yaml", "{{{");
-        first.write("reflexes/new.yaml", "{{{");
+        first.write("reflexes/new.yaml", "spec: { trigger: { health: {} } }");
         first.write("mesh.yaml", "{{{");
         ban(&first, "eve");
         until_named(&second, "is invalid: mesh.yaml");

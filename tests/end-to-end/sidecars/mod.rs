@@ -23,6 +23,7 @@ mod rules;
 mod spire;
 mod streams;
 mod trust_domain;
+mod unloaded_rules;
 mod workload_api;
 
 use kgents_tests::process::free_address;

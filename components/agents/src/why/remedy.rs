@@ -172,6 +172,11 @@ fn specific(call: &Call, step: Step, is_operator: bool) -> Option<Advice> {
             "the user logs in there with",
             format!("kgents connect {target}"),
         ),
+        // The mesh gives this name to the placeholder of a guard that is not in force.
+        (Step::Reflex, _) if call.policy.ends_with("---missing") => advice(
+            format!("the request is not at fault; to see why the rule is not loaded, {run}"),
+            "kgents reflex list".to_owned(),
+        ),
         (Step::Reflex | Step::RateLimit, _) if is_operator => {
             let rule = shell_word(call.policy.strip_prefix("reflex:")?);
             let first = if step == Step::Reflex {

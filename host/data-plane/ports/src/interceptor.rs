@@ -170,6 +170,15 @@ pub trait ResponseRules: Send + Sync {
 
 /// Runs request and response rules.
 pub trait Interceptor: Send + Sync {
+    /// Returns a future to await before any rule runs, if a guard of this call is being loaded.
+    fn wait_for_rules<'a>(
+        &'a self,
+        _principal: &'a Principal,
+        _call: &'a Call,
+    ) -> Option<BoxFuture<'a, ()>> {
+        None
+    }
+
     /// Runs the rules that see a request before it is routed.
     fn run_pre_route_rules(&self, call: &InterceptedCall<'_>) -> Verdict;
 

@@ -14,7 +14,9 @@ use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{
     self, ComponentCache, ComponentCacheConfig, Deployed, ReflexConfig, ReflexEngine, Trigger,
 };
-use kgents_reflex_host::reflexes::{GuardedCalls, MissingGuard, Owner, Rule};
+use kgents_reflex_host::reflexes::{
+    FailedLoad, GuardedCalls, MissingCause, MissingGuard, Owner, Rule,
+};
 
 use crate::offload::{Connect, Offloaded};
 use crate::services::Services;
@@ -128,13 +130,19 @@ impl Reflexes {
                 services.reflexes.withdraw(&gone.name);
             }
         }
-        let is_failing = records.iter().any(|Record { key, problem, .. }| {
-            key.namespace == settings.namespace.get()
-                && (problem.is_some() || problems.contains_key(key))
+        let own = settings.namespace.get();
+        let failed = records.iter().filter(|record| record.key.namespace == own);
+        let failed = failed.filter_map(|Record { key, problem, .. }| {
+            let problem = problems.get(key).or(problem.as_ref())?;
+            Some(FailedLoad {
+                name: key.reflex_name(own).unwrap_or_else(|_| key.to_string()),
+                reason: format!("{key}: {}", problem.message),
+                has_active_version: self.active.contains_key(key),
+            })
         });
         services
             .reflexes
-            .set_failing("the mesh's namespace", is_failing);
+            .set_failed_loads("the mesh's namespace", failed.collect());
         problems
     }
 
@@ -173,6 +181,7 @@ impl Reflexes {
             name: name.unwrap_or_else(|_| key.to_string()),
             calls,
             reason: format!("{key}: {}", problem.message),
+            cause: MissingCause::Other,
             is_of_tenant: tenancy.is_tenant(),
         })
     }

@@ -123,7 +123,8 @@ impl Admin {
     }
 
     /// Reports load errors of reflex files (`problems`), problems of deployed reflexes (`troubles`),
-    /// their recent evaluation errors (`faults`), and errors of remote applications (`remote`).
+    /// their recent evaluation errors (`faults`), errors of remote applications (`elsewhere`), and
+    /// whether a saved rule is still being compiled (`loading`).
     fn reflexes(&self) -> Value {
         let describe = |(url, problem): (&String, &String)| format!("{url}: {problem}");
         let remote: Vec<String> = self
@@ -132,11 +133,14 @@ impl Admin {
             .iter()
             .map(describe)
             .collect();
+        // Read first: the problems of a rule are known once it has stopped loading.
+        let is_loading = self.reflexes.is_loading();
         json!({
             "problems": self.reflex_loader.problems(),
             "troubles": self.reflexes.problem_summaries(),
             "faults": self.reflexes.faults(),
             "elsewhere": remote,
+            "loading": is_loading,
         })
     }
 

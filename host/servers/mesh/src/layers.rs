@@ -83,7 +83,7 @@ impl Layers {
             )
         })?;
         let (reflex_loader, remote_reflex_problems) =
-            block_in_place(|| load_reflexes(config, shared.as_deref(), state, &nucleus.reflexes))?;
+            block_in_place(|| load_reflexes(config, state, &nucleus.reflexes))?;
         for problem in nucleus.policies.status().problems {
             tracing::error!(
                 problem,
@@ -199,12 +199,10 @@ async fn check_guards(reflexes: Arc<Reflexes>) {
 /// Deploys the built-in reflexes, then the mesh folder's, then the remote ones. Blocks.
 fn load_reflexes(
     config: &Config,
-    shared: Option<&SharedConfig>,
     state: &kgents_storage_backend::State,
     reflexes: &Arc<Reflexes>,
 ) -> anyhow::Result<(Arc<ReflexLoader>, remote_reflexes::Problems)> {
-    let was_complete = shared.is_some_and(|shared| shared.replica.lock().had_all_guards());
-    let mut loader = ReflexLoader::open(config, state, Arc::clone(reflexes), was_complete)?;
+    let mut loader = ReflexLoader::open(config, state, Arc::clone(reflexes))?;
     loader.deploy_all_built_in()?;
     if let Some(dir) = &config.rules_dir {
         loader.reload(dir);

@@ -3,6 +3,7 @@
 
 use kgents_config::folder::{self, AGENTS, BUDGETS, PHEROMONES, POLICIES, REFLEXES, ROUTING};
 use kgents_config::walk::{files_below, has_extension};
+use kgents_reflex_host::reflexes::CallHold;
 use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
@@ -36,7 +37,7 @@ impl Scanner {
 }
 
 /// Sends on `changed` whenever the folder's files have changed since the last scan.
-pub async fn run(scanner: Arc<Scanner>, changed: UnboundedSender<()>) {
+pub async fn run(scanner: Arc<Scanner>, changed: UnboundedSender<Option<CallHold>>) {
     loop {
         let scanner = Arc::clone(&scanner);
         let Ok(has_changed) = tokio::task::spawn_blocking(move || scanner.scan()).await else {
@@ -44,7 +45,7 @@ pub async fn run(scanner: Arc<Scanner>, changed: UnboundedSender<()>) {
         };
         if has_changed {
             tracing::debug!("a scan has found changes in the mesh folder");
-            if changed.send(()).is_err() {
+            if changed.send(None).is_err() {
                 return;
             }
         }

@@ -56,12 +56,7 @@ impl Standby {
         };
         let layers = Layers::open(inputs, &mut self.metrics).await?;
         if let Some((shared, lease)) = term {
-            block_in_place(|| {
-                shared
-                    .replica
-                    .lock()
-                    .begin(lease.epoch(), &layers.reflex_loader)
-            })?;
+            block_in_place(|| shared.replica.lock().begin(lease.epoch()))?;
         }
         Ok((config, layers))
     }

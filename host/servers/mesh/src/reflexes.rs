@@ -5,6 +5,7 @@
 mod built_in;
 mod files;
 mod guards;
+mod pending;
 mod references;
 mod stored;
 mod trial;
@@ -22,7 +23,7 @@ use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{ComponentCache, ReflexConfig, ReflexEngine};
 use kgents_reflex_compiler::build::Builder;
 use kgents_reflex_compiler::examples::prove;
-use kgents_reflex_host::reflexes::{Deployment, Owner, Reflexes, Rule};
+use kgents_reflex_host::reflexes::{Deployment, MissingCause, Owner, Reflexes, Rule};
 use kgents_storage_backend::State;
 use kgents_types::error_chain;
 use parking_lot::Mutex;
@@ -47,8 +48,9 @@ pub(crate) struct ReflexLoader {
     stored: Stored,
     /// Set if the versions could not be stored. The next reload tries again.
     is_unsaved: AtomicBool,
-    /// Whether the last reload left no guard missing.
-    is_complete: AtomicBool,
+    /// Whether the last reload should be repeated, even if no file changes.
+    needs_retry: AtomicBool,
+    pending: Mutex<pending::Pending>,
     /// Locked during a reload, which may take minutes.
     files: Mutex<Files>,
     /// The problems of the last reload. Separate from `files`, so that readers do not wait.
@@ -62,19 +64,12 @@ struct LoadFailure {
     problems: Vec<String>,
     /// Whether a retry is pointless until the file changes.
     is_permanent: bool,
-    /// Whether the only problem is that another file uses the name.
-    is_name_conflict: bool,
+    cause: MissingCause,
 }
 
 impl ReflexLoader {
-    /// Opens the engine and the component cache, without deploying anything. `was_complete` says
-    /// that the last leader had every guard of the same files in force.
-    pub fn open(
-        config: &Config,
-        state: &State,
-        reflexes: Arc<Reflexes>,
-        was_complete: bool,
-    ) -> anyhow::Result<Self> {
+    /// Opens the engine and the component cache, without deploying anything.
+    pub fn open(config: &Config, state: &State, reflexes: Arc<Reflexes>) -> anyhow::Result<Self> {
         let engine = ReflexEngine::new(ReflexConfig::default())?;
         let stored = Stored::of(state);
         let versions = stored.read()?;
@@ -89,7 +84,8 @@ impl ReflexLoader {
             shipped: config.mesh.reflexes.shipped.clone(),
             stored,
             is_unsaved: AtomicBool::new(false),
-            is_complete: AtomicBool::new(was_complete),
+            needs_retry: AtomicBool::new(false),
+            pending: Mutex::default(),
             files: Mutex::new(known(versions)),
             problems: Mutex::default(),
             remote_pollers: Vec::new(),
@@ -153,7 +149,7 @@ impl ReflexLoader {
                 break;
             }
         }
-        self.report_missing_guards(&read, &files, listing_error);
+        self.report_failures(&read, &files, listing_error);
         // Last, so that a reflex that moved to another file stays active while that is compiled.
         let active_names: BTreeSet<&str> = now.values().map(|good| &*good.reflex).collect();
         for (path, good) in &before {
@@ -170,9 +166,8 @@ impl ReflexLoader {
         if self.is_unsaved.swap(false, Ordering::Relaxed) || now != before {
             self.save(&now);
         }
-        let problems = problems(&files);
-        self.reflexes.set_failing(SOURCE, !problems.is_empty());
-        *self.problems.lock() = problems;
+        *self.problems.lock() = problems(&files);
+        self.settle(&read, &files);
     }
 
     /// Returns the problems of the last reload, one line each.
@@ -202,7 +197,7 @@ impl ReflexLoader {
             Err(failure) => {
                 let read = read.filter(|_| failure.is_permanent);
                 FileState {
-                    is_rename_pending: failure.is_name_conflict,
+                    cause: failure.cause,
                     ..self.keep_last_good(file, known, read, failure.problems)
                 }
             }
@@ -231,10 +226,10 @@ impl ReflexLoader {
         let holder = holder(files, &reflex, &file.path);
         if let Some((other, _)) = holder
             .as_ref()
-            .filter(|(_, known)| !known.is_rename_pending)
+            .filter(|(_, known)| !known.is_rename_pending())
         {
             return Err(LoadFailure {
-                is_name_conflict: true,
+                cause: MissingCause::NameTaken,
                 ..transient(format!(
                     "`{reflex}` is already defined in {}",
                     other.display()
@@ -270,6 +265,11 @@ impl ReflexLoader {
         let built = built.map_err(|error| {
             if error.is_of_rule() {
                 permanent([error])
+            } else if error.is_of_toolchain() {
+                LoadFailure {
+                    cause: MissingCause::NoCompiler,
+                    ..transient(error)
+                }
             } else {
                 transient(error)
             }
@@ -305,7 +305,6 @@ impl ReflexLoader {
         {
             let error = error_chain(&*error);
             tracing::error!(%path, reflex = good.reflex, error, "cannot restore the last good version of a reflex");
-            self.is_complete.store(false, Ordering::Relaxed);
             known.good = None;
         }
         let active = known.good.as_ref().filter(|good| good.component.is_some());
@@ -324,7 +323,7 @@ impl ReflexLoader {
             read: read.or(Some(Digest::of(b"\0"))),
             problems,
             good: known.good,
-            is_rename_pending: false,
+            cause: MissingCause::Other,
         }
     }
 
@@ -391,7 +390,7 @@ fn transient(error: impl std::fmt::Display) -> LoadFailure {
     LoadFailure {
         problems: vec![error.to_string()],
         is_permanent: false,
-        is_name_conflict: false,
+        cause: MissingCause::Other,
     }
 }
 
@@ -400,6 +399,6 @@ fn permanent(mistakes: impl IntoIterator<Item = impl std::fmt::Display>) -> Load
     LoadFailure {
         problems: problems.collect(),
         is_permanent: true,
-        is_name_conflict: false,
+        cause: MissingCause::Invalid,
     }
 }

@@ -16,7 +16,9 @@ use anyhow::Context as _;
 use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{Manifest, RemoteReflex};
 use kgents_engine::{Remote, RemoteError};
-use kgents_reflex_host::reflexes::{GuardedCalls, MissingGuard, Owner, Reflexes};
+use kgents_reflex_host::reflexes::{
+    FailedLoad, GuardedCalls, MissingCause, MissingGuard, Owner, Reflexes,
+};
 use kgents_storage_api::Documents;
 use kgents_types::error_chain;
 use parking_lot::Mutex;
@@ -233,7 +235,12 @@ impl Application {
         reflexes.set_missing_guards(self.remote.url(), missing);
         let url = self.remote.url();
         let mut problems = self.problems.lock();
-        reflexes.set_failing(url, problem.is_some());
+        let failed = problem.iter().map(|reason| FailedLoad {
+            name: url.to_owned(),
+            reason: reason.clone(),
+            has_active_version: false,
+        });
+        reflexes.set_failed_loads(url, failed.collect());
         let before = problems.remove(url);
         if let Some(problem) = problem {
             if before.as_ref() != Some(&problem) {
@@ -305,6 +312,7 @@ fn missing_guard(name: &str, calls: GuardedCalls, reason: String) -> MissingGuar
         name: name.to_owned(),
         calls,
         reason,
+        cause: MissingCause::Other,
         is_of_tenant: false,
     }
 }

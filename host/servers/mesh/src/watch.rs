@@ -1,5 +1,6 @@
 //! Watches the mesh folder and triggers reloads.
 
+use crate::ignored_files;
 use crate::layers::Layers;
 use crate::poll;
 use crate::reflexes::ReflexLoader;
@@ -7,13 +8,13 @@ use crate::reload::{card_urls, log_warnings};
 use kgents_config::values::CardSource;
 use kgents_config::walk::has_extension;
 use kgents_config::{MeshFile, folder};
-use kgents_reflex_host::reflexes::Reflexes;
+use kgents_reflex_host::reflexes::{CallHold, Reflexes};
 use notify::event::{EventKind, ModifyKind};
 use notify::{RecursiveMode, Watcher as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::debug;
 
@@ -40,17 +41,35 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
             loop {
                 shared.changed.notified().await;
                 debug!("the stored configuration has changed");
-                let _ = changed.send(());
+                let _ = changed.send(None);
             }
         });
     }
+    let misplaced = Arc::new(Notify::new());
+    tasks.spawn(ignored_files::warn(
+        root.clone(),
+        mesh.clone(),
+        Arc::clone(&misplaced),
+    ));
+    let may_be_misplaced = Arc::clone(&misplaced);
+    let reflexes = Arc::clone(&layers.nucleus.reflexes);
+    let rule_folder = root.join(folder::REFLEXES);
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+        let Ok(event) = event else {
+            return;
+        };
+        if watched.may_be_ignored(&event) {
+            may_be_misplaced.notify_one();
+        }
         // Other events are not logged: the log may be in the folder, and each line would cause one.
-        if let Ok(event) = event
-            && watched.is_changed(&event)
-        {
+        if watched.is_changed(&event) {
             debug!(kind = ?event.kind, paths = ?event.paths, "a watched file has changed");
-            let _ = changed.send(());
+            // The file may be a new guard, which must see the next call.
+            let is_rule = event
+                .paths
+                .iter()
+                .any(|path| path.starts_with(&rule_folder));
+            let _ = changed.send(is_rule.then(|| reflexes.hold_calls()));
         }
     })?;
     if let Err(error) = watcher.watch(&root, RecursiveMode::Recursive) {
@@ -59,17 +78,13 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
     }
     let dir = dir.to_owned();
     layers.nucleus.registry.set_listed(card_urls(&mesh));
-    log_warnings(
-        &dir,
-        &mesh,
-        &folder::read_cards(rules_dir, &mesh).unwrap_or_default(),
-    );
+    log_warnings(&folder::read_cards(rules_dir, &mesh).unwrap_or_default());
     let (reloaded, reloads) = watch::channel(());
     let loader = Arc::clone(&layers.reflex_loader);
     let reflexes = Arc::clone(&layers.nucleus.reflexes);
     tasks.spawn(reload_reflexes(
         rules_dir.clone(),
-        loader,
+        Arc::clone(&loader),
         reflexes,
         reloads,
     ));
@@ -77,18 +92,24 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
     let cluster = layers.cluster.clone();
     tasks.spawn(async move {
         let _watcher = watcher;
-        while changes.recv().await.is_some() {
+        while let Some(hold) = changes.recv().await {
             tokio::time::sleep(DEBOUNCE).await;
-            while changes.try_recv().is_ok() {}
+            let later = std::iter::from_fn(|| changes.try_recv().ok());
+            let holds: Vec<CallHold> = later.chain([hold]).flatten().collect();
+            // Some folders, such as those behind a link, cause no events.
+            misplaced.notify_one();
             let dir = dir.clone();
             let mesh = mesh.clone();
             let reloader = Arc::clone(&reloader);
             let cluster = cluster.clone();
             let scanner = Arc::clone(&scanner);
+            let loader = Arc::clone(&loader);
             let reloading = tokio::task::spawn_blocking(move || {
                 // The next scan then finds only the changes that this reload may have missed.
                 scanner.scan();
-                reloader.reload(&dir, &mesh, cluster.as_deref())
+                reloader.reload(&dir, &mesh, cluster.as_deref());
+                loader.announce(&reloader.rules_dir);
+                drop(holds);
             });
             if let Err(error) = reloading.await {
                 tracing::error!(%error, "cannot reload the mesh folder");
@@ -131,13 +152,20 @@ impl WatchedFiles {
         !event.kind.is_access() && (event.paths.is_empty() || event.paths.iter().any(matters))
     }
 
-    /// Whether a created or deleted path may be a subfolder, or a misplaced file that needs a warning.
+    /// Whether an event may concern a file that is meant for the mesh, and is not read.
+    fn may_be_ignored(&self, event: &notify::Event) -> bool {
+        let matters =
+            |path: &PathBuf| folder::may_be_ignored(path.strip_prefix(&self.root).unwrap_or(path));
+        !event.kind.is_access() && event.paths.iter().any(matters)
+    }
+
+    /// Whether a created or deleted path may be a subfolder with files that the mesh reads.
     fn may_hold_rules(&self, path: &Path) -> bool {
         let inside = path.strip_prefix(&self.root).unwrap_or(path);
         let top = inside.iter().next().unwrap_or_default().to_string_lossy();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_temporary = name.starts_with('.') || name.ends_with('~') || name.ends_with(".new");
-        !is_temporary && (!folder::endings(&top).is_empty() || name.contains(".cedar"))
+        !is_temporary && !folder::endings(&top).is_empty()
     }
 
     fn is_watched(&self, path: &Path) -> bool {

@@ -2,8 +2,10 @@
 
 mod forwarded;
 mod in_flight;
+mod masking;
 mod served;
 mod stopping;
+mod unloaded_rules;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -18,8 +18,6 @@ use std::sync::Arc;
 const SUFFIX: &str = "---missing";
 /// The longest name that leaves room for a digest and [`SUFFIX`] in a label.
 const STEM_BYTES_MAX: usize = 44;
-/// Callers are not told the cause, which may name files and URLs.
-const DENIAL: &str = "a rule that guards this call is not in force; `kgents check` shows why";
 const ALL_KINDS: [CallKind; 3] = [CallKind::Messages, CallKind::Tools, CallKind::Models];
 
 /// The calls that a guard sees.
@@ -90,6 +88,39 @@ impl GuardedCalls {
     }
 }
 
+/// The kind of problem that keeps a guard out of force. Callers are told only this, since the
+/// details may name files and URLs, and quote the rule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MissingCause {
+    /// It was just saved, and is being compiled.
+    Loading,
+    /// rustc is missing, too old, or lacks the WebAssembly target.
+    NoCompiler,
+    /// Its file is invalid, or one of its examples fails.
+    Invalid,
+    /// Another file defines a rule of its name.
+    NameTaken,
+    /// Any other.
+    #[default]
+    Other,
+}
+
+impl MissingCause {
+    fn denial(self) -> String {
+        let because = match self {
+            Self::Loading => ", because it is still being compiled",
+            Self::NoCompiler => {
+                ", because the mesh needs a current rustc with the target wasm32-unknown-unknown \
+                 to compile it"
+            }
+            Self::Invalid => ", because its file has an error",
+            Self::NameTaken => ", because another file uses its name",
+            Self::Other => "",
+        };
+        format!("a rule that guards this call is not in force{because}; `kgents check` shows why")
+    }
+}
+
 /// A guard that is not in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingGuard {
@@ -99,6 +130,8 @@ pub struct MissingGuard {
     pub calls: GuardedCalls,
     /// The cause, for the operator.
     pub reason: String,
+    /// The cause, for callers.
+    pub cause: MissingCause,
     /// Whether it is a tenant's, and so does not affect readiness. `calls.to` must then be an agent
     /// of that tenant.
     pub is_of_tenant: bool,
@@ -133,7 +166,9 @@ impl Reflexes {
         let mut placeholders = BTreeMap::new();
         for guard in guards {
             let name = placeholder_name(&guard.name, |name| placeholders.contains_key(name));
-            let is_deployed = before.get(&name).is_some_and(|it| it.calls == guard.calls);
+            let is_deployed = before
+                .get(&name)
+                .is_some_and(|known| known.calls == guard.calls && known.cause == guard.cause);
             if !is_deployed || self.owner(&name).is_none() {
                 self.deploy_placeholder(&name, &guard);
             }
@@ -145,23 +180,40 @@ impl Reflexes {
         self.missing_guards.lock().placeholders = placeholders;
     }
 
-    /// One line for each of the operator's guards that is not in force. The mesh is ready only if
-    /// there is none.
+    /// One line for each of the operator's guards that is neither in force nor loading. The mesh is
+    /// ready only if there is none.
     pub fn missing_guards(&self) -> Vec<String> {
         let state = self.missing_guards.lock();
-        let guards = state.placeholders.values().filter(|it| !it.is_of_tenant);
+        let guards = state.placeholders.values();
+        let guards =
+            guards.filter(|guard| !guard.is_of_tenant && guard.cause != MissingCause::Loading);
         let describe = |guard: &MissingGuard| format!("`{}`: {}", guard.name, guard.reason);
         guards.map(describe).collect()
+    }
+
+    /// Returns the guards that placeholders stand for.
+    pub(super) fn placeholder_guards(&self) -> Vec<MissingGuard> {
+        let state = self.missing_guards.lock();
+        state.placeholders.values().cloned().collect()
+    }
+
+    /// Returns the guard that the named placeholder stands for.
+    pub(super) fn guard_of_placeholder(&self, name: &str) -> Option<MissingGuard> {
+        self.missing_guards.lock().placeholders.get(name).cloned()
     }
 
     fn deploy_placeholder(&self, name: &str, guard: &MissingGuard) {
         let reflex = &guard.name;
         let reason = &guard.reason;
-        tracing::error!(
-            reflex,
-            reason,
-            "a guard is not in force; refusing its calls"
-        );
+        if guard.cause == MissingCause::Loading {
+            tracing::debug!(reflex, "a guard is loading; holding its calls");
+        } else {
+            tracing::error!(
+                reflex,
+                reason,
+                "a guard is not in force; refusing its calls"
+            );
+        }
         let rule = Arc::new(Placeholder::new(name, guard));
         // This owner needs no policy to deny.
         if let Err(error) = self.redeploy(rule, Owner::Folder) {
@@ -187,12 +239,15 @@ fn placeholder_name(guard: &str, is_taken: impl Fn(&str) -> bool) -> String {
 }
 
 /// A rule that denies every call.
-struct Placeholder(Manifest);
+struct Placeholder {
+    manifest: Manifest,
+    cause: MissingCause,
+}
 
 impl Placeholder {
     fn new(name: &str, guard: &MissingGuard) -> Self {
         let GuardedCalls { to, from, kinds } = guard.calls.clone();
-        Self(Manifest {
+        let manifest = Manifest {
             name: name.to_owned(),
             description: format!("Refuses calls until `{}` is in force.", guard.name),
             version: "0".to_owned(),
@@ -207,13 +262,15 @@ impl Placeholder {
             cost: 1,
             calls: kinds.map(|kinds| CallTrigger::new(Phase::Request, kinds, None)),
             mode: Mode::Enforce,
-        })
+        };
+        let cause = guard.cause;
+        Self { manifest, cause }
     }
 
-    fn denial() -> Reaction {
+    fn denial(&self) -> Reaction {
         Reaction {
             fired: true,
-            actions: vec![Action::Deny(DENIAL.to_owned())],
+            actions: vec![Action::Deny(self.cause.denial())],
             memory: None,
         }
     }
@@ -221,7 +278,7 @@ impl Placeholder {
 
 impl Rule for Placeholder {
     fn manifest(&self) -> &Manifest {
-        &self.0
+        &self.manifest
     }
 
     fn is_placeholder(&self) -> bool {
@@ -229,11 +286,11 @@ impl Rule for Placeholder {
     }
 
     fn react(&self, _: &Stimulus, _: &[Entry]) -> Result<Result<Reaction, Fault>, Error> {
-        Ok(Ok(Self::denial()))
+        Ok(Ok(self.denial()))
     }
 
     fn inspect(&self, _: &call::Call, _: &[Entry]) -> Result<Result<call::Reaction, Fault>, Error> {
-        Ok(Ok(Self::denial().into()))
+        Ok(Ok(self.denial().into()))
     }
 }
 

@@ -15,6 +15,8 @@ pub mod history_record;
 mod inbox;
 mod interceptor;
 mod limits;
+mod loading;
+mod masking;
 mod matched;
 mod memory;
 mod missing_guards;
@@ -34,6 +36,7 @@ mod sidecar;
 mod signal_snapshot;
 mod state_flusher;
 mod supervisor;
+mod unloaded;
 mod version;
 mod views;
 
@@ -43,11 +46,13 @@ pub use deployed::Now;
 pub use dry_run::{DryRun, PheromoneReplay};
 pub use executor::kubernetes_request;
 pub use limits::{LimitSpec, PermitGrant, PermitRequest, TRAFFIC_WINDOW};
-pub use missing_guards::{GuardedCalls, MissingGuard};
+pub use loading::{CallHold, LoadingRule};
+pub use missing_guards::{GuardedCalls, MissingCause, MissingGuard};
 pub use outbox::ReflexCall;
 pub use owner::Owner;
 pub use repetition::{Candidate, Unrepeatable, is_repeated};
 pub use rule::{Rule, moment};
+pub use unloaded::FailedLoad;
 pub use views::{ForgottenReflex, ReflexDetail, ReflexList};
 
 use crate::metrics::ReflexMetrics;
@@ -69,7 +74,7 @@ use parking_lot::{Mutex, RwLock};
 use request_filters::RequestFilters;
 use schedule::Timers;
 use state_flusher::StateFlusher;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
@@ -113,11 +118,13 @@ pub struct Reflexes {
     history_config: Option<HistoryConfig>,
     expired_at: Mutex<Duration>,
     rollback_signal: Notify,
-    /// Sources, such as the mesh folder, with a reflex that cannot be loaded.
-    failing_sources: Mutex<BTreeSet<String>>,
+    /// The reflexes that cannot be loaded, by their source, such as the mesh folder.
+    failed_loads: Mutex<BTreeMap<String, Vec<FailedLoad>>>,
+    loading: Arc<loading::Loading>,
     missing_guards: Mutex<missing_guards::MissingGuards>,
     /// Serializes changes of the missing guards' placeholders. Readiness does not wait for it.
     placeholder_lock: Mutex<()>,
+    masked_values: masking::MaskedValues,
     /// Set if its rules also run at the other end of a direct call.
     repetition: Option<Arc<second_run::Repetition>>,
 }
@@ -171,9 +178,11 @@ impl Reflexes {
             history_config: None,
             expired_at: Mutex::default(),
             rollback_signal: Notify::new(),
-            failing_sources: Mutex::default(),
+            failed_loads: Mutex::default(),
+            loading: Arc::default(),
             missing_guards: Mutex::default(),
             placeholder_lock: Mutex::default(),
+            masked_values: masking::MaskedValues::default(),
             repetition: None,
         }
     }

@@ -3,7 +3,7 @@
 
 use super::Reflexes;
 use super::deployed::Deployed;
-use super::missing_guards::{GuardedCalls, MissingGuard};
+use super::missing_guards::{GuardedCalls, MissingCause, MissingGuard};
 use super::owner::Owner;
 use super::version::{MissingActions, Version};
 use kgents_directory::{Agent, Directory};
@@ -64,27 +64,24 @@ impl Reflexes {
         Some((manifest.clone(), actions))
     }
 
-    /// Records whether any reflex from `source`, such as the mesh folder, fails to load.
-    pub fn set_failing(&self, source: &str, is_failing: bool) {
-        let mut failing = self.failing_sources.lock();
-        if is_failing {
-            failing.insert(source.to_owned());
-        } else {
-            failing.remove(source);
-        };
-    }
-
     /// Whether some reflex cannot be loaded, lacks a permission, or is a guard that is suspended
     /// or was not allowed to act.
     pub fn is_any_unenforced(&self) -> bool {
+        let is_failing = !self.failed_loads.lock().is_empty();
+        is_failing || self.first_without_effect().is_some()
+    }
+
+    /// Returns the name of a reflex that lacks a permission, or of a guard that is suspended or was
+    /// not allowed to act.
+    pub(super) fn first_without_effect(&self) -> Option<Arc<str>> {
         let now = self.now().steady;
         let is_out_of_force = |one: &Arc<Deployed>| {
             let is_stopped = || one.supervisor.is_suspended(now) || one.run_log.refusal().is_some();
             (one.current().manifest().is_guard() && is_stopped())
                 || !self.missing_actions(one).is_empty()
         };
-        let is_failing = !self.failing_sources.lock().is_empty();
-        is_failing || self.all().iter().any(is_out_of_force)
+        let found = self.all().into_iter().find(is_out_of_force)?;
+        Some(Arc::clone(&found.name))
     }
 
     /// Returns the operator's guards that no policy permits to `screen`.
@@ -103,6 +100,7 @@ impl Reflexes {
                     name: reflex.name.to_string(),
                     calls: GuardedCalls::of_manifest(reflex.version().manifest())?,
                     reason: format!("it {}", self.missing_permission(&reflex)?),
+                    cause: MissingCause::Other,
                     is_of_tenant: false,
                 });
             }

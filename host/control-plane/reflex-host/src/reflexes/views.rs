@@ -4,6 +4,7 @@ use super::Reflexes;
 use super::deployed::{Deployed, Now};
 use super::permissions::how_to_permit;
 use super::run_log::{Outcome, ShownReaction};
+use super::unloaded::UnloadedReflex;
 use kgents_engine::reflexes::{self as wit, CallTrigger, Manifest, Mode, ReflexAction, Trigger};
 use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind};
@@ -16,6 +17,10 @@ use std::collections::BTreeMap;
 pub struct ReflexList {
     /// Sorted by name.
     reflexes: Vec<ShownReflex>,
+    /// The reflexes that are being loaded or cannot be, sorted by name; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(default)]
+    unloaded: Vec<UnloadedReflex>,
 }
 
 /// A reflex and its status.
@@ -112,9 +117,11 @@ impl Reflexes {
         let reflexes = self
             .all()
             .iter()
+            .filter(|one| !one.current().rule.is_placeholder())
             .map(|one| self.summary(one, now))
             .collect();
-        ReflexList { reflexes }
+        let unloaded = self.unloaded();
+        ReflexList { reflexes, unloaded }
     }
 
     /// Returns the names of the reflexes that may route a request which names no agent.
@@ -133,10 +140,14 @@ impl Reflexes {
     /// Describes one reflex, with its recent outcomes and the reason it is idle.
     ///
     /// # Errors
-    /// `InvalidParams` if no reflex has that name.
+    /// `InvalidParams` if no reflex of that name is loaded.
     pub fn describe(&self, name: &str) -> Result<ReflexDetail, Failure> {
         let known = self.deployed.read().get(name).cloned();
         let Some(reflex) = known else {
+            if let Some(rule) = self.unloaded().iter().find(|rule| rule.name == name) {
+                let message = format!("the reflex `{name}` is not loaded: {}", rule.reason);
+                return Err(Failure::new(FailureKind::InvalidParams, message));
+            }
             let names = self.names();
             let meant = similar(name, names.iter().map(|name| &**name));
             return Err(not_found(name).suggesting(meant.first().copied()));
@@ -218,6 +229,9 @@ impl Reflexes {
 
     /// Explains in one sentence why the reflex is idle.
     fn idle_reason(&self, reflex: &Deployed, manifest: &Manifest, now: Now) -> String {
+        if let Some(guard) = self.guard_of_placeholder(&reflex.name) {
+            return format!("`{}` is not in force: {}", guard.name, guard.reason);
+        }
         let rest = reflex.supervisor.remaining(now.steady);
         if !rest.is_zero() {
             let rest =

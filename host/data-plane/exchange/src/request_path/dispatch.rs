@@ -116,6 +116,9 @@ impl Exchange {
         let Some(principal) = interaction.context.caller.principal.clone() else {
             return Err(bug());
         };
+        if let Some(loading) = self.interceptor.wait_for_rules(&principal, call) {
+            loading.await;
+        }
         if let Some(tenant) = &call.tenant {
             let agent = self.visible(interaction, &principal, &call.target)?;
             agent.card.check_tenant(tenant)?;

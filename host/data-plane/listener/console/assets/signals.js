@@ -12,12 +12,24 @@ const trigger = ({ calls, trigger }) => (calls ? `${calls.phase}: ${calls.kinds.
 /** @param {Json} reflex */
 const matched = (reflex) => escapeInvisible(Object.entries(reflex.matched ?? {}).map(([what, runs]) => `${what} ${number(runs)}`).join(", "));
 
+/** The rules whose current definition is not in force. @param {Json[]} rules */
+const unloaded = (rules) => table(["Reflex", "State", "Effect", "Cause"], rules.map((one) => [
+  escapeInvisible(one.name), badge(one.state), effect(one), escapeInvisible(one.reason),
+]), "None.");
+
+/** @param {Json} rule */
+function effect({ state, blocks_calls, has_active_version }) {
+  if (blocks_calls) return state === "loading" ? "Its calls wait" : "Its calls are refused";
+  return has_active_version ? "Its previous version runs" : "";
+}
+
 /** @param {{query: Record<string, string>}} props */
 export function Signals({ query }) {
   const reflexes = useApi("reflexes", 3000);
   const chosen = useApi(query.name ? `reflexes/${encodeURIComponent(query.name)}` : null, 3000);
   const pheromones = useApi("pheromones?limit=100", 2000);
   return html`
+    ${reflexes.data?.unloaded && card("Not loaded", unloaded(reflexes.data.unloaded))}
     ${card("Reflexes", loaded(reflexes, (data) => table(["Reflex", "State", "Mode", "Trigger", "Runs", "Fired", "Faults", "Matched"], data.reflexes.map((/** @type {Json} */ one) => [
       html`<a href=${link("signals", { name: one.name })}>${one.name}</a>`, badge(one.state), one.mode, trigger(one), number(one.runs), number(one.fired), number(one.faults), matched(one),
     ]), "None. Add one to the mesh folder's reflexes/.")))}

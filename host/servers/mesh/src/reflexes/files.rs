@@ -3,6 +3,7 @@
 use kgents_config::folder::RuleFile;
 use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::Manifest;
+use kgents_reflex_host::reflexes::MissingCause;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,8 +20,15 @@ pub struct FileState {
     pub good: Option<ActiveVersion>,
     /// The problems of its current contents.
     pub problems: Vec<String>,
+    /// The kind of those problems.
+    pub cause: MissingCause,
+}
+
+impl FileState {
     /// Whether the file renamed its reflex, and the new name is still taken.
-    pub is_rename_pending: bool,
+    pub fn is_rename_pending(&self) -> bool {
+        self.cause == MissingCause::NameTaken
+    }
 }
 
 /// The deployed reflex of a file.

@@ -1,7 +1,6 @@
 //! Merges the edits of the leader's mesh folder into the stored configuration.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use anyhow::Context as _;
@@ -13,13 +12,11 @@ use kgents_config::{Config, MESH_FILE};
 use super::replica::{Replica, is_alone};
 use super::store::Stored;
 use crate::deciders;
-use crate::reflexes::ReflexLoader;
 
 /// The state of a leader that has started.
 pub(super) struct Term {
     epoch: i64,
     began: SystemTime,
-    reflex_loader: Weak<ReflexLoader>,
     /// Whether the folder may have edits that are not merged.
     is_behind: bool,
 }
@@ -71,18 +68,11 @@ impl Replica {
         self.adopts_folder && self.changed_ms >= self.stored.head.files_ms
     }
 
-    /// Whether the last leader had every guard in force, with the same reflex files.
-    pub fn had_all_guards(&self) -> bool {
-        let changed = self.copied.differences(&self.stored.files);
-        self.stored.head.has_all_guards && !changed.iter().any(|path| part_of(path) == REFLEXES)
-    }
-
     /// Stores the configuration of [`Self::promote`], once the mesh has started with it.
-    pub fn begin(&mut self, epoch: i64, reflex_loader: &Arc<ReflexLoader>) -> anyhow::Result<()> {
+    pub fn begin(&mut self, epoch: i64) -> anyhow::Result<()> {
         self.term = Some(Term {
             epoch,
             began: SystemTime::now(),
-            reflex_loader: Arc::downgrade(reflex_loader),
             is_behind: true,
         });
         self.save(self.copied.clone())
@@ -141,10 +131,7 @@ impl Replica {
             is_behind = true;
         }
         if !is_behind {
-            let head = &self.stored.head;
-            if self.has_all_guards() != head.has_all_guards
-                || self.has_had_standbys()? != head.has_had_standbys
-            {
+            if self.has_had_standbys()? != self.stored.head.has_had_standbys {
                 self.save(self.stored.files.clone())?;
             }
             return Ok(false);
@@ -169,14 +156,6 @@ impl Replica {
         Ok(self.stored.head.has_had_standbys
             || self.alone_at.is_none()
             || !is_alone(&self.database, self.address)?)
-    }
-
-    fn has_all_guards(&self) -> bool {
-        let loader = self
-            .term
-            .as_ref()
-            .and_then(|term| term.reflex_loader.upgrade());
-        loader.map_or(self.stored.head.has_all_guards, |it| it.is_complete())
     }
 
     /// Writes `files` to the copy. Returns them with the stored version of mesh.yaml and of each
@@ -211,7 +190,6 @@ impl Replica {
         let mut head = self.stored.head.clone();
         let digest = self.folder().digest();
         head.epoch = self.term.as_ref().map_or(head.epoch, |term| term.epoch);
-        head.has_all_guards = self.has_all_guards();
         head.has_had_standbys = self.has_had_standbys()?;
         if self.new_settings.is_some() {
             head.settings_ms = self.started_ms;

@@ -28,8 +28,6 @@ pub struct Head {
     /// When a replica first saw the files, and when one started with mesh.yaml. Unix milliseconds.
     pub files_ms: u64,
     pub settings_ms: u64,
-    /// Whether every guard among the reflexes had a version in force.
-    pub has_all_guards: bool,
     /// Whether several replicas have run at once, so that a folder can have missed a change.
     pub has_had_standbys: bool,
     /// The digests of earlier configurations and of leaders' folders, oldest first.

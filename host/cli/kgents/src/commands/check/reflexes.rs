@@ -5,6 +5,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use kgents_engine::reflexes::{Error, ReflexConfig, ReflexEngine};
 use kgents_reflex_compiler::{Checked, Mistake};
@@ -16,10 +17,14 @@ use crate::client::Mesh;
 use crate::config::folder::{self, RuleFile};
 
 pub(super) const SUBJECT: &str = "reflexes";
-const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
+const FIX: &str = "correct the file; until then the mesh keeps its last valid version, or refuses the calls that it guards";
 pub(super) const TOOLCHAIN_FIX: &str = "install Rust and run `rustup target add wasm32-unknown-unknown`, or replace the file \
     with the .wasm that `kgents reflex build FILE` writes on another machine";
 pub(super) const APPLICATION_FIX: &str = "start or correct the application at that URL, or remove it from `reflexes.elsewhere` in mesh.yaml";
+
+/// How long to wait for the mesh to compile a rule that was just saved, and how often to ask.
+const LOADING_WAIT_MAX: Duration = Duration::from_secs(30);
+const LOADING_POLL: Duration = Duration::from_millis(100);
 
 /// The admin listener's `/reflexes` response.
 #[derive(Deserialize)]
@@ -35,6 +40,9 @@ struct ReflexStatus {
     /// Errors of the remote reflex applications in mesh.yaml.
     #[serde(rename = "elsewhere")]
     remote_errors: Vec<String>,
+    /// Whether a saved rule has neither loaded nor failed yet. Older meshes omit this field.
+    #[serde(default, rename = "loading")]
+    is_loading: bool,
 }
 
 /// The engine for compiled reflexes, created when the first one is found.
@@ -130,17 +138,28 @@ pub(super) fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
 /// Reports the running mesh's reflex problems, except those in `invalid_files`, which are already
 /// reported.
 pub async fn in_running_mesh(mesh: &Mesh, invalid_files: &[PathBuf]) -> Vec<Finding> {
-    let status = match mesh.admin("/reflexes").await {
-        Ok(page) => serde_json::from_str::<ReflexStatus>(&page).map_err(|error| error.to_string()),
-        Err(error) => Err(error_chain(&error)),
-    };
-    match status {
+    match settled_status(mesh).await {
         Ok(status) => found(status, invalid_files),
         Err(why) => {
             let message = format!("cannot get the active reflexes: {why}");
             let fix = "check that the `admin` address in mesh.yaml is reachable";
             vec![Finding::warn(SUBJECT, message, fix)]
         }
+    }
+}
+
+/// Gets the mesh's status once it has loaded the saved rules, or the wait has timed out.
+async fn settled_status(mesh: &Mesh) -> Result<ReflexStatus, String> {
+    let started = Instant::now();
+    loop {
+        let page = mesh.admin("/reflexes").await;
+        let page = page.map_err(|error| error_chain(&error))?;
+        let status: ReflexStatus =
+            serde_json::from_str(&page).map_err(|error| error.to_string())?;
+        if !status.is_loading || started.elapsed() > LOADING_WAIT_MAX {
+            return Ok(status);
+        }
+        tokio::time::sleep(LOADING_POLL).await;
     }
 }
 
@@ -171,7 +190,11 @@ fn found(status: ReflexStatus, invalid_files: &[PathBuf]) -> Vec<Finding> {
             "make the reflex check that the value exists before reading it, then save it again";
         Finding::warn(SUBJECT, status.faults.join("\n"), fix)
     });
-    wrong.chain(faults).collect()
+    let loading = status.is_loading.then(|| {
+        let fix = "wait, and check again; `kgents reflex list` names it";
+        Finding::warn(SUBJECT, "a saved rule is still being compiled", fix)
+    });
+    wrong.chain(faults).chain(loading).collect()
 }
 
 #[cfg(test)]
@@ -195,6 +218,7 @@ mod tests {
             runtime_errors: Vec::new(),
             faults: Vec::new(),
             remote_errors: Vec::new(),
+            is_loading: false,
         };
         let findings = found(status, &[]);
         assert_eq!(findings.len(), 1);
@@ -208,6 +232,7 @@ mod tests {
             runtime_errors: vec!["`b`: stopped".into(), "`c`: taken back".into()],
             faults: vec!["`e`: no such key".into()],
             remote_errors: vec!["http://d.example: refused".into()],
+            is_loading: false,
         };
         let messages = |invalid_files: &[PathBuf]| {
             let findings = found(status(), invalid_files).into_iter();

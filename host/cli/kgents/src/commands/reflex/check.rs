@@ -1,8 +1,12 @@
 //! `kgents reflex check`: validates reflex files without building them.
 
+use std::cell::LazyCell;
+
 use kgents_reflex_compiler::Mistake;
+use kgents_reflex_compiler::build::check_toolchain;
 use serde::Serialize;
 
+use super::rule::Code;
 use super::{FileReport, colour_diagnostic, counted, read_reflexes};
 use crate::cli::ReflexFilesArgs;
 use crate::commands::Context;
@@ -12,7 +16,7 @@ use crate::output::safe;
 #[derive(Serialize)]
 struct Diagnostics {
     mistakes: Vec<Mistake>,
-    /// Valid constructs that are probably unintended.
+    /// Valid constructs that are probably unintended, and a missing compiler.
     warnings: Vec<String>,
 }
 
@@ -20,11 +24,17 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
     let mut reports = Vec::new();
     let mut text = String::new();
     let style = context.output.style;
+    let toolchain = LazyCell::new(check_toolchain);
     for rule in read_reflexes(&args.files, context)? {
         let mut warnings = Vec::new();
         let mistakes = match rule.check() {
             Ok(checked) => {
                 warnings = checked.warnings;
+                if matches!(checked.code, Code::Yaml(_))
+                    && let Err(error) = &*toolchain
+                {
+                    warnings.push(format!("this machine cannot compile it: {error}"));
+                }
                 let examples = counted(checked.examples.len(), "example");
                 text.push_str(&format!(
                     "{}  {} ({examples})\n",

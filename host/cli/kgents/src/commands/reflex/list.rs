@@ -15,6 +15,39 @@ use crate::output::{Style, safe, table};
 #[derive(Deserialize)]
 struct List {
     reflexes: Vec<Listed>,
+    #[serde(default)]
+    unloaded: Vec<Unloaded>,
+}
+
+/// A reflex whose current definition is not in force.
+#[derive(Deserialize)]
+struct Unloaded {
+    name: String,
+    state: String,
+    reason: String,
+    blocks_calls: bool,
+    has_active_version: bool,
+}
+
+impl Unloaded {
+    fn row(&self, columns: usize) -> Vec<String> {
+        let mut row = vec![safe(&self.name), safe(&self.state)];
+        row.resize(columns, "-".to_owned());
+        row
+    }
+
+    fn note(&self) -> String {
+        let effect = if self.blocks_calls && self.state == "loading" {
+            " yet, so the calls that it guards wait"
+        } else if self.blocks_calls {
+            ", so the calls that it guards are refused"
+        } else if self.has_active_version {
+            ", so its previous version stays in force"
+        } else {
+            ""
+        };
+        format!("{}: not loaded{effect}: {}", self.name, self.reason)
+    }
 }
 
 /// Older meshes omit `mode`, `calls`, `matched` and `last_fault`.
@@ -49,7 +82,7 @@ pub async fn run(context: &Context) -> Result<Exit, Failure> {
 }
 
 fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
-    if list.reflexes.is_empty() {
+    if list.reflexes.is_empty() && list.unloaded.is_empty() {
         return "no reflexes; create one with `kgents reflex new`".to_owned();
     }
     let row = |reflex: &Listed| {
@@ -68,10 +101,13 @@ fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
             matches(&reflex.matched),
         ]
     };
-    let rows: Vec<_> = list.reflexes.iter().map(row).collect();
     let head = [
         "NAME", "STATE", "MODE", "TRIGGER", "RUNS", "FIRED", "FAULTS", "MATCHED",
     ];
+    let mut rows: Vec<_> = list.reflexes.iter().map(row).collect();
+    let absent = list.unloaded.iter().filter(|rule| !rule.has_active_version);
+    rows.extend(absent.map(|rule| rule.row(head.len())));
+    rows.sort_by(|a, b| a.first().cmp(&b.first()));
     let mut text = table(style, columns, &head, &rows, |_, _, cell| cell.to_owned());
     // These lines are below the table, which would cut them to the terminal's width.
     for reflex in &list.reflexes {
@@ -86,6 +122,10 @@ fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
             text.push('\n');
             text.push_str(&style.yellow(&safe(&format!("{name}: {note}"))));
         }
+    }
+    for rule in &list.unloaded {
+        text.push('\n');
+        text.push_str(&style.yellow(&safe(&rule.note())));
     }
     text
 }

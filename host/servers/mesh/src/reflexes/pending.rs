@@ -1,0 +1,99 @@
+//! Finds the rule files that are saved and not loaded yet, so that the calls which they guard
+//! wait for them. This does not wait for a compilation in progress.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use kgents_config::folder::{self, RuleFile};
+use kgents_engine::checksummed::Digest;
+use kgents_reflex_host::reflexes::LoadingRule;
+
+use super::ReflexLoader;
+use super::files::{Files, name};
+use super::guards::{guarded_calls, manifest};
+
+/// The difference between the folder and the last reload.
+#[derive(Default)]
+pub(super) struct Pending {
+    /// The files that the last reload read.
+    loaded: BTreeMap<PathBuf, LoadedFile>,
+    /// The files that have changed since, with their digests.
+    changed: Vec<(PathBuf, Digest, LoadingRule)>,
+}
+
+struct LoadedFile {
+    digest: Option<Digest>,
+    has_active_version: bool,
+}
+
+impl Pending {
+    fn rules(&self) -> Vec<LoadingRule> {
+        self.changed.iter().map(|(.., rule)| rule.clone()).collect()
+    }
+}
+
+impl ReflexLoader {
+    /// Reports the changed files as loading. A [reload](Self::reload) must follow. Blocks.
+    pub fn announce(&self, dir: &Path) {
+        let mut pending = self.pending.lock();
+        // The reload reports what cannot be read.
+        let read = folder::read_rules(dir).unwrap_or_default();
+        let changed = read.iter().filter_map(|file| {
+            let digest = digest(file)?;
+            let loaded = pending.loaded.get(&file.path);
+            if loaded.is_some_and(|loaded| loaded.digest == Some(digest)) {
+                return None;
+            }
+            let had_version = loaded.is_some_and(|loaded| loaded.has_active_version);
+            Some((
+                file.path.clone(),
+                digest,
+                self.loading_rule(file, had_version)?,
+            ))
+        });
+        pending.changed = changed.collect();
+        self.reflexes.set_loading(pending.rules());
+    }
+
+    /// Ends the wait for the files that a reload has `read`, and has loaded or reported as failed.
+    pub(super) fn settle(&self, read: &[RuleFile], files: &Files) {
+        let loaded = read.iter().map(|file| {
+            let state = files.get(&file.path);
+            let loaded = LoadedFile {
+                digest: digest(file),
+                has_active_version: state.is_some_and(|state| state.good.is_some()),
+            };
+            (file.path.clone(), loaded)
+        });
+        let loaded: BTreeMap<_, _> = loaded.collect();
+        let mut pending = self.pending.lock();
+        // A file that was saved during the reload waits for the next one.
+        pending.changed.retain(|(path, digest, _)| {
+            loaded
+                .get(path)
+                .is_none_or(|file| file.digest != Some(*digest))
+        });
+        pending.loaded = loaded;
+        self.reflexes.set_loading(pending.rules());
+    }
+
+    /// Describes a changed file; `None` if its rule is in force already, as after a rename.
+    fn loading_rule(&self, file: &RuleFile, had_version: bool) -> Option<LoadingRule> {
+        let manifest = manifest(file);
+        if manifest.as_ref().is_some_and(|rule| self.is_in_force(rule)) {
+            return None;
+        }
+        let path = file.path.display().to_string();
+        let name = name(file).unwrap_or_else(|| path.clone());
+        Some(LoadingRule {
+            has_active_version: had_version || self.reflexes.owner(&name).is_some(),
+            calls: guarded_calls(file, manifest.as_ref()),
+            name,
+            file: path,
+        })
+    }
+}
+
+fn digest(file: &RuleFile) -> Option<Digest> {
+    file.read.as_ref().ok().map(|bytes| Digest::of(bytes))
+}
