@@ -47,8 +47,8 @@ fn a_users_first_call_returns_a_link_that_works_for_nobody_else() {
         [(); 2].map(|()| complete(&ada, &redirect).status),
         [200, 403]
     );
-    until_listed(&bob, "tickets__whoami");
-    assert_has(list(&bob, TICKETS, "tools"), "whoami");
+    until_listed(&ada, "tickets__whoami");
+    assert_has(list(&bob, TICKETS, "tools"), "connect");
     assert_ne!(link_in(&call(&bob, "whoami")), link);
     connect(&bob, &hosted, "bob");
     assert_accounts(&[(&ada, "ada"), (&bob, "bob")]);
@@ -244,14 +244,16 @@ fn the_connection_of_a_user_who_lost_her_permission_lists_no_tools() {
     let token = mesh.token(&["--user", "ada", "--group", "interns"]);
     connect(&Client::new(mesh.url(), Some(&token)), &hosted, "admin");
     connect(&mesh.client_of("bob"), &hosted, "bob");
-    until_listed(&mesh.client_of("bob"), "tickets__purge");
+    // An agent without a user gets the shared list.
+    let agent = mesh.token(&["--agent", "planner"]);
+    until_listed(&Client::new(mesh.url(), Some(&agent)), "tickets__purge");
 
     mesh.stop();
     let forbid = r#"@id("interns") forbid (principal in Group::"interns", action, resource);"#;
     mesh.write("policies/interns.cedar", forbid);
     hosted.expire();
     mesh.up();
-    until_listed(&mesh.client_of("bob"), "tickets__whoami");
+    until_listed(&Client::new(mesh.url(), Some(&agent)), "tickets__whoami");
     assert_eq!(hosted.state().refreshes, 1);
 }
 

@@ -56,6 +56,9 @@ pub struct TraceContext {
     pub token: Option<Token>,
     /// The call and its chain; `None` for the mesh's own calls.
     pub hop: Option<Arc<Hop>>,
+    /// When the original caller logged in at the target, if that needs a login. The call was
+    /// admitted for this login, and may use no later one, which can be another account.
+    pub login_ms: Option<u64>,
     /// The caller's header, if it is passed on in place of our span.
     forwarded: Option<String>,
 }
@@ -84,6 +87,7 @@ impl TraceContext {
                 propagated: Vec::new(),
                 token: None,
                 hop: None,
+                login_ms: None,
                 forwarded: None,
             },
             None => Self {
@@ -94,6 +98,7 @@ impl TraceContext {
                 propagated: Vec::new(),
                 token: None,
                 hop: None,
+                login_ms: None,
                 forwarded: None,
             },
         }

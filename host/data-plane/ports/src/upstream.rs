@@ -86,6 +86,7 @@ pub trait Upstream: Send + Sync {
     ) -> BoxFuture<'a, Result<Answer, Failure>>;
 
     /// Checks that the original caller has logged in at `agent`, if the operation needs that.
+    /// Returns the value for [`TraceContext::login_ms`].
     ///
     /// # Errors
     /// `Denied`, with the link at which she connects.
@@ -94,8 +95,8 @@ pub trait Upstream: Send + Sync {
         _agent: &Agent,
         _operation: &Operation,
         _trace: &TraceContext,
-    ) -> Result<(), Failure> {
-        Ok(())
+    ) -> Result<Option<u64>, Failure> {
+        Ok(None)
     }
 
     /// The replicas that could get this operation; empty unless there are several.
@@ -147,6 +148,32 @@ pub trait Upstream: Send + Sync {
 
     /// The cached tools, prompts and resources of an MCP server: `kgents_mcp`'s `Offer`.
     fn offer(&self, agent: &Agent) -> Option<Payload>;
+
+    /// Whether a server's tools can differ by user, so that this caller gets her own list of them.
+    fn has_own_offer(&self, _agent: &Agent, _caller: &Principal) -> bool {
+        false
+    }
+
+    /// The offer that this caller may see: her own if she has one, else [`Self::offer`]. Her own is
+    /// `None` until it has been read with her connection.
+    fn offer_for(&self, agent: &Agent, _caller: &Principal) -> Option<Payload> {
+        self.offer(agent)
+    }
+
+    /// Reads the caller's own offer again if it is old, or `is_outdated`. Waits at most a few seconds.
+    fn refresh_own_offer<'a>(
+        &'a self,
+        _agent: &'a Agent,
+        _caller: &'a Principal,
+        _is_outdated: bool,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// The end of what the agent's program has written to standard error, if the mesh runs one.
+    fn program_output(&self, _agent: &Agent) -> Option<String> {
+        None
+    }
 
     /// The result of the last attempt to list an MCP server's tools.
     fn server_status(&self, _agent: &Agent) -> ServerStatus {

@@ -268,6 +268,16 @@ fn respond(reply: Reply) -> Response<Body> {
     response
 }
 
+impl Caller {
+    /// The offer in which the names of a server's tools are looked up.
+    fn offer(&self, server: &Agent) -> Option<kgents_types::Payload> {
+        let upstream = &self.exchange.upstream;
+        let own = self.principal.as_ref();
+        let own = own.and_then(|principal| upstream.offer_for(server, principal));
+        own.or_else(|| upstream.offer(server))
+    }
+}
+
 impl Ranker for Caller {
     fn rank(
         &self,
@@ -337,9 +347,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
                     .collect(),
                 streams: agent.card.streaming && !agent.is_builtin(),
                 is_server,
-                offer: is_server
-                    .then(|| self.exchange.upstream.offer(agent))
-                    .flatten(),
+                offer: is_server.then(|| self.offer(agent)).flatten(),
             }
         };
         match directory.agent(part) {

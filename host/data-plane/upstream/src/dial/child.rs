@@ -130,6 +130,11 @@ impl StdioTransport {
         }))
     }
 
+    /// The end of what the process has written to standard error.
+    pub fn last_output(&self) -> String {
+        self.0.output.tail()
+    }
+
     /// Stops the process. The next request starts a new one, without a backoff.
     pub async fn stop(&self, why: &str) {
         self.stop_if(why, Duration::ZERO, |_| true).await;
@@ -163,7 +168,12 @@ impl StdioTransport {
         let Some(mut running) = state.running.take_if(|running| condition(running)) else {
             return;
         };
-        tracing::warn!(server = self.0.name, "restarting the MCP server: {why}");
+        let output = self.last_output();
+        tracing::warn!(
+            server = self.0.name,
+            output,
+            "restarting the MCP server: {why}"
+        );
         state.started = None;
         if grace.is_zero() || !running.pending.is_busy() {
             // Under the lock, since the next process may need this one's port or files.
@@ -186,6 +196,10 @@ impl Wire for StdioTransport {
     }
 
     fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn ends_with_mesh(&self) -> bool {
         true
     }
 

@@ -8,9 +8,9 @@ use futures_util::StreamExt as _;
 use kgents_codecs::card::interface::STDIO_SCHEME;
 use kgents_directory::Agent;
 use kgents_http_client::{Diagnosis, asks_for_tls};
-use kgents_ports::Answer;
+use kgents_ports::{Answer, Upstream as _};
 use kgents_types::cause::{bare_url, mask_credentials, mask_secrets};
-use kgents_types::fault::AGENT_STATUS;
+use kgents_types::fault::{AGENT_STATUS, USER_TOKEN};
 use kgents_types::resources::Credentials;
 use kgents_types::{Cause, Failure, FailureKind, Payload};
 use quick_cache::sync::Cache;
@@ -32,6 +32,9 @@ impl UpstreamClient {
             let last = Arc::clone(&self.last_failures);
             move |failure| last.record(&explainer, Source::Call, failure)
         };
+        if result.is_ok() {
+            self.last_failures.clear(agent, Source::RejectedCall);
+        }
         match result {
             Ok(Answer::Once(payload)) => Ok(Answer::Once(payload)),
             Ok(Answer::Events(events)) => {
@@ -39,7 +42,18 @@ impl UpstreamClient {
                 let events = events.map(move |event| event.map_err(&explain));
                 Ok(Answer::Events(events.boxed()))
             }
-            Err(failure) => Err(explain()(failure)),
+            Err(failure) => Err(explain()(self.with_output(agent, failure))),
+        }
+    }
+
+    /// Adds the standard error of a program to its timeout.
+    pub(super) fn with_output(&self, agent: &Agent, failure: Failure) -> Failure {
+        if failure.kind != FailureKind::TimedOut || failure.detail.is_some() {
+            return failure;
+        }
+        match self.program_output(agent) {
+            Some(output) => failure.with_detail(&output),
+            None => failure,
         }
     }
 }
@@ -144,11 +158,22 @@ fn with_cause_of_status(failure: Failure) -> Failure {
     failure.caused_by(cause)
 }
 
+/// Whether the agent's server is up, and would fail any caller's call in this way.
+fn is_rejection(failure: &Failure) -> bool {
+    let is_of_card = matches!(
+        failure.cause(),
+        Some(Cause::WrongPath | Cause::WrongProtocol | Cause::CredentialsRejected)
+    );
+    is_of_card && failure.find_fact(USER_TOKEN).is_none()
+}
+
 /// The kind of request that failed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Source {
     Probe,
     Call,
+    /// A call that failed because of the card's URL or credentials, until a call gets an answer.
+    RejectedCall,
 }
 
 /// The last failures by [`Agent::number`], each with the revision of the agent's card.
@@ -163,6 +188,12 @@ impl LastFailures {
     pub fn record(&self, agent: &Explainer, source: Source, failure: Failure) -> Failure {
         let failure = agent.explain(failure);
         let key = (agent.number, source);
+        let rejected = (agent.number, Source::RejectedCall);
+        if failure.agent_error.is_some() {
+            self.0.remove(&rejected);
+        } else if source == Source::Call && is_rejection(&failure) {
+            self.0.insert(rejected, (agent.revision, failure.clone()));
+        }
         if failure.agent_fault().is_none() && failure.cause().is_none() {
             return failure;
         }
@@ -180,7 +211,11 @@ impl LastFailures {
     }
 
     pub fn clear(&self, agent: &Agent, source: Source) {
-        self.0.remove(&(agent.number(), source));
+        let key = (agent.number(), source);
+        // Every successful call gets here, and a lookup takes only a read lock.
+        if self.0.contains_key(&key) {
+            self.0.remove(&key);
+        }
     }
 
     pub fn get(&self, agent: &Agent, source: Source) -> Option<Failure> {

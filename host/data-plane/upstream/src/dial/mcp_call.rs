@@ -3,9 +3,10 @@
 use super::backends::Backend;
 use super::credentials::Callee;
 use super::failures::timed_out;
-use super::user_login::LoginServer;
+use super::own_offers::ListedFor;
+use super::user_login::{CHECK_INTERVAL, Lifetime, Login, LoginServer};
 use super::{UpstreamClient, forwarded_headers};
-use futures_util::stream::StreamExt;
+use futures_util::stream::{self, StreamExt};
 use http::HeaderMap;
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
@@ -14,6 +15,7 @@ use kgents_mcp::modern::LISTEN;
 use kgents_mcp::remote::Remote;
 use kgents_mcp::{Ask, Object, Service as _, message_to_tool_call, trace, unconnected};
 use kgents_ports::ownership::session;
+use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext, Upstream as _};
 use kgents_types::resources::Credentials;
@@ -68,6 +70,7 @@ impl UpstreamClient {
         let is_tool_call = ask.method == "tools/call";
         let refused = move |failure: Failure| without_http_error(failure, is_tool_call);
         let listing = self.servers.of(agent, backend);
+        let login = origin(call_context.trace).and_then(|user| self.servers.login(agent, user));
         let remote = if ask.client.has_ended && names_callers(agent) {
             // The session may have served several chains.
             self.servers.release(&ask.client.session);
@@ -81,12 +84,14 @@ impl UpstreamClient {
                     .undelivered()
             })?;
             if client.is_err() && is_listing(&ask) && agent.card.user_login().is_some() {
-                return Ok(self.list_unconnected(agent, &ask));
+                return Ok(self.list_unconnected(agent, &ask, call_context));
             }
             client.map_err(refused)?
         };
-        let refresh = async { Box::pin(self.read_offer_at(agent, backend)).await };
-        if let Some(offer) = self.servers.offer_for(agent, &ask, refresh).await {
+        if let Some(offer) = self
+            .offer_for_request(agent, backend, &ask, call_context)
+            .await
+        {
             let is_changed = matches!(operation, Operation::Mcp(call) if call.is_changed);
             if ask.client.is_legacy || is_changed {
                 // Clients of earlier revisions do not know of such headers, and a reflex outdates them.
@@ -102,6 +107,11 @@ impl UpstreamClient {
             meta.set("kgents.io/caller", &self.caller(call_context));
         }
         ask.params.set("_meta", &meta);
+        let lifetime = if ask.method == LISTEN {
+            Lifetime::Endless
+        } else {
+            Lifetime::Finite
+        };
         let mut events = remote.unwrap_or(listing).answer(ask);
         if let Some(activity) = call_context.activity.cloned() {
             events = kgents_mcp::remote::reporting_keep_alives(
@@ -110,29 +120,58 @@ impl UpstreamClient {
             );
         }
         let events = events.map(move |event| exchange_adapter::piece(event).map_err(refused));
-        Ok(Answer::Events(events.boxed()))
+        Ok(Answer::Events(match login {
+            Some(login) => login.guard(events.boxed(), lifetime, refused),
+            None => events.boxed(),
+        }))
     }
 
-    /// Refuses a call whose user has not logged in at a server that needs that. Lists pass.
+    /// The offer whose schemas say which headers a request needs.
+    async fn offer_for_request(
+        &self,
+        agent: &Agent,
+        backend: Backend<'_>,
+        ask: &Ask,
+        call_context: &CallContext<'_>,
+    ) -> Option<Payload> {
+        let Some(login) = self.own_listing(agent, call_context) else {
+            let refresh = async { Box::pin(self.read_offer_at(agent, backend)).await };
+            return self.servers.offer_for(agent, ask, refresh).await;
+        };
+        let refresh = self.read_own_offer(agent, &login, false);
+        let shared = self.servers.offer_for(agent, ask, refresh).await;
+        self.servers.own_offers.get(agent, &login).or(shared)
+    }
+
+    /// The caller's login, if she has her own list of the server's tools.
+    fn own_listing(&self, agent: &Agent, call_context: &CallContext<'_>) -> Option<Login> {
+        match self.listed_for(agent, call_context.who?) {
+            ListedFor::User(login) => Some(login),
+            ListedFor::Everyone | ListedFor::Nobody => None,
+        }
+    }
+
+    /// Refuses a call whose user has not logged in at a server that needs that. Lists pass. Returns
+    /// when she has logged in.
     pub(super) fn admit_user(
         &self,
         agent: &Agent,
         operation: &Operation,
         trace: &TraceContext,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<u64>, Failure> {
         match (self.check_user(agent, trace), operation) {
-            (Err(_), Operation::Mcp(call)) if is_listing(&exchange_adapter::ask(call)) => Ok(()),
+            (Err(_), Operation::Mcp(call)) if is_listing(&exchange_adapter::ask(call)) => Ok(None),
             (Err(failure), Operation::Mcp(call)) => Err(without_http_error(failure, call.acts())),
             (checked, _) => checked,
         }
     }
 
-    fn check_user(&self, agent: &Agent, trace: &TraceContext) -> Result<(), Failure> {
+    fn check_user(&self, agent: &Agent, trace: &TraceContext) -> Result<Option<u64>, Failure> {
         let Some(server) = LoginServer::of(agent) else {
-            return Ok(());
+            return Ok(None);
         };
         let tokens = self.servers.user_tokens.as_ref();
-        let user = trace.hop.as_ref().and_then(|hop| hop.origin());
+        let user = origin(trace);
         let Some((tokens, user)) = tokens.zip(user).filter(|_| !self.is_proxied(agent)) else {
             let message = format!(
                 "`{}` needs each user's own login, whose tokens do not pass through sidecars",
@@ -141,13 +180,24 @@ impl UpstreamClient {
             let failure = Failure::new(FailureKind::Denied, message).undelivered();
             return Err(failure.hint("run the server without a sidecar"));
         };
-        tokens.check(&server, user).map(drop)
+        tokens.check(&server, user).map(Some)
     }
 
-    fn list_unconnected(&self, agent: &Agent, ask: &Ask) -> Answer {
+    fn list_unconnected(&self, agent: &Agent, ask: &Ask, call_context: &CallContext<'_>) -> Answer {
         let changes = self.servers.offer_changes(&agent.name);
         let changes = changes.then(|()| tokio::time::sleep(RECORDING_TIME));
-        let offer = self.offer(agent);
+        // Her tools also change when she connects.
+        let tokens = self.servers.user_tokens.clone().zip(LoginServer::of(agent));
+        let awaited = tokens.zip(origin(call_context.trace).cloned());
+        let connecting = stream::iter(awaited).then(|((tokens, server), user)| async move {
+            while tokens.check(&server, &user).is_err() {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        });
+        let changes = stream::select(changes, connecting);
+        let offer = call_context
+            .who
+            .and_then(|caller| self.offer_for(agent, caller));
         let offer = offer.and_then(|offer| serde_json::from_slice(offer.as_bytes()).ok());
         let offer = offer.unwrap_or_else(|| unconnected::placeholder(&agent.name));
         let events = unconnected::answer(offer, ask, changes.boxed());
@@ -165,7 +215,12 @@ impl UpstreamClient {
             .chain_client(agent, backend, false, call_context)
             .await?;
         let listing = self.servers.of(agent, backend);
-        let offer = match self.servers.offer(agent) {
+        let mut own = None;
+        if let Some(login) = self.own_listing(agent, call_context) {
+            self.read_own_offer(agent, &login, false).await;
+            own = self.servers.own_offers.get(agent, &login);
+        }
+        let offer = match own.or_else(|| self.servers.offer(agent)) {
             Some(offer) => offer,
             None => {
                 let reading = Box::pin(self.read_offer_at(agent, backend));
@@ -202,10 +257,15 @@ impl UpstreamClient {
             ..Callee::agent(agent, call_context)
         };
         if let Some(server) = LoginServer::of(agent) {
-            // Here, so that an outage of the authorization server does not count against the replica.
-            let user = hop.and_then(|hop| hop.origin());
-            if let Some((tokens, user)) = self.servers.user_tokens.clone().zip(user) {
-                tokens.token(&server, user, None).await?;
+            let tokens = self.servers.user_tokens.as_ref();
+            if let Some((tokens, user)) = tokens.zip(origin(call_context.trace)) {
+                let login = Login::of(tokens, server, user)?;
+                // Here, so that an outage of the authorization server does not count against the replica.
+                login.token(None).await?;
+                let client = self.servers.of_chain(agent, backend, hop);
+                // The client is bound to the present login, and an approval to that of the admission.
+                login.check_is(call_context.trace.login_ms.unwrap_or(login.connected_ms))?;
+                return Ok(Some(client));
             }
         } else if callee.is_per_user() {
             // An agent connects and lists tools before a user has called it.
@@ -220,6 +280,11 @@ impl UpstreamClient {
         }
         Ok(hop.map(|hop| self.servers.of_chain(agent, backend, Some(hop))))
     }
+}
+
+/// The caller whose login a call uses.
+fn origin(trace: &TraceContext) -> Option<&Principal> {
+    trace.hop.as_ref()?.origin()
 }
 
 /// Has a refusal of one user reported like a policy's. On an HTTP 403, an agent's MCP client may

@@ -8,7 +8,7 @@ use super::pool::{Outgoing, Pool, Reply};
 use super::redirect;
 use super::secrets::bearer;
 use super::token_mask::masked;
-use super::user_login::{LoginServer, UserTokens};
+use super::user_login::{Lifetime, Login};
 use crate::retry_after::retry_after_seconds;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -19,7 +19,6 @@ use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_mcp::remote::{Http, Sending};
 use kgents_mcp::{Fault, fault};
 use kgents_ports::clock::Clock;
-use kgents_ports::principal::Principal;
 use kgents_types::cause::{mask_credentials, mask_secrets};
 use kgents_types::fault::AGENT_STATUS;
 use kgents_types::resources::Credentials;
@@ -50,8 +49,10 @@ pub(super) struct ServerClient {
     pub credentials: Vec<Credentials>,
     /// The chain of callers that all its requests are for, if it has one.
     pub chain: Option<LatestHop>,
-    /// Set if the server needs each user's own login.
-    pub login: Option<(Arc<LoginServer>, Arc<dyn UserTokens>)>,
+    /// Whether the server needs each user's own login.
+    pub needs_login: bool,
+    /// The only login that its requests may use.
+    pub login: Option<Login>,
 }
 
 impl ServerClient {
@@ -76,11 +77,14 @@ impl ServerClient {
             .add(&mut outgoing.headers, callee, now_ms)
             .await;
         added.map_err(|failure| no_credentials(failure, is_post))?;
-        if let Some((server, tokens)) = &self.login {
-            let user = hop.as_ref().and_then(|hop| hop.origin());
-            let user =
-                user.ok_or_else(|| not_sent(self.unreachable("it needs a user's login"), is_post))?;
-            return Box::pin(self.send_as(user, server, tokens, url, outgoing)).await;
+        if let Some(login) = &self.login {
+            return Box::pin(self.send_as(login, url, outgoing)).await;
+        }
+        if self.needs_login {
+            return Err(not_sent(
+                self.unreachable("it needs a user's login"),
+                is_post,
+            ));
         }
         let request = self.secrets.send(&self.pool, callee, now_ms, url, outgoing);
         let mut reply = request
@@ -108,20 +112,17 @@ impl ServerClient {
     /// Sends a request with the user's token. A 401 has no effect, so it is repeated with a new one.
     async fn send_as(
         &self,
-        user: &Principal,
-        server: &LoginServer,
-        tokens: &Arc<dyn UserTokens>,
+        login: &Login,
         url: String,
         outgoing: Outgoing,
     ) -> Result<Sending, Fault> {
         let is_post = outgoing.method == Method::POST;
         // Some servers refuse each GET or DELETE of Streamable HTTP, whatever its token.
         let is_optional = !is_post && outgoing.headers.contains_key("mcp-protocol-version");
+        let is_endless = outgoing.method == Method::GET;
         let mut rejected: Option<String> = None;
         loop {
-            let token = Arc::clone(tokens)
-                .token(server, user, rejected.as_deref())
-                .await;
+            let token = login.token(rejected.as_deref()).await;
             let token = token.map_err(|failure| no_credentials(failure, is_post))?;
             let mut request = outgoing.clone();
             request.headers.extend(bearer(&token));
@@ -133,11 +134,15 @@ impl ServerClient {
             let mut reply = reply.map_err(|error| self.failed(&error, is_post))?;
             if !is_refusal(reply.status) {
                 let sending = self.received(reply)?;
-                let body = masked(sending.body, token);
+                let mut body = masked(sending.body, token);
+                // A session keeps such a stream open without any call.
+                if is_endless {
+                    body = login.guard(body, Lifetime::Endless, forbidden);
+                }
                 return Ok(Sending { body, ..sending });
             }
             if reply.status == StatusCode::FORBIDDEN || rejected.is_some() || is_optional {
-                let failure = tokens.refusal(server, user, reply.status, &reply.headers);
+                let failure = login.refusal(reply.status, &reply.headers);
                 let said = mask_credentials(&mask_secrets(&reply.excerpt().await, &[token]));
                 let failure = with_reason(failure, reply.status, &said);
                 return Err(no_credentials(failure, is_post));

@@ -1,4 +1,5 @@
-//! Lists the tools of MCP servers for all callers: for policies, pins, routing and search.
+//! Lists the tools of MCP servers for all callers: for policies, pins, routing and search. A user's
+//! own list is in `own_offers`.
 
 use super::UpstreamClient;
 use super::backends::Backend;

@@ -29,6 +29,7 @@ mod mcp_sse;
 mod mtls;
 mod multiplexer;
 mod oauth;
+mod own_offers;
 mod pool;
 mod probing;
 mod process_group;
@@ -76,9 +77,11 @@ use kgents_ports::SvidIssuer;
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::boxed::pin_in_place;
 use kgents_ports::ownership::TaskOwner;
+use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
+use own_offers::ListedFor;
 use pool::{Outgoing, Pool, PoolLimits};
 use servers::Servers;
 use std::sync::{Arc, OnceLock};
@@ -388,7 +391,7 @@ impl Upstream for UpstreamClient {
         agent: &Agent,
         operation: &Operation,
         trace: &TraceContext,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<u64>, Failure> {
         self.admit_user(agent, operation, trace)
     }
 
@@ -478,6 +481,36 @@ impl Upstream for UpstreamClient {
         }
     }
 
+    fn has_own_offer(&self, agent: &Agent, caller: &Principal) -> bool {
+        !matches!(self.listed_for(agent, caller), ListedFor::Everyone)
+    }
+
+    fn offer_for(&self, agent: &Agent, caller: &Principal) -> Option<Payload> {
+        match self.listed_for(agent, caller) {
+            ListedFor::Everyone => self.offer(agent),
+            ListedFor::Nobody => None,
+            ListedFor::User(login) => self.own_offer(agent, &login),
+        }
+    }
+
+    fn refresh_own_offer<'a>(
+        &'a self,
+        agent: &'a Agent,
+        caller: &'a Principal,
+        is_outdated: bool,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let ListedFor::User(login) = self.listed_for(agent, caller) {
+                self.read_own_offer(agent, &login, is_outdated).await;
+            }
+        })
+    }
+
+    fn program_output(&self, agent: &Agent) -> Option<String> {
+        let output = self.servers.program(agent)?.last_output();
+        (!output.is_empty()).then_some(output)
+    }
+
     fn mask_secrets(&self, agent: &Agent, text: &str) -> String {
         let mut secrets = explanation::secrets_of(&agent.card.credentials);
         secrets.extend(agent.card.program.iter().flat_map(launch::values));
@@ -503,6 +536,7 @@ impl Upstream for UpstreamClient {
         let detours = self.detours.iter().filter_map(OnceLock::get);
         self.pins.as_ref().map_or(0, |pins| pins.revision())
             + self.servers.offers()
+            + self.servers.own_offers.changes()
             + detours.map(|detour| detour.offers()).sum::<u64>()
     }
 
@@ -559,7 +593,8 @@ impl Upstream for UpstreamClient {
                 self.timeout_of(agent).max(self.timeouts.answer),
                 self.read_any_offer(agent),
             );
-            reading.await.map_err(|_| timed_out(&agent.name))?
+            let timed_out = |_| self.with_output(agent, timed_out(&agent.name));
+            reading.await.map_err(timed_out)?
         })
     }
 }

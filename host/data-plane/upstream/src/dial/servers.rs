@@ -10,8 +10,9 @@ use super::credentials::CredentialProvider;
 use super::launch::LastOutput;
 use super::mcp_http::ServerClient;
 use super::mcp_sse::HttpTransport;
+use super::own_offers::OwnOffers;
 use super::pool::Pool;
-use super::user_login::{LoginServer, UserTokens};
+use super::user_login::{Login, LoginServer, UserTokens};
 use futures_util::future::join_all;
 use kgents_directory::Agent;
 use kgents_mcp::catalog::Offer;
@@ -20,6 +21,7 @@ use kgents_mcp::{Service as _, SessionFiles, exchange_adapter};
 use kgents_ports::ServerStatus;
 use kgents_ports::clock::Clock;
 use kgents_ports::delegation::Hop;
+use kgents_ports::principal::Principal;
 use kgents_types::cause::bare_url;
 use kgents_types::resources::{Credentials, Program};
 use kgents_types::{Failure, Payload};
@@ -43,6 +45,7 @@ pub(super) struct Servers {
     pub files: Option<SessionFiles>,
     /// Only the nucleus has them.
     pub user_tokens: Option<Arc<dyn UserTokens>>,
+    pub own_offers: OwnOffers,
 }
 
 struct ServerState {
@@ -101,6 +104,7 @@ impl Servers {
             offers: AtomicU64::new(0),
             files: None,
             user_tokens: None,
+            own_offers: OwnOffers::new(),
         }
     }
 
@@ -113,12 +117,8 @@ impl Servers {
     /// Like [`Self::of`]. With `hop`, the client serves only that chain of callers.
     pub fn of_chain(&self, agent: &Agent, backend: Backend<'_>, hop: Option<&Hop>) -> Remote {
         let target = target_of(agent);
-        let connected_ms = target.login.as_ref().and_then(|server| {
-            self.user_tokens
-                .as_ref()?
-                .check(server, hop?.origin()?)
-                .ok()
-        });
+        let login = hop.and_then(|hop| self.login(agent, hop.origin()?));
+        let connected_ms = login.as_ref().map(|login| login.connected_ms);
         let new = || ServerState {
             target: target.clone(),
             replicas: Vec::new(),
@@ -150,7 +150,7 @@ impl Servers {
                 return replica.remote.clone();
             };
             let connect = |key: &str, latest: LatestHop| {
-                self.over_http(target.clone(), pod, Some((key, latest)))
+                self.over_http(target.clone(), pod, Some((key, latest)), login)
             };
             replica.chains.of(hop, connected_ms, connect)
         };
@@ -171,7 +171,7 @@ impl Servers {
             pod,
             remote: match server.program.clone() {
                 Some(program) => Remote::new(Arc::new(program)),
-                None => self.over_http(target.clone(), pod, None),
+                None => self.over_http(target.clone(), pod, None, None),
             },
             chains: ChainClients::default(),
             used,
@@ -179,6 +179,11 @@ impl Servers {
         let remote = client_of(&mut replica);
         server.replicas.push(replica);
         remote
+    }
+
+    /// The user's present login at `agent`, if that needs one and she has connected.
+    pub fn login(&self, agent: &Agent, user: &Principal) -> Option<Login> {
+        Login::of(self.user_tokens.as_ref()?, LoginServer::of(agent)?, user).ok()
     }
 
     /// Builds the agent card of an unregistered server.
@@ -191,7 +196,7 @@ impl Servers {
             login: None,
             ca_file: None,
         };
-        let remote = self.over_http(target, None, None);
+        let remote = self.over_http(target, None, None, None);
         let offer = Offer::read(&remote).await;
         Ok(offer
             .map_err(|fault| failed(&bare_url(url), exchange_adapter::failure(fault)))?
@@ -237,6 +242,7 @@ impl Servers {
         target: ServerTarget,
         pod: Option<SocketAddr>,
         chain: Option<(&str, LatestHop)>,
+        login: Option<Login>,
     ) -> Remote {
         // The pods behind a Service share its URL.
         let ip = pod.map(|pod| pod.ip().to_string());
@@ -256,7 +262,8 @@ impl Servers {
             ca_file: target.ca_file,
             credentials: target.credentials,
             chain,
-            login: target.login.zip(self.user_tokens.clone()),
+            needs_login: target.login.is_some() && self.user_tokens.is_some(),
+            login,
         });
         Remote::saving(Arc::new(wire), files)
     }

@@ -81,12 +81,13 @@ impl ConnectionService {
         let connection = decided(interaction, completing.await)?;
         let directory = exchange.catalog.directory();
         let upstream = &exchange.upstream;
-        if let Some(agent) = directory
-            .agent(name)
-            .filter(|agent| upstream.offer(agent).is_none())
-        {
-            // The server's status has a failure.
-            let _ = tokio::time::timeout(LISTING_TIMEOUT, upstream.read_offer(agent)).await;
+        if let Some(agent) = directory.agent(name) {
+            if upstream.offer(agent).is_none() {
+                // The server's status has a failure.
+                let _ = tokio::time::timeout(LISTING_TIMEOUT, upstream.read_offer(agent)).await;
+            }
+            // Her clients then learn that their tools have changed.
+            upstream.refresh_own_offer(agent, user, false).await;
         }
         Ok(connection)
     }

@@ -54,7 +54,9 @@ async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault
         }
         let known = server.sessions.get(&key);
         if !known.is_some_and(|known| Arc::ptr_eq(&known, &session)) {
-            if client.must_continue && !server.sessions.has_used(&client.session, &session) {
+            // The stream of an HTTP+SSE server is no client's own, and any break replaces it.
+            let has_lost_state = client.must_continue && server.wire.ends_with_mesh();
+            if has_lost_state && !server.sessions.has_used(&client.session, &session) {
                 debug!("the shared MCP session is not the one that the client must continue");
                 return Err(Fault::session_lost());
             }

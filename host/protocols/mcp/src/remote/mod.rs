@@ -51,6 +51,11 @@ pub trait Wire: Send + Sync {
         false
     }
 
+    /// Whether the server stops with the mesh, and so loses all its state in a restart.
+    fn ends_with_mesh(&self) -> bool {
+        false
+    }
+
     /// Stops a server process that this transport owns, and waits for it to exit.
     fn close(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})

@@ -57,9 +57,6 @@ impl Admin {
         mut outcome: Outcome,
         query: Option<&str>,
     ) -> Result<Outcome, Failure> {
-        if !self.policy.has_tool_rules() {
-            return Ok(outcome);
-        }
         if let (Outcome::Found(listings), Some(query)) = (&mut outcome, query) {
             let directory = self.catalog.directory();
             for listing in std::mem::take(listings) {

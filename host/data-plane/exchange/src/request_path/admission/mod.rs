@@ -191,9 +191,10 @@ impl Exchange {
             self.task_owners()
                 .check(context, principal, the_agent()?, call.get())
         })?;
-        case.run(Step::Connection, || {
+        let login_ms = case.run(Step::Connection, || {
             readiness::check_connection(&*self.upstream, &context.trace, call.get(), agent)
         })?;
+        context.trace.login_ms = login_ms.flatten();
 
         let mut checked = Checked::default();
         if case.needs(Step::Items) {

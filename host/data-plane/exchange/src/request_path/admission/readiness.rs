@@ -5,7 +5,7 @@ use crate::request_path::{AuditContext, Refusal};
 use kgents_directory::Agent;
 use kgents_ports::Upstream;
 use kgents_ports::trace::TraceContext;
-use kgents_types::{Call, Failure, FailureKind, Operation, Target};
+use kgents_types::{Call, Failure, FailureKind, Operation, TOOL_CALL_HEADER, Target};
 
 /// Fails for an MCP request to an agent that is not an MCP server.
 pub(super) fn check_protocol(call: &Call, agent: Option<&Agent>) -> Result<(), Failure> {
@@ -16,6 +16,20 @@ pub(super) fn check_protocol(call: &Call, agent: Option<&Agent>) -> Result<(), F
             let message = format!("agent `{name}` is not an MCP server");
             Err(Failure::new(FailureKind::Unsupported, message)
                 .hint("its skills are available as tools at /mcp"))
+        }
+        (Operation::SendMessage(_) | Operation::StreamMessage(_), Target::Agent(name))
+            if call
+                .headers
+                .iter()
+                .any(|(header, _)| header == TOOL_CALL_HEADER)
+                && !agent.is_some_and(|agent| agent.card.is_server()) =>
+        {
+            let message = format!("agent `{name}` is not an MCP server, so it has no tools");
+            Err(
+                Failure::new(FailureKind::Unsupported, message).hint(format!(
+                    "send it a message, without --tool: kgents call {name} TEXT"
+                )),
+            )
         }
         _ => Ok(()),
     }
@@ -64,15 +78,15 @@ fn is_new_work(call: &Call) -> bool {
     }
 }
 
-/// Refuses a user who has not logged in at a server that needs that.
+/// Refuses a user who has not logged in at a server that needs that. Returns when she has.
 pub(super) fn check_connection(
     upstream: &dyn Upstream,
     trace: &TraceContext,
     call: &Call,
     agent: Option<&Agent>,
-) -> Result<(), Refusal> {
+) -> Result<Option<u64>, Refusal> {
     let Some(server) = agent.filter(|agent| !agent.card.credentials.is_empty()) else {
-        return Ok(());
+        return Ok(None);
     };
     upstream
         .check_connection(server, &call.operation, trace)

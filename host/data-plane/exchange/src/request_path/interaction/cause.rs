@@ -7,7 +7,7 @@ use kgents_types::audit::Reason;
 use kgents_types::cause::{ACCOUNT, ACTION};
 use kgents_types::fault::AGENT_STATUS;
 use kgents_types::json::clip;
-use kgents_types::{Failure, Payload};
+use kgents_types::{Failure, FailureKind, Payload};
 use serde_json::Value;
 
 /// A failure may come from a sidecar or another cluster.
@@ -46,7 +46,8 @@ impl Interaction {
             denies_origin: denial.is_some_and(|decision| decision.denies_origin),
         };
         self.cause = (cause != Cause::default()).then(|| Box::new(cause));
-        let detail = failure.detail.as_deref();
+        let output = self.output_of_hung_program(failure);
+        let detail = failure.detail.as_deref().or(output.as_deref());
         let detail = detail.or(provider.map(|error| error.body.as_str()));
         let detail = detail.or(denial.and_then(|decision| decision.error.as_deref()));
         let message = match failure.agent_error {
@@ -56,6 +57,16 @@ impl Interaction {
         let hint = failure.hint.as_deref().unwrap_or_default();
         let text = FailureText::new(&message, hint, detail.unwrap_or_default());
         self.failure_text = Some(Box::new(text));
+    }
+
+    /// A program often says on standard error what it waits for.
+    fn output_of_hung_program(&self, failure: &Failure) -> Option<String> {
+        if failure.kind != FailureKind::TimedOut || !self.called_upstream {
+            return None;
+        }
+        let directory = self.exchange.catalog.directory();
+        let agent = directory.agent(&self.context.action.target)?;
+        self.exchange.upstream.program_output(agent)
     }
 
     /// Masks the called agent's own secrets in a text that it wrote.

@@ -13,12 +13,14 @@ use kgents_ports::delegation::{OpenCalls, Token, cancellation_key};
 use kgents_ports::ownership::{caller, on_behalf_of};
 use kgents_ports::principal::Principal;
 
-/// The digest of a call with these canonical arguments.
+/// The digest of a call with these canonical arguments. `login_ms` stands for the user's account at
+/// the server, since the mesh cannot tell whether two logins have the same one.
 pub(crate) fn digest(
     principal: &Principal,
     agent: &Agent,
     tool: Option<&Tool>,
     arguments: &str,
+    login_ms: Option<u64>,
 ) -> String {
     let mut bound = vec![
         json!(caller(principal)),
@@ -27,8 +29,9 @@ pub(crate) fn digest(
         json!(tool.map(|tool| definition_digest(&tool.definition))),
         json!(arguments),
     ];
-    // INVARIANT: without a chain, the digest is that of the approvals of earlier releases.
+    // INVARIANT: without a chain and a login, the digest is that of the approvals of earlier releases.
     bound.extend(on_behalf_of(principal).map(Value::from));
+    bound.extend(login_ms.map(Value::from));
     hex::encode(Sha256::digest(Value::from(bound).to_string()))
 }
 

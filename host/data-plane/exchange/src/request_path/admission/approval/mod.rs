@@ -175,7 +175,7 @@ fn describe(
             format!("invalid arguments: {why}"),
         )
     })?;
-    let digest = binding::digest(principal, agent, tool, &arguments);
+    let digest = binding::digest(principal, agent, tool, &arguments, context.trace.login_ms);
     let decision = context.decision.judgement.as_ref().ok_or_else(|| bug())?;
     let cluster = principal
         .home_cluster()

@@ -261,8 +261,13 @@ pub struct FakeUpstream {
 }
 
 impl Upstream for FakeUpstream {
-    fn check_connection(&self, _: &Agent, _: &Operation, _: &TraceContext) -> Result<(), Failure> {
-        fail_if(self.needs_login, FailureKind::Denied)
+    fn check_connection(
+        &self,
+        _: &Agent,
+        _: &Operation,
+        _: &TraceContext,
+    ) -> Result<Option<u64>, Failure> {
+        fail_if(self.needs_login, FailureKind::Denied).map(|()| None)
     }
 
     fn offer(&self, _: &Agent) -> Option<Payload> {

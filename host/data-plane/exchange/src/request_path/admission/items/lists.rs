@@ -63,7 +63,7 @@ impl Items<'_> {
         principal: &Principal,
         server: &Agent,
     ) -> Result<Vec<Arc<Tool>>, Failure> {
-        let tools = self.tools(server).unwrap_or_default();
+        let tools = self.tools_for(principal, server);
         let entries = tools.values().map(|tool| (tool.item(), Arc::clone(tool)));
         self.retain_permitted(principal, server, entries.collect())
     }
@@ -74,11 +74,37 @@ impl Items<'_> {
         principal: &Principal,
         agent: &Agent,
     ) -> Result<Option<HashSet<String>>, Failure> {
+        if !self.upstream.has_own_offer(agent, principal) {
+            return self.permitted_skills(principal, agent);
+        }
+        // The card has the tools of another user's account, whose descriptions can be private.
+        let on_card = self.tools(agent).unwrap_or_default();
+        let is_on_card = |own: &&Arc<Tool>| {
+            let shared = on_card.get(&own.name);
+            shared.is_some_and(|shared| shared.definition == own.definition)
+        };
+        let own = if self.has_item_policies(principal, agent)? {
+            self.permitted_tools(principal, agent)?
+        } else {
+            Vec::from_iter(self.tools_for(principal, agent).values().cloned())
+        };
+        let common = own.iter().filter(is_on_card);
+        Ok(Some(common.map(|tool| tool.name.clone()).collect()))
+    }
+
+    /// The ids of the skills on an agent's card that policies permit; `None` if none reads a tool.
+    fn permitted_skills(
+        &self,
+        principal: &Principal,
+        agent: &Agent,
+    ) -> Result<Option<HashSet<String>>, Failure> {
         if !agent.card.is_server() || !self.has_item_policies(principal, agent)? {
             return Ok(None);
         }
-        let tools = self.permitted_tools(principal, agent)?;
-        Ok(Some(tools.iter().map(|tool| tool.name.clone()).collect()))
+        let tools = self.tools(agent).unwrap_or_default();
+        let entries = tools.values().map(|tool| (tool.item(), tool.name.clone()));
+        let permitted = self.retain_permitted(principal, agent, entries.collect())?;
+        Ok(Some(permitted.into_iter().collect()))
     }
 
     /// An agent's card without the skills that are hidden from the caller. A card that loses a
@@ -105,14 +131,15 @@ impl Items<'_> {
         Ok(card.amended(&[("skills", Some(Payload::of(&shown))), ("signatures", None)]))
     }
 
-    /// Whether the tool that best matches a routed question is hidden from the caller.
+    /// Whether policies hide the tool that best matches a routed question from the caller. A user who
+    /// has not connected is routed too, and so gets her link.
     pub fn hides_nearest_tool(
         &self,
         principal: &Principal,
         agent: &Agent,
         text: &str,
     ) -> Result<bool, Failure> {
-        let Some(visible) = self.visible_skills(principal, agent)? else {
+        let Some(visible) = self.permitted_skills(principal, agent)? else {
             return Ok(false);
         };
         let nearest = self.catalog.directory().nearest_skill(agent, text, None);
@@ -136,7 +163,7 @@ impl Items<'_> {
         principal: &Principal,
         server: &Agent,
     ) -> Result<Option<Payload>, Failure> {
-        let Some(mut offer) = self.upstream.offer(server) else {
+        let Some(mut offer) = self.upstream.offer_for(server, principal) else {
             return Ok(None);
         };
         if self.has_item_policies(principal, server)? {
@@ -159,7 +186,7 @@ impl Items<'_> {
         let Some(list) = result.member(field) else {
             return Ok(result.clone());
         };
-        let known = self.tools(server).unwrap_or_default();
+        let known = self.tools_for(principal, server);
         let entry = |entry: Payload| {
             let text = |name| serde_json::from_slice::<String>(entry.member(name)?.as_bytes()).ok();
             let item = match field {

@@ -77,13 +77,13 @@ impl Items<'_> {
         let selected = self.with_nearest_tool(server, message);
         let selected = selected.as_ref().unwrap_or(message);
         let named = message_to_tool_call::named_tool(selected);
-        if named.is_none_or(|name| self.tool(server, &name).is_none()) {
-            self.refresh_tools(server).await?;
+        if named.is_none_or(|name| self.tool(principal, server, &name).is_none()) {
+            self.refresh_tools(principal, server).await?;
         }
         let tools = if is_governed(context, server) {
             self.permitted_tools(principal, server)?
         } else {
-            Vec::from_iter(self.tools(server).unwrap_or_default().values().cloned())
+            Vec::from_iter(self.tools_for(principal, server).values().cloned())
         };
         let tools: Vec<Object> = tools.iter().map(|tool| tool.fields()).collect();
         let data = message_to_tool_call::select(&tools, selected).and_then(|tool| {

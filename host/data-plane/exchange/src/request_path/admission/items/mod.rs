@@ -19,7 +19,7 @@ use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Annotations, Catalog, DependsOn, Item, PolicyRequest, Upstream, bug};
 use kgents_types::spelling::similar;
-use kgents_types::{Call, Failure, FailureKind, McpCall, Operation};
+use kgents_types::{Call, Failure, FailureKind, McpCall, Operation, Payload};
 use params::{
     checked_arguments, checked_prompt_arguments, has_relative_path, items, recorded,
     without_secrets,
@@ -98,19 +98,36 @@ impl Items<'_> {
 
     /// The known tools of a server; `None` until they have been listed.
     pub(crate) fn tools(&self, server: &Agent) -> Option<Arc<Tools>> {
-        let exists = |name: &str| self.catalog.directory().agent(name).is_some();
-        Some(
-            self.cache
-                .of(&server.name, self.upstream.offer(server)?, exists),
-        )
+        Some(self.parsed(server, self.upstream.offer(server)?))
     }
 
-    fn tool(&self, server: &Agent, name: &str) -> Option<Arc<Tool>> {
-        self.tools(server)?.get(name).cloned()
+    fn parsed(&self, server: &Agent, offer: Payload) -> Arc<Tools> {
+        let exists = |name: &str| self.catalog.directory().agent(name).is_some();
+        self.cache.of(&server.name, offer, exists)
+    }
+
+    /// The tools of a server that this caller may know of, before policies.
+    fn tools_for(&self, principal: &Principal, server: &Agent) -> Arc<Tools> {
+        let offer = self.upstream.offer_for(server, principal);
+        offer.map_or_else(Arc::default, |offer| self.parsed(server, offer))
+    }
+
+    /// The definition by which a call is judged. It is the shared one while the caller's own list
+    /// cannot be read, so that she gets the server's reason.
+    fn tool(&self, principal: &Principal, server: &Agent, name: &str) -> Option<Arc<Tool>> {
+        let offer = self.upstream.offer_for(server, principal);
+        let offer = offer.or_else(|| self.upstream.offer(server))?;
+        self.parsed(server, offer).get(name).cloned()
     }
 
     /// Lists a server's tools again, since the wanted one may be new.
-    async fn refresh_tools(&self, server: &Agent) -> Result<(), Failure> {
+    async fn refresh_tools(&self, principal: &Principal, server: &Agent) -> Result<(), Failure> {
+        if self.upstream.has_own_offer(server, principal) {
+            self.upstream
+                .refresh_own_offer(server, principal, true)
+                .await;
+            return Ok(());
+        }
         let is_known = self.tools(server).is_some();
         if is_known && !self.cache.may_refresh(&server.name, Instant::now()) {
             return Ok(());
@@ -202,8 +219,15 @@ impl Items<'_> {
         name: &str,
         arguments: Option<&str>,
     ) -> Result<Checked, Failure> {
-        let mut tool = self.tool(server, name);
-        if !is_governed(context, server) {
+        let is_governed = is_governed(context, server);
+        if is_governed && server.card.user_login().is_some() {
+            // Nothing reads a user's own list in the background.
+            self.upstream
+                .refresh_own_offer(server, principal, false)
+                .await;
+        }
+        let mut tool = self.tool(principal, server, name);
+        if !is_governed {
             // A policy that is added while the call runs still needs its item.
             let unknown = || Item::Tool {
                 name: name.to_owned(),
@@ -218,8 +242,8 @@ impl Items<'_> {
             });
         }
         if tool.is_none() {
-            self.refresh_tools(server).await?;
-            tool = self.tool(server, name);
+            self.refresh_tools(principal, server).await?;
+            tool = self.tool(principal, server, name);
         }
         // A lenient server might take an unknown name for that of a forbidden tool.
         let Some(tool) = tool else {
