@@ -1,5 +1,7 @@
 //! Single sign-on, and each user's own login at MCP servers.
 
+mod accounts;
+mod adding;
 mod addresses;
 mod clients;
 mod connections;
@@ -8,6 +10,7 @@ pub mod hosted;
 mod hosted_servers;
 mod providers;
 mod removal;
+mod server_failures;
 mod sign_on;
 mod third_party;
 mod vendors;

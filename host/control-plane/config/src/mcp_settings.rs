@@ -1,8 +1,13 @@
 //! Reads the MCP servers in the settings of Claude Desktop, Claude Code, Cursor and VS Code.
+//!
+//! Each key of an entry has an effect, is named in a note, or refuses the entry.
+
+mod oauth;
 
 use std::path::Path;
 
 use kgents_config_yaml::{Mistake, Node};
+use kgents_types::resources::CredentialList;
 use kgents_upstream::dial::variables::{UnsetVariable, expand};
 use serde_json::{Map, Value, json};
 
@@ -11,16 +16,22 @@ use crate::servers::Server;
 
 /// JSON pointers to the server list: Claude and Cursor, VS Code's mcp.json, its settings.json.
 const LISTS: [&str; 4] = ["/mcpServers", "/servers", "/mcp/servers", "/mcp.servers"];
-/// The keys of an entry that the mesh uses.
-const KEYS: [&str; 8] = [
-    "command",
-    "args",
-    "env",
-    "cwd",
-    "url",
-    "headers",
-    "type",
-    "description",
+/// The keys that the mesh uses in an entry with a `command`.
+const PROGRAM_KEYS: [&str; 4] = ["command", "args", "env", "cwd"];
+/// The same for an entry with a `url`.
+const REMOTE_KEYS: [&str; 2] = ["url", "headers"];
+/// The same for both.
+const COMMON_KEYS: [&str; 2] = ["type", "description"];
+/// The keys that hide some tools of a server.
+const TOOL_FILTERS: [&str; 8] = [
+    "disabledTools",
+    "disabled_tools",
+    "enabledTools",
+    "enabled_tools",
+    "allowedTools",
+    "excludeTools",
+    "includeTools",
+    "tools",
 ];
 
 /// Why a settings file cannot be imported.
@@ -49,6 +60,12 @@ pub enum ServerError {
     /// The entry has an `envFile`.
     #[error("`envFile` is not supported; list its variables under `env`")]
     EnvFile,
+    /// The entry has an OAuth client's secret under this key.
+    #[error(
+        "`{0}` is not supported, because a client secret needs its issuer; add the server with \
+         --mcp URL --client-id ID --client-secret-file FILE --issuer URL"
+    )]
+    ClientSecret(String),
     /// The editor would prompt for a value.
     #[error(
         "the mesh cannot prompt for `${{input:…}}`; use `${{env:NAME}}` and set NAME for `kgents up`"
@@ -99,12 +116,15 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, SettingsError>
                     .then_some(Err(SettingsError::Json(error)));
             }
         };
-    let servers = LISTS
-        .iter()
-        .find_map(|list| settings.pointer(list)?.as_object())?;
-    if settings.get("skills").is_some() {
+    let lists = LISTS.iter();
+    let lists: Vec<_> = lists
+        .filter_map(|list| settings.pointer(list)?.as_object())
+        .collect();
+    let servers: Vec<_> = lists.iter().copied().flatten().collect();
+    let of_projects = project_entries(&settings);
+    if settings.get("skills").is_some() || (lists.is_empty() && of_projects.is_empty()) {
         return None;
-    } else if servers.is_empty() {
+    } else if servers.is_empty() && of_projects.is_empty() {
         return Some(Err(SettingsError::NoServers));
     }
     // The settings of a project are in its `.vscode` or `.cursor`, or in the project itself.
@@ -122,7 +142,30 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, SettingsError>
             notes,
         }
     };
-    Some(Ok(servers.iter().map(entry).collect()))
+    Some(Ok(servers
+        .into_iter()
+        .map(entry)
+        .chain(of_projects)
+        .collect()))
+}
+
+/// Names the servers that Claude Code's `.claude.json` has for single projects. A mesh has no
+/// projects, and their names can clash.
+fn project_entries(settings: &Value) -> Vec<Entry> {
+    let projects = settings.get("projects").and_then(Value::as_object);
+    let mut entries = Vec::new();
+    for (folder, project) in projects.into_iter().flatten() {
+        let servers = project.get("mcpServers").and_then(Value::as_object);
+        entries.extend(servers.into_iter().flat_map(Map::keys).map(|name| Entry {
+            name: name.clone(),
+            server: Ok(None),
+            notes: vec![format!(
+                "skipped because it is only for the project `{folder}`; move it to the top-level \
+                 `mcpServers`"
+            )],
+        }));
+    }
+    entries
 }
 
 fn server(
@@ -144,29 +187,28 @@ fn server(
         entry
             .get(*key)
             .and_then(Value::as_array)
-            .is_some_and(|tools| !tools.is_empty())
+            .is_some_and(|tools| !tools.is_empty() && (*key != "tools" || *tools != ["*"]))
     };
-    if let Some(key) = ["disabledTools", "excludeTools", "includeTools"]
-        .into_iter()
-        .find(limits_tools)
-    {
+    if let Some(key) = TOOL_FILTERS.into_iter().find(limits_tools) {
         return Err(ServerError::ToolFilter(key));
     }
     if entry.contains_key("envFile") {
         return Err(ServerError::EnvFile);
     }
-    if let Some(url) = entry
-        .remove("serverUrl")
-        .or_else(|| entry.remove("httpUrl"))
-    {
-        entry.entry("url").or_insert(url);
-    }
-    entry.retain(|key, value| {
-        if !KEYS.contains(&key.as_str()) {
-            notes.push(format!("`{key}` is not supported and is ignored"));
+    entry.retain(|_, value| !value.is_null());
+    for alias in ["serverUrl", "httpUrl"] {
+        if !entry.contains_key("url")
+            && let Some(url) = entry.remove(alias)
+        {
+            entry.insert("url".to_owned(), url);
         }
-        KEYS.contains(&key.as_str()) && !value.is_null()
-    });
+    }
+    let login = if entry.contains_key("url") {
+        oauth::take_login(&mut entry, notes)?
+    } else {
+        None
+    };
+    remove_unused(&mut entry, notes);
     expand_now(&mut entry)?;
     if let Some(command) = entry.get("command").and_then(Value::as_str) {
         // Cursor takes a whole command line here.
@@ -180,7 +222,29 @@ fn server(
         entry.insert("cwd".to_owned(), json!(cwd.as_deref().unwrap_or(workspace)));
     }
     let node = Node::parse(&Value::Object(entry).to_string()).map_err(ServerError::Unparsable)?;
-    parse_node(node).map(Some).map_err(ServerError::Fields)
+    let server: Server = parse_node(node).map_err(ServerError::Fields)?;
+    Ok(Some(Server {
+        credentials: login.map(|login| CredentialList::Many(vec![login])),
+        ..server
+    }))
+}
+
+/// Removes and names the keys that have no effect on this kind of server.
+fn remove_unused(entry: &mut Map<String, Value>, notes: &mut Vec<String>) {
+    let is_remote = entry.contains_key("url");
+    let is_program = entry.contains_key("command");
+    entry.retain(|key, _| {
+        let key = key.as_str();
+        let problem = if PROGRAM_KEYS.contains(&key) {
+            (!is_program).then_some("applies only to a `command`,")
+        } else if REMOTE_KEYS.contains(&key) {
+            (!is_remote).then_some("applies only to a `url`,")
+        } else {
+            (!COMMON_KEYS.contains(&key)).then_some("is not supported")
+        };
+        notes.extend(problem.map(|problem| format!("`{key}` {problem} and is ignored")));
+        problem.is_none()
+    });
 }
 
 /// Expands editor variables such as `${workspaceFolder}`, and converts numbers to strings.
@@ -225,16 +289,18 @@ fn expand_now(entry: &mut Map<String, Value>) -> Result<(), ServerError> {
         };
         for value in texts {
             if let Value::String(text) = value {
-                *text = expand(text, |name| std::env::var(name).ok()).map_err(|source| {
-                    ServerError::Variable {
-                        key: key.clone(),
-                        source,
-                    }
-                })?;
+                *text = expanded(key, text)?;
             }
         }
     }
     Ok(())
+}
+
+fn expanded(key: &str, text: &str) -> Result<String, ServerError> {
+    expand(text, |name| std::env::var(name).ok()).map_err(|source| ServerError::Variable {
+        key: key.to_owned(),
+        source,
+    })
 }
 
 #[cfg(test)]

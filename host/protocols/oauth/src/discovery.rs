@@ -155,6 +155,12 @@ impl AuthorizationServer {
         found.map(checked).transpose()
     }
 
+    /// If it is Entra's endpoint for all tenants, the issuer of one, with `TENANT_ID` in its URL.
+    pub fn tenant_issuer(&self) -> Option<String> {
+        let (before, after) = self.issuer.split_once("/{tenantid}/")?;
+        Some(format!("{before}/TENANT_ID/{after}"))
+    }
+
     /// Whether `issuer` is its identifier. Entra's metadata for all tenants has a placeholder in it.
     pub(crate) fn is_issuer(&self, issuer: &str) -> bool {
         let Some((before, after)) = self.issuer.split_once("/{tenantid}/") else {

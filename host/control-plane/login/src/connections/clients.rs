@@ -66,15 +66,29 @@ impl Connections {
                 format!("`{name}` needs each user's login, but `{issuer:.256}` {problem}");
             Failure::new(FailureKind::Refused, message)
         };
+        let lacks_client = settings.client_id.is_none()
+            && found.server.registration_endpoint.is_none()
+            && self.document_id(server, &found.server).is_none();
         // Microsoft Entra and Amazon Cognito support PKCE, and do not say so.
         if !found.server.has_pkce() && settings.issuer.is_none() {
-            return Err(refused("does not list PKCE with S256")
-                .hint("if it supports PKCE, confirm it with --issuer or `issuer`"));
+            let (problem, mut hint) = match found.server.tenant_issuer() {
+                Some(issuer) => (
+                    "names no tenant",
+                    format!("pass your tenant's URL, {issuer:.256}, as --issuer or `issuer`"),
+                ),
+                None => (
+                    "does not list PKCE with S256",
+                    "if it supports PKCE, confirm it with its URL as --issuer or `issuer`"
+                        .to_owned(),
+                ),
+            };
+            // The next attempt would fail for that.
+            if lacks_client {
+                hint = format!("{hint}; also {}", preset_hint(&redirect_uri));
+            }
+            return Err(refused(problem).hint(hint));
         }
-        if settings.client_id.is_none()
-            && found.server.registration_endpoint.is_none()
-            && self.document_id(server, &found.server).is_none()
-        {
+        if lacks_client {
             return Err(refused("has no dynamic registration").hint(preset_hint(&redirect_uri)));
         }
         Ok(found)
