@@ -46,11 +46,9 @@ fn an_oauth_user_is_named_as_at_the_issuer() {
     assert_eq!(status("kim"), 404);
     assert_has(grant(json!({ "group": "staff" })).text(), "`oauth.staff`");
     mesh.json(&words("keys create --user cy@acme.example"));
-    let ambiguous = grant(json!({ "user": "cy@acme.example" }));
-    assert_has(
-        ambiguous.text(),
-        "oauth.cy@acme.example, users/cy@acme.example",
-    );
+    let with_key = grant(json!({ "user": "cy@acme.example" })).json();
+    assert_eq!(with_key["caller"]["user"], "oauth.cy_40acme.example");
+    assert_eq!(with_key["key_user"], "users/cy@acme.example");
     succeeded(&grant(json!({ "user": "users/cy@acme.example" })));
     let shown = mesh.json(&words("access show --user cy@acme.example"));
     assert_eq!(shown["access"][0]["caller"]["user"], "cy_40acme.example");
@@ -96,7 +94,7 @@ when { principal == Agent::"admin.team" };
 "#;
 
 /// Sends a request, and plays the controller once that has created or deleted a grant's resource.
-fn with_controller(cluster: &Cluster, request: impl FnOnce() -> Answer + Send) -> Value {
+pub(super) fn with_controller(cluster: &Cluster, request: impl FnOnce() -> Answer + Send) -> Value {
     let stored = || cluster.objects.lock().unwrap().clone();
     let before = stored();
     std::thread::scope(|scope| {

@@ -3,6 +3,7 @@
 mod commands;
 mod deployments;
 mod property;
+mod reports;
 
 use kgents_tests::http::Request;
 use kgents_tests::scripted::{Received, Reply, Scripted};

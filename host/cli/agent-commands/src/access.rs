@@ -3,8 +3,8 @@
 use kgents_admin::api;
 use kgents_admin::review::access::ResumeRequest;
 use kgents_admin::review::access::{
-    AccessQuestion, AccessReport, Caller, ClusterResult, ClusterState, Entry, NewGrant,
-    UserToReadmit, UserToRemove, Verdict,
+    AccessQuestion, AccessReport, Caller, ClusterResult, ClusterState, Entry, GrantChange,
+    NewGrant, UserToReadmit, UserToRemove, Verdict,
 };
 use kgents_cli_args::{AccessCommand, GrantArgs, ShowAccessArgs};
 use kgents_cli_base::Context;
@@ -32,7 +32,7 @@ pub async fn run(command: AccessCommand, context: &Context) -> Result<Exit, Fail
 
 async fn grant(args: GrantArgs, context: &Context) -> Result<(), Failure> {
     let trimmed = |names: Vec<String>| names.iter().map(|name| name.trim().to_owned()).collect();
-    let request = NewGrant {
+    let mut request = NewGrant {
         user: args.user.map(|name| name.to_string()),
         group: args.group,
         calling_agent: args.calling_agent.map(|name| name.to_string()),
@@ -51,23 +51,54 @@ async fn grant(args: GrantArgs, context: &Context) -> Result<(), Failure> {
         output.show(&change, |_| with_notes(&line, &change.notes));
         return Ok(());
     }
+    // An email address stands for the person, as in a removal.
+    request.user = change.key_user.clone();
+    let mut for_keys = None;
+    if request.user.is_some() {
+        let granting = mesh.call::<api::CreateGrant>("", &request).await;
+        for_keys = Some(granting.inspect_err(|_| {
+            if !request.dry_run {
+                output.note(&grant_text(&change));
+            }
+        })?);
+    }
+    let changes = || std::iter::once(&change).chain(&for_keys);
     if request.dry_run {
-        for note in &change.notes {
+        for note in changes().flat_map(|change| &change.notes) {
             output.note(&format!("note: {}", escape_invisible(note)));
         }
-        output.show(&change.resource, |_| yaml(&change.resource));
+        let resources: Vec<_> = changes().map(|change| yaml(&change.resource)).collect();
+        let resources: Vec<_> = resources.iter().map(|text| text.trim_end()).collect();
+        output.show(&change.resource, |_| resources.join("\n---\n"));
         return Ok(());
     }
+    let text = |_: &Style| Vec::from_iter(changes().map(grant_text)).join("\n");
+    let granted = Granted {
+        change: &change,
+        key_grant: for_keys.as_ref(),
+    };
+    output.show(&granted, text);
+    Ok(())
+}
+
+/// The output of `kgents access grant`.
+#[derive(serde::Serialize)]
+struct Granted<'a> {
+    #[serde(flatten)]
+    change: &'a GrantChange,
+    /// The grant of [`GrantChange::key_user`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_grant: Option<&'a GrantChange>,
+}
+
+fn grant_text(change: &GrantChange) -> String {
     let verb = if change.changed {
         "granted"
     } else {
         "already granted"
     };
     let line = format!("{verb} {}: {}", change.grant.id, change.grant);
-    output.show(&change, |_| {
-        with_notes(&escape_invisible(&line), &change.notes)
-    });
-    Ok(())
+    with_notes(&escape_invisible(&line), &change.notes)
 }
 
 async fn revoke(id: &str, context: &Context) -> Result<(), Failure> {
@@ -100,6 +131,10 @@ async fn remove_user(user: &CallerName, dry_run: bool, context: &Context) -> Res
         verb,
         "has not removed her",
     ));
+    if dry_run {
+        let line = |failure: &String| format!("would not revoke {}", escape_invisible(failure));
+        lines.extend(removed.failures.iter().map(line));
+    }
     let mut notes = removed.notes.clone();
     let mut elsewhere = removed.clusters.iter();
     if removed.items().iter().all(|(_, names)| names.is_empty())

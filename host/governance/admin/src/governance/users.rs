@@ -70,6 +70,8 @@ impl UserService {
         if request.dry_run {
             let description = self.describe(&user, &found.description());
             interaction.set_operation(format!("dry run: remove {description}"));
+            let failures = self.review.check_revoke_all(&user).await;
+            found.failures = failures.into_iter().map(describe_failure).collect();
             self.preview_elsewhere(interaction, principal, &user, &mut found)
                 .await;
             return Ok(found);
@@ -322,8 +324,7 @@ impl UserService {
             );
         }
         failures.extend(self.review.revoke_all(user).await);
-        let describe = |(item, failure)| format!("`{item}`: {}", sentence(&failure));
-        Ok(failures.into_iter().map(describe).collect())
+        Ok(failures.into_iter().map(describe_failure).collect())
     }
 
     /// Blocks.
@@ -358,4 +359,8 @@ impl UserService {
         note("webhooks", erased.err());
         failures
     }
+}
+
+fn describe_failure((item, failure): (String, Failure)) -> String {
+    format!("`{item}`: {}", sentence(&failure))
 }

@@ -263,6 +263,20 @@ pub(crate) fn write(
     Ok(())
 }
 
+/// Fails if the target's file could not be replaced or deleted.
+pub(crate) fn check_writable(handles: &Handles, target: &Target) -> Result<(), WriteError> {
+    let path = paths(target)?.0;
+    let file = folder(handles)?.dir().join(&path);
+    let probe = tempfile::tempfile_in(file.parent().unwrap_or(&file));
+    probe.map_err(|source| Error::Write { path, source })?;
+    Ok(())
+}
+
+/// Fails if the target's subfolder has a mistake.
+pub(crate) fn check_loads(handles: &Handles, target: &Target) -> Result<(), Error> {
+    load(handles, folder(handles)?.dir(), target).map(drop)
+}
+
 /// Reloads the mesh folder without waiting for the file watcher.
 pub(crate) fn reload(handles: &Handles) {
     if let Ok(folder) = folder(handles) {

@@ -42,6 +42,17 @@ impl UserNames<'_> {
         self.only(self.candidates(text)?)
     }
 
+    /// The two users of an email address that has an API key, in a mesh with one issuer: the name in
+    /// policies of the issuer's user, and of the key's.
+    pub fn with_key(&self, text: &str) -> Option<(String, String)> {
+        let names = self.candidates(text).ok()?.into_iter();
+        let (external, local): (Vec<_>, Vec<_>) = names.partition(|name| self.has_prefix(name));
+        match (external.as_slice(), local.as_slice()) {
+            ([external], [local]) => Some((external.clone(), local.clone())),
+            _ => None,
+        }
+    }
+
     /// Like [`Self::resolve`], but prefers a user who is known to exist. It is for reports only: a
     /// grant must not go to a namesake of a user whom the mesh has not seen yet.
     pub fn resolve_for_report(&self, text: &str) -> Result<String, Error> {
@@ -65,15 +76,18 @@ impl UserNames<'_> {
         if names.len() <= 1 {
             return names.pop_first().ok_or(Error::NotLocalUser);
         }
-        let unambiguous = |name: &String| {
-            let shown = display_name(name);
-            if self.has_prefix(name) {
-                shown.into_owned()
-            } else {
-                format!("{}/{shown}", PrincipalKind::User.collection())
-            }
-        };
-        Err(Error::Ambiguous(names.iter().map(unambiguous).collect()))
+        let names = names.iter().map(|name| self.unambiguous(name));
+        Err(Error::Ambiguous(names.collect()))
+    }
+
+    /// Writes a name in policies so that it stands for no other user.
+    pub fn unambiguous(&self, name: &str) -> String {
+        let shown = display_name(name);
+        if self.has_prefix(name) {
+            shown.into_owned()
+        } else {
+            format!("{}/{shown}", PrincipalKind::User.collection())
+        }
     }
 
     fn candidates(&self, text: &str) -> Result<BTreeSet<String>, Error> {

@@ -7,6 +7,7 @@ use kgents_ports::principal::Principal;
 use kgents_ports::{Action, blocking};
 use kgents_proposals::{Kind as TargetKind, Target};
 use kgents_types::audit::ActionType;
+use kgents_types::caller::display_name;
 use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 
@@ -66,6 +67,10 @@ impl ReviewService {
         let caller = grant.caller.clone();
         let doubt = kgents_ports::blocking(move || Ok(doubting.doubt(&caller))).await?;
         notes.extend(viewer.removal_note(&grant.caller).or(doubt));
+        let key_user = request.user.as_ref().and_then(|name| viewer.key_user(name));
+        notes.extend(key_user.iter().map(|name| {
+            format!("the API keys of this address are the user `{name}`, who needs her own grant")
+        }));
         let mut changed = false;
         let is_needless = request.reflex.is_some() && grant.permits.is_empty();
         if !request.dry_run && !is_needless {
@@ -87,7 +92,10 @@ impl ReviewService {
             tracing::debug!(grant = grant.id, changed, "grant is in force");
             notes.extend(exceptions(viewer, &grant, expected).await);
         }
-        Ok(change(grant, changed, notes))
+        Ok(GrantChange {
+            key_user,
+            ..change(grant, changed, notes)
+        })
     }
 
     /// Removes a grant, and returns once it is out of force.
@@ -181,7 +189,43 @@ fn change(grant: Grant, changed: bool, notes: Vec<String>) -> GrantChange {
         grant,
         changed,
         notes,
+        key_user: None,
     }
+}
+
+/// Names the equal grants of the other users that have the email address of this grant's user.
+fn twin_notes(viewer: &Viewer, grant: &Grant) -> Vec<String> {
+    let users = viewer.user_names();
+    let address = |caller: &Caller| {
+        let Caller::User(name) = caller else {
+            return None;
+        };
+        let mut prefixes = users.prefixes.iter();
+        let name = prefixes
+            .find_map(|prefix| name.strip_prefix(prefix))
+            .unwrap_or(name);
+        Some(display_name(name).to_lowercase()).filter(|name| name.contains('@'))
+    };
+    let Some(own) = address(&grant.caller) else {
+        return Vec::new();
+    };
+    let is_twin = |other: &Grant| {
+        let caller = other.caller.clone();
+        address(&caller).as_ref() == Some(&own)
+            && other.id != grant.id
+            && Grant {
+                caller,
+                ..grant.clone()
+            }
+            .with_id()
+            .id == other.id
+    };
+    let note = |Grant { id, caller, .. }| {
+        format!("the {caller} has the same grant; to remove it, run `kgents access revoke {id}`")
+    };
+    let sources = viewer.sources().unwrap_or_default();
+    let grants = sources.iter().filter_map(Grant::in_source);
+    grants.filter(is_twin).map(note).collect()
 }
 
 /// Names the other grants of a reflex, and after a grant the actions that it still may not take.
@@ -239,7 +283,11 @@ async fn exceptions(viewer: Viewer, grant: &Grant, expected: Verdict) -> Vec<Str
             }
         }
         let note = |(cause, names): (String, Vec<String>)| format!("{cause}: {}", names.join(", "));
-        Ok(found.into_iter().map(note).chain(survey.notes).collect())
+        let mut notes: Vec<String> = found.into_iter().map(note).chain(survey.notes).collect();
+        if expected == Verdict::Denied {
+            notes.extend(twin_notes(&survey.viewer, &grant));
+        }
+        Ok(notes)
     });
     // The change is in force, so it must not be reported as failed.
     evaluating.await.unwrap_or_else(|failure| {

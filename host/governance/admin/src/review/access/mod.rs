@@ -70,6 +70,10 @@ pub struct GrantChange {
     pub resource: serde_json::Value,
     /// Where other policies change the result, and what could not be checked.
     pub notes: Vec<String>,
+    /// Set if `user` is an email address of single sign-on that also has an API key: the name of the
+    /// key's user, who needs a grant of her own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_user: Option<String>,
 }
 
 /// The body of `POST /v1/access/explain`. Without a caller or an agent, only grants are listed.

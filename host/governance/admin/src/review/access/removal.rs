@@ -46,6 +46,7 @@ pub struct RemovedUser {
     /// The tasks for which she has set webhooks.
     pub webhooks: Vec<String>,
     /// The steps that failed. She is locked out nevertheless, and repeating the request retries them.
+    /// A dry run has the grants that could not be revoked.
     pub failures: Vec<String>,
     /// Items that a removal leaves alone, and other names that may be hers.
     pub notes: Vec<String>,

@@ -27,20 +27,20 @@ impl ReviewService {
         question: AccessQuestion,
     ) -> Result<AccessReport, Failure> {
         let viewer = Viewer::new(&self.handles, principal)?;
-        let caller = match (&question.user, &question.calling_agent) {
+        let callers = match (&question.user, &question.calling_agent) {
             (Some(_), Some(_)) => return Err(invalid("give `user` or `calling_agent`, not both")),
-            (Some(user), None) => Some(viewer.grantee(user)?),
-            (None, Some(agent)) => Some(Caller::CallingAgent(agent.clone())),
-            (None, None) => question.groups.first().cloned().map(Caller::Group),
+            (Some(user), None) => viewer.grantees(user)?,
+            (None, Some(agent)) => vec![Caller::CallingAgent(agent.clone())],
+            (None, None) => Vec::from_iter(question.groups.first().cloned().map(Caller::Group)),
         };
         let mut survey = Survey::new(viewer);
-        if caller.is_some() && question.agent.is_none() && survey.viewer.tenant().is_none() {
+        if !callers.is_empty() && question.agent.is_none() && survey.viewer.tenant().is_none() {
             let (models, missing) = self.handles.models.models().await;
             survey.models.extend(models);
             let note = |name| format!("the provider `{name}` did not list its models");
             survey.notes.extend(missing.into_iter().map(note));
         }
-        blocking(move || survey.report(caller.as_ref(), &question)).await
+        blocking(move || survey.report(&callers, &question)).await
     }
 }
 
@@ -64,7 +64,7 @@ impl Survey {
 
     fn report(
         mut self,
-        caller: Option<&Caller>,
+        callers: &[Caller],
         question: &AccessQuestion,
     ) -> Result<AccessReport, Failure> {
         self.agents = match &question.agent {
@@ -81,25 +81,34 @@ impl Survey {
             }
         }
         let mut access = Vec::new();
-        if let Some(caller) = caller {
+        if !callers.is_empty() {
             // A provider may serve a model that it does not list.
             let granted = grants.iter().flat_map(|grant| &grant.models);
             let served = granted.filter(|model| self.viewer.handles.models.serves(model));
             self.models.extend(served.cloned());
-            let logins = self.viewer.logins(caller, &question.groups)?;
-            for login in &logins {
-                access.extend(self.entries(caller, login, question.all)?);
+            let mut logins = Vec::new();
+            for caller in callers {
+                for login in self.viewer.logins(caller, &question.groups)? {
+                    access.extend(self.entries(caller, &login, question.all)?);
+                    logins.push(login);
+                }
+                self.note_caller(caller);
+                self.notes.extend(self.viewer.removal_note(caller));
             }
             grants.retain(|grant| match &grant.caller {
                 Caller::Group(group) => logins.iter().any(|login| is_member(login, group)),
-                own => own == caller,
+                own => callers.contains(own),
             });
-            self.note_caller(caller);
-            self.notes.extend(self.viewer.removal_note(caller));
         } else if question.agent.is_some() {
             named.extend(grants.iter().map(|grant| grant.caller.clone()));
             access = self.entries_of_all(named)?;
         }
+        let handles = &self.viewer.handles;
+        self.notes.extend(
+            grants
+                .iter()
+                .filter_map(|grant| why_without_effect(handles, grant)),
+        );
         if !self.viewer.is_administrator {
             let note = "API keys, and policies that you may not approve, add no callers or grants";
             self.notes.insert(note.to_owned());
@@ -108,7 +117,7 @@ impl Survey {
             let note = "the latest policy files did not load, so these are the last valid policies";
             self.notes.insert(format!("{note}; run `kgents check`"));
         }
-        let is_overview = caller.is_none() && question.agent.is_none();
+        let is_overview = callers.is_empty() && question.agent.is_none();
         if is_overview {
             self.notes.extend(self.viewer.unfinished_removals());
         }
@@ -243,6 +252,28 @@ impl Survey {
         }
         Ok(entries)
     }
+}
+
+/// Names a grant whose agent is gone, or has moved to a namespace that its policy does not cover.
+fn why_without_effect(handles: &Handles, grant: &Grant) -> Option<String> {
+    let name = grant.agent.as_ref()?;
+    let directory = handles.context.exchange.catalog.directory();
+    let agent = directory.agent(name);
+    let namespace = grant.namespace.as_deref();
+    let (place, is_there) = match namespace.and_then(|namespace| handles.tenant(namespace)) {
+        Some(tenant) => (
+            format!("the namespace `{tenant}`"),
+            agent.is_some_and(|agent| agent.origin.namespace() == Some(&tenant)),
+        ),
+        None => ("the mesh".to_owned(), agent.is_some()),
+    };
+    let id = &grant.id;
+    (!is_there).then(|| {
+        format!(
+            "`{id}` has no effect while {place} has no agent `{name}`; to remove it, run \
+             `kgents access revoke {id}`"
+        )
+    })
 }
 
 /// Whether an entry says something that the `common` entries of all callers do not.

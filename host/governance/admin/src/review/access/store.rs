@@ -30,6 +30,23 @@ impl ReviewService {
         self.write_grant(target, from, to).await
     }
 
+    /// Fails if [`Self::write_grant`] could not delete a grant now. It changes nothing.
+    pub(super) async fn check_deletion(&self, target: Target) -> Result<(), Failure> {
+        if let Some(cluster) = &self.cluster {
+            let checked = cluster.check_deletion(&target).await;
+            return checked.map_err(|error| refused(&target, error));
+        }
+        let handles = Arc::clone(&self.handles);
+        blocking(move || {
+            folder::check_writable(&handles, &target).map_err(|error| refused(&target, error))?;
+            folder::check_loads(&handles, &target).map_err(|error| {
+                let message = format!("the policies do not load: {}", error_chain(&error));
+                Failure::new(FailureKind::Refused, message).hint("run `kgents check`")
+            })
+        })
+        .await
+    }
+
     /// Like [`Self::store`], for an operation that has recorded its intent.
     pub(super) async fn write_grant(
         &self,

@@ -175,6 +175,21 @@ impl ReviewService {
         doubts
     }
 
+    /// The failures that [`Self::revoke_all`] would have. It changes nothing.
+    pub(crate) async fn check_revoke_all(&self, user: &UserPolicies) -> Vec<(String, Failure)> {
+        let mut failures = Vec::new();
+        for (grant, _) in &user.grants {
+            let checked = self.check_deletion(target(&grant.id, grant.namespace.clone()));
+            failures.extend(
+                checked
+                    .await
+                    .err()
+                    .map(|failure| (grant.id.clone(), failure)),
+            );
+        }
+        failures
+    }
+
     /// Revokes all her grants that it can. Returns the ID and the failure of each other one.
     pub(crate) async fn revoke_all(&self, user: &UserPolicies) -> Vec<(String, Failure)> {
         let mut failures = Vec::new();
@@ -298,9 +313,20 @@ impl Viewer {
             .collect()
     }
 
+    /// The users of a report: both of an email address that has logged in and has an API key.
+    pub(super) fn grantees(&self, text: &str) -> Result<Vec<Caller>, Failure> {
+        let users = self.user_names();
+        match users.with_key(text) {
+            Some((external, local)) if users.known.contains(&external) => {
+                Ok(vec![Caller::User(external), Caller::User(local)])
+            }
+            _ => Ok(vec![self.grantee(text)?]),
+        }
+    }
+
     /// Like [`Self::user`], for a report. The email address of an unknown user takes the case that
     /// it has in a grant.
-    pub(super) fn grantee(&self, text: &str) -> Result<Caller, Failure> {
+    fn grantee(&self, text: &str) -> Result<Caller, Failure> {
         require_user_name(text)?;
         let users = self.user_names();
         let name = users.resolve_for_report(text);

@@ -127,11 +127,23 @@ impl Viewer {
         }
     }
 
-    /// Resolves a user's name to the one in policies, as [`UserNames::resolve`] does.
+    /// Resolves a user's name to the one in policies, as [`UserNames::resolve`] does. An API key
+    /// for an email address does not change which user the address stands for.
     pub fn user(&self, name: &str) -> Result<Caller, Failure> {
         require_user_name(name)?;
-        let user = self.user_names().resolve(name);
+        let users = self.user_names();
+        let user = match users.with_key(name) {
+            Some((external, _)) => Ok(external),
+            None => users.resolve(name),
+        };
         Ok(Caller::User(user.map_err(|error| not_a_user(name, error))?))
+    }
+
+    /// The user of the API keys of an email address, if [`Self::user`] returns another.
+    pub fn key_user(&self, name: &str) -> Option<String> {
+        let users = self.user_names();
+        let (_, local) = users.with_key(name)?;
+        Some(users.unambiguous(&local))
     }
 
     /// A principal that policies take for the caller, in these groups.

@@ -6,6 +6,13 @@ use serde_json::json;
 use super::{Cluster, text_of};
 
 impl Cluster {
+    /// Deletes a resource as a server-side dry run.
+    pub async fn check_deletion(&self, target: &Target) -> Result<(), WriteError> {
+        let current = self.get(target).await?;
+        self.apply(target, current, None, true).await?;
+        Ok(())
+    }
+
     /// Replaces the Cedar text `from` by `to`, whatever labels the resource has.
     pub async fn write_policy(
         &self,
