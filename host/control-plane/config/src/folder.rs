@@ -19,7 +19,9 @@ use crate::secrets;
 use crate::templates;
 use crate::values::CardSource;
 use crate::walk::{has_extension, is_of_rust_reflex};
+pub use ambiguous::cards as ambiguous_cards;
 pub use budgets::read_budgets;
+pub use ignored::{ignored_files, may_be_ignored};
 use kgents_config_yaml::Mistake;
 use kgents_routing::examples::ExampleFile;
 pub use pheromones::read_pheromones;
@@ -291,7 +293,7 @@ pub fn read_copied_cards(
 
 /// Warnings for a folder that loads: ignored files and contradictory settings.
 pub fn warnings(dir: &Path, mesh: &MeshFile, cards: &[Card]) -> Vec<String> {
-    [ignored::files(dir, mesh), ambiguous::cards(cards)].concat()
+    [ignored_files(dir, mesh), ambiguous::cards(cards)].concat()
 }
 
 #[cfg(test)]

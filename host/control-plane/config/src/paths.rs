@@ -261,7 +261,7 @@ pub fn restrict_to_owner(_data_dir: &Path) -> std::io::Result<()> {
 }
 
 /// Quotes a path for a POSIX shell.
-fn quoted(path: &Path) -> String {
+pub fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%".contains(c);
     if !text.is_empty() && text.chars().all(plain) {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_types::resources::AgentCard;
 
-use crate::layout::{MESH_FILE, mesh_file};
+use crate::layout::{KINDS, MESH_FILE, mesh_file};
 
 /// mesh.yaml; every key shown but `reservations` is at its default.
 pub const MESH_YAML: &str = include_str!("templates/mesh.yaml");
@@ -75,7 +75,8 @@ pub fn put_card(path: &Path, card: &AgentCard) -> Result<(), Error> {
     put_with_mode(path, &format!("{CARD_COMMENT}{yaml}"), 0o600)
 }
 
-/// Writes a new mesh folder and returns the relative paths of its files.
+/// Writes a new mesh folder, with every subfolder that a mesh reads, and returns the relative paths
+/// of its files.
 ///
 /// # Errors
 /// An I/O error, or `Exists` if one of the files exists and `force` is not set. In that case
@@ -105,6 +106,10 @@ pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Er
     }
     for (file, text) in &files {
         put(&dir.join(file), text)?;
+    }
+    for (_, subfolder) in KINDS {
+        let path = dir.join(subfolder);
+        std::fs::create_dir_all(&path).map_err(|source| Error::Io { path, source })?;
     }
     Ok(files.into_iter().map(|(file, _)| file).collect())
 }

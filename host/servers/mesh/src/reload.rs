@@ -93,7 +93,7 @@ impl Reloader {
         match folder::read_copied_cards(&self.rules_dir, mesh, mesh_dir) {
             Ok(cards) => {
                 debug!(count = cards.len(), "registering the cards");
-                log_warnings(mesh_dir, mesh, &cards);
+                log_warnings(&cards);
                 self.card_loader.register_files(&cards);
             }
             Err(errors) => tracing::error!(
@@ -143,9 +143,9 @@ impl Reloader {
     }
 }
 
-/// Logs likely mistakes in the folder, such as a misplaced file.
-pub fn log_warnings(dir: &Path, mesh: &MeshFile, cards: &[Card]) {
-    for warning in folder::warnings(dir, mesh, cards) {
+/// Logs likely mistakes in the folder's cards.
+pub fn log_warnings(cards: &[Card]) {
+    for warning in folder::ambiguous_cards(cards) {
         tracing::warn!("{warning}");
     }
 }

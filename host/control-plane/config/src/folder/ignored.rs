@@ -18,9 +18,11 @@ const SKIPPED: [&str; 3] = ["node_modules", "target", "venv"];
 const HEAD_BYTES: u64 = 4096;
 /// Extensions of the files that the mesh reads.
 const EXTENSIONS: [&str; 5] = ["cedar", "yaml", "yml", "json", "wasm"];
+/// Text that marks an A2A card, without its spaces and quotes.
+const CARD_FIELDS: [&str; 3] = ["skills:[", "supportedInterfaces:", "defaultInputModes:"];
 
 /// Returns a warning for each such file, with its path and a fix.
-pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
+pub fn ignored_files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     let enter = |folder: &Path| {
         let is_near = folder.iter().count() <= DEPTH_MAX
             && !SKIPPED.iter().any(|name| folder.ends_with(name))
@@ -65,6 +67,32 @@ pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     unread.filter_map(message).chain(crates).collect()
 }
 
+/// Whether a change of this path, relative to the mesh folder, can change [`ignored_files`]. A path
+/// without an extension may be a folder.
+pub fn may_be_ignored(path: &Path) -> bool {
+    let is_hidden = |name: &std::ffi::OsStr| name.as_encoded_bytes().starts_with(b".");
+    let is_near = path.iter().count() <= DEPTH_MAX + 1;
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !path.iter().any(is_hidden)
+        && (is_near || !folder::endings(top_folder(path)).is_empty())
+        && (path.extension().is_none() || has_mesh_suffix(&name.to_lowercase()))
+}
+
+/// Whether one of the extensions of a lowercase name is of a file that the mesh reads.
+fn has_mesh_suffix(name: &str) -> bool {
+    let mut suffixes = name.split('.').skip(1);
+    suffixes.any(|suffix| EXTENSIONS.contains(&suffix))
+}
+
+/// The subfolder that `given` names, also in the singular or in another case. `agent/` is left to
+/// the files' content, since projects keep an agent's code there.
+fn meant_folder(given: &str) -> Option<&'static str> {
+    let lowercase = given.to_lowercase();
+    let is_meant =
+        |(kind, folder): &&(&str, &str)| lowercase == *folder || lowercase == kind.to_lowercase();
+    folder::KINDS.iter().find(is_meant).map(|(_, name)| *name)
+}
+
 fn top_folder(path: &Path) -> &str {
     let first = path.iter().next();
     first.and_then(|name| name.to_str()).unwrap_or_default()
@@ -78,28 +106,30 @@ fn fix(file: &Path, head: impl FnOnce() -> String) -> Option<String> {
         return None;
     }
     let suffixes: Vec<&str> = name.split('.').skip(1).collect();
-    let has_mesh_suffix = suffixes.iter().any(|suffix| EXTENSIONS.contains(suffix));
+    let has_mesh_suffix = has_mesh_suffix(&name);
     let is_top_level = file.iter().count() == 1;
     let is_main = |extension: &&str| name.starts_with(&format!("mesh.{extension}"));
     if is_top_level && ["yaml", "yml", "json"].iter().any(is_main) {
         return Some(format!("the mesh has one settings file, {MESH_FILE}"));
     }
     let here = top_folder(file);
-    let is_in_read_folder = !folder::endings(here).is_empty();
-    let head_text = if has_mesh_suffix || is_in_read_folder {
+    let meant = meant_folder(here);
+    if suffixes.contains(&"wasm") && (is_top_level || meant.is_some()) {
+        return Some(format!(
+            "to use it as a reflex, put it in {REFLEXES}/ with the extension .wasm"
+        ));
+    }
+    let head_text = if has_mesh_suffix || meant.is_some() {
         head()
     } else {
         String::new()
     };
     let belongs = if suffixes.contains(&"cedar") {
         Some(POLICIES)
-    } else if has_mesh_suffix || is_in_read_folder {
-        folder_by_content(&head_text)
     } else {
-        None
+        folder_by_content(&head_text)
     };
-    let is_misnamed = is_in_read_folder && (has_mesh_suffix || here == POLICIES);
-    let belongs = belongs.or(is_misnamed.then_some(here))?;
+    let belongs = belongs.or(meant.filter(|folder| has_mesh_suffix || *folder == POLICIES))?;
     let is_resource = belongs == POLICIES && head_text.contains("kgents.io/");
     let extension = folder::endings(belongs).get(usize::from(is_resource))?;
     Some(format!(
@@ -118,7 +148,8 @@ fn folder_by_content(head: &str) -> Option<&'static str> {
     } else if has("forbid(") || has("permit(") {
         Some(POLICIES)
     } else {
-        has("skills:[").then_some(AGENTS)
+        let has_card_field = CARD_FIELDS.iter().any(|field| has(field));
+        (has_card_field || has("skills:") && has("url:")).then_some(AGENTS)
     }
 }
 
@@ -141,6 +172,8 @@ mod tests {
     #[test]
     fn misplaced_and_misnamed_files_are_named_and_others_are_not() {
         let budget = "apiVersion: policy.kgents.io/v1\nkind: Budget\n";
+        let reflex = "apiVersion: reflex.kgents.io/v1\nkind: Reflex\n";
+        let card = "url: http://127.0.0.1:9999\nskills:\n  - id: plan\n";
         let cases = [
             ("deny.cedar", "", Some("policies/")),
             ("policy/deny.cedar", "", Some("policies/")),
@@ -150,6 +183,15 @@ mod tests {
             ("agents/planner.yaml.txt", "", Some("agents/")),
             ("budget/sales.yaml", budget, Some("budgets/")),
             ("policies/sales.yaml", budget, Some("budgets/")),
+            ("Policies/deny", "", Some("policies/")),
+            ("reflex/quiet.yaml", "spec: {}", Some("reflexes/")),
+            ("reflex/quiet.wasm", "", Some("reflexes/")),
+            ("quiet.wasm", "", Some("reflexes/")),
+            ("rule.yml", reflex, Some("reflexes/")),
+            ("rules/team/quiet.yaml", reflex, Some("reflexes/")),
+            ("agent/planner.yaml", card, Some("agents/")),
+            ("agent/package.json", "{}", None),
+            ("suite/gateway.wasm", "", None),
             ("mesh.yml", "", Some("one settings file")),
             ("policies/team/deny.CEDAR", "", None),
             ("policies/README.md", "forbid (", None),
@@ -162,9 +204,10 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             crate::templates::put(&dir.path().join(MESH_FILE), "").unwrap();
             crate::templates::put(&dir.path().join(file), text).unwrap();
-            let found = files(dir.path(), &MeshFile::default());
+            let found = ignored_files(dir.path(), &MeshFile::default());
             assert_eq!(found.len(), usize::from(expected.is_some()), "{file}");
             if let Some(fix) = expected {
+                assert!(may_be_ignored(Path::new(file)), "{file}");
                 assert!(
                     found[0].contains(file) && found[0].contains(fix),
                     "{found:?}"
