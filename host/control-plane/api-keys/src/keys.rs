@@ -21,6 +21,8 @@ use crate::revocations::{Revocation, Revocations};
 use crate::suspension::Suspension;
 
 const SECRET_BYTES: usize = 32;
+/// The length of a key, whose id and secret are in hexadecimal.
+const KEY_CHARS: usize = KEY_PREFIX.len() + 2 * ID_BYTES + 1 + 2 * SECRET_BYTES;
 /// Bounds the memory, and the list, which has no pages.
 const KEYS_MAX: usize = if cfg!(test) { 4 } else { 10_000 };
 /// How long an expired key stays listed, so that its owner can find out why it fails.
@@ -153,14 +155,14 @@ impl ApiKeys {
         let parts = key.strip_prefix(KEY_PREFIX);
         let (digits, _) = parts
             .and_then(|rest| rest.split_once('_'))
-            .ok_or_else(unknown)?;
+            .ok_or_else(|| unmatched(key))?;
         let id = format!("{ID_PREFIX}{digits}");
         let hash = sha256(key);
         let entries = self.entries.read();
         let entry = entries
             .get(&id)
             .filter(|entry| bool::from(entry.row.sha256.as_bytes().ct_eq(hash.as_bytes())))
-            .ok_or_else(unknown)?;
+            .ok_or_else(|| unmatched(key))?;
         self.check_entry(entry, now_ms)?;
         let principal = entry.principal.clone().ok_or_else(unknown)?;
         entry.used_ms.fetch_max(now_ms, Ordering::Relaxed);
@@ -365,6 +367,23 @@ fn random_hex<const BYTES: usize>() -> Result<String, Failure> {
 }
 
 /// The one failure for a wrong id and a wrong secret.
+/// Explains a key that matches none. Only its length counts, so that a caller learns nothing about
+/// the keys that exist.
+fn unmatched(key: &str) -> Failure {
+    let length = key.chars().count();
+    let fault = match length.cmp(&KEY_CHARS) {
+        std::cmp::Ordering::Equal => return unknown(),
+        std::cmp::Ordering::Less => "is truncated",
+        std::cmp::Ordering::Greater => "is too long",
+    };
+    let message =
+        format!("the API key {fault}: it has {length} characters, and a key has {KEY_CHARS}");
+    Failure::new(FailureKind::Unauthenticated, message).hint(
+        "copy the whole key again, and nothing else; if it is lost, an administrator can make a \
+         new one with `kgents keys create`",
+    )
+}
+
 fn unknown() -> Failure {
     refuse("this cluster has no such API key".to_owned())
 }

@@ -43,9 +43,17 @@ fn only_the_whole_key_is_accepted_and_only_until_it_expires() {
     assert_eq!((sam.entity(), sam.api_key()), ("sam", Some(&*details.id)));
     assert_eq!(sam.groups(), ["support"]);
     let longer = format!("{key}0");
-    for wrong in ["kgk_", "kgk__", &key[..17], &key[..80], longer.as_str()] {
+    let altered = format!("{}x", &key[..80]);
+    for (wrong, expected) in [
+        ("kgk_", "is truncated"),
+        ("kgk__", "is truncated"),
+        (&key[..17], "is truncated"),
+        (&key[..80], "it has 80 characters, and a key has 81"),
+        (&longer, "is too long"),
+        (&altered, "this cluster has no such API key"),
+    ] {
         let failure = keys.verify(wrong, 2_000).unwrap_err();
-        assert_eq!(failure.message, "this cluster has no such API key");
+        assert!(failure.message.contains(expected), "{}", failure.message);
     }
     let failure = keys.verify(&key, 61_000).unwrap_err();
     assert!(failure.message.contains("expired"));
