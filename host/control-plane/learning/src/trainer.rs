@@ -179,6 +179,11 @@ impl Trainer {
         self.shared.status.lock().clone()
     }
 
+    /// Returns the active model. Unlike [`ModelSource::trained_model`], it starts no deferred training.
+    pub fn active_model(&self) -> Option<Arc<TrainedModel>> {
+        self.shared.trained_model.load_full()
+    }
+
     /// Returns the active model's training report.
     pub fn report(&self) -> Option<Report> {
         Some(self.trained_model()?.model.report.clone())

@@ -36,6 +36,23 @@ const CHECK_EVERY: Duration = Duration::from_secs(3);
 /// The setting that stands for the database's URL and credentials.
 const STATE: &str = "--state";
 
+/// Fetches `oauth.keys` as a mesh with this configuration would, and describes a failure. It is
+/// `None` too if the `oauth` settings are invalid.
+pub async fn issuer_keys_problem(config: &Config) -> Option<String> {
+    let mesh = &config.mesh;
+    let listen = mesh.listen.get();
+    let issuer = crate::settings::oauth::settings(config, listen).ok()??;
+    let addresses = Addresses {
+        listen,
+        public: listen,
+        admin: mesh.admin.get(),
+        federation: None,
+    };
+    let allow = crate::settings::allow(&mesh.upstreams.allow, addresses);
+    let fetched = Probe::of_issuer_keys(&issuer.keys, allow)?.run().await;
+    fetched.err().map(|fault| fault.message)
+}
+
 /// The checks of one replica. A standby runs them periodically, and a leader when a standby asks.
 pub(crate) struct Preflight {
     database: Database,

@@ -11,6 +11,7 @@ use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
 use kgents_exchange::Exchange;
 use kgents_identity::Issuer;
+use kgents_pheromone_store::Pheromones;
 use kgents_ports::{ServerStatus, Upstream as _};
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::Registry;
@@ -71,6 +72,7 @@ pub(super) struct Inspector {
     registry: Arc<Registry>,
     reflexes: Arc<Reflexes>,
     health: Arc<Health>,
+    pheromones: Arc<Pheromones>,
     upstream: Arc<UpstreamClient>,
     /// The mesh folder, and its mesh.yaml when the mesh started.
     folder: Option<(PathBuf, MeshFile)>,
@@ -92,6 +94,7 @@ impl Inspector {
             registry: Arc::clone(&nucleus.registry),
             reflexes: Arc::clone(&nucleus.reflexes),
             health: Arc::clone(&nucleus.health),
+            pheromones: Arc::clone(&nucleus.pheromones),
             upstream: Arc::clone(&nucleus.upstream),
             folder,
             exchange: nucleus.exchange.clone(),
@@ -114,6 +117,7 @@ impl Inspector {
                 .agents()
                 .filter_map(|agent| self.agent_problem(agent)),
         );
+        problems.extend(self.unknown_targets());
         let refused = self.registry.refused_by_encoder().join(", ");
         if !refused.is_empty() {
             let message = format!(
@@ -156,6 +160,22 @@ impl Inspector {
         unknown
             .map(|message| warning(Subject::Reflexes, message, UNKNOWN_NAME_FIX))
             .collect()
+    }
+
+    /// Warns of the Pheromone resources whose target the mesh does not have.
+    fn unknown_targets(&self) -> Vec<Problem> {
+        let directory = self.registry.directory();
+        let declared = self.pheromones.declared_targets().into_iter();
+        let unknown = declared.filter(|(_, target)| directory.agent(target).is_none());
+        let problem = |(source, target)| {
+            let message = format!(
+                "the pheromone from `{source}` targets `{target}`, which is not an agent of this mesh"
+            );
+            let fix =
+                "correct `target` in its Pheromone resource; `kgents agents list` has the names";
+            warning(Subject::Agents, message, fix)
+        };
+        unknown.map(problem).collect()
     }
 
     fn issuer_problem(&self) -> Option<Problem> {
@@ -238,6 +258,19 @@ impl Inspector {
             fix = failure.hint.unwrap_or(fix);
         }
         Some(warning(Subject::Agents, message, &fix))
+    }
+
+    /// The problem of an agent that passes its probes, and rejects calls.
+    fn rejection_problem(&self, agent: &Agent) -> Option<Problem> {
+        let failure = self.upstream.rejected_call(agent)?;
+        let mut message = format!(
+            "the last call to `{}` failed: {}",
+            agent.name, failure.message
+        );
+        message.extend(failure.detail.iter().flat_map(|line| ["\n", &**line]));
+        let fix = failure.hint.as_deref();
+        let fix = fix.unwrap_or("correct the URL or the credentials in its card");
+        Some(warning(Subject::Agents, message, fix))
     }
 
     fn folder_problems(&self, dir: &Path, started_with: &MeshFile) -> Vec<Problem> {
@@ -362,6 +395,8 @@ impl Inspector {
                 "end the pause with `kgents agents resume`",
             )
         } else if let Some(problem) = self.health_problem(agent) {
+            return Some(problem);
+        } else if let Some(problem) = self.rejection_problem(agent) {
             return Some(problem);
         } else if !status.left_out.is_empty() {
             (

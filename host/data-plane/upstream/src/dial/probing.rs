@@ -97,6 +97,12 @@ impl UpstreamClient {
             .or_else(|| kept(Source::Call))
     }
 
+    /// For operators: how the agent has rejected a call, as with 404 or 401, unless it has answered
+    /// one since. A probe cannot tell: it sends no credentials, and agents need not serve its GET.
+    pub fn rejected_call(&self, agent: &Agent) -> Option<Failure> {
+        self.last_failures.get(agent, Source::RejectedCall)
+    }
+
     /// Whether the server responds to `ping`. An error response counts too.
     async fn is_responsive(&self, agent: &Agent, backend: Backend<'_>) -> bool {
         let mut events = self.servers.of(agent, backend).answer(Ask {

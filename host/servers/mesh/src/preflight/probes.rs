@@ -68,7 +68,9 @@ pub(super) fn list(
         allow: allow.cloned(),
         ca_file: None,
     };
-    let mut probes = Vec::new();
+    let issuer = prepared.issuer.as_ref();
+    let keys = issuer.and_then(|issuer| Probe::of_issuer_keys(&issuer.keys, allow.clone()));
+    let mut probes = Vec::from_iter(keys);
     let mut add = |setting: &str, address: &str, method: Method| {
         probes.push(Probe {
             setting: setting.to_owned(),
@@ -76,17 +78,6 @@ pub(super) fn list(
             method,
         });
     };
-    match prepared.issuer.as_ref().map(|issuer| &issuer.keys) {
-        Some(IssuerKeys::At(url)) => add("oauth.keys", url, Method::IssuerKeys(allow.clone())),
-        Some(IssuerKeys::Protected(endpoint)) => {
-            add(
-                "oauth.keys",
-                &endpoint.url,
-                Method::ProtectedIssuerKeys(endpoint.clone()),
-            );
-        }
-        Some(IssuerKeys::Known(_)) | None => {}
-    }
     if let Some(sign_on) = &prepared.sign_on {
         let ca_file = sign_on
             .ca_file
@@ -196,6 +187,23 @@ impl Probe {
             address: address.to_string(),
             method: Method::Tcp,
         }
+    }
+
+    /// Fetches the issuer's keys; `None` if they are in a file.
+    pub fn of_issuer_keys(keys: &IssuerKeys, allow: Allow) -> Option<Self> {
+        let (address, method) = match keys {
+            IssuerKeys::Known(_) => return None,
+            IssuerKeys::At(url) => (url.clone(), Method::IssuerKeys(allow)),
+            IssuerKeys::Protected(endpoint) => (
+                endpoint.url.clone(),
+                Method::ProtectedIssuerKeys(endpoint.clone()),
+            ),
+        };
+        Some(Self {
+            setting: "oauth.keys".to_owned(),
+            address,
+            method,
+        })
     }
 
     /// Differs between probes of different settings or addresses. Never log it.

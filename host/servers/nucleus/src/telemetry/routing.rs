@@ -2,7 +2,6 @@
 //! they are never stale.
 
 use kgents_learning::{State, Trainer};
-use kgents_routing::model::ModelSource;
 use kgents_routing::model::TrainedModel;
 use kgents_routing::route_cache::{Counts, RouteCache};
 use prometheus_client::collector::Collector;
@@ -44,7 +43,7 @@ impl Collector for RoutingMetrics {
             page.route_cache(&decisions.counts())?;
         }
         if let Some(trainer) = self.trainer.upgrade() {
-            page.model(trainer.trained_model().as_deref())?;
+            page.model(trainer.active_model().as_deref())?;
             page.state(trainer.training_status().state)?;
         }
         Ok(())
