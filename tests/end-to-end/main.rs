@@ -8,9 +8,11 @@
     reason = "tests fail by panicking"
 )]
 
+mod accepted;
 mod access;
 mod agent_commands;
 mod backup;
+mod backup_in_pod;
 mod bad_agents;
 mod bad_files;
 mod bad_input;

@@ -23,14 +23,10 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// # Errors
 /// When the running mesh has no folder, or no policy can be written there.
 pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
-    let dir = mesh.run().mesh_dir.as_deref().ok_or_else(|| {
-        Failure::new(
-            Exit::Failed,
-            "NO_MESH_DIR",
-            "--allow writes a policy file, but this mesh has no mesh folder",
-        )
-        .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
-    })?;
+    let dir = mesh.folder(
+        "--allow writes a policy file to the mesh folder",
+        "omit --allow, and give access with `kgents access grant`",
+    )?;
     let policies = dir.join(POLICIES);
     // Test writability first, so that no agent is registered without its policy.
     let probe = policies.join(format!(".write-test-{}", std::process::id()));

@@ -105,8 +105,12 @@ pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
         id: new_id(),
         stream: args.stream,
     };
+    let mut mesh = context.mesh()?.with_data_class(args.data_class.as_ref());
+    if args.tool.is_some() {
+        mesh = mesh.calling_tool();
+    }
     deliver(
-        context.mesh()?.with_data_class(args.data_class.as_ref()),
+        mesh,
         Some(args.agent.get()),
         &message,
         !args.no_wait,

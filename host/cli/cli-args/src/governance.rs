@@ -79,7 +79,7 @@ pub enum PolicyCommand {
 /// A mesh folder.
 #[derive(Debug, Args)]
 pub struct FolderArgs {
-    /// The mesh folder [default: the current folder, else the running mesh's]
+    /// The mesh folder [default: the current folder, else that of the last start]
     pub mesh_dir: Option<PathBuf>,
 }
 

@@ -16,7 +16,8 @@ use kgents_types::caller::{CallerId, PrincipalKind};
 use kgents_types::error_chain;
 
 use crate::exit::{Exit, Failure};
-use kgents_config::paths::make_data_dir;
+use kgents_config::folder::mesh_file;
+use kgents_config::paths::{make_data_dir, quoted};
 use kgents_config::run::{self, Found, LISTEN_ERROR_FILE, RUN_FILE, Run};
 
 /// Lifetime of the token that a command issues for itself. It outlasts any command, and expires
@@ -29,13 +30,14 @@ const IDENTITY_DIR: &str = "identity";
 pub const CLI_GATEWAY: &str = "cli";
 
 const CHECK: &str = "run `kgents check`";
-const START: &str = "start one with `kgents up my-mesh --init`; if one is running, select its data \
-                     folder with --data or KGENTS_DATA";
+const OTHER_DATA_DIR: &str = "if one is running, select its data folder with --data or KGENTS_DATA";
 
 /// A client that calls a mesh as one principal.
 pub struct Mesh {
     run: Run,
     client: Client,
+    /// For a remote mesh, what has selected it, such as `--server`.
+    pub(crate) selected_by: Option<&'static str>,
 }
 
 /// The local mesh cannot be used.
@@ -185,7 +187,11 @@ impl Mesh {
     ) -> Result<Self, ConnectError> {
         let client = Client::new(&run.listen)?.with_token(token);
         let client = client.with_gateway_token(gateway);
-        Ok(Self { run, client })
+        Ok(Self {
+            run,
+            client,
+            selected_by: None,
+        })
     }
 
     /// Returns an anonymous client for the same mesh.
@@ -193,6 +199,7 @@ impl Mesh {
         Self {
             run: self.run.clone(),
             client: self.client.clone().with_token(None),
+            selected_by: self.selected_by,
         }
     }
 
@@ -205,6 +212,15 @@ impl Mesh {
         }
     }
 
+    /// Marks its messages as calls of a tool.
+    #[must_use]
+    pub fn calling_tool(self) -> Self {
+        Self {
+            client: self.client.calling_tool(),
+            ..self
+        }
+    }
+
     /// Returns a client with a 10-minute timeout, for slow requests.
     pub fn with_long_timeout(&self) -> Client {
         self.client.clone().with_timeout(Duration::from_secs(600))
@@ -213,6 +229,26 @@ impl Mesh {
     /// Returns the mesh's run.json: its addresses, folder and version.
     pub const fn run(&self) -> &Run {
         &self.run
+    }
+
+    /// Returns the mesh folder, for a command that writes there. `need` says why it does, and
+    /// `alternative` what works for a remote mesh.
+    ///
+    /// # Errors
+    /// When the mesh is remote, or has no folder.
+    pub fn folder(&self, need: &str, alternative: &str) -> Result<&Path, Failure> {
+        let failure = |message| Failure::new(Exit::Failed, "NO_MESH_DIR", message);
+        if let Some(option) = self.selected_by {
+            return Err(
+                failure(format!("{need}, which {option} does not reach")).hint(format!(
+                    "run the command where the mesh runs, or {alternative}"
+                )),
+            );
+        }
+        self.run.mesh_dir.as_deref().ok_or_else(|| {
+            failure(format!("{need}, and this mesh has none"))
+                .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
+        })
     }
 
     /// Gets a page of the admin listener, such as `/metrics`. It needs no token.
@@ -289,19 +325,30 @@ fn last_start_error(data_dir: &Path) -> Option<String> {
     Some(format!("the last `kgents up` failed: {why}"))
 }
 
+/// Returns the command that starts the mesh of a data folder with its last mesh folder, if that
+/// still exists. A bare `kgents up` would run on the built-in defaults, without its policies.
+pub fn restart_command(data_dir: &Path) -> Option<String> {
+    let dir = kgents_backup::last_mesh_folder(data_dir).filter(|dir| mesh_file(dir).is_some())?;
+    Some(format!("kgents up {}", quoted(&dir)))
+}
+
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         let message = error_chain(&error);
         match error {
             ConnectError::NotRunning(data_dir) => {
+                let command = restart_command(&data_dir);
+                let command = command.as_deref().unwrap_or("kgents up my-mesh --init");
+                let hint = format!("start one with `{command}`; {OTHER_DATA_DIR}");
                 Self::new(Exit::Unavailable, "NOT_RUNNING", message)
-                    .hint(last_start_error(&data_dir).unwrap_or_else(|| START.to_owned()))
+                    .hint(last_start_error(&data_dir).unwrap_or(hint))
             }
             ConnectError::Gone { data_dir, .. } => {
-                Self::new(Exit::Unavailable, "NOT_RUNNING", message).hint(
-                    last_start_error(&data_dir)
-                        .unwrap_or_else(|| "start it again with `kgents up`".to_owned()),
-                )
+                let command = restart_command(&data_dir);
+                let command = command.as_deref().unwrap_or("kgents up");
+                let hint = format!("start it again with `{command}`");
+                Self::new(Exit::Unavailable, "NOT_RUNNING", message)
+                    .hint(last_start_error(&data_dir).unwrap_or(hint))
             }
             ConnectError::TokenFile { .. } => Self::new(Exit::Usage, "TOKEN", message),
             ConnectError::RunFile { .. } => {

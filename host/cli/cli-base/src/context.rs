@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use kgents_config::Environment;
+use kgents_config::folder::mesh_file;
 use kgents_types::caller::PrincipalKind;
 
 use crate::client::{self, Mesh};
@@ -23,6 +24,17 @@ pub struct Context {
 }
 
 impl Context {
+    /// The mesh folder for a command that was given none: the current folder if it is one, else
+    /// that of the local mesh's last start, if it still exists.
+    pub fn default_mesh_dir(&self) -> Option<PathBuf> {
+        let current = Some(self.environment.current_dir.clone());
+        let last = kgents_backup::last_mesh_folder(&self.data_dir);
+        let mut folders = current
+            .into_iter()
+            .chain(last.filter(|_| self.remote.is_none()));
+        folders.find(|dir| mesh_file(dir).is_some())
+    }
+
     /// Connects to the remote mesh, or to the local one as the local operator.
     pub fn mesh(&self) -> Result<Mesh, client::ConnectError> {
         if let Some(remote) = &self.remote {

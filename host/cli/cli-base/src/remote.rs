@@ -36,6 +36,21 @@ pub struct RemoteArgs {
     pub token_file: Option<PathBuf>,
 }
 
+impl RemoteArgs {
+    /// The names of the options that are given.
+    pub fn given(&self) -> impl Iterator<Item = &'static str> {
+        let options = [
+            ("--server", self.server.is_some()),
+            ("--context", self.context.is_some()),
+            ("--namespace", self.namespace.is_some()),
+            ("--token-file", self.token_file.is_some()),
+        ];
+        options
+            .into_iter()
+            .filter_map(|(name, is_given)| is_given.then_some(name))
+    }
+}
+
 /// The remote mesh that the arguments or the environment select.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Target {
@@ -90,6 +105,7 @@ impl Target {
         };
         match chosen {
             (Some(_), Some(_)) => usage("KGENTS_CONTEXT and KGENTS_SERVER are both set; unset one"),
+            (_, None) if args.token_file.is_some() => usage("--token-file needs --server"),
             (Some(context), None) => {
                 let namespace = args
                     .namespace
@@ -107,7 +123,6 @@ impl Target {
                 token_file: args.token_file.clone(),
                 token: variable("KGENTS_TOKEN"),
             })),
-            (None, None) if args.token_file.is_some() => usage("--token-file needs --server"),
             (None, None) => Ok(None),
         }
     }
@@ -233,7 +248,13 @@ impl Remote {
             gateway: None,
             nucleus: None,
         };
-        Mesh::new(run, self.token()?, gateway)
+        let mut mesh = Mesh::new(run, self.token()?, gateway)?;
+        mesh.selected_by = Some(match self.target {
+            Target::Server { .. } => "--server",
+            Target::LoggedIn { .. } => "a login",
+            Target::Cluster { .. } => "--context",
+        });
+        Ok(mesh)
     }
 }
 

@@ -18,12 +18,11 @@ use kgents_cli_args as cli;
 use kgents_cli_base::{client, clock, exit, output, remote};
 use kgents_config::{self as config, templates};
 
-use crate::cli::{Cli, Command, Global, InitArgs, UpArgs};
+use crate::cli::{Cli, Command, Global, InitArgs, LogFormat, UpArgs};
 use crate::commands::Context;
 use crate::config::{Config, Environment, Start};
 use crate::exit::{Exit, Failure};
 use crate::output::{Colour, Format, Output, Style, cut};
-use crate::remote::Target;
 
 /// How many columns of an invalid argument an error message repeats.
 const REPEATED_MAX: usize = 80;
@@ -52,6 +51,11 @@ fn main() -> ExitCode {
         environment,
         remote: None,
     };
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let selection = match commands::target::select(&cli.command, &cli.remote, variable, &context) {
+        Ok(selection) => selection,
+        Err(failure) => return output.fail(&failure).into(),
+    };
     if let Command::Controller(args) = cli.command {
         let ended = commands::controller::run(args, &context, cli.global.verbose);
         return ended.unwrap_or_else(|error| failed_to_start(error, &context));
@@ -67,9 +71,11 @@ fn main() -> ExitCode {
         };
         return ended.unwrap_or_else(|error| failed_to_start(error, &context));
     }
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let ended = Target::of(&cli.remote, variable)
-        .and_then(|target| block_on(commands::run(cli.command, context, target)));
+    if cli.global.verbose > 0 {
+        let is_coloured = output.error_style.is_coloured();
+        up::logs::start(LogFormat::Text, cli.global.verbose, is_coloured);
+    }
+    let ended = block_on(commands::run(cli.command, context, selection));
     ended.unwrap_or_else(|failure| output.fail(&failure)).into()
 }
 

@@ -32,6 +32,7 @@ pub struct Client {
     timeout: Duration,
     gateway_token: Option<String>,
     data_class: Option<String>,
+    calls_tool: bool,
     baggage: Option<String>,
     http: reqwest::Client,
 }
@@ -59,9 +60,19 @@ impl Client {
             token: None,
             gateway_token: None,
             data_class: None,
+            calls_tool: false,
             baggage: None,
             http,
         })
+    }
+
+    /// Marks every message as a call of a tool, which the mesh refuses to pass to an A2A agent.
+    #[must_use]
+    pub fn calling_tool(self) -> Self {
+        Self {
+            calls_tool: true,
+            ..self
+        }
     }
 
     /// Declares the data class of every request.
@@ -243,6 +254,9 @@ impl Client {
         }
         if let Some(class) = &self.data_class {
             request = request.header(kgents_types::DATA_CLASS_HEADER, class);
+        }
+        if self.calls_tool {
+            request = request.header(kgents_types::TOOL_CALL_HEADER, "true");
         }
         if let Some(baggage) = &self.baggage {
             request = request.header("baggage", baggage);

@@ -47,6 +47,9 @@ pub const DATA_CLASS_HEADER: &str = "x-kgents-data-class";
 /// The request header that names the person whose data a request holds.
 pub const SUBJECT_HEADER: &str = "x-kgents-subject";
 
+/// The request header that marks an A2A message as a call of a tool. Only an MCP server then gets it.
+pub const TOOL_CALL_HEADER: &str = "x-kgents-tool-call";
+
 /// The addressee of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -39,7 +39,7 @@ pub use kgents_caller as caller;
 pub use admin::{AdminCall, AdminOperation, AdminRoute, NucleusOperation, TypedOperation};
 pub use call::{
     Call, DATA_CLASS_HEADER, Message, Operation, PheromoneDraft, Registration, ReplyHead,
-    RouteCall, SUBJECT_HEADER, SenseFilter, Target,
+    RouteCall, SUBJECT_HEADER, SenseFilter, TOOL_CALL_HEADER, Target,
 };
 pub use cause::Cause;
 pub use error_chain::error_chain;

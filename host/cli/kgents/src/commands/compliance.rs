@@ -105,6 +105,14 @@ async fn verify(
     })?;
     let (signer, summary) = match Inclusion::deserialize(&given) {
         Ok(proof) => {
+            if context.remote.is_some()
+                || extra_trails.all_clusters
+                || !extra_trails.trail.is_empty()
+            {
+                context
+                    .output
+                    .note("a proof is checked by itself, without a mesh or a trail");
+            }
             let signer = proof.verify(key.as_ref()).map_err(failure)?;
             (
                 Some(signer.to_string()),

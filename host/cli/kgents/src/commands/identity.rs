@@ -155,12 +155,11 @@ fn show(
     Ok(())
 }
 
-/// Reads the mesh.yaml of the running mesh, else of the current folder, else the defaults.
+/// Reads the mesh.yaml of the running mesh, else of the default mesh folder, else the defaults.
 fn mesh_file(context: &Context) -> Result<MeshFile, Failure> {
     let dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) => run.mesh_dir,
-        _ => config::mesh_dir(&context.environment.current_dir, None)
-            .map_err(|problems| super::failure_of(&problems))?,
+        _ => context.default_mesh_dir(),
     };
     let read = dir.map(|dir| folder::read_mesh(&dir)).transpose();
     Ok(read

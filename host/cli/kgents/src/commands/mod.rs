@@ -31,6 +31,7 @@ mod router;
 mod schema;
 pub mod sidecars;
 pub mod spin_up;
+pub mod target;
 mod token;
 
 use std::path::Path;
@@ -41,90 +42,31 @@ use kgents_agent_commands::{
 pub use kgents_cli_base::Context;
 pub use kgents_cli_base::exit::failure_of;
 
-use crate::cli::Command;
+use crate::cli::{Command, ComplianceCommand};
 use crate::config::Problems;
 use crate::exit::{Exit, Failure};
-use crate::remote::Target;
+use crate::output::Format;
+use target::Selection;
 
-/// How a command uses a mesh, which decides whether it can use a remote one.
-pub enum MeshAccess {
-    /// It calls the mesh.
-    Remote,
-    /// It reads the data folder of a mesh on this machine.
-    DataFolder,
-    /// It needs no running mesh.
-    Nothing,
-}
-
-/// Returns how `command` uses a mesh.
-pub const fn mesh_access(command: &Command) -> MeshAccess {
-    use crate::cli::AuditCommand as Audit;
-    use crate::cli::{PolicyCommand as Policy, ReflexCommand as Reflex, RouterCommand as Router};
-    match command {
-        Command::Federation(crate::cli::FederationCommand::Status) => MeshAccess::Remote,
-        Command::Audit(Audit::Tail(_) | Audit::Verify(_) | Audit::RotateKey)
-        | Command::Federation(_)
-        | Command::Identity(_)
-        | Command::Backup(_)
-        | Command::Restore(_)
-        | Command::State(_)
-        | Command::Router(Router::Replay(_) | Router::Forget(_))
-        | Command::Reflex(Reflex::Replay(_)) => MeshAccess::DataFolder,
-        Command::Router(Router::Eval(_) | Router::Fit(_))
-        | Command::Policy(Policy::Check(_) | Policy::Fmt { .. } | Policy::Test(_))
-        | Command::Card(crate::cli::CardCommand::Sign(_)) => MeshAccess::Nothing,
-        Command::Agents(_)
-        | Command::Audit(_)
-        | Command::Compliance(_)
-        | Command::Status(_)
-        | Command::Stats(_)
-        | Command::LogLevel { .. }
-        | Command::Terrarium(_)
-        | Command::Ui(_)
-        | Command::Budget(_)
-        | Command::Policy(_)
-        | Command::Proposals(_)
-        | Command::Approvals(_)
-        | Command::Card(_)
-        | Command::Route(_)
-        | Command::Router(_)
-        | Command::Ask(_)
-        | Command::Call(_)
-        | Command::Tasks(_)
-        | Command::Requests(_)
-        | Command::Why { .. }
-        | Command::Sidecars(_)
-        | Command::Token(_)
-        | Command::Keys(_)
-        | Command::Connect(_)
-        | Command::Disconnect(_)
-        | Command::Access(_)
-        | Command::Pheromones(_)
-        | Command::Reflex(Reflex::Explain(_) | Reflex::Forget(_))
-        | Command::Mcp(_) => MeshAccess::Remote,
-        _ => MeshAccess::Nothing,
-    }
-}
-
-/// Runs any command but `up`, `controller` and `sidecar`, on the local mesh or on `target`.
+/// Runs any command but `up`, `controller` and `sidecar`, on the selected mesh.
 pub async fn run(
     command: Command,
     mut context: Context,
-    target: Option<Target>,
+    selection: Selection,
 ) -> Result<Exit, Failure> {
-    match (mesh_access(&command), target.clone()) {
-        (MeshAccess::Remote, selected) => {
-            if let Some(target) = Target::or_logged_in(selected, &context.data_dir)? {
-                context.remote = Some(Box::pin(target.connect()).await?);
-            }
+    check_output_format(&command, context.output.format)?;
+    let target = match selection {
+        Selection::Local => {
+            tracing::debug!(data_dir = %context.data_dir.display(), "using the local data folder");
+            None
         }
-        (MeshAccess::DataFolder, Some(_)) => {
-            let message = "this command reads the data folder, so it cannot use a remote mesh";
-            return Err(Failure::new(Exit::Usage, "USAGE", message)
-                .hint("run it there: kubectl -n kgents exec svc/kgents -- kgents COMMAND"));
+        Selection::Connect(target) => {
+            tracing::debug!("using a remote mesh");
+            context.remote = Some(Box::pin(target.connect()).await?);
+            None
         }
-        _ => {}
-    }
+        Selection::Pass(target) => Some(target),
+    };
     let context = &context;
     match command {
         Command::Init(args) => init::run(&args, context).await,
@@ -185,6 +127,21 @@ pub async fn run(
         Command::Schema(args) => schema::schema(&args, context),
         Command::Completions(args) => schema::completions(&args, context),
     }
+}
+
+/// Refuses `--output` for a command that prints a document in another format.
+fn check_output_format(command: &Command, format: Format) -> Result<(), Failure> {
+    let reason = match command {
+        _ if format == Format::Text => return Ok(()),
+        Command::Completions(_) => "this command prints a shell script",
+        Command::Stats(args) if args.format.is_some() => "--format sets the format",
+        Command::Compliance(ComplianceCommand::Report(args)) if args.format.is_some() => {
+            "--format sets the format"
+        }
+        _ => return Ok(()),
+    };
+    let message = format!("--output cannot be used here: {reason}");
+    Err(Failure::new(Exit::Usage, "USAGE", message).hint("run it without --output"))
 }
 
 /// Reads a text file that an argument names, in any supported encoding.

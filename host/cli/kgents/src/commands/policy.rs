@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 use super::{Context, failure_of, read_text};
 use crate::cli::{ExplainArgs, FolderArgs, PolicyCommand};
 use crate::config::policy_tests::Question;
-use crate::config::run::{self, Found};
 use crate::config::walk::{files_below, has_extension};
 use crate::config::{Card, PolicyFile, Problems, folder};
 use crate::exit::{Exit, Failure};
@@ -39,12 +38,8 @@ pub async fn run(command: PolicyCommand, context: &Context) -> Result<Exit, Fail
 fn mesh_dir(args: FolderArgs, context: &Context) -> Result<PathBuf, Failure> {
     let given = crate::config::mesh_dir(&context.environment.current_dir, args.mesh_dir)
         .map_err(|problems| failure_of(&problems))?;
-    let running = || match run::find(&context.data_dir) {
-        Found::Running(run) => run.mesh_dir,
-        _ => None,
-    };
     given
-        .or_else(running)
+        .or_else(|| context.default_mesh_dir())
         .ok_or_else(|| failure_of(&Problems::NotAMeshFolder(".".into())))
 }
 
@@ -65,6 +60,7 @@ async fn check(dir: &Path, context: &Context) -> Result<Exit, Failure> {
     let ids = validate(&files)?;
     let mut warnings = super::check::policies::in_folder(context, dir, &files).await;
     warnings.extend(super::check::exposed_folders(context, dir));
+    warnings.extend(super::check::ignored_policies(dir));
     let result = json!({ "ids": ids, "warnings": warnings });
     context.output.show(&result, |style| {
         let mut lines = super::check::lines(&warnings, style);

@@ -76,6 +76,10 @@ pub fn run(
 ) -> anyhow::Result<ExitCode> {
     let coloured = context.output.error_style.is_coloured();
     logs::start(args.log, verbosity, coloured);
+    // Not refused, since they can come from variables that are meant for a mesh.
+    if args.state.state.is_some() || args.advertise.is_some() {
+        tracing::warn!("--state and --advertise have no effect on a Spin application");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;

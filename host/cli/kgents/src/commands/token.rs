@@ -18,6 +18,8 @@ use crate::exit::{Exit, Failure};
 use crate::remote::{Remote, Target};
 
 const HELP: &str = "see `kgents token --help`";
+/// The default of `--ttl`.
+const TTL_DEFAULT: Duration = Duration::from_secs(3600);
 
 #[derive(Serialize)]
 struct Token {
@@ -35,6 +37,12 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
     }
     kgents_api_keys::check_groups(&args.groups)
         .map_err(|failure| Failure::new(Exit::Usage, "TOKEN", failure.message))?;
+    if let Some(user) = &args.user {
+        kgents_api_keys::check_address(user.as_str()).map_err(|failure| Failure {
+            hint: failure.hint,
+            ..Failure::new(Exit::Usage, "TOKEN", failure.message)
+        })?;
+    }
     if let Some(remote) = &context.remote {
         return print_login_token(args, remote, context);
     }
@@ -124,8 +132,10 @@ fn print_login_token(
     remote: &Remote,
     context: &Context,
 ) -> Result<Exit, Failure> {
-    let is_own =
-        chosen_subject(args).is_none() && args.audience.is_none() && args.groups.is_empty();
+    let is_own = chosen_subject(args).is_none()
+        && args.audience.is_none()
+        && args.groups.is_empty()
+        && args.ttl == TTL_DEFAULT;
     if is_own && matches!(remote.target, Target::LoggedIn { .. }) {
         let token = remote.token()?.unwrap_or_default();
         context
@@ -134,8 +144,8 @@ fn print_login_token(
         return Ok(Exit::Done);
     }
     let Some(login) = remote.login.as_ref().filter(|_| is_own) else {
-        let message =
-            "a remote mesh issues only your own token, and only with --context or a login";
+        let message = "a remote mesh issues only your own token, with a lifetime of its choice, and \
+             only with --context or a login, not with --server and a token";
         return Err(Failure::new(Exit::Usage, "TOKEN", message)
             .hint("for others: kubectl -n kgents exec svc/kgents -- kgents token --user NAME"));
     };
@@ -159,15 +169,13 @@ fn new_key_note(data_dir: &Path) -> String {
     )
 }
 
-/// Returns the trust domain of the running or last mesh, else of the current folder's mesh.yaml,
-/// else the default.
+/// Returns the trust domain of the running or killed mesh, else of the default mesh folder, else
+/// the default.
 fn trust_domain(context: &Context) -> Result<String, Failure> {
     if let Found::Running(run) | Found::Stale(run) = run::find(&context.data_dir) {
         return Ok(run.trust_domain);
     }
-    let dir = config::mesh_dir(&context.environment.current_dir, None)
-        .map_err(|problems| super::failure_of(&problems))?;
-    let mesh = match dir {
+    let mesh = match context.default_mesh_dir() {
         Some(dir) => folder::read_mesh(&dir)
             .map_err(|mistakes| super::failure_of(&config::Problems::Mistakes(mistakes)))?,
         None => MeshFile::default(),

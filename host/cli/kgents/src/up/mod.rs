@@ -26,6 +26,7 @@ use announce::Announcer;
 use kgents_identity::IssuerSettings;
 use kgents_mesh::{Error, GatewayKeySource, Mesh, Options, Standby, settings};
 use kgents_registry::trust::Signer;
+use kgents_storage_backend::Link;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
@@ -40,6 +41,7 @@ pub const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 /// Runs a mesh on a runtime of its own.
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {
     logs::start(args.log, config.verbosity, output.error_style.is_coloured());
+    warn_of_unused_options(args, &config);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
@@ -48,6 +50,22 @@ pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<Exit
     // All state is flushed and the process is exiting. Dropping would wait for a training run.
     std::mem::forget(stopped?);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Such a mesh starts all the same: the options are often in a unit file or a variable that also
+/// serves meshes with a database.
+fn warn_of_unused_options(args: &UpArgs, config: &Config) {
+    let is_linked = !matches!(Link::read(&config.data_dir), Ok(None));
+    if args.state.state.is_some() || is_linked {
+        return;
+    }
+    let options = [
+        ("--adopt-folder", args.adopt_folder),
+        ("--advertise", args.advertise.is_some()),
+    ];
+    for (option, _) in options.iter().filter(|(_, is_given)| *is_given) {
+        tracing::warn!("{option} has no effect without a database (--state)");
+    }
 }
 
 /// Runs the mesh, and stops the suite of `--spin` after it.

@@ -65,13 +65,15 @@ async fn add_as_given(
     let usage_error = |why: String| Failure::new(Exit::Usage, "MCP", why);
     let parsed = kgents_codecs::Card::parse(Payload::of(card));
     let parsed = parsed.map_err(|failure| usage_error(failure.message))?;
-    let folder = context.mesh()?.run().mesh_dir.clone().ok_or_else(|| {
-        usage_error(
-            "programs and credentials can only be configured in a mesh folder, as can --call-timeout, \
-             --ca-file and --forward-header, and this mesh has none"
-                .to_owned(),
-        )
-        .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
+    let mesh = context.mesh()?;
+    let folder = mesh.folder(
+        "programs, credentials, --call-timeout, --ca-file and --forward-header can only be \
+         configured in a mesh folder",
+        "write an AgentCard resource",
+    );
+    let folder = folder.map_err(|failure| Failure {
+        hint: failure.hint,
+        ..usage_error(failure.message)
     })?;
     let path = folder.join(AGENTS).join(format!("{name}.yaml"));
     if path.exists() {
@@ -102,7 +104,7 @@ async fn add_as_given(
             created: true,
             warnings,
             needs_login: parsed.user_login().is_some(),
-            named_by: policies_naming(name, &folder),
+            named_by: policies_naming(name, folder),
         })
     };
     let mut failure: Failure = match startup.await {

@@ -104,13 +104,13 @@ pub fn failure(error: Error) -> Failure {
     }
 }
 
-/// `oauth.prefix` in the mesh.yaml of the running mesh, or else of the current folder.
+/// `oauth.prefix` in the mesh.yaml of the running mesh, or else of the default mesh folder.
 pub fn issuer_prefix(context: &Context) -> Option<String> {
     let mesh_dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) if context.remote.is_none() => run.mesh_dir,
         _ => None,
     };
-    let mesh_dir = mesh_dir.unwrap_or_else(|| context.environment.current_dir.clone());
+    let mesh_dir = mesh_dir.or_else(|| context.default_mesh_dir())?;
     Some(folder::read_mesh(&mesh_dir).ok()?.oauth?.prefix)
 }
 

@@ -103,14 +103,13 @@ fn trust(args: &CardVerifyArgs, card: &Card, context: &Context) -> Result<Trust,
     Ok(Trust::new(&signers?, &[]))
 }
 
-/// Reads `cards` from the running mesh's mesh.yaml, or else from the current folder's.
+/// Reads `cards` from the mesh.yaml of the running local mesh, or else of the default mesh folder.
 fn configured_signers(
     context: &Context,
 ) -> Result<(mesh_file::Cards, Option<std::path::PathBuf>), Failure> {
     let dir = match run::find(&context.data_dir) {
-        Found::Running(run) => run.mesh_dir,
-        _ => config::mesh_dir(&context.environment.current_dir, None)
-            .map_err(|problems| super::failure_of(&problems))?,
+        Found::Running(run) if context.remote.is_none() => run.mesh_dir,
+        _ => context.default_mesh_dir(),
     };
     let mesh = match &dir {
         Some(dir) => folder::read_mesh(dir)

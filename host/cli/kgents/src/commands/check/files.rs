@@ -261,6 +261,29 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
     (findings, Some(Folder { config, policies }))
 }
 
+/// Warns that the mesh folder of the last start is gone. Call it if no folder was found.
+pub fn vanished_mesh_folder(data_dir: &Path) -> Option<Finding> {
+    let dir = kgents_backup::last_mesh_folder(data_dir)?;
+    let message = format!(
+        "{}, from which the mesh last started, has no mesh.yaml",
+        dir.display()
+    );
+    let fix = "restore it, or name the folder: kgents check MESH_DIR";
+    Some(Finding::warn("mesh folder", message, fix))
+}
+
+/// Warns of the files that look like policies, and are not read.
+pub fn ignored_policies(dir: &Path) -> Vec<Finding> {
+    let place = format!("put it in {}/", folder::POLICIES);
+    let ignored = folder::ignored_files(dir, &folder::read_mesh(dir).unwrap_or_default());
+    let policies = ignored
+        .into_iter()
+        .filter(|message| message.contains(&place));
+    policies
+        .map(|message| Finding::warn("mesh folder", message, "correct, move or delete it"))
+        .collect()
+}
+
 /// Warns of a Budget whose user has no issuer's prefix in a mesh with single sign-on.
 fn missed_sign_on(budget: &Budget, config: &Config) -> Option<Finding> {
     let oauth = config.mesh.oauth.as_ref()?;

@@ -36,7 +36,11 @@ fn training_status(metrics: &str) -> Option<Finding> {
             SUBJECT,
             "the model is trained on the current cards, examples and feedback",
         ),
-        "waiting" | "learning" => Finding::ok(SUBJECT, "training is in progress"),
+        "waiting" => Finding::ok(
+            SUBJECT,
+            "no model is trained yet; training starts with the first agent or question",
+        ),
+        "learning" => Finding::ok(SUBJECT, "training is in progress"),
         "kept" => Finding::warn(
             SUBJECT,
             "the newest cards, examples and feedback lower routing accuracy, so the last good \

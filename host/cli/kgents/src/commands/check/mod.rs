@@ -19,7 +19,7 @@ mod settings;
 mod trail;
 mod trust;
 
-pub use files::exposed_folders;
+pub use files::{exposed_folders, ignored_policies};
 
 use serde::Serialize;
 
@@ -29,7 +29,7 @@ use crate::config;
 use crate::config::run::{self, Found};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe};
-use crate::remote::{NAMESPACE, Target};
+use crate::remote::Target;
 
 /// A finding's severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -105,14 +105,7 @@ pub async fn run(
     context: &Context,
     target: Option<Target>,
 ) -> Result<Exit, Failure> {
-    let named = args.context.clone().map(|name| Target::Cluster {
-        context: name,
-        namespace: args
-            .namespace
-            .clone()
-            .unwrap_or_else(|| NAMESPACE.to_owned()),
-    });
-    let findings = match named.or(target.filter(|_| args.mesh_dir.is_none())) {
+    let findings = match target {
         Some(target) => Box::pin(cluster::findings(target)).await,
         None => local(args, context).await,
     };
@@ -130,9 +123,12 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     let found = run::find(&context.data_dir);
     let mesh_dir = args.mesh_dir.or_else(|| match &found {
         Found::Running(run) => run.mesh_dir.clone(),
-        _ => None,
+        _ => context.default_mesh_dir(),
     });
     let mut findings = files::data_dir(&context.data_dir);
+    if mesh_dir.is_none() {
+        findings.extend(files::vanished_mesh_folder(&context.data_dir));
+    }
     let (of_database, state) = database::findings(&context.data_dir);
     findings.extend(of_database);
     let has_own_state = state
@@ -180,6 +176,10 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     findings.extend(mesh.as_ref().map(secrets).unwrap_or_default());
     let trust = |folder: &files::Folder| trust::findings(&folder.config);
     findings.extend(mesh.as_ref().map(trust).unwrap_or_default());
+    // A running mesh reports its own attempts.
+    if let Some(config) = config.filter(|_| !is_running) {
+        findings.extend(trust::issuer_keys(config).await);
+    }
     findings.extend(mesh.as_ref().and_then(deciders::remote));
     findings.extend(mesh.as_ref().and_then(route_cache::shared));
     let on_disk = runtime::OnDisk {

@@ -14,10 +14,11 @@ use serde_json::Value;
 
 use super::files::Folder;
 use super::{Finding, learning, problems, reflexes, routing};
-use crate::client::Mesh;
+use crate::client::{Mesh, restart_command};
 use crate::clock;
 use crate::commands::Context;
 use crate::config::Config;
+use crate::config::paths::quoted;
 use crate::config::run::{Found, Run};
 
 /// How often to poll a mesh that has not reloaded a file that was just saved.
@@ -47,20 +48,24 @@ pub struct OnDisk<'a> {
 pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<Finding> {
     let config = on_disk.folder.map(|folder| &folder.config);
     let subject = "mesh";
+    let start = match config.and_then(|config| config.mesh_dir.as_deref()) {
+        Some(dir) => format!("kgents up {}", quoted(dir)),
+        None => restart_command(&context.data_dir).unwrap_or_else(|| "kgents up".to_owned()),
+    };
     match found {
         Found::Running(run) => running(context, run, on_disk).await,
         Found::Stopped => {
             let mut findings = vec![Finding::warn(
                 subject,
                 "no mesh is running on this data folder",
-                "kgents up",
+                start,
             )];
             findings.extend(config.map(port));
             findings
         }
         Found::Stale(run) => {
             let message = format!("the last mesh (process {}) was killed", run.pid);
-            let mut findings = vec![Finding::warn(subject, message, "kgents up")];
+            let mut findings = vec![Finding::warn(subject, message, start)];
             findings.extend(config.map(port));
             findings
         }

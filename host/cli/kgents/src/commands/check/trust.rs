@@ -40,6 +40,15 @@ pub fn findings(config: &Config) -> Vec<Finding> {
     errors.chain(public).chain(unmet).collect()
 }
 
+/// Warns if the issuer's keys cannot be fetched. A mesh starts without them, and keeps trying.
+pub async fn issuer_keys(config: &Config) -> Option<Finding> {
+    let problem = kgents_mesh::issuer_keys_problem(config).await?;
+    let message = format!("cannot fetch {problem}; the issuer's users cannot log in");
+    let fix = "set `oauth.keys` in mesh.yaml to the `jwks_uri` in the issuer's metadata, and check \
+               that the issuer is reachable";
+    Some(Finding::warn("trust", message, fix))
+}
+
 /// Warns of a required claim that accepts no value, or has a value that is written as a pattern.
 fn unmeetable_claim(name: &str, accepted: &[String]) -> Option<Finding> {
     let is_pattern = |value: &&String| *value != "*" && value.contains('*');

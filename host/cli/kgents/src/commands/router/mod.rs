@@ -240,6 +240,10 @@ async fn from_running_mesh(
 /// example, the user may not be allowed to read feedback.
 async fn training_input(mesh: &client::Mesh, context: &Context) -> TrainingInput {
     let mut input = TrainingInput::default();
+    if context.remote.is_some() {
+        let note = "continuing without the remote mesh's example files and `encoder` setting";
+        context.output.note(note);
+    }
     if let Some(folder) = &mesh.run().mesh_dir {
         match read_examples(folder) {
             Ok(files) => input.files = files,
@@ -272,10 +276,10 @@ async fn training_input(mesh: &client::Mesh, context: &Context) -> TrainingInput
     input
 }
 
-/// Returns the running mesh's folder, if the agents come from that mesh.
+/// Returns the local mesh's folder, if the agents come from that mesh.
 fn mesh_dir(uses_running_mesh: bool, context: &Context) -> Option<PathBuf> {
     match run::find(&context.data_dir) {
-        Found::Running(run) if uses_running_mesh => run.mesh_dir,
+        Found::Running(run) if uses_running_mesh && context.remote.is_none() => run.mesh_dir,
         _ => None,
     }
 }

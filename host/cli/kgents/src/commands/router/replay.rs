@@ -214,11 +214,11 @@ fn policies(files: &[PolicyFile], config: &Config) -> Result<Arc<dyn Policy>, Fa
     }
 }
 
-/// Loads the configuration of the running mesh, or else of the current folder.
+/// Loads the configuration of the running mesh, or else of [`Context::default_mesh_dir`].
 pub(super) fn config(context: &Context) -> Result<Config, Failure> {
     let mesh_dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) => run.mesh_dir,
-        Found::Stopped | Found::Unreadable(_) => None,
+        Found::Stopped | Found::Unreadable(_) => context.default_mesh_dir(),
     };
     config_in(mesh_dir, context)
 }

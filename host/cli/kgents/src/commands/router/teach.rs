@@ -19,11 +19,10 @@ use crate::templates;
 
 pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
-    let Some(folder) = &mesh.run().mesh_dir else {
-        let message = "examples are stored in the mesh folder, and this mesh has none";
-        return Err(Failure::new(Exit::Failed, "NO_MESH_DIR", message)
-            .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh"));
-    };
+    let folder = mesh.folder(
+        "examples are stored in the mesh folder",
+        "write a RoutingExamples resource; `kgents router feedback` works from anywhere",
+    )?;
     let agent = args.agent.get();
     // Check that the agent exists: an unknown name here is probably a typo.
     let _: Value = mesh.call_route(DescribeAgent.route(), agent, &()).await?;
