@@ -16,7 +16,7 @@ image:
 # need Secrets of the same names.
 imagePullSecrets: []
 
-# For a parent chart's `condition: kgents.enabled`. This chart does not read it.
+# For a parent chart's `condition: kgents.enabled`. It turns nothing off by itself.
 enabled: true
 
 # If true, the chart sets no user or group on any pod. Use it on platforms that assign them, such as
@@ -274,7 +274,8 @@ spinkube:
   gatewayReplicas: 2
   # With `spinkube.enabled`: the number of pods of the deciders' SpinApp.
   deciderReplicas: 1
-  # With `spinkube.serve`: the SpinApp of each decider.
+  # With `spinkube.serve`: the SpinApp of each decider. Its `resources` are merged over
+  # `spinkube.resources`, and `null` removes one.
   deciders:
     # The `replicas` and `resources` of the decider that chooses agents.
     router: { replicas: 2 }

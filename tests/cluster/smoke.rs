@@ -24,19 +24,6 @@ pub fn install(cluster: &Cluster) {
         );
         succeed(kubectl("kustomize").arg(bases.join(base)));
     }
-    let read = |json: &str| serde_json::from_str::<serde_json::Value>(json).unwrap();
-    let mesh = read(&succeed(
-        Command::new(&cluster.binary).args(["schema", "mesh"]),
-    ));
-    let values =
-        read(&std::fs::read_to_string(root().join("spinkube/chart/values.schema.json")).unwrap());
-    for (key, schema) in mesh["properties"].as_object().unwrap() {
-        let is_fixed = ["listen", "admin", "kubernetes"].contains(&key.as_str());
-        assert!(
-            is_fixed || values["properties"]["mesh"]["properties"][key] == *schema,
-            "run `cargo xtask manifests`"
-        );
-    }
     cluster.namespace("kgents");
     cluster.kubectl(
         "label --overwrite namespace kgents pod-security.kubernetes.io/enforce=restricted",

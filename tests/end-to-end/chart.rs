@@ -1,6 +1,12 @@
 //! Renders the Helm chart with a database, SpinKube and an Ingress. Cluster scenarios install the
 //! first two.
 
+mod effects;
+mod kustomize;
+mod refusals;
+mod resources;
+
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -19,20 +25,47 @@ impl Helm {
         crate::manual::helm().map(Self)
     }
 
-    /// The objects for these comma-separated values.
-    fn render(&self, values: &str) -> Result<Vec<Value>, String> {
+    fn template(&self, arguments: &[&str]) -> Result<String, String> {
         let mut helm = Command::new(&self.0);
         let fixed = "template kgents spinkube/chart --kube-version 1.34.0 --set crds.install=false";
-        helm.current_dir(root()).args(fixed.split(' '));
-        let text = run(helm.args(["--set", values]))?;
-        let parse = |document: &str| serde_saphyr::from_str::<Value>(document).unwrap();
-        Ok(text.split("\n---\n").map(parse).collect())
+        run(helm
+            .current_dir(root())
+            .args(fixed.split(' '))
+            .args(arguments))
+    }
+
+    /// The objects for these comma-separated values.
+    fn render(&self, values: &str) -> Result<Vec<Value>, String> {
+        self.template(&["--set", values]).map(|text| objects(&text))
     }
 
     /// The objects with an Ingress and these further values.
     fn with_ingress(&self, values: &str) -> Result<Vec<Value>, String> {
         self.render(&format!("{INGRESS},{values}"))
     }
+}
+
+fn objects(text: &str) -> Vec<Value> {
+    let parse = |document: &str| serde_saphyr::from_str::<Value>(document).unwrap();
+    text.split("\n---\n").map(parse).collect()
+}
+
+fn values_schema() -> Value {
+    let text = fs::read_to_string(root().join("spinkube/chart/values.schema.json"));
+    serde_json::from_str(&text.unwrap()).unwrap()
+}
+
+/// The path and schema of each value that has no named keys. `team` stands for any key of a map of objects.
+fn leaves(schema: &Value, path: &str) -> Vec<(String, Value)> {
+    let below = |key: &str, schema| leaves(schema, format!("{path}.{key}").trim_start_matches('.'));
+    if let Some(properties) = schema["properties"].as_object() {
+        let properties = properties.iter();
+        return properties.flat_map(|(key, one)| below(key, one)).collect();
+    }
+    if schema["additionalProperties"]["properties"].is_object() {
+        return below("team", &schema["additionalProperties"]);
+    }
+    vec![(path.to_owned(), schema.clone())]
 }
 
 /// The spec of the object of this kind that is named `kgents` or `kgents-import`, or null.
@@ -206,8 +239,6 @@ fn each_spinapp_has_its_own_artifact_and_memory_unless_values_name_others() {
         );
     }
     assert!(limit(&apps("spinkube.resources.limits=null")[0]).is_null());
-    let [policy, _] = apps("spinkube.deciders.policy.resources.limits.cpu=2");
-    assert_eq!(policy["resources"], json!({ "limits": { "cpu": 2 } }));
 }
 
 #[test]

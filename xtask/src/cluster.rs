@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
-use serde_json::Value;
 
 use crate::build::{self, Scope};
 use crate::test_report::TestReport;
-use crate::workspace::{Workspace, headline, output, read, shell_line, step, write};
-use crate::{image, model};
+use crate::workspace::{Workspace, headline, output, shell_line, step, write};
+use crate::{image, model, values_schema};
 
 const EXAMPLE: &str = "cluster";
 /// Tells the scenarios to use the cluster of `KUBECONFIG` instead of starting one.
@@ -102,30 +101,9 @@ pub fn manifests(workspace: &Workspace) -> Result<()> {
         &workspace.root.join("spinkube/chart/files/crds.json"),
         crds.as_bytes(),
     )?;
-    values_schema(workspace)?;
+    values_schema::update(workspace)?;
     step(
         "kustomize bases",
         &mut Command::new(workspace.root.join("spinkube/kustomize/render.sh")),
     )
-}
-
-/// Embeds the schema of mesh.yaml under the chart value `mesh`, so that Helm rejects a typo before
-/// it restarts the nucleus.
-fn values_schema(workspace: &Workspace) -> Result<()> {
-    let mesh = output(Command::new(workspace.binary("kgents")).args(["schema", "mesh"]))?;
-    let mut mesh: Value = serde_json::from_str(&mesh)?;
-    if let Some(fields) = mesh.as_object_mut() {
-        fields.retain(|key, _| !key.starts_with('$'));
-    }
-    let keys = mesh.get_mut("properties").and_then(Value::as_object_mut);
-    let keys = keys.context("the schema of mesh.yaml has no properties")?;
-    keys.retain(|key, _| !["listen", "admin", "kubernetes"].contains(&key.as_str()));
-    // The Services and probes fix the port, so only the address family is a choice.
-    let listen = serde_json::json!({ "enum": ["0.0.0.0:8420", "[::]:8420"] });
-    keys.insert("listen".to_owned(), listen);
-    let path = workspace.root.join("spinkube/chart/values.schema.json");
-    let mut values: Value = serde_json::from_slice(&read(&path)?)?;
-    let place = values.pointer_mut("/properties/mesh");
-    *place.context("the values schema has no `mesh`")? = mesh;
-    write(&path, format!("{values:#}\n").as_bytes())
 }

@@ -28,6 +28,7 @@ mod skips;
 mod test;
 mod test_report;
 mod tool;
+mod values_schema;
 mod workspace;
 
 use std::path::PathBuf;

@@ -147,8 +147,10 @@ capabilities: { drop: [ALL] }
 {{- end -}}
 {{- $_ := set $fixed "federation" $federation -}}
 {{- end -}}
+{{- $mesh := merge $fixed (deepCopy .Values.mesh) $defaults -}}
+{{- include "kgents.checkMeshFile" $mesh -}}
 {{- /* JSON keeps large integers, which YAML would write with an exponent. */ -}}
-{{ merge $fixed (deepCopy .Values.mesh) $defaults | toPrettyJson }}
+{{ toPrettyJson $mesh }}
 {{- end }}
 
 {{/* The Secret of the database; empty without one. `--reuse-values` of an older release has no `state`. */}}
@@ -165,18 +167,4 @@ capabilities: { drop: [ALL] }
 {{- define "kgents.stateVolume" -}}
 - name: state
   secret: { secretName: {{ include "kgents.stateSecret" . | quote }}, defaultMode: 288 }
-{{- end }}
-
-{{/* A duration of mesh.yaml, such as `2m 30s`, in whole seconds. */}}
-{{- define "kgents.seconds" -}}
-{{- $units := dict "^(ms|milli)" 0.001 "^s" 1 "^m($|in)" 60 "^h" 3600 "^d" 86400 -}}
-{{- $seconds := 0 -}}
-{{- range $part := regexFindAll "[0-9.]+ *[a-z]+" (lower .) -1 -}}
-{{- range $pattern, $factor := $units -}}
-{{- if regexMatch $pattern (regexFind "[a-z]+" $part) -}}
-{{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" $part) $factor) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{ ceil $seconds | int }}
 {{- end }}

@@ -64,7 +64,7 @@ spec:
             httpGet: { path: /healthz, port: probes }
             timeoutSeconds: 5
             failureThreshold: 6
-          resources: {{ toJson .Values.controller.resources }}
+          resources: {{ include "kgents.resources" (list "controller.resources" .Values.controller.resources) }}
           securityContext:
             {{- include "kgents.containerSecurity" . | nindent 12 }}
           volumeMounts:

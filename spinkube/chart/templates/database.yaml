@@ -52,7 +52,7 @@ spec:
             {{- with .Values.nucleus.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          resources: {{ toJson .Values.nucleus.resources }}
+          resources: {{ include "kgents.resources" (list "nucleus.resources" .Values.nucleus.resources) }}
           securityContext:
             {{- include "kgents.containerSecurity" . | nindent 12 }}
           volumeMounts:

@@ -6,6 +6,10 @@
 {{- fail (printf "changing mesh.trust_domain from %s to %s changes every identity; keep it, or set confirmTrustDomain=%s" $before $after $after) }}
 {{- end }}
 {{- end -}}
+{{- /* `helm template` does not print NOTES.txt. */ -}}
+{{- range include "kgents.warnings" . | splitList "\n" | compact -}}
+# {{ . }}
+{{ end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -21,7 +25,7 @@ data:
     apiVersion: policy.kgents.io/v1
     kind: Budget
     metadata: { name: mesh }
-    spec: { account: mesh, tokens: {{ int64 .Values.budget.tokens }}, window: {{ .Values.budget.window }}{{ with .Values.budget.perUser }}, perUser: {{ toJson . }}{{ end }} }
+    spec: { account: mesh, tokens: {{ int64 .Values.budget.tokens }}, window: {{ .Values.budget.window | default "day" }}{{ with .Values.budget.perUser }}, perUser: {{ toJson . }}{{ end }} }
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -97,7 +101,7 @@ spec:
       {{- include "kgents.pod" (list . .Values.nucleus) | nindent 6 }}
       {{- if or $hasDatabase (.Values.mesh).drain_timeout }}
       # Besides the drain: the `preStop` delay, up to 15 s of waiting for a leader, and the last writes.
-      terminationGracePeriodSeconds: {{ add 30 (include "kgents.seconds" ((.Values.mesh).drain_timeout | default "10s")) }}
+      terminationGracePeriodSeconds: {{ add 30 (include "kgents.seconds" ((.Values.mesh).drain_timeout | default "10s") | ceil) }}
       {{- end }}
       {{- if $hasDatabase }}
       topologySpreadConstraints:
@@ -151,7 +155,7 @@ spec:
             timeoutSeconds: 5
             {{- /* A new leader answers nothing while it opens the state, as in a start. */}}
             failureThreshold: {{ if $hasDatabase }}60{{ else }}6{{ end }}
-          resources: {{ toJson .Values.nucleus.resources }}
+          resources: {{ include "kgents.resources" (list "nucleus.resources" .Values.nucleus.resources) }}
           securityContext:
             {{- include "kgents.containerSecurity" . | nindent 12 }}
           volumeMounts:

@@ -35,7 +35,7 @@ lifecycle:
     exec:
       command: [/usr/local/bin/kgents-sidecar, --pre-stop, --admin, "{{ ternary "[::1]" "127.0.0.1" (eq $host "[::]") }}:8424"]
 terminationMessagePolicy: FallbackToLogsOnError
-resources: {{ merge (deepCopy (.Values.sidecar.resources | default dict)) (dict "requests" dict "limits" dict) | toJson }}
+resources: {{ merge (include "kgents.resources" (list "sidecar.resources" .Values.sidecar.resources) | fromJson) (dict "requests" dict "limits" dict) | toJson }}
 {{- $security := include "kgents.containerSecurity" . | fromYaml }}
 {{- $own := include "kgents.securityContext" (list . .Values.sidecar (list "runAsUser" "runAsGroup")) | fromJson }}
 securityContext: {{ mergeOverwrite $security $own | toJson }}

@@ -1,16 +1,10 @@
-{{- /* The fields that all SpinApps share. Takes the root context, a pod label, a probe's path, the resources and the Spin component. */ -}}
+{{- /* The fields that all SpinApps share. Takes the root context, a pod label, a probe's path, a decider's own resources and the Spin component. */ -}}
 {{- define "kgents.spinApp" -}}
 {{- $values := (index . 0).Values.spinkube -}}
 executor: {{ $values.executor }}
 podLabels:
   {{- include "kgents.selector" (index . 1) | nindent 2 }}
-{{- $measured := get ((index . 0).Files.Get "files/spinapp-memory.yaml" | fromYaml) (index . 4) }}
-{{- $resources := index . 3 | default $values.resources | default dict | deepCopy }}
-{{- range $kind, $memory := $measured }}
-{{- $amounts := get $resources $kind | default dict }}
-{{- if eq (get $amounts "memory" | toString) "auto" }}{{ $_ := set $amounts "memory" $memory }}{{ end }}
-{{- end }}
-resources: {{ toJson $resources }}
+resources: {{ include "kgents.spinAppResources" (list (index . 0) (index . 4) (index . 3)) }}
 # Without `httpHeaders`, spin-operator's webhook sets it to null, which its CRD refuses.
 checks:
   liveness:
