@@ -113,3 +113,24 @@ fn a_build_overwrites_no_file_that_it_did_not_write() {
         assert_eq!(std::fs::read(file).unwrap(), bytes);
     }
 }
+
+#[test]
+fn a_pull_secret_reaches_the_node_and_a_pod_that_pulls_by_itself() {
+    let folder = tempfile::tempdir().unwrap();
+    let spec = |executor: &str, secret: &str| {
+        let mut command = build(folder.path(), "rules");
+        command.args(["--executor", executor, "--pull-secret", secret]);
+        kgents_tests::process::run(command.arg(compiled("limit-callers")))?;
+        let text = std::fs::read_to_string(folder.path().join("rules/spinapp.yaml")).unwrap();
+        Ok::<_, String>(serde_saphyr::from_str::<Value>(&text).unwrap()["spec"].take())
+    };
+    let shim = spec("containerd-shim-spin", "ghcr.io").unwrap();
+    assert_eq!(shim["imagePullSecrets"][0]["name"], "ghcr.io");
+    assert!(shim["volumes"].is_null());
+    let ours = spec("kgents", "login").unwrap();
+    assert_eq!(ours["imagePullSecrets"][0]["name"], "login");
+    assert_eq!(ours["volumes"][0]["secret"]["secretName"], "login");
+    let mount = &ours["volumeMounts"][0];
+    assert_eq!(mount["mountPath"], "/var/lib/kgents/.docker");
+    assert!(spec("kgents", "My Login").is_err());
+}

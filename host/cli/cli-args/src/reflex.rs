@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use kgents_oci::{OciError, Reference};
 
 use kgents_cli_base::output::Format;
-use kgents_config::values::Label;
+use kgents_config::values::{Label, ValueError};
 
 /// `kgents reflex …`
 #[derive(Debug, Subcommand)]
@@ -147,6 +147,9 @@ pub struct ReflexBuildArgs {
         default_value = "containerd-shim-spin"
     )]
     pub executor: Label,
+    /// A Secret of type kubernetes.io/dockerconfigjson with which the SpinApp's pods pull --image
+    #[arg(long, value_name = "NAME", requires = "spin", value_parser = secret_name)]
+    pub pull_secret: Option<String>,
     /// Output format
     // Shadows the global option by using its ID, to drop the short form: here `-o` names the
     // output file, as for a compiler.
@@ -163,6 +166,14 @@ pub struct ReflexBuildArgs {
 /// Validates an OCI reference and returns it unchanged.
 fn reference(text: &str) -> Result<String, OciError> {
     text.parse::<Reference>().map(|_| text.to_owned())
+}
+
+/// Validates the name of a Kubernetes Secret, which is labels joined by dots.
+fn secret_name(text: &str) -> Result<String, ValueError> {
+    for part in text.split('.') {
+        part.parse::<Label>()?;
+    }
+    Ok(text.to_owned())
 }
 
 /// Rejects a format name as the output file. In every other command `-o json` selects the

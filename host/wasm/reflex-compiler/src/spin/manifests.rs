@@ -6,6 +6,9 @@ use kgents_engine::reflexes::Manifest;
 
 use super::{World, component_file};
 
+/// The executor whose node pulls the application. With `kgents`, the pod pulls it.
+const SHIM: &str = "containerd-shim-spin";
+
 /// Writes `spin.toml`, with one component for each reflex. The first also lists all reflexes, and
 /// has the wildcard route. The others have exact routes, which Spin prefers.
 pub(super) fn manifest(name: &str, reflexes: &[Manifest]) -> String {
@@ -74,6 +77,8 @@ pub struct SpinApp<'a> {
     pub image: Option<&'a str>,
     /// The name of a SpinAppExecutor.
     pub executor: &'a str,
+    /// The Secret with the registry's login, of type `kubernetes.io/dockerconfigjson`.
+    pub pull_secret: Option<&'a str>,
 }
 
 impl SpinApp<'_> {
@@ -85,6 +90,28 @@ impl SpinApp<'_> {
     /// Returns the line of mesh.yaml that makes a mesh use the application.
     pub fn mesh_line(&self) -> String {
         format!("reflexes: {{elsewhere: [\"{}\"]}}", self.url())
+    }
+
+    /// Writes the fields of `spec` that give the registry's login to the node and to the pod.
+    fn write_login(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(secret) = self.pull_secret else {
+            return Ok(());
+        };
+        writeln!(f, "  imagePullSecrets:\n    - name: \"{secret}\"")?;
+        if self.executor == SHIM {
+            return Ok(());
+        }
+        write!(
+            f,
+            r#"  volumes:
+    - name: registry-login
+      secret:
+        secretName: "{secret}"
+        items: [{{key: .dockerconfigjson, path: config.json}}]
+  volumeMounts:
+    - {{name: registry-login, mountPath: /var/lib/kgents/.docker, readOnly: true}}
+"#
+        )
     }
 }
 
@@ -132,6 +159,7 @@ spec:
     limits:
       memory: 1Gi
 "#
-        )
+        )?;
+        self.write_login(f)
     }
 }

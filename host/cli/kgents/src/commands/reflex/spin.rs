@@ -78,6 +78,7 @@ pub async fn run(
         name,
         image: pushed.as_deref().or(args.image.as_deref()),
         executor: args.executor.get(),
+        pull_secret: args.pull_secret.as_deref(),
     };
     let to = path.join("spinapp.yaml");
     fs::write(&to, spinapp.to_string()).map_err(|error| write_failure(&to, &error))?;
