@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
-use kgents_backup::{Backup, Plan, Restore, Target};
+use kgents_backup::{Backup, Error, Plan, Restore, Target};
 use serde_json::{Value, json};
 
 use super::Context;
@@ -16,6 +16,12 @@ use crate::clock;
 use crate::exit::{Exit, Failure};
 use crate::output::print_stderr;
 use listing::{RESUME, describe, left_out};
+
+/// `kubectl exec` users mean a file on their own machine, and the image has no `tar` for `kubectl cp`.
+const BACKUP_IN_POD: &str = "in a pod, FILE is on the pod's file system, which is mostly read-only; \
+    save the archive on your machine with `kubectl exec POD -- kgents backup - >FILE`";
+const RESTORE_IN_POD: &str = "in a pod, FILE is on the pod's file system; send the archive from \
+    your machine with `kubectl exec -i POD -- kgents restore - --yes <FILE`";
 
 pub fn back_up(args: &BackupArgs, context: &Context) -> Result<Exit, Failure> {
     let given = args.mesh_dir.clone().map(|dir| {
@@ -38,7 +44,11 @@ pub fn back_up(args: &BackupArgs, context: &Context) -> Result<Exit, Failure> {
         print_stderr(&left_out(&contents));
         return Ok(Exit::Done);
     }
-    let contents = kgents_backup::back_up_to_file(backup, &args.file).map_err(failed)?;
+    let contents = kgents_backup::back_up_to_file(backup, &args.file)
+        .map_err(|error| write_failure(error, &args.file))?;
+    if is_in_pod() {
+        context.output.note(&format!("note: {BACKUP_IN_POD}"));
+    }
     let shown = json!({ "file": args.file.to_string_lossy(), "backup": contents });
     context.output.show(&shown, |_| {
         format!(
@@ -54,13 +64,32 @@ pub fn back_up(args: &BackupArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
+/// Explains in a pod why `file` cannot be written.
+fn write_failure(error: Error, file: &Path) -> Failure {
+    let is_about_file = match &error {
+        Error::Io { path, .. } => path == file,
+        other => matches!(other, Error::InsideDataFolder(_)),
+    };
+    if is_about_file && is_in_pod() {
+        return failed(error).hint(BACKUP_IN_POD);
+    }
+    failed(error)
+}
+
+fn is_in_pod() -> bool {
+    std::env::var_os(crate::up::POD_VARIABLE).is_some()
+}
+
 pub fn restore(args: &RestoreArgs, context: &Context) -> Result<Exit, Failure> {
     let input: Box<dyn Read> = if is_standard_stream(&args.file) {
         Box::new(io::stdin())
     } else {
         Box::new(File::open(&args.file).map_err(|error| {
             let message = format!("cannot read `{}`: {error}", args.file.display());
-            Failure::new(Exit::Usage, "USAGE", message)
+            Failure {
+                hint: is_in_pod().then(|| RESTORE_IN_POD.to_owned()),
+                ..Failure::new(Exit::Usage, "USAGE", message)
+            }
         })?)
     };
     let absolute = |dir: &PathBuf| context.environment.current_dir.join(dir);
