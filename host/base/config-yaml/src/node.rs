@@ -129,6 +129,10 @@ impl Node {
 /// Substrings of parser messages, each with a user-friendly replacement. The first match wins.
 const PARSER_MESSAGES: &[(&str, &str)] = &[
     ("unsupported tag", TAG_UNSUPPORTED),
+    (
+        "unexpected character: ``",
+        "unexpected backtick; remove the lines of a Markdown code fence, or put the string in quotes",
+    ),
     ("budget breached", TOO_LARGE),
     ("exceeded", TOO_LARGE),
     ("exceeds", TOO_LARGE),

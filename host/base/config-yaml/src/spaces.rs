@@ -20,12 +20,26 @@ pub(crate) fn normalize(text: &str) -> Cow<'_, str> {
     }
     let mut scanner = Scanner::default();
     let mut normalized = String::with_capacity(text.len());
-    for line in text.split_inclusive('\n') {
+    for line in lines(text) {
         let mut line: Vec<char> = line.chars().collect();
         scanner.line(&mut line);
         normalized.extend(line);
     }
     Cow::Owned(normalized)
+}
+
+/// Splits a text after each of YAML's line breaks: LF, CR LF, or CR alone.
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
+    let mut rest = text;
+    std::iter::from_fn(move || {
+        let end = rest.find(['\r', '\n']).map_or(rest.len(), |start| {
+            let is_pair = rest.get(start..start + 2) == Some("\r\n");
+            start + 1 + usize::from(is_pair)
+        });
+        let (line, after) = rest.split_at_checked(end)?;
+        rest = after;
+        (!line.is_empty()).then_some(line)
+    })
 }
 
 /// The token that the scanner is in.

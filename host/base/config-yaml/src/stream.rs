@@ -2,7 +2,7 @@
 //! document marker, even inside a scalar, so no parser is needed. Source: YAML 1.2.2 §9.1.2.
 
 use crate::node::{Mistake, Node, Value};
-use crate::spaces::is_gap;
+use crate::spaces::{is_gap, lines};
 
 /// The most documents in one file.
 pub const DOCUMENTS_MAX: usize = 1000;
@@ -66,7 +66,7 @@ pub fn documents(text: &str) -> Result<Vec<Document<'_>>, Mistake> {
     let mut lines_before = 0;
     let mut has_content = false;
     // The last marker closes the last document.
-    for (index, line) in text.split_inclusive('\n').chain(["..."]).enumerate() {
+    for (index, line) in lines(text).chain(["..."]).enumerate() {
         let after_start = after_marker(line, "---");
         let is_end = after_marker(line, "...").is_some_and(is_blank);
         if after_start.is_some() || is_end {
@@ -136,7 +136,7 @@ mod tests {
             ),
             start in prop::sample::select(vec!["", "\u{feff}", "%YAML 1.2\n---\n", "# note\n---\n"]),
             end in prop::sample::select(vec!["", "---", "...\n"]),
-            newline in prop::sample::select(vec!["\n", "\r\n"]),
+            newline in prop::sample::select(vec!["\n", "\r\n", "\r"]),
         ) {
             let mut text = format!("{start}n: 0\n");
             let mut lines = vec![text.lines().count() as u64];
