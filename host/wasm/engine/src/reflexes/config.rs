@@ -9,8 +9,9 @@ pub(super) const SLOT_BYTES: usize = 32 * 1024 * 1024;
 /// Memory for each byte of a call's content: the content, a few copies, and a list of redactions.
 const MEMORY_PER_CONTENT_BYTE: usize = 7;
 
-/// Processor time for each byte of a call's content. A DFA takes about 3 ns, and an NFA up to 100.
-const NANOSECONDS_PER_CONTENT_BYTE: u64 = 500;
+/// Processor time for each byte of a call's content. A DFA takes about 3 ns, an NFA up to 100, and
+/// the detectors up to 600 on a text that is all near matches. A slower processor must manage those too.
+const NANOSECONDS_PER_CONTENT_BYTE: u64 = 2_000;
 
 /// Time, memory and instance limits for reflexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,8 @@
 //! A detector decides for each offset whether a match is anchored there.
 //!
 //! INVARIANT: a decision reads at most [`BEHIND_BYTES_MAX`] bytes before its offset, and reads
-//! ahead only through [`Reader::byte`]. That makes it independent of how a stream is split.
+//! ahead only through [`Reader::byte`]. That makes it independent of how a stream is split. A form
+//! that reads further back holds those bytes of a stream until it is decided.
 //!
 //! INVARIANT: a decision against a match reads a bounded number of bytes, or bytes that few other
 //! decisions read. That makes the time linear.
@@ -70,16 +71,20 @@ impl Detector {
     pub(crate) fn find(self, text: &str, from: usize, is_open: bool) -> Option<Hit> {
         let reader = Reader {
             bytes: text.as_bytes(),
+            from,
             is_open,
             is_undecided: Cell::new(false),
             resume: Cell::new(0),
         };
         match self {
-            Self::Secret => reader.first(from, secret::skip, secret::secret),
-            Self::Card => reader.first(from, personal::skip_to_digit, personal::card),
-            Self::Iban => reader.first(from, personal::skip_to_iban, personal::iban),
-            Self::Email => reader.first(from, personal::skip_to_email, personal::email),
-            Self::Phone => reader.first(from, phone::skip, phone::phone),
+            Self::Secret => match reader.first(secret::skip, secret::secret) {
+                hit if !is_open || hit.is_some_and(|hit| hit.span.is_some()) => hit,
+                hit => secret::hold(&reader, hit.map_or(text.len(), |hit| hit.anchor)),
+            },
+            Self::Card => reader.first(personal::skip_to_digit, personal::card),
+            Self::Iban => reader.first(personal::skip_to_iban, personal::iban),
+            Self::Email => reader.first(personal::skip_to_email, personal::email),
+            Self::Phone => reader.first(phone::skip, phone::phone),
         }
     }
 }
@@ -99,7 +104,10 @@ pub(crate) fn named_secret(name: &str, value: &str) -> Option<Range> {
 /// A text that notes when a decision needs a byte that has not arrived yet.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
-    is_open: bool,
+    /// Where a match may begin.
+    pub from: usize,
+    /// Whether more text may follow.
+    pub is_open: bool,
     is_undecided: Cell<bool>,
     /// Set by a decision against a match that also holds for the offsets before this one.
     pub resume: Cell<usize>,
@@ -109,10 +117,10 @@ impl Reader<'_> {
     /// Returns the first hit of `decide`. `skip` returns the next offset that is worth a decision.
     fn first(
         &self,
-        mut anchor: usize,
         skip: fn(&[u8], usize) -> usize,
         decide: fn(&Self, usize) -> Option<Range>,
     ) -> Option<Hit> {
+        let mut anchor = self.from;
         loop {
             anchor = skip(self.bytes, anchor);
             if anchor >= self.bytes.len() {
@@ -122,8 +130,12 @@ impl Reader<'_> {
             if self.is_undecided.get() {
                 return Some(Hit { anchor, span: None });
             }
-            if span.is_some() {
-                return Some(Hit { anchor, span });
+            if let Some((start, end)) = span {
+                let start = start.max(self.from);
+                return Some(Hit {
+                    anchor: anchor.min(start),
+                    span: Some((start, end)),
+                });
             }
             anchor = self.resume.get().max(anchor + 1);
         }

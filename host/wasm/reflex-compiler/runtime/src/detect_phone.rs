@@ -36,7 +36,7 @@ pub(crate) fn phone(text: &Reader, start: usize) -> Option<Range> {
 fn international(text: &Reader, start: usize) -> Option<usize> {
     let mut end = text.run(start, 16, Class::DIGIT);
     let mut digits = end - start;
-    if digits == 0 || text.byte(start) == b'0' {
+    if digits == 0 || text.byte(start) == b'0' || is_address_or_date(text, start) {
         return None;
     }
     // Shorter runs are often signed integers: `+86400000` after an operand, `+2147483647`.
@@ -45,7 +45,9 @@ fn international(text: &Reader, start: usize) -> Option<usize> {
             || text.byte(start) == b'1'
             || text.any_literal(start, &["214", "42949"]).is_some()
     };
-    let is_whole = (8..=15).contains(&digits) && (digits > 10 || !is_integer());
+    // North American numbers have 11 digits. A time in milliseconds starts with 1 too.
+    let digits_max = if text.byte(start) == b'1' { 11 } else { 15 };
+    let is_whole = (8..=digits_max).contains(&digits) && (digits > 10 || !is_integer());
     let mut longest = (is_whole && ends_phone(text, end)).then_some(end);
     let mut groups = 1;
     if digits > 7 {
@@ -66,6 +68,32 @@ fn international(text: &Reader, start: usize) -> Option<usize> {
         if digits >= digits_min && !is_decimal && ends_phone(text, end) {
             longest = Some(end);
         }
+    }
+}
+
+/// Whether an IPv4 address or a date is at `start`. The `+` before it then marks a line of a diff.
+fn is_address_or_date(text: &Reader, start: usize) -> bool {
+    let separator = text.byte(text.run(start, 4, Class::DIGIT));
+    if !matches!(separator, b'.' | b'-' | b'/') {
+        return false;
+    }
+    let mut numbers = [None; 5];
+    let mut at = start;
+    for number in &mut numbers {
+        let end = text.run(at, 5, Class::DIGIT);
+        let digits = text.slice((at, end)).iter();
+        let value = digits.fold(0, |value, digit| value * 10 + u32::from(digit - b'0'));
+        *number = (end > at).then_some(value);
+        if end == at || text.byte(end) != separator {
+            break;
+        }
+        at = end + 1;
+    }
+    match numbers {
+        [Some(1900..2100), Some(1..=12), Some(1..=31), None, _]
+        | [Some(1..=31), Some(1..=31), Some(1900..2100), None, _] => true,
+        [Some(..=255), Some(..=255), Some(..=255), Some(..=255), None] => separator == b'.',
+        _ => false,
     }
 }
 

@@ -1,12 +1,14 @@
 //! Detects credentials: tokens by their vendors' prefixes, JWTs, private keys, and the
 //! credentials in URLs and headers. A token with a known prefix needs no entropy or checksum.
 
-use crate::detect::{BEHIND_BYTES_MAX, Class, MARGIN_BYTES_MAX, Range, Reader};
+use crate::detect::{BEHIND_BYTES_MAX, Class, Range, Reader};
 use crate::detect_name::trim_end;
 use crate::detect_setting::{after_keyword, assignment, flag};
 use crate::detect_value::{SAMPLE_BYTES_MAX, has_placeholder, is_random, is_template, is_words};
 use crate::detect_vendors::Body::{self, AwsId, Base64, Dotted, Hex, Plain, Random, Url};
 use crate::detect_vendors::PREFIXES;
+use crate::scan::Hit;
+use crate::{detect_marked as marked, detect_pem as pem};
 
 const ALPHANUMERIC: Class = Class::ALPHANUMERIC;
 const HEX: Class = Class::DIGIT.and(b"abcdefABCDEF");
@@ -21,8 +23,8 @@ const USER: Class = ALPHANUMERIC.and(b"-._~%!$&*+=^#;()@");
 struct Index {
     /// A bit for each hash. It rules out most offsets.
     hashes: [u8; 4096],
-    first: [u8; 256],
-    next: [u8; PREFIXES.len()],
+    first: [u16; 256],
+    next: [u16; PREFIXES.len()],
     /// By byte: 1 if a prefix starts with it, 2 if it is an anchor by itself.
     leads: [u8; 256],
 }
@@ -33,7 +35,6 @@ static INDEX: Index = {
     let mut first = [0; 256];
     let mut next = [0; PREFIXES.len()];
     let mut leads = [0; 256];
-    assert!(PREFIXES.len() < 256);
     let mut entry = 0;
     while entry < PREFIXES.len() {
         let prefix = PREFIXES[entry].0.as_bytes();
@@ -43,7 +44,7 @@ static INDEX: Index = {
         leads[prefix[0] as usize] = 1;
         next[entry] = first[slot];
         entry += 1;
-        first[slot] = entry as u8;
+        first[slot] = entry as u16;
     }
     leads[b':' as usize] = 2;
     leads[b'=' as usize] = 2;
@@ -99,23 +100,33 @@ pub(crate) fn secret(text: &Reader, at: usize) -> Option<Range> {
         ([.., b':'], [b':', ..]) | (_, [b':', b':', ..]) => None,
         ([.., b'-' | b'=' | b'>' | b' '], [b'>', ..]) => None,
         (_, [b'-', b' ' | b'>', ..]) | ([.., b'a'..=b'z'], [b'-', b'a'..=b'z', ..]) => None,
-        (_, [b'-', b'-', b'-', _, _, after, ..]) if *after != b'B' => None,
-        (_, [b'-', ..]) => match text.literal(at, "-----BEGIN ") {
-            Some(label) => Some((at, private_key(text, label)?)),
-            None => flag(text, at),
-        },
+        (_, [b'-', b'-', b'-', _, _, after, ..]) if !matches!(after, b'B' | b'E') => None,
+        (_, [b'-', ..]) => pem::private_key(text, at).or_else(|| flag(text, at)),
         (_, [b':', ..]) => url_password(text, at)
             .or_else(|| telegram(text, at))
             .or_else(|| assignment(text, at)),
         (_, [b'=' | b'>', ..]) => assignment(text, at),
-        _ => text.starts_word(at).then(|| prefixed(text, at))?,
+        _ => prefixed(text, at),
     }
 }
 
-/// Returns the secret that starts with one of the [`PREFIXES`] at `at`.
+/// Returns where to hold an open text that is decided up to `at`. Some keys are known only by what
+/// follows their start.
+pub(crate) fn hold(text: &Reader, at: usize) -> Option<Hit> {
+    let start = marked::undecided_start(text, at).unwrap_or(at);
+    let start = pem::undecided_start(text, at).map_or(start, |lines| lines.min(start));
+    let anchor = start.max(text.from);
+    (!text.arrived(anchor).is_empty()).then_some(Hit { anchor, span: None })
+}
+
+/// Returns the secret that has one of the [`PREFIXES`] at `at`.
 fn prefixed(text: &Reader, at: usize) -> Option<Range> {
+    let starts_word = text.starts_word(at);
     let with_prefix = |&(prefix, body): &(&str, Body)| {
-        let after = text.literal(at, prefix)?;
+        if let Body::Marked(before, after) = body {
+            return marked::marked(text, at, prefix, [before, after]);
+        }
+        let after = starts_word.then(|| text.literal(at, prefix))??;
         (!text.is_in_media(at)).then(|| token(text, (at, after), body))?
     };
     let [a, b, c, ..] = *text.arrived(at) else {
@@ -167,6 +178,8 @@ fn token(text: &Reader, (start, after): Range, body: Body) -> Option<Range> {
             )
         }
         Body::Jwt => (jwt(text, start)?, 0),
+        Body::Der => (pem::headless(text, start)?, 0),
+        Body::Marked(..) => return None,
         Body::Keyword => return after_keyword(text, (start, after)),
         Body::Bearer => return bearer(text, after),
         Body::Basic => return basic(text, (start, after)),
@@ -199,72 +212,6 @@ fn jwt(text: &Reader, start: usize) -> Option<usize> {
     let payload = text.run(text.literal(payload, ".")?, usize::MAX, BASE64_URL);
     text.literal(payload, ".")?;
     Some(dotted(text, payload))
-}
-
-/// Returns the end of a PEM private key (RFC 7468) whose label is at `label`. A key without its
-/// `END` line ends after its last line of Base64.
-fn private_key(text: &Reader, label: usize) -> Option<usize> {
-    const LABEL: Class = Class::UPPER_OR_DIGIT.and(b" ");
-    /// Line separators of a key in source code, a quotation or a comment.
-    const GAP: Class = Class::NONE.and(b" \t\r\n\"',>#");
-    const QUOTED: Class = Class::NONE.and(b" \"'>#");
-    const HEADER: Class = ALPHANUMERIC.and(b" ,-.:/()@");
-    /// Shorter words belong to the key only if a longer one, or the `END` line, follows soon.
-    const LINE_BYTES_MIN: usize = 16;
-    const SHORT_BYTES_MAX: usize = 128;
-    let label_end = text.run(label, 40, LABEL);
-    (label..label_end).find_map(|at| text.literal(at, "PRIVATE KEY"))?;
-    let mut end = text.literal(label_end, "-----")?;
-    let mut at = end;
-    let mut is_after_line = false;
-    let headers = ["Proc-Type:", "DEK-Info:", "Version:", "Comment:"];
-    let is_content = |at| {
-        let word = text.run(at, MARGIN_BYTES_MAX, BASE64);
-        let is_last = word - at == MARGIN_BYTES_MAX
-            || matches!(text.byte(word), 0 | b'\r' | b'\n' | b'"' | b'\'');
-        is_last
-            || text
-                .any_literal(word, &["\\n", "\\r", "\\\\", "\\\""])
-                .is_some()
-            || text.literal(at, "-----END ").is_some()
-            || text.any_literal(at, &headers).is_some()
-    };
-    let mut margin_bytes = 0;
-    while at - end <= SHORT_BYTES_MAX + margin_bytes {
-        let follows_break = matches!(text.behind(at), [.., b'\n'] | [.., b'\\', b'n']);
-        if follows_break {
-            // A line in a comment or a string does not start with its Base64.
-            let start = text.skip_margin(at, |at| is_content(text.run(at, 4, QUOTED)));
-            let start = start.or_else(|| text.literal(at, "- ")).unwrap_or(at);
-            margin_bytes = margin_bytes + start - at;
-            at = start;
-        }
-        if let Some(label) = text.literal(at, "-----END ") {
-            let label_end = text.run(label, 40, LABEL);
-            return Some(text.run(label_end, 5, const { Class::NONE.and(b"-") }));
-        }
-        let word = text.run(at, usize::MAX, BASE64);
-        if let Some(value) = text.any_literal(at, &headers) {
-            at = text.run(value, 80, HEADER);
-            end = at;
-        } else if word > at {
-            let is_line = word - at >= LINE_BYTES_MIN;
-            // The line at which a key was cut off can be short.
-            if is_line || (is_after_line && follows_break && text.byte(word) != b' ') {
-                end = word;
-                margin_bytes = 0;
-            }
-            at = word;
-            is_after_line = is_line;
-        } else if text.byte(at) == b'\\' {
-            at += 1 + usize::from(matches!(text.byte(at + 1), b'n' | b'r' | b't'));
-        } else if GAP.has(text.byte(at)) || text.byte(at) == b'.' {
-            at += 1;
-        } else {
-            break;
-        }
-    }
-    Some(end)
 }
 
 /// Returns the end of a value of `class`, without the punctuation of a sentence around it.

@@ -2,8 +2,11 @@
 //! connection strings and command lines.
 
 use crate::detect::{BLANK, Class, MARGIN_BYTES_MAX, Range, Reader, strip_colour};
+use crate::detect_diff as diff;
 use crate::detect_name::{Kind, is_constant, kind, may_be_secret, strip_any, trim_end};
-use crate::detect_value::{SAMPLE_BYTES_MAX, SCHEMES, contains, is_code, is_random, is_secret};
+use crate::detect_value::{
+    SAMPLE_BYTES_MAX, SCHEMES, contains, is_code, is_random, is_secret, may_be_value,
+};
 
 const QUOTE: Class = Class::NONE.and(b"\"'`");
 const WORDS: Class = Class::ALPHANUMERIC.and(b"_-.");
@@ -69,7 +72,13 @@ fn trim_name(text: &[u8]) -> &[u8] {
 pub(crate) fn assignment(text: &Reader, at: usize) -> Option<Range> {
     let behind = text.behind(at);
     let operator = text.byte(at);
-    let name = Some(trim_name(behind)).filter(|name| may_be_secret(name))?;
+    let name = trim_name(behind);
+    if matches!(name, [.., b'v' | b'V', b'a', b'l', b'u', b'e']) {
+        return replaced_value(text, at);
+    }
+    if !may_be_secret(name) {
+        return None;
+    }
     if operator == b'>' && !trim_end(name, const { WORDS.and(b":") }).ends_with(b"<") {
         return None;
     }
@@ -161,15 +170,32 @@ fn yaml(text: &Reader, at: usize, kind: Kind, bare: Syntax) -> Option<Range> {
     (is_alone && text.byte(start) != b'#' && text.byte(after - 1) != b':').then_some(found)
 }
 
+/// Returns the kind and the end of the secret name after the operator at `at`.
+fn pair_name(text: &Reader, at: usize) -> Option<(Kind, usize)> {
+    let start = text.run(at + 1, 6, const { QUOTE.and(b" \\") });
+    let end = text.run(start, SAMPLE_BYTES_MAX, NAME);
+    Some((kind(text.slice((start, end)))?, end))
+}
+
+/// Returns the value after the operator at `at`, if a diff adds it to a pair with a secret name.
+fn replaced_value(text: &Reader, at: usize) -> Option<Range> {
+    let operator = diff::name_operator(text, at)?;
+    strip_any(trim_name(text.behind(operator)), &["name", "key"])?;
+    let (kind, end) = pair_name(text, operator)?;
+    diff::line_after_name(text, end)?;
+    assigned(text, at, kind, End::Word(0).literal(true))
+}
+
 /// Returns the value of a pair such as `name: DB_PASSWORD, value: …`, from its first operator.
 fn pair(text: &Reader, at: usize) -> Option<Range> {
     const GAP: Class = QUOTE.and(b" \t\r\\,:=</>");
     /// Room for the indentation of nested JSON.
     const GAP_BYTES_MAX: usize = 96;
     const CLOSING: Class = QUOTE.and(b" \\");
-    let start = text.run(at + 1, 6, CLOSING);
-    let mut end = text.run(start, SAMPLE_BYTES_MAX, NAME);
-    let kind = kind(text.slice((start, end)))?;
+    let (kind, mut end) = pair_name(text, at)?;
+    if text.is_open {
+        diff::await_added_line(text, end);
+    }
     let is_field = |at| {
         let start = text.run(at, 4, GAP);
         let end = text.run(start, 16, Class::LETTER);
@@ -311,6 +337,9 @@ fn judge(text: &Reader, start: usize, kind: Kind, syntax: Syntax) -> Option<Rang
     };
     let sample_end = value_end(text, start, sampled, true);
     let mut sample = text.slice((start, sample_end));
+    if !may_be_value(kind, sample, syntax.is_literal) {
+        return None;
+    }
     if sampled == End::Setting && !matches!(sample, [b'{' | b'[' | b'%', ..]) {
         // The line may be the last argument of a call.
         sample = trim_end(sample, const { Class::NONE.and(b")]}:.") });

@@ -21,6 +21,13 @@ const DESCRIPTIONS: &[&str] = &[
     "masked", "undefined", "example", "boolean", "here",
 ];
 
+/// Rules out in one pass most values that [`is_secret`] would refuse in many.
+pub(crate) fn may_be_value(kind: Kind, value: &[u8], is_literal: bool) -> bool {
+    const PLAIN: Class = Class::LOWER.and(b"=:>");
+    let takes_words = kind == Kind::Aws || (kind == Kind::Password && is_literal);
+    value.len() >= PASSWORD_BYTES_MIN && (takes_words || !all(value, PLAIN))
+}
+
 /// Whether `value` is secret under a name of this `kind`. Unless `is_literal`, it may be code.
 pub(crate) fn is_secret(kind: Kind, value: &[u8], is_literal: bool) -> bool {
     let value = value.get(..SAMPLE_BYTES_MAX).unwrap_or(value);

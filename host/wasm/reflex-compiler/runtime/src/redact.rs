@@ -1,7 +1,7 @@
 //! The `redact` action: scans each part of a call, and lists the ranges to replace.
 
 use crate::call_context::CallContext;
-use crate::call_records::{CallChange, Redaction, Role};
+use crate::call_records::{CallChange, Part, Redaction, Role};
 use crate::detect::Detector;
 use crate::fault::{Fault, Outcome};
 use crate::nfa::Nfa;
@@ -14,6 +14,8 @@ const SHORT_CHANGES_MAX: usize = 128;
 const SHORT_TEXT_BYTES_MAX: usize = 16 * 1024;
 /// A longer text gets room for one change per this many bytes, which is half of its memory limit.
 const BYTES_PER_CHANGE: usize = 8;
+/// The host gives this name to what a tool definition has for the provider to log in with.
+const LOGIN_NAME: &str = "authorization";
 
 /// One `redact` or `truncate` action.
 #[derive(Clone, Copy)]
@@ -28,6 +30,8 @@ pub struct Redact<'r, 'a> {
     pub labels: &'r [(&'a str, &'a str)],
     /// The roles whose parts are scanned.
     pub roles: &'r [Role],
+    /// Whether tool definitions are scanned for secrets, although `roles` lacks them.
+    pub scans_definitions: bool,
 }
 
 impl core::fmt::Debug for Redact<'_, '_> {
@@ -76,8 +80,15 @@ impl<'a> Redact<'_, 'a> {
     fn find(&self, ctx: &CallContext<'a>, add: &mut dyn FnMut(CallChange<'a>)) -> Outcome<()> {
         let is_secret = |finder: &Finder| matches!(finder, Finder::Detector(Detector::Secret));
         let secret = self.finders.iter().position(is_secret);
-        let texts = ctx.call.texts();
-        for (part, names) in texts.filter(|(part, _)| self.roles.contains(&part.role)) {
+        let is_login = |name: &Part| ctx.call.text_of(name).is_ok_and(|name| name == LOGIN_NAME);
+        for (part, names) in ctx.call.texts() {
+            let (first, finders) = match secret {
+                _ if self.roles.contains(&part.role) => (0, self.finders),
+                Some(secret) if self.scans_definitions && !names.iter().any(is_login) => {
+                    (secret, &[Finder::Detector(Detector::Secret)][..])
+                }
+                _ => continue,
+            };
             let text = ctx.call.text_of(part)?;
             let from = part.scan_from.saturating_sub(part.start) as usize;
             let offset = |in_part: usize| part.start + in_part as u32;
@@ -109,8 +120,8 @@ impl<'a> Redact<'_, 'a> {
                 text,
                 from,
                 part.is_open,
-                (self.finders, self.except),
-                &mut found,
+                (finders, self.except),
+                &mut |start, end, finder| found(start, end, first + finder),
             )? {
                 add(CallChange::Hold(offset(hold)));
             }

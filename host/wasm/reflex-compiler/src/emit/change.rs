@@ -74,6 +74,7 @@ impl StepWriter<'_, '_> {
             .roles
             .iter()
             .map(|role| format_ident!("{}", format!("{role:?}")));
+        let scans_definitions = redact.scans_definitions;
         quote! {
             Redact {
                 finders: const { &[#(Finder::Detector(#detectors),)* #(Finder::Pattern(&#pattern),)*] },
@@ -81,6 +82,7 @@ impl StepWriter<'_, '_> {
                 chars_max: #chars_max,
                 labels: &[#(#labels),*],
                 roles: &[#(Role::#roles),*],
+                scans_definitions: #scans_definitions,
             }
         }
     }

@@ -187,6 +187,8 @@ pub struct Redact {
     pub pattern: Option<Nfa>,
     /// The roles whose text is scanned.
     pub roles: Vec<Role>,
+    /// Whether `secret` also scans tool definitions, as it does unless the rule names its roles.
+    pub scans_definitions: bool,
     /// The replacement; `[REDACTED:CATEGORY]` if `None`.
     pub with: Option<String>,
     /// The patterns of the values that are left as they are.

@@ -9,7 +9,8 @@ use crate::pattern::nfa::{self, Nfa};
 use crate::program::{Action, Redact, Step};
 use crate::spec::{self, Detector, Role};
 
-/// The roles that `redact` scans by default. A changed tool definition could break its schema.
+/// The roles that `redact` scans by default. Tool definitions are full of example addresses and
+/// numbers, and a changed one could break its schema, so only `secret` scans them.
 const DEFAULT_ROLES: [Role; 4] = [Role::System, Role::User, Role::Assistant, Role::Tool];
 
 /// Returns the error for an action that treats a category differently from an `earlier` one. The host
@@ -64,6 +65,7 @@ impl Values<'_, '_> {
             pattern: redact
                 .pattern
                 .and_then(|pattern| self.pattern("pattern", &pattern)),
+            scans_definitions: redact.roles.is_none(),
             roles: redact.roles.unwrap_or_else(|| DEFAULT_ROLES.to_vec()),
             with: redact.with.map(|with| with.replace("$${", "${")),
             except,

@@ -47,7 +47,7 @@ pub struct Redact {
     #[serde(default)]
     #[schemars(extend("examples" = ["EMP-[0-9]{6}"]))]
     pub pattern: Option<String>,
-    /// Only text with these roles. Default: all but `definition`.
+    /// Only text with these roles. Default: all, but only `secret` scans `definition`.
     #[serde(default)]
     #[schemars(length(min = 1))]
     pub roles: Option<Vec<Role>>,

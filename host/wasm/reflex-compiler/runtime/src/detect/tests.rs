@@ -6,6 +6,8 @@ use super::Detector::{self, Card, Email, Iban, Phone, Secret};
 use super::{detects, named_secret};
 use crate::{Arena, Finder, scan};
 
+mod keys;
+
 /// Checks that `detector` finds exactly what `«` and `»` enclose.
 fn check(detector: Detector, marked: &str) {
     let text = marked.replace(['«', '»'], "");
