@@ -9,6 +9,8 @@ mod masking;
 mod one_way;
 mod paths;
 mod places;
+mod refused_tool;
+mod remembering;
 mod rules;
 mod secret;
 mod streams;

@@ -79,7 +79,10 @@ impl Fields {
 
     /// Adds the fields of the member `key`.
     fn walk(&mut self, node: Node<'_>, key: &str, place: Place, role: Role) {
-        let is_data = matches!(place, Place::Data | Place::Metadata | Place::Arguments);
+        let is_data = matches!(
+            place,
+            Place::Data | Place::Metadata | Place::Arguments | Place::Login
+        );
         match (node.raw().as_bytes().first(), place) {
             (_, Place::Skip) => {}
             (Some(b'{'), Place::Logprobs) => self.logprobs.push(Splice::new(node.span(), "null")),
@@ -110,6 +113,10 @@ impl Fields {
             (Some(b'"'), Place::Url) if node.raw().starts_with("\"data:") => {
                 self.add_base64(node, "", role);
             }
+            (Some(b'"'), Place::Setting) if !node.raw().contains(' ') => {}
+            (Some(b'"'), Place::Data | Place::Metadata | Place::Other) if is_data_url(node) => {
+                self.add_base64(node, "", role);
+            }
             (Some(b'"'), _) if node.raw().len() > 2 => {
                 self.add(node, Encoding::String, place, role)
             }
@@ -123,7 +130,8 @@ impl Fields {
     fn walk_array(&mut self, node: Node<'_>, key: &str, place: Place, role: Role) {
         let has_turns = key == TURNS;
         let outer = self.at.names.clone();
-        let is_pair = node.elements().take(3).count() == 2;
+        // A schema's `["password", "user"]` lists properties.
+        let is_pair = role != Role::Definition && node.elements().take(3).count() == 2;
         let mut previous: Option<Node<'_>> = None;
         for element in node.elements() {
             if has_turns {
@@ -152,6 +160,7 @@ impl Fields {
         let author = object.author();
         let author = author.filter(|_| !is_unknown && !self.has_one_author);
         let mut media_type = None;
+        let mut pair = None;
         let outer = self.at.clone();
         if matches!(place, Place::Model | Place::ModelItem)
             && let Some(section) = Section::of(node, key, object.kind)
@@ -167,7 +176,9 @@ impl Fields {
                 name = TURNS;
             }
             let is_named = matches!(inner, Place::Other | Place::Metadata);
-            self.at.names = [source::name(is_named.then_some(key)), None];
+            let label = (is_named && source::is_pair_value(name))
+                .then(|| pair.get_or_insert_with(|| source::pair_name(node)).clone());
+            self.at.names = [source::name(is_named.then_some(key)), label.flatten()];
             let role = inner_author.or(author).unwrap_or(role);
             if (place, inner) == (Place::McpMeta, Place::Metadata) {
                 self.add(key, Encoding::Key(node.span().start), inner, role);
@@ -191,20 +202,25 @@ impl Fields {
         }
         let rank = match (&encoding, place) {
             (Encoding::Key(_), _) => Rank::Key,
-            (_, Place::Data | Place::Arguments) => Rank::Data,
-            (_, Place::Metadata | Place::Other | Place::Url) => Rank::Metadata,
+            (_, Place::Data | Place::Arguments | Place::Login) => Rank::Data,
+            (_, Place::Metadata | Place::Other | Place::Url | Place::Setting) => Rank::Metadata,
             _ => Rank::Prose,
         };
         let text = match &encoding {
             Encoding::Base64(_, bytes) => same_length_text(bytes),
             _ => node.text().into_owned(),
         };
+        let mut source = self.at.clone();
+        if place == Place::Login {
+            let [_, label] = &mut source.names;
+            *label = Some(source::LOGIN_NAME.into());
+        }
         self.all.push(Field {
             span: node.span(),
             encoding,
             role,
             rank,
-            source: self.at.clone(),
+            source,
             is_json: place == Place::Arguments,
             text,
             edits: Vec::new(),
@@ -316,6 +332,14 @@ impl Keys<'_> {
             }
         }
     }
+}
+
+/// Whether a string is nothing but a `data:` URL in base64.
+fn is_data_url(node: Node<'_>) -> bool {
+    let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
+    let url = json::unquoted(node.raw()).strip_prefix("data:");
+    let url = url.and_then(|rest| rest.split_once(";base64,"));
+    url.is_some_and(|(kind, digits)| !kind.contains([' ', '\\']) && digits.bytes().all(is_digit))
 }
 
 /// Accepts both alphabets, line breaks and missing padding, as receivers do.

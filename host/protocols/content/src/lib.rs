@@ -2,8 +2,8 @@
 //! matches nothing itself. No I/O, no clock, no randomness.
 //!
 //! Reading order: `json` and `splice` (bytes); `places`, `source` and `field` (where the text is);
-//! `syntax` and `run` (what a rule sees); `request`, `tool` and `model`; `placeholder` and `mask`;
-//! `channel`, `strand` and `response`.
+//! `syntax` and `run` (what a rule sees); `request`, `tool` and `model`; `placeholder`, `escaping`,
+//! `recall`, `occurrences` and `mask`; `channel`, `strand` and `response`.
 //!
 //! Invariants:
 //! - Every string is scanned, unless `places` names it as protocol structure at its position, or
@@ -13,12 +13,15 @@
 //! - An edit that cannot be applied is an error. No error quotes content.
 
 mod channel;
+mod escaping;
 mod field;
 mod json;
 mod mask;
 mod model;
+mod occurrences;
 pub mod placeholder;
 mod places;
+mod recall;
 mod request;
 mod response;
 mod run;
@@ -30,8 +33,9 @@ mod tool;
 
 use kgents_types::{Failure, FailureKind};
 
-pub use mask::{Masking, Masks};
+pub use mask::{Masked, Masking, Masks, Rule};
 pub use model::{cap_output, model, set_model};
+pub use recall::{Recall, Trace};
 pub use request::{newest_turn_text, redact_request, request_text};
 pub use response::{Delivery, Protocol, ResponseFilter, Scan};
 pub use source::{Section, Source};
@@ -116,6 +120,9 @@ pub enum Error {
         field::FIELDS_MAX
     )]
     TooManyTexts,
+    /// Masked values, or their starts, occur too often in one request.
+    #[error("the content has too many occurrences of masked values")]
+    TooManyValues,
     /// A server could read another tool or other arguments than a rule does.
     #[error("the tool call has a duplicate or misspelled field, or a duplicate argument")]
     AmbiguousToolCall,
@@ -149,7 +156,9 @@ impl From<Error> for Failure {
                 FailureKind::InvalidParams,
                 "flatten the data, so that reflexes can inspect it",
             ),
-            Error::TooManyTexts => (FailureKind::TooLarge, "split the data over several calls"),
+            Error::TooManyTexts | Error::TooManyValues => {
+                (FailureKind::TooLarge, "split the data over several calls")
+            }
             Error::AmbiguousToolCall => (
                 FailureKind::InvalidParams,
                 "specify each field once, with its exact name",

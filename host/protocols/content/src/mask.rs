@@ -1,25 +1,20 @@
 //! Replaces values in a model request by placeholders that the answer can turn back.
-//!
-//! A restored value returns in the next request as history, often without the context in which a rule
-//! found it. So a value is masked wherever it occurs, from the turn in which it was found. Earlier
-//! turns have been sent, and must stay as they are for the provider's prompt cache.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
-use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use kgents_types::{Call, Operation};
 
-use crate::field::FIELDS_MAX;
-use crate::json::{self, Document};
-use crate::source::{Section, Source};
-use crate::{Error, Part, Redaction, Role, Text, placeholder, request};
+use crate::escaping::{self, CONTEXT_BYTES, Escaping};
+use crate::json::Document;
+use crate::occurrences::{self, Search};
+use crate::recall::{Recall, Trace};
+use crate::source::Section;
+use crate::{Error, Redaction, Text, placeholder, request};
 
-/// A value of letters alone, or of digits alone, is an ordinary word or number below this length.
-const PLAIN_BYTES_MIN: usize = 12;
-/// Any value is an ordinary word below this length.
-const VALUE_BYTES_MIN: usize = 6;
+/// How far before a value of a request its opening quote is looked for.
+const SOURCE_CONTEXT_BYTES: usize = 256;
 /// Where a request asks for an answer in JSON.
 const FORMATS: [&[&str]; 4] = [
     &["response_format", "type"],
@@ -34,15 +29,47 @@ pub struct Masking {
     /// The rule.
     pub rule: Arc<str>,
     /// The category.
-    pub category: String,
+    pub category: Arc<str>,
     /// The tools that get the values back; all if `None`.
     pub restore_in: Option<Vec<String>>,
+}
+
+/// One rule's masking of one caller's request.
+pub struct Rule<'a> {
+    /// One for each category that the rule restores.
+    pub maskings: &'a [Arc<Masking>],
+    /// The values that the rule has masked for this caller.
+    pub recall: &'a Recall,
+    /// The model that gets the request.
+    pub model: &'a str,
+    /// Returns a value's keyed hash, which ends in hexadecimal digits.
+    pub hash: &'a dyn Fn(&str) -> String,
+}
+
+/// The result of [`Masks::apply`].
+pub struct Masked {
+    /// The request, if it has changed.
+    pub call: Option<Call>,
+    /// The categories of the masked values.
+    pub categories: BTreeSet<Arc<str>>,
+    /// The values for [`Recall::remember`].
+    pub traces: Vec<Trace>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Value {
+    /// As the request has it, with its escapes.
+    text: String,
+    masking: Arc<Masking>,
+    /// The escapings of the places that have this text, the first place's first. Empty if the text is
+    /// the same in all.
+    escapings: Vec<Escaping>,
 }
 
 /// The masked values of one request, by their placeholders in lower case. `Debug` hides them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Masks {
-    values: HashMap<String, (String, Arc<Masking>)>,
+    values: HashMap<String, Value>,
     is_answer_json: bool,
 }
 
@@ -62,49 +89,131 @@ impl Masks {
         self.values.is_empty()
     }
 
-    /// Returns the text to put in place of a placeholder in this section of the answer.
+    /// Returns the text to put in place of a placeholder that follows `before` in this section of the
+    /// answer.
     #[must_use]
-    pub fn value(&self, placeholder: &str, section: &Section) -> Option<(String, &Masking)> {
-        let (value, masking) = self.values.get(&placeholder::key(placeholder))?;
-        let breaks_string = || serde_json::from_str::<String>(&format!("\"{value}\"")).is_err();
-        let value = if self.is_answer_json && *section == Section::Text && breaks_string() {
-            json::unquoted(&json::quote(value)).to_owned()
-        } else {
-            value.clone()
+    pub fn value(
+        &self,
+        before: &str,
+        placeholder: &str,
+        section: &Section,
+    ) -> Option<(String, &Masking)> {
+        let value = self.values.get(&placeholder::key(placeholder))?;
+        let is_in_json = self.is_answer_json && *section == Section::Text;
+        let escaping = match Escaping::after(before, CONTEXT_BYTES) {
+            Escaping::None if is_in_json => Escaping::Quoted,
+            escaping => escaping,
         };
-        Some((value, masking))
+        let starts_line = before.is_empty() || before.ends_with('\n');
+        let mut text = value.written(escaping, starts_line);
+        if is_in_json && escaping::unescape(&text).is_none() {
+            text = Escaping::Quoted.encode(&text);
+        }
+        Some((text, &value.masking))
     }
 
-    /// Masks the `matches` in a call's [`crate::request_text`], and applies the `others`. `hash` returns
-    /// a value's keyed hash, which ends in hexadecimal digits.
+    /// Masks the `matches` in a call's [`crate::request_text`] and the values that the rule remembers,
+    /// and applies the `others`.
     ///
     /// # Errors
     /// As [`crate::redact_request`], or the values occur too often.
     pub fn apply(
         &mut self,
         call: &Call,
-        (mut matches, mut others): (Vec<Match>, Vec<Redaction>),
-        hash: &dyn Fn(&str) -> String,
-    ) -> Result<Call, Error> {
-        self.is_answer_json = asks_for_json(call);
+        (matches, mut others): (Vec<Match>, Vec<Redaction>),
+        rule: &Rule<'_>,
+    ) -> Result<Masked, Error> {
         let text = request::request_text(call)?;
-        matches.sort_by_key(|(range, _)| range.start);
+        let (found, traces) = Search::run(&text, rule, matches)?;
+        let found = without_placeholders(&text.text, found);
+        let categories = found.iter().map(|(_, own)| Arc::clone(&own.category));
+        let categories = categories.collect();
+        others.extend(self.add(&text, found, rule.hash)?);
+        let call = if others.is_empty() {
+            None
+        } else {
+            self.is_answer_json = asks_for_json(call);
+            Some(request::edit(call, others, true)?)
+        };
+        Ok(Masked {
+            call,
+            categories,
+            traces,
+        })
+    }
+
+    /// Keeps the values at these sorted ranges, and returns the redactions that mask them.
+    fn add(
+        &mut self,
+        text: &Text,
+        found: Vec<Match>,
+        hash: &dyn Fn(&str) -> String,
+    ) -> Result<Vec<Redaction>, Error> {
+        let slice = |range: Range<usize>| text.text.get(range).unwrap_or_default();
         let mut placeholders = HashMap::new();
-        for (range, masking) in without_placeholders(&text.text, occurrences(&text, matches)?) {
-            let value = text.text.get(range.clone()).unwrap_or_default();
-            let replacement = placeholders.entry(value).or_insert_with(|| {
-                let placeholder = placeholder::new(&masking.category, &hash(value));
-                let key = placeholder::key(&placeholder);
-                self.values.insert(key, (value.to_owned(), masking));
-                placeholder
+        let mut redactions = Vec::with_capacity(found.len());
+        // The end of the text as the model sees it, so that a repeated line gets the same escaping.
+        let mut seen = String::new();
+        let mut seen_end = 0;
+        for (range, masking) in found {
+            let (part, _) = occurrences::locate(text, &range)?;
+            let near = range.start.saturating_sub(SOURCE_CONTEXT_BYTES);
+            let start = text.text.floor_char_boundary(near).max(part.start as usize);
+            if start > seen_end {
+                seen.clear();
+            }
+            seen.push_str(slice(start.max(seen_end)..range.start));
+            let own = slice(range.clone());
+            let replacement = placeholders
+                .entry(own)
+                .or_insert_with(|| placeholder::new(&masking.category, &hash(own)));
+            let entry = self.values.entry(placeholder::key(replacement));
+            let value = entry.or_insert_with(|| Value {
+                text: own.to_owned(),
+                masking,
+                escapings: Vec::new(),
             });
-            others.push(Redaction {
+            value.note_place(&seen);
+            seen.push_str(replacement);
+            seen_end = range.end;
+            redactions.push(Redaction {
                 start: range.start as u32,
                 end: range.end as u32,
                 replacement: replacement.clone(),
             });
         }
-        request::edit(call, others, true)
+        Ok(redactions)
+    }
+}
+
+impl Value {
+    /// Notes that the value follows `before`. An answer shows less of a line than a request does, so
+    /// both readings count.
+    fn note_place(&mut self, before: &str) {
+        if escaping::is_plain(&self.text) {
+            return;
+        }
+        for bytes in [SOURCE_CONTEXT_BYTES, CONTEXT_BYTES] {
+            let escaping = Escaping::after(before, bytes);
+            if !self.escapings.contains(&escaping) {
+                self.escapings.push(escaping);
+            }
+        }
+    }
+
+    /// Returns the value for a place with this escaping. A place like one of the request's gets the
+    /// original bytes.
+    fn written(&self, escaping: Escaping, starts_line: bool) -> String {
+        let source = self.escapings.first();
+        let Some(source) = source.filter(|_| !self.escapings.contains(&escaping)) else {
+            return self.text.clone();
+        };
+        let text = escaping.encode(&source.decode(&self.text));
+        // A key's line breaks belong in a file of its own, but would end a setting.
+        if text.contains(char::is_control) && !starts_line {
+            return self.text.clone();
+        }
+        text
     }
 }
 
@@ -116,130 +225,6 @@ fn asks_for_json(call: &Call) -> bool {
         let mut formats = FORMATS.iter().filter_map(|path| document.root().at(path));
         formats.any(|format| format.text().starts_with("json"))
     })
-}
-
-fn locate<'a>(text: &'a Text, range: &Range<usize>) -> Result<(&'a Part, &'a Source), Error> {
-    let start = range.start as u32;
-    let end = range.end as u32;
-    let index = text.parts.partition_point(|part| part.end < start);
-    let found = text.parts.get(index).zip(text.sources.get(index));
-    let fits = |part: &Part| part.start <= start && end <= part.end;
-    let found = found.filter(|(part, _)| fits(part) && text.text.get(range.clone()).is_some());
-    found.ok_or(Error::OutOfRange { start, end })
-}
-
-/// Splits a match, such as a private key, into its lines without their margins. An agent's tools number
-/// the lines of a file, and those numbers must not be written back as part of a value.
-fn lines(text: &str, range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-    let value = text.get(range.clone());
-    // An invalid range is reported where it is located.
-    let invalid = value.is_none().then(|| range.clone());
-    let mut end = range.start;
-    let lines = value
-        .into_iter()
-        .flat_map(|text| text.split_inclusive('\n'));
-    let ranges = lines.map(move |line| {
-        let is_first = end == range.start;
-        end += line.len();
-        let rest = if is_first { line } else { without_margin(line) };
-        let start = end - rest.len();
-        start..start + rest.trim_end_matches(['\r', '\n']).len()
-    });
-    ranges.chain(invalid)
-}
-
-fn without_margin(line: &str) -> &str {
-    let line = line.trim_start();
-    let after_number = line.trim_start_matches(|letter: char| letter.is_ascii_digit());
-    let rest = after_number.trim_start_matches(' ');
-    let rest = rest.strip_prefix([':', '|', '→', '\t']);
-    rest.filter(|_| after_number.len() < line.len())
-        .map_or(line, str::trim_start)
-}
-
-/// Adds the further occurrences of the matched values, and merges the ranges that overlap.
-///
-/// The provider wrote a signed block, and refuses a changed one. So such a block is masked only where
-/// it has a value from the caller, which means that it is older than the rule.
-fn occurrences(text: &Text, matches: Vec<Match>) -> Result<Vec<Match>, Error> {
-    let value = |range: &Range<usize>| text.text.get(range.clone()).unwrap_or_default();
-    let is_signed = |source: &Source| source.section == Section::Thinking { is_signed: true };
-    let mut first: HashMap<&str, (u32, Arc<Masking>)> = HashMap::new();
-    let mut all = Vec::new();
-    let matches = matches.into_iter().flat_map(|(range, masking)| {
-        lines(&text.text, range).map(move |line| (line, Arc::clone(&masking)))
-    });
-    for (range, masking) in matches.filter(|(range, _)| !range.is_empty()) {
-        let (_, source) = locate(text, &range)?;
-        if !is_signed(source) {
-            let turn = source.turn.max(1);
-            let entry = first.entry(value(&range));
-            let known = entry.or_insert((turn, Arc::clone(&masking)));
-            if turn < known.0 {
-                *known = (turn, Arc::clone(&masking));
-            }
-        }
-        all.push((range, masking, source));
-    }
-    let mut all: Vec<Match> = all
-        .into_iter()
-        .filter_map(|(range, _, source)| {
-            let (turn, masking) = first.get(value(&range))?;
-            let is_kept = !is_signed(source) || (*turn < source.turn && turn % 2 == 1);
-            is_kept.then(|| (range, Arc::clone(masking)))
-        })
-        .collect();
-    let values: Vec<_> = first.into_iter().collect();
-    let finder = AhoCorasick::builder()
-        .kind(Some(AhoCorasickKind::ContiguousNFA))
-        .build(values.iter().map(|(value, _)| value))
-        .map_err(|_| Error::TooManyTexts)?;
-    for (count, found) in finder.find_overlapping_iter(&text.text).enumerate() {
-        if count > FIELDS_MAX {
-            return Err(Error::TooManyTexts);
-        }
-        if let Some((value, (turn, masking))) = values.get(found.pattern().as_usize())
-            && let Ok((part, source)) = locate(text, &found.range())
-            && part.role != Role::Definition
-            && !is_signed(source)
-            && source.turn.max(1) >= *turn
-            && (!is_word(value) || (source.is_from_model() && stands_alone(text, found.range())))
-        {
-            all.push((found.range(), Arc::clone(masking)));
-        }
-    }
-    all.sort_by_key(|(range, _)| (range.start, std::cmp::Reverse(range.end)));
-    all.dedup_by(|(next, _), (kept, _)| {
-        let overlaps = next.start < kept.end;
-        if overlaps {
-            kept.end = kept.end.max(next.end);
-        }
-        overlaps
-    });
-    Ok(all)
-}
-
-/// Whether a value, such as the password `postgres`, also occurs as ordinary text. Masking all of that
-/// would give the value away, so it is masked again only where the model may have written it.
-fn is_word(value: &str) -> bool {
-    let is_all = |class: fn(&u8) -> bool| value.as_bytes().iter().all(class);
-    let is_plain = is_all(u8::is_ascii_lowercase) || is_all(u8::is_ascii_digit);
-    value.len()
-        < if is_plain {
-            PLAIN_BYTES_MIN
-        } else {
-            VALUE_BYTES_MIN
-        }
-}
-
-fn stands_alone(text: &Text, range: Range<usize>) -> bool {
-    let is_letter = |at| {
-        text.text
-            .as_bytes()
-            .get(at)
-            .is_some_and(u8::is_ascii_alphanumeric)
-    };
-    !range.start.checked_sub(1).is_some_and(is_letter) && !is_letter(range.end)
 }
 
 /// Cuts the placeholders of an earlier rule out of sorted matches, so that no value contains one.

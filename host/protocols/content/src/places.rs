@@ -9,6 +9,8 @@ use crate::json::Node;
 pub(crate) enum Place {
     /// Protocol structure, which is not scanned.
     Skip,
+    /// A word of the protocol. A text with spaces is scanned, and so are an object's unknown members.
+    Setting,
     /// Token probabilities. They spell the text, and are removed if it changes.
     Logprobs,
     /// Every string is prose.
@@ -21,6 +23,8 @@ pub(crate) enum Place {
     Metadata,
     /// User data, or a string that holds it as JSON.
     Arguments,
+    /// User data with which the provider logs in at a server of a tool.
+    Login,
     /// Base64, whose media type is a member of the same object.
     Base64,
     /// A URL, which may be a `data:` URL.
@@ -44,8 +48,9 @@ pub(crate) enum Place {
 }
 
 use Place::{
-    A2a, A2aConfiguration, A2aPart, Arguments, Base64, Data, Definition, Logprobs, Mcp, McpBlock,
-    McpById, McpMeta, McpRequest, Metadata, Model, ModelAudio, ModelItem, Other, Prose, Skip, Url,
+    A2a, A2aConfiguration, A2aPart, Arguments, Base64, Data, Definition, Login, Logprobs, Mcp,
+    McpBlock, McpById, McpMeta, McpRequest, Metadata, Model, ModelAudio, ModelItem, Other, Prose,
+    Setting, Skip, Url,
 };
 
 /// An object whose members are being read.
@@ -82,16 +87,12 @@ impl Object<'_> {
             ModelItem => self.model_item(key, value),
             ModelAudio if matches!(key, "id" | "data" | "format") => Skip,
             ModelAudio => Prose,
-            Definition => match key {
-                "type" | "name" | "cache_control" | "verbosity" => Skip,
-                "function" | "custom" | "format" | "json_schema" => Definition,
-                "description" => Prose,
-                _ => Data,
-            },
+            Definition => Self::definition(key),
+            Setting => Self::setting(key),
             Url if key == "detail" => Skip,
             Base64 | Url | Logprobs | Skip => Url,
             Arguments => Data,
-            Prose | Other | Data | Metadata => self.place,
+            Prose | Other | Data | Metadata | Login => self.place,
         };
         let role = match (self.place, key) {
             _ if place == Definition => Some(Role::Definition),
@@ -101,6 +102,31 @@ impl Object<'_> {
             _ => None,
         };
         (place, role)
+    }
+
+    fn definition(key: &str) -> Place {
+        match key {
+            "type" | "name" | "cache_control" | "verbosity" => Setting,
+            "function" | "custom" | "format" | "json_schema" | "definition" | "tools" => Definition,
+            "add" | "replace" | "container" | "environment" | "network_policy" => Definition,
+            "authorization" | "authorization_token" | "headers" | "domain_secrets" => Login,
+            "url" | "server_url" => Login,
+            "description" => Prose,
+            _ => Data,
+        }
+    }
+
+    fn setting(key: &str) -> Place {
+        match key {
+            "type" | "id" | "name" | "mode" | "namespace" | "server_label" | "ttl" => Setting,
+            "effort" | "summary" | "generate_summary" | "context" | "display" => Setting,
+            "function" | "custom" | "allowed_tools" | "voice" | "format" => Setting,
+            "skills" | "skill_id" | "version" | "expires_at" => Setting,
+            "order" | "only" | "ignore" | "sort" | "data_collection" | "quantizations" => Setting,
+            "tools" => Definition,
+            "metadata" => Metadata,
+            _ => Other,
+        }
     }
 
     fn a2a(&self, key: &str) -> Place {
@@ -161,14 +187,16 @@ impl Object<'_> {
 
     fn model(&self, key: &str, value: Node<'_>) -> Place {
         match key {
-            "id" | "object" | "type" | "role" | "model" | "status" | "usage" | "provider" => Skip,
+            "id" | "object" | "type" | "role" | "model" | "usage" => Skip,
             "item_id" | "response_id" | "previous_response_id" | "first_id" | "last_id" => Skip,
-            "conversation" | "container" | "system_fingerprint" | "obfuscation" => Skip,
-            "service_tier" | "stream_options" | "include" | "modalities" | "audio" => Skip,
-            "tool_choice" | "function_call" | "name" | "stop_reason" | "truncation" => Skip,
-            "reasoning" | "reasoning_effort" | "thinking" | "verbosity" => Skip,
-            "encoding_format" | "cache_control" | "prompt_cache_retention" => Skip,
-            "partial_image_b64" => Skip,
+            "system_fingerprint" | "obfuscation" | "partial_image_b64" => Skip,
+            // The provider's own tokens.
+            "fallback_credit_token" | "resumption" => Skip,
+            "status" | "provider" | "conversation" | "container" | "service_tier" => Setting,
+            "stream_options" | "include" | "modalities" | "audio" | "truncation" => Setting,
+            "tool_choice" | "function_call" | "name" | "stop_reason" => Setting,
+            "reasoning" | "reasoning_effort" | "thinking" | "verbosity" => Setting,
+            "encoding_format" | "cache_control" | "prompt_cache_retention" => Setting,
             "delta" if self.kind == "response.audio.delta" => Skip,
             "logprobs" | "prompt_logprobs" => Logprobs,
             "chunk" | "response" => Model,
@@ -187,14 +215,15 @@ impl Object<'_> {
 
     fn model_item(&self, key: &str, value: Node<'_>) -> Place {
         match key {
-            "id" | "object" | "type" | "role" | "model" | "status" | "usage" | "phase" => Skip,
+            "id" | "object" | "type" | "role" | "model" | "usage" | "embedding" => Skip,
             "call_id" | "tool_call_id" | "tool_use_id" | "file_id" | "container_id" => Skip,
-            "approval_request_id" | "server_label" | "server_name" | "version" => Skip,
-            "finish_reason" | "native_finish_reason" | "stop_reason" | "cache_control" => Skip,
-            "signature" | "thought_signature" | "encrypted_content" | "encrypted_index" => Skip,
-            "media_type" | "format" | "detail" | "embedding" => Skip,
-            // Elsewhere it names a participant, and not a tool.
-            "name" if matches!(self.role, "" | "tool" | "function") => Skip,
+            "signature" | "thought_signature" | "fingerprint" | "approval_request_id" => Skip,
+            _ if key.starts_with("encrypted_") => Skip,
+            "status" | "phase" | "server_label" | "server_name" | "version" => Setting,
+            "finish_reason" | "native_finish_reason" | "stop_reason" | "cache_control" => Setting,
+            "media_type" | "format" | "detail" => Setting,
+            // Elsewhere it names a participant or a document, and not a tool.
+            "name" if self.names_tool() => Setting,
             "result" if self.kind == "image_generation_call" => Skip,
             "data" => match self.kind {
                 "redacted_thinking" | "reasoning.encrypted" => Skip,
@@ -210,13 +239,20 @@ impl Object<'_> {
             "tool_calls" | "function" | "function_call" | "custom" => ModelItem,
             "annotations" | "citations" | "citation" | "extra_content" | "google" => ModelItem,
             "audio" | "input_audio" => ModelAudio,
-            "url" | "image_url" | "file_url" => Url,
+            "url" | "image_url" | "file_url" | "audio_url" => Url,
             "file_data" => Base64,
             "arguments" | "partial_json" => Arguments,
-            "variables" | "error" => Data,
-            "metadata" => Metadata,
+            "variables" | "error" | "env" => Data,
+            "metadata" | "attributes" => Metadata,
+            "results" if self.kind == "file_search_call" => ModelItem,
             "tools" => Definition,
             _ => Other,
         }
+    }
+
+    fn names_tool(&self) -> bool {
+        let words = ["tool", "call", "function", "custom", "mcp"];
+        let is_tool = self.kind.is_empty() || words.iter().any(|word| self.kind.contains(word));
+        is_tool && matches!(self.role, "" | "tool" | "function")
     }
 }

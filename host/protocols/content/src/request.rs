@@ -76,6 +76,7 @@ pub(crate) fn edit(
     let mut splices = fields.splices(crate::json::source(payload)?);
     if place == Place::Model && !splices.is_empty() {
         splices = without_signed_blocks(Document::of(payload)?.root(), splices);
+        splices.append(&mut fields.logprobs);
     }
     changed(call, splices)
 }

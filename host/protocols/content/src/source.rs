@@ -12,6 +12,8 @@ const NAME_BYTES_MAX: usize = 256;
 const TOOL_CALLS_MAX: usize = 4096;
 /// Words in the types of the Responses API's tool calls that the provider runs itself.
 const HOSTED_TOOLS: [&str; 4] = ["mcp_", "web_search", "file_search", "code_interpreter"];
+/// The name of what a tool definition has for the provider to log in with. Rules know it too.
+pub(crate) const LOGIN_NAME: &str = "authorization";
 
 /// Where a text stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +35,7 @@ pub enum Section {
     /// Any other text.
     #[default]
     Text,
-    /// Thinking that the provider signs.
+    /// Thinking, or a summary of the conversation, that the provider signs.
     Thinking {
         /// Whether the signature is in the same block. In a stream it comes later.
         is_signed: bool,
@@ -43,6 +45,14 @@ pub enum Section {
 }
 
 impl Source {
+    /// Whether the text has the [`LOGIN_NAME`].
+    pub(crate) fn is_login(&self) -> bool {
+        self.names
+            .iter()
+            .flatten()
+            .any(|name| &**name == LOGIN_NAME)
+    }
+
     /// Whether the model wrote the text, in an earlier answer.
     pub(crate) const fn is_from_model(&self) -> bool {
         self.turn > 0 && self.turn.is_multiple_of(2)
@@ -55,6 +65,9 @@ impl Section {
         if matches!(kind, "thinking" | "thinking_delta" | "reasoning.text") {
             let is_signed = !object.word("signature").is_empty();
             return Some(Self::Thinking { is_signed });
+        }
+        if kind == "compaction" && !object.word("signature").is_empty() {
+            return Some(Self::Thinking { is_signed: true });
         }
         let is_event = kind.starts_with("response.") && kind.contains("_call");
         let is_item = kind.ends_with("_call") && kind != "image_generation_call";

@@ -245,7 +245,10 @@ fn is_for_leader(agent: &Agent, offer: Option<&Payload>) -> bool {
 
 /// Whether a reflex decides alike wherever it runs, and changes nothing.
 fn is_stateless(manifest: &Manifest) -> bool {
+    // A rule that restores values remembers them, and a caller's next request may reach another replica.
+    let mut placeholders = manifest.calls.iter().flat_map(|calls| &calls.placeholders);
     Reflexes::fits_sidecar(manifest)
+        && placeholders.all(|placeholder| placeholder.text.is_some())
         && !manifest.may.contains(&ReflexAction::Limit)
         && manifest.memory.is_empty()
         && manifest.pause.is_none()

@@ -3,13 +3,13 @@
 
 use super::deployed::{Activation, Now};
 use super::history_record::RequestMetadata;
-use kgents_content::{self as content, Masking, Masks, Text};
+use super::masking::{self, MaskState};
+use kgents_content::{self as content, Text};
 use kgents_engine::reflexes::call::{self, Change, Kind};
 use kgents_engine::reflexes::{CallGroup, CallKind, CallTrigger, Cause, Input, Manifest, Stimulus};
 use kgents_ports::lineage::Lineage;
 use kgents_ports::{Canary, InterceptedCall};
 use kgents_types::{Call, Operation};
-use std::sync::Arc;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Begins the memory key of a caller or target. A pheromone group's key never does.
@@ -191,69 +191,17 @@ pub(super) struct Changed {
     pub canary: Option<Canary>,
 }
 
-/// Takes the redactions out of `changes`, and returns the request with them. The values that the rule
-/// restores are added to `masks`.
-fn redact(
-    manifest: &Manifest,
-    seen: &InterceptedCall<'_>,
-    changes: &mut Vec<Change>,
-    masks: &mut Option<Arc<Masks>>,
-) -> Result<Option<Call>, content::Error> {
-    if !changes
-        .iter()
-        .any(|change| matches!(change, Change::Redact(_)))
-    {
-        return Ok(None);
-    }
-    let placeholders = manifest.calls.iter().flat_map(|calls| &calls.placeholders);
-    let maskings = placeholders
-        .filter(|it| it.text.is_none())
-        .map(|it| Masking {
-            rule: manifest.name.as_str().into(),
-            category: it.category.clone(),
-            restore_in: it.restore_in.clone(),
-        });
-    let maskings: Vec<_> = maskings.map(Arc::new).collect();
-    if maskings.is_empty() || !matches!(seen.call.operation, Operation::Infer(_)) {
-        return content::redact_request(seen.call, &take_edits(changes).redactions).map(Some);
-    }
-    let mut matches = Vec::new();
-    changes.retain(|change| {
-        let Change::Redact(it) = change else {
-            return true;
-        };
-        let masking = maskings.iter().find(|own| own.category == it.category);
-        matches.extend(masking.map(|own| (it.start as usize..it.end as usize, Arc::clone(own))));
-        masking.is_none()
-    });
-    // An agent that serves several users has other placeholders for each, so that none of them can
-    // test a guess. No input of a call has the byte 0xFF, so no audit event shows one of these hashes.
-    let owners = [seen.who.svid(), seen.who.origin().svid()];
-    let hash = |value: &str| {
-        let input = [
-            b"mask",
-            owners[0].as_bytes(),
-            owners[1].as_bytes(),
-            value.as_bytes(),
-        ];
-        seen.audit.input_hash(&input.join(&0xFF)).to_string()
-    };
-    let found = (matches, take_edits(changes).redactions);
-    let masks = Arc::make_mut(masks.get_or_insert_default());
-    masks.apply(seen.call, found, &hash).map(Some)
-}
-
 /// Applies one rule's changes to a request.
 pub(super) fn apply(
     manifest: &Manifest,
     seen: &InterceptedCall<'_>,
     mut changes: Vec<Change>,
-    masks: &mut Option<Arc<Masks>>,
+    masks: MaskState<'_>,
 ) -> Result<Changed, content::Error> {
     let call = seen.call;
     // The offsets are those of the text that the rule saw, so redactions come first.
     let mut changed = Changed {
-        call: redact(manifest, seen, &mut changes, masks)?,
+        call: masking::redact(manifest, seen, &mut changes, masks)?,
         ..Changed::default()
     };
     for change in changes {

@@ -17,6 +17,7 @@ use super::deferral::{awaits_skill, can_await_skill, is_deferred, named_skill, o
 use super::deployed::{Activation, Deployed, Now};
 use super::executor::RequestDecision;
 use super::history_record::{self, RequestMetadata, Words};
+use super::masking::MaskState;
 use super::response_rules::{Context, Pipeline, Stage};
 use super::rule::moment;
 use kgents_codecs::card::declarations::SUBJECT_LABEL;
@@ -45,6 +46,14 @@ struct Facts<'a> {
 }
 
 impl Interceptor for Reflexes {
+    fn wait_for_rules<'a>(
+        &'a self,
+        principal: &'a Principal,
+        call: &'a Call,
+    ) -> Option<futures_util::future::BoxFuture<'a, ()>> {
+        self.wait_for_loading(principal, call)
+    }
+
     /// Runs the matching reflexes in order before routing, until one denies the request.
     fn run_pre_route_rules(&self, intercepted: &InterceptedCall<'_>) -> Verdict {
         let request_filters = self.request_filters.load();
@@ -381,8 +390,14 @@ impl Reflexes {
             return Ok(None);
         };
         let changed = if manifest.mode.is_enforce() && decision.denies.is_none() {
+            let changes = std::mem::take(&mut decision.changes);
+            let masks = MaskState {
+                remembered: &self.masked_values,
+                masks,
+                matched: &mut decision.matched,
+            };
             sized(input.call.content_bytes(), || {
-                call_rule::apply(manifest, seen, std::mem::take(&mut decision.changes), masks)
+                call_rule::apply(manifest, seen, changes, masks)
             })?
         } else {
             call_rule::Changed::default()

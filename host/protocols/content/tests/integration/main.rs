@@ -7,6 +7,8 @@
     reason = "tests fail by panicking"
 )]
 
+mod fields;
+mod masks;
 mod requests;
 mod responses;
 mod rule;

@@ -3,7 +3,8 @@
 
 use super::{Guarded, check, first_rule, is_allowed, names};
 use kgents_content::{
-    Delivery, Edits, Masks, Protocol, Redaction, ResponseFilter, Scan, Section, Text, placeholder,
+    Delivery, Edits, Masking, Masks, Protocol, Redaction, ResponseFilter, Scan, Section, Text,
+    placeholder,
 };
 use kgents_ports::RuleDenial;
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Payload};
@@ -141,10 +142,9 @@ fn restore(guarded: &[Guarded], masks: &Masks, text: &Text) -> Result<Edits, Rul
                 continue;
             }
             let placeholder = own.get(found.range).unwrap_or_default();
-            match (
-                value_for(guarded, masks, placeholder, &source.section),
-                tool,
-            ) {
+            let before = text.text.get(part.start as usize..start as usize);
+            let value = masks.value(before.unwrap_or_default(), placeholder, &source.section);
+            match (permitted(guarded, value, placeholder, tool), tool) {
                 (Ok(replacement), _) => edits.redactions.push(Redaction {
                     start,
                     end,
@@ -161,17 +161,13 @@ fn restore(guarded: &[Guarded], masks: &Masks, text: &Text) -> Result<Edits, Rul
 }
 
 /// Returns the value of a placeholder, or the denial for a tool call that cannot get it.
-fn value_for(
+fn permitted(
     guarded: &[Guarded],
-    masks: &Masks,
+    value: Option<(String, &Masking)>,
     placeholder: &str,
-    section: &Section,
+    tool: Option<&str>,
 ) -> Result<String, RuleDenial> {
-    let tool = match section {
-        Section::ToolCall(tool) => Some(&**tool),
-        _ => None,
-    };
-    let (reflex, cause) = match masks.value(placeholder, section) {
+    let (reflex, cause) = match value {
         Some((value, masking)) => match (&masking.restore_in, tool) {
             (Some(tools), Some(tool)) if !names(tools, tool) => (
                 Arc::clone(&masking.rule),

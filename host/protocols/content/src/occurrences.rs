@@ -1,0 +1,258 @@
+//! Finds every place of a request at which a masked value occurs.
+//!
+//! A restored value returns in the next request as history, often without the context in which a rule
+//! found it. So a value is masked wherever it occurs, from the turn in which it was found. Earlier
+//! turns have been sent, and must stay as they are for the provider's prompt cache.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
+
+use crate::field::FIELDS_MAX;
+use crate::mask::{Masking, Match, Rule};
+use crate::recall::Trace;
+use crate::source::{Section, Source};
+use crate::{Error, Part, Role, Text, escaping};
+
+/// A value of lower-case letters alone is an ordinary word below this length.
+const WORD_BYTES_MIN: usize = 12;
+/// A value of digits alone is an ordinary number below this length.
+const NUMBER_BYTES_MIN: usize = 8;
+/// Any value is an ordinary word below this length.
+const VALUE_BYTES_MIN: usize = 6;
+/// The most earlier texts that keep a value. Further ones are masked from the next request on.
+const SENT_TEXTS_MAX: usize = 16;
+
+/// The first turn in which a rule found a value, and how it masks the value.
+type Origin = (u32, Arc<Masking>);
+
+/// A search of one request for one rule's values.
+pub(crate) struct Search<'a> {
+    text: &'a Text,
+    rule: &'a Rule<'a>,
+    found: Vec<Match>,
+    traces: HashMap<u64, Trace>,
+    /// The hashes of parts, by their starts.
+    hashes: HashMap<u32, u64>,
+}
+
+impl<'a> Search<'a> {
+    /// Returns the rule's `matches` and all other occurrences of its values, in order and without
+    /// overlaps, and the values to remember.
+    pub fn run(
+        text: &'a Text,
+        rule: &'a Rule<'a>,
+        matches: Vec<Match>,
+    ) -> Result<(Vec<Match>, Vec<Trace>), Error> {
+        let mut search = Self {
+            text,
+            rule,
+            found: Vec::new(),
+            traces: HashMap::new(),
+            hashes: HashMap::new(),
+        };
+        let origins = search.add_matches(matches)?;
+        search.add_remembered()?;
+        search.add_repetitions(origins)?;
+        let mut all = search.found;
+        all.sort_by_key(|(range, _)| (range.start, std::cmp::Reverse(range.end)));
+        all.dedup_by(|(next, _), (kept, _)| {
+            let overlaps = next.start < kept.end;
+            if overlaps {
+                kept.end = kept.end.max(next.end);
+            }
+            overlaps
+        });
+        Ok((all, search.traces.into_values().collect()))
+    }
+
+    /// Adds the rule's own matches, and returns the origin of each value.
+    ///
+    /// The provider wrote a signed block, and refuses a changed one. So such a block is masked only where
+    /// it has a value from the caller, which means that it is older than the rule.
+    fn add_matches(&mut self, mut matches: Vec<Match>) -> Result<HashMap<&'a str, Origin>, Error> {
+        let text = self.text;
+        let value = |range: &Range<usize>| text.text.get(range.clone()).unwrap_or_default();
+        let mut origins: HashMap<&str, Origin> = HashMap::new();
+        let mut located = Vec::new();
+        matches.sort_by_key(|(range, _)| range.start);
+        let matches = matches.into_iter().flat_map(|(range, masking)| {
+            lines(&text.text, range).map(move |line| (line, Arc::clone(&masking)))
+        });
+        for (range, masking) in matches.filter(|(range, _)| !range.is_empty()) {
+            let (_, source) = locate(text, &range)?;
+            if !is_signed(source) {
+                let turn = source.turn.max(1);
+                let entry = origins.entry(value(&range));
+                let known = entry.or_insert((turn, Arc::clone(&masking)));
+                if turn < known.0 {
+                    *known = (turn, masking);
+                }
+            }
+            located.push((range, source));
+        }
+        for (range, source) in located {
+            if let Some((turn, masking)) = origins.get(value(&range))
+                && (!is_signed(source) || (*turn < source.turn && turn % 2 == 1))
+            {
+                self.found.push((range, Arc::clone(masking)));
+            }
+        }
+        Ok(origins)
+    }
+
+    /// Adds the values that earlier requests had.
+    fn add_remembered(&mut self) -> Result<(), Error> {
+        let rule = self.rule;
+        for (range, trace) in rule.recall.find(&self.text.text)? {
+            let mut maskings = rule.maskings.iter();
+            if let Some(masking) = maskings.find(|own| own.category == trace.category)
+                && let Some((part, source)) = maskable(self.text, &range)
+                && (!trace.is_outdated || source.is_from_model())
+            {
+                let entry = self.traces.entry(trace.id());
+                entry.or_insert_with(|| trace.clone());
+                if trace.sent_in.is_empty() || !trace.sent_in.contains(&self.hash(part)) {
+                    self.found.push((range, Arc::clone(masking)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the further occurrences of the values that the rule has found in this request.
+    fn add_repetitions(&mut self, origins: HashMap<&str, Origin>) -> Result<(), Error> {
+        let mut spellings: HashMap<String, &Origin> = HashMap::new();
+        for (value, origin) in &origins {
+            for spelling in escaping::spellings(value) {
+                let known = spellings.entry(spelling).or_insert(origin);
+                if (origin.0, &origin.1.category) < (known.0, &known.1.category) {
+                    *known = origin;
+                }
+            }
+        }
+        let values = spellings.into_iter();
+        let mut values: Vec<_> = values
+            .map(|(value, origin)| (value, origin, Vec::new()))
+            .collect();
+        let finder = AhoCorasick::builder()
+            .kind(Some(AhoCorasickKind::ContiguousNFA))
+            .build(values.iter().map(|(value, ..)| value))
+            .map_err(|_| Error::TooManyValues)?;
+        for (count, found) in finder.find_overlapping_iter(&self.text.text).enumerate() {
+            if count > FIELDS_MAX {
+                return Err(Error::TooManyValues);
+            }
+            let Some((_, (turn, masking), sent_in)) = values.get_mut(found.pattern().as_usize())
+            else {
+                continue;
+            };
+            let Some((part, source)) = maskable(self.text, &found.range()) else {
+                continue;
+            };
+            if cached_turn(part, source).is_none_or(|own| own >= *turn) {
+                self.found.push((found.range(), Arc::clone(masking)));
+            } else if sent_in.len() < SENT_TEXTS_MAX {
+                sent_in.push(self.hash(part));
+                sent_in.dedup();
+            }
+        }
+        for (value, (_, masking), sent_in) in values {
+            let category = Arc::clone(&masking.category);
+            let trace = self.rule.recall.trace(&value, category, &sent_in);
+            self.traces.extend(trace.map(|trace| (trace.id(), trace)));
+        }
+        Ok(())
+    }
+
+    fn hash(&mut self, part: &Part) -> u64 {
+        let text = self.text.text.get(part.start as usize..part.end as usize);
+        let hash = || {
+            self.rule
+                .recall
+                .hash_sent(self.rule.model, text.unwrap_or_default())
+        };
+        *self.hashes.entry(part.start).or_insert_with(hash)
+    }
+}
+
+fn is_signed(source: &Source) -> bool {
+    source.section == Section::Thinking { is_signed: true }
+}
+
+/// Returns the turn since which a text is part of the prompt. Metadata, a prediction and other settings
+/// have none.
+fn cached_turn(part: &Part, source: &Source) -> Option<u32> {
+    let is_prompt = source.turn > 0 || matches!(part.role, Role::System | Role::Definition);
+    is_prompt.then(|| source.turn.max(1))
+}
+
+/// Returns the place of an occurrence that the rule has not matched itself, if it may be masked.
+///
+/// A value such as the password `postgres` also occurs as ordinary text. Masking all of that would give
+/// the value away, so it is masked again only where the model may have written it.
+fn maskable<'a>(text: &'a Text, range: &Range<usize>) -> Option<(&'a Part, &'a Source)> {
+    let (part, source) = locate(text, range).ok()?;
+    let value = text.text.get(range.clone())?.as_bytes();
+    let is_letter = |at| {
+        let byte = text.text.as_bytes().get(at);
+        byte.is_some_and(u8::is_ascii_alphanumeric)
+    };
+    let stands_alone = !range.start.checked_sub(1).is_some_and(is_letter) && !is_letter(range.end);
+    let is_short = value.len() < WORD_BYTES_MIN;
+    let is_value = if is_short && value.iter().all(u8::is_ascii_digit) {
+        stands_alone && (value.len() >= NUMBER_BYTES_MIN || source.is_from_model())
+    } else if value.len() < VALUE_BYTES_MIN
+        || (is_short && value.iter().all(u8::is_ascii_lowercase))
+    {
+        stands_alone && source.is_from_model()
+    } else {
+        true
+    };
+    let is_login = part.role == Role::Definition && source.is_login();
+    (is_value && !is_signed(source) && !is_login).then_some((part, source))
+}
+
+pub(crate) fn locate<'a>(
+    text: &'a Text,
+    range: &Range<usize>,
+) -> Result<(&'a Part, &'a Source), Error> {
+    let start = range.start as u32;
+    let end = range.end as u32;
+    let index = text.parts.partition_point(|part| part.end < start);
+    let found = text.parts.get(index).zip(text.sources.get(index));
+    let fits = |part: &Part| part.start <= start && end <= part.end;
+    let found = found.filter(|(part, _)| fits(part) && text.text.get(range.clone()).is_some());
+    found.ok_or(Error::OutOfRange { start, end })
+}
+
+/// Splits a match, such as a private key, into its lines without their margins. An agent's tools number
+/// the lines of a file, and those numbers must not be written back as part of a value.
+fn lines(text: &str, range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let value = text.get(range.clone());
+    // An invalid range is reported where it is located.
+    let invalid = value.is_none().then(|| range.clone());
+    let mut end = range.start;
+    let lines = value
+        .into_iter()
+        .flat_map(|text| text.split_inclusive('\n'));
+    let ranges = lines.map(move |line| {
+        let is_first = end == range.start;
+        end += line.len();
+        let rest = if is_first { line } else { without_margin(line) };
+        let start = end - rest.len();
+        start..start + rest.trim_end_matches(['\r', '\n']).len()
+    });
+    ranges.chain(invalid)
+}
+
+fn without_margin(line: &str) -> &str {
+    let line = line.trim_start();
+    let after_number = line.trim_start_matches(|letter: char| letter.is_ascii_digit());
+    let rest = after_number.trim_start_matches(' ');
+    let rest = rest.strip_prefix([':', '|', '→', '\t']);
+    rest.filter(|_| after_number.len() < line.len())
+        .map_or(line, str::trim_start)
+}

@@ -1,0 +1,235 @@
+//! The masking of one caller's requests, with a rule that finds what `«` and `»` enclose.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _, RandomState};
+use std::sync::Arc;
+
+use kgents_content::{Error, Masking, Masks, Recall, Rule, Section, placeholder, request_text};
+use serde_json::{Value, json};
+
+use crate::rule::{CHAT, body, request, value};
+
+const PASSWORD: &str = "Summer2024!x";
+
+struct Caller {
+    recall: Recall,
+    /// Of the last request.
+    masks: Masks,
+}
+
+impl Caller {
+    fn new() -> Self {
+        Self {
+            recall: Recall::new(RandomState::new()),
+            masks: Masks::default(),
+        }
+    }
+
+    /// Returns the request that the provider gets. A value with an `@` is an address.
+    fn try_send(&mut self, marked: &Value) -> Result<Value, Error> {
+        let json = marked.to_string();
+        let call = request(CHAT, &json.replace(['«', '»'], ""));
+        let maskings = ["secret", "email"].map(|category| {
+            Arc::new(Masking {
+                rule: "mask".into(),
+                category: category.into(),
+                restore_in: None,
+            })
+        });
+        let mut matches = Vec::new();
+        let mut offset = 0;
+        let text = request_text(&request(CHAT, &json))?.text;
+        for (index, piece) in text.split(['«', '»']).enumerate() {
+            if index % 2 == 1 {
+                let masking = &maskings[usize::from(piece.ends_with(".test"))];
+                matches.push((offset..offset + piece.len(), Arc::clone(masking)));
+            }
+            offset += piece.len();
+        }
+        let hash = |value: &str| {
+            let mut hasher = DefaultHasher::new();
+            value.hash(&mut hasher);
+            format!("{:016x}", hasher.finish())
+        };
+        let rule = Rule {
+            maskings: &maskings,
+            recall: &self.recall,
+            model: marked["model"].as_str().unwrap_or_default(),
+            hash: &hash,
+        };
+        self.masks = Masks::default();
+        let masked = self.masks.apply(&call, (matches, Vec::new()), &rule)?;
+        self.recall.remember(masked.traces);
+        Ok(value(body(&masked.call.unwrap_or(call))))
+    }
+
+    fn send(&mut self, marked: &Value) -> Value {
+        self.try_send(marked).unwrap()
+    }
+
+    /// Sends messages of the user and the model in turns. Returns their texts, with `#` for a placeholder.
+    fn chat(&mut self, texts: &[&str]) -> Vec<String> {
+        let sent = self.send(&chat(texts));
+        let messages = sent["messages"].as_array().unwrap().iter();
+        let texts = messages.map(|message| message["content"].as_str().unwrap());
+        texts.map(|text| replace(text, |_, _| "#".into())).collect()
+    }
+
+    fn restore(&self, answer: &str) -> String {
+        replace(answer, |before, own| {
+            self.masks.value(before, own, &Section::Text).unwrap().0
+        })
+    }
+}
+
+fn chat(texts: &[&str]) -> Value {
+    let roles = ["user", "assistant"].into_iter().cycle();
+    let messages = texts.iter().zip(roles);
+    let messages = messages.map(|(text, role)| json!({ "role": role, "content": text }));
+    json!({ "messages": messages.collect::<Vec<_>>() })
+}
+
+/// Replaces each placeholder. `with` gets the text before it too.
+fn replace(text: &str, with: impl Fn(&str, &str) -> String) -> String {
+    let mut replaced = String::new();
+    let mut from = 0;
+    for range in placeholder::find(text, false).map(|found| found.range) {
+        replaced += &text[from..range.start];
+        replaced += &with(&text[..range.start], &text[range.clone()]);
+        from = range.end;
+    }
+    replaced + &text[from..]
+}
+
+#[test]
+fn a_value_is_masked_and_restored_after_the_text_that_named_it_is_gone() {
+    let long = "0123456789abcdé".repeat(40);
+    for secret in [PASSWORD, "pässw0rd", "48151623", &long] {
+        let mut caller = Caller::new();
+        let first = caller.send(&chat(&[&format!("PASSWORD=«{secret}»")]));
+        let again = caller.send(&chat(&[&format!("PASSWORD={secret}")]));
+        assert_eq!(again, first);
+        let sent = again["messages"][0]["content"].as_str().unwrap();
+        assert_eq!(caller.restore(sent), format!("PASSWORD={secret}"));
+        let bare = format!("é({secret})");
+        assert_eq!(caller.chat(&[&bare, &bare]), ["é(#)", "é(#)"]);
+        assert_eq!(Caller::new().chat(&[&bare]), [bare]);
+    }
+}
+
+#[test]
+fn an_ordinary_word_is_masked_again_only_where_the_model_wrote_it() {
+    let mut caller = Caller::new();
+    caller.chat(&["PASSWORD=«postgres»"]);
+    let text = "postgres, postgresql";
+    assert_eq!(caller.chat(&[text, text]), [text, "#, postgresql"]);
+}
+
+#[test]
+fn a_text_that_a_model_has_got_stays_as_it_was_for_that_model() {
+    let mut caller = Caller::new();
+    let named = format!("PASSWORD=«{PASSWORD}»");
+    let bare = format!("It is {PASSWORD}");
+    for _ in 0..2 {
+        let sent = caller.chat(&[PASSWORD, "Yes", &named, &bare]);
+        assert_eq!(sent, [PASSWORD, "Yes", "PASSWORD=#", "It is #"]);
+    }
+    // The client has dropped the first text with the name, and a tool reads the file again.
+    assert_eq!(caller.chat(&["Go on", &bare, &named])[1], "It is #");
+    let mut other = chat(&[PASSWORD]);
+    other["model"] = json!("other");
+    assert!(!caller.send(&other).to_string().contains(PASSWORD));
+}
+
+#[test]
+fn a_value_is_masked_outside_the_messages_except_in_a_providers_login() {
+    let mut caller = Caller::new();
+    let mut request = chat(&["Hi", "Hello", &format!("PASSWORD=«{PASSWORD}»")]);
+    request["prediction"] = json!({ "content": PASSWORD });
+    request["metadata"] = json!({ "note": PASSWORD });
+    request["stop"] = json!([PASSWORD]);
+    assert!(!caller.send(&request).to_string().contains(PASSWORD));
+
+    let login =
+        json!({ "type": "mcp", "headers": { "x-key": PASSWORD }, "authorization": PASSWORD });
+    request["tools"] = json!([login, { "description": PASSWORD }]);
+    let sent = caller.send(&request);
+    assert_eq!(sent["tools"][0], login);
+    assert_ne!(sent["tools"][1]["description"], PASSWORD);
+}
+
+#[test]
+fn a_signed_summary_is_sent_back_as_it_came() {
+    let block =
+        json!({ "type": "compaction", "content": "Ask «root@acme.test»", "signature": "c2ln" });
+    let request = json!({ "messages": [{ "role": "assistant", "content": [block] }] });
+    let sent = Caller::new().send(&request).to_string();
+    assert_eq!(sent, request.to_string().replace(['«', '»'], ""));
+}
+
+#[test]
+fn a_list_of_addresses_does_not_evict_a_password() {
+    let mut caller = Caller::new();
+    caller.chat(&[&format!("«{PASSWORD}»")]);
+    let addresses = (0..Recall::VALUES_MAX).map(|number| format!("«{number}@acme.test» "));
+    caller.chat(&[&addresses.collect::<String>()]);
+    assert_eq!(caller.recall.count(), Recall::VALUES_MAX);
+    assert_eq!(caller.chat(&[PASSWORD]), ["#"]);
+}
+
+#[test]
+fn after_a_change_of_the_rule_a_value_is_masked_in_the_models_messages_until_it_is_found_again() {
+    let mut caller = Caller::new();
+    let named = format!("«{PASSWORD}»");
+    caller.chat(&[&named]);
+    caller.recall.outdate();
+    assert_eq!(caller.chat(&[PASSWORD, PASSWORD]), [PASSWORD, "#"]);
+    caller.chat(&[&named]);
+    assert_eq!(caller.chat(&[PASSWORD]), ["#"]);
+}
+
+#[test]
+fn a_text_of_only_starts_of_remembered_values_is_refused_in_linear_time() {
+    let mut caller = Caller::new();
+    let values = (20..120).map(|length| format!("«{}B» ", "A".repeat(length)));
+    caller.chat(&[&values.collect::<String>()]);
+    let refused = caller.try_send(&chat(&[&"A".repeat(1000)]));
+    assert_eq!(refused, Err(Error::TooManyValues));
+}
+
+#[test]
+fn a_value_gets_the_escapes_of_the_place_that_the_model_moves_it_to() {
+    let places = [
+        ("DB_PASSWORD=§", r#"p@ss"w\0r&d"#),
+        (r#"{"user": "app", "password": "§"}"#, r#"p@ss\"w\\0r&d"#),
+        (r#"run --password "x §""#, r#"p@ss\"w\\0r&d"#),
+        (r#""{\"password\": \"§\"}""#, r#"p@ss\\\"w\\\\0r&d"#),
+        ("<password>§</password>", r#"p@ss"w\0r&amp;d"#),
+        (r#"url = "db://app:§@db""#, "p%40ss%22w%5C0r&d"),
+    ];
+    for (source, read) in places {
+        for (target, written) in places {
+            let mut caller = Caller::new();
+            let file = source.replace('§', &format!("«{read}»"));
+            let sent = caller.send(&chat(&[&file])).to_string();
+            let own = &sent[placeholder::find(&sent, false).next().unwrap().range];
+            let answer = caller.restore(&target.replace('§', own));
+            assert_eq!(answer, target.replace('§', written), "from {source}");
+            assert_eq!(caller.chat(&["", &answer])[1], target.replace('§', "#"));
+        }
+    }
+}
+
+#[test]
+fn a_repeated_text_gets_its_bytes_back_whatever_its_escapes() {
+    let far = format!(r#""a": "{}«x\u00e4\/1»""#, "b".repeat(100));
+    for text in [
+        r#"A=«a"b1c2» "«a"b1c2»" '«it''s-1x»' "«a\qb1c2»" db://u:«p@ss1x»@h"#,
+        r#""key": "«line1\nline2\n»""#,
+        &far,
+    ] {
+        let mut caller = Caller::new();
+        let sent = caller.send(&chat(&[text]));
+        let restored = caller.restore(sent["messages"][0]["content"].as_str().unwrap());
+        assert_eq!(restored, text.replace(['«', '»'], ""));
+    }
+}
