@@ -47,16 +47,31 @@ pub fn bearer(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Returns the token of a request to `path`. Model clients may send it as Anthropic's `x-api-key`
-/// or Azure's `api-key`; `Authorization` takes precedence.
+/// or Azure's `api-key`. `Authorization` takes precedence, unless only the other header has the form
+/// of a credential of the mesh: some clients also send the token of their vendor's login.
 #[must_use]
 pub fn token(headers: &HeaderMap, path: &str) -> Option<String> {
-    bearer(headers).or_else(|| {
-        let names = ["x-api-key", "api-key"];
-        let mut keys = names.iter().flat_map(|name| headers.get_all(*name));
-        let key = keys.next().filter(|_| is_model_path(path))?;
-        let key = key.to_str().ok().filter(|_| keys.all(|other| other == key));
-        Some(key.unwrap_or_default().trim().to_owned())
-    })
+    let bearer = bearer(headers);
+    let is_repeated = headers.get_all(AUTHORIZATION).iter().nth(1).is_some();
+    if is_repeated || bearer.as_deref().is_some_and(is_mesh_token) || !is_model_path(path) {
+        return bearer;
+    }
+    let names = ["x-api-key", "api-key"];
+    let values = names.iter().flat_map(|name| headers.get_all(*name));
+    let keys = values.map(|value| value.to_str().unwrap_or_default().trim());
+    let (own, foreign): (Vec<_>, Vec<_>) = keys.partition(|key| is_mesh_token(key));
+    // Keys that differ yield an empty token, which never verifies.
+    let agreed = |keys: &[&str]| {
+        let key = keys.first()?;
+        let is_agreed = keys.iter().all(|other| other == key);
+        Some(if is_agreed { *key } else { "" }.to_owned())
+    };
+    agreed(&own).or(bearer).or_else(|| agreed(&foreign))
+}
+
+/// Whether a token has the form of an API key of the mesh, or of a JWT.
+fn is_mesh_token(token: &str) -> bool {
+    token.starts_with("kgk_") || token.starts_with("eyJ")
 }
 
 /// Like [`bearer`], for another header with the syntax of `Authorization`.

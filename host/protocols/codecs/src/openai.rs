@@ -83,10 +83,15 @@ pub(crate) fn decode(
 
 /// Encodes a failure of the mesh in the API's error format.
 pub(crate) fn error(api: InferenceApi, failure: &Failure) -> Vec<u8> {
-    let message = match &failure.hint {
+    let mut message = match &failure.hint {
         Some(hint) => format!("{} ({hint})", failure.message),
         None => failure.message.clone(),
     };
+    // A vendor's token can be a JWT too, which its form does not tell from the mesh's.
+    if failure.kind == FailureKind::Unauthenticated {
+        message
+            .push_str("; a JWT or a mesh key in `Authorization` hides `x-api-key` and `api-key`");
+    }
     let codes = failure.codes();
     let kind = match (codes.status, api.is_anthropic()) {
         (401, _) => "authentication_error",
