@@ -32,6 +32,7 @@ fn declared(name: &str) -> (Resolve, WorldId) {
     let name = match name {
         "policy" => "policy-with-tools",
         "router" => "conversing-router",
+        "agents" => "searching-agents",
         "health" => "health-with-outcomes",
         name => name,
     };

@@ -3,8 +3,8 @@
 
 wit_bindgen::generate!({
     path: "../../wit/agents",
-    world: "agents",
+    world: "searching-agents",
     additional_derives: [PartialEq],
 });
 
-pub use exports::kgents::agents::{answering, conversing, explaining, governing};
+pub use exports::kgents::agents::{answering, conversing, explaining, governing, searching};

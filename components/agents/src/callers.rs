@@ -1,13 +1,8 @@
-//! Shows the callers in the host's records to people, and finds those that a question names.
+//! Shows the callers in the host's records to people.
 
 use std::borrow::Cow;
 
-use kgents_caller::{
-    CallerName, CallerRef, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, display_name, removal_id,
-};
-
-/// The host's records have Cedar IDs, so any trust domain serves to resolve a name.
-const ANY_TRUST_DOMAIN: &str = "mesh";
+use kgents_caller::{CallerRef, display_name};
 
 /// The display name for a Cedar ID. A caller of another trust domain stays distinct from local ones.
 pub(crate) fn shown(cedar_id: &str) -> Cow<'_, str> {
@@ -26,18 +21,6 @@ pub(crate) fn shown(cedar_id: &str) -> Cow<'_, str> {
 pub(crate) fn is_address(word: &str) -> bool {
     word.split_once('@')
         .is_some_and(|(local, domain)| !local.is_empty() && !domain.is_empty())
-}
-
-/// The Cedar IDs that a word stands for, in the form of [`removal_id`]. An email address also stands
-/// for its user at an issuer with a usual prefix.
-pub(crate) fn cedar_ids(word: &str) -> Vec<String> {
-    let prefixes = [OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX];
-    word.parse::<CallerName>()
-        .and_then(|name| name.ids(ANY_TRUST_DOMAIN, &prefixes))
-        .unwrap_or_default()
-        .iter()
-        .map(|id| removal_id(id.name()).into_owned())
-        .collect()
 }
 
 #[cfg(test)]

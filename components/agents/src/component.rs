@@ -1,8 +1,11 @@
 //! WebAssembly exports.
 
 use crate::answers;
-use crate::bindings::answering::{self, Budget, Candidate, Evidence, Facts, History, Lookup, Step};
+use crate::bindings::answering::{
+    self, Budget, Candidate, Events, Evidence, Facts, History, Lookup, Step,
+};
 use crate::bindings::explaining::{self, Explanation, Request, Surroundings};
+use crate::bindings::searching::{self, Access, Search};
 use crate::bindings::{self, conversing, governing};
 use crate::operation::{Message, Operation, Outcome, Reply, Unclear};
 
@@ -47,6 +50,35 @@ impl answering::Guest for Component {
 
     fn narrate(history: History) -> String {
         answers::narrate(&history)
+    }
+}
+
+impl searching::Guest for Component {
+    fn narrow(text: String, lookup: Lookup, agents: Vec<String>, now_ms: u64) -> Search {
+        answers::narrow(&text, &lookup, &agents, now_ms)
+    }
+
+    fn report_events(
+        text: String,
+        lookup: Lookup,
+        search: Search,
+        events: Events,
+        is_complete: bool,
+    ) -> Option<Reply> {
+        answers::report_events(&text, &lookup, &search, &events, is_complete)
+    }
+
+    fn report_access(
+        lookup: Lookup,
+        search: Search,
+        entries: Vec<Access>,
+        notes: Vec<String>,
+    ) -> Reply {
+        answers::report_access(&lookup, &search, &entries, &notes)
+    }
+
+    fn compare_window(text: String, window: String) -> Option<String> {
+        answers::compare_window(&text, &window)
     }
 }
 

@@ -37,6 +37,8 @@ pub mod question;
 pub mod question_words;
 pub mod risk;
 pub mod token;
+#[path = "../../typo.rs"]
+mod typo;
 pub mod usage;
 pub mod why;
 

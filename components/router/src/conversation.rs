@@ -126,6 +126,8 @@ impl Conversation<'_> {
         let searched = found
             .candidates
             .iter()
+            // An agent that is only named may be paused.
+            .filter(|candidate| !candidate.is_only_named())
             .map(|candidate| (&candidate.agent, &candidate.cluster));
         let listed = searched.chain(misses.iter().map(|miss| (&miss.agent, &miss.cluster)));
         let rivals = listed.filter(|(agent, cluster)| {

@@ -178,7 +178,7 @@ fn cluster_of(agent: &str, evidence: &Evidence) -> Option<String> {
     searched.min().or(classed.min()).cloned()
 }
 
-fn no_agent(reason: String, near: NearMisses) -> Decision {
+pub(crate) fn no_agent(reason: String, near: NearMisses) -> Decision {
     Decision {
         agent: None,
         cluster: None,

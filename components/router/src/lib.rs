@@ -48,6 +48,8 @@ pub mod stages;
 pub mod steer;
 mod ties;
 mod top_k;
+#[path = "../../typo.rs"]
+mod typo;
 
 #[cfg(target_family = "wasm")]
 mod component;

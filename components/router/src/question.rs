@@ -126,6 +126,14 @@ pub struct Candidate {
     pub is_taught: bool,
 }
 
+impl Candidate {
+    /// Whether the search did not find it, and it is listed only for questions about the mesh.
+    pub(crate) fn is_only_named(&self) -> bool {
+        let scores = [self.lexical, self.coverage, self.vector.unwrap_or(0.0)];
+        self.skill.is_empty() && scores.iter().all(|score| *score == 0.0)
+    }
+}
+
 /// The result of the search stage.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Found {

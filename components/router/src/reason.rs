@@ -152,6 +152,13 @@ pub fn builtin(agent: &str) -> String {
     format!("the request asks {topic}, which `{agent}` answers")
 }
 
+/// Explains why a question about an agent is refused, and not sent to that agent.
+pub fn about_agent(builtin: &str) -> String {
+    format!(
+        "the request is a question about an agent, which only `{builtin}` answers; you may not use it, or the threshold is too high"
+    )
+}
+
 /// Explains the choice among several agents that share a name.
 pub fn disambiguated(question: &Question, shared_by: usize, best: &Judgement) -> String {
     let name = quoted_name(question);

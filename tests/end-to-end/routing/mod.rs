@@ -1,6 +1,7 @@
 //! Routing by meaning in a mesh of office agents: conversations, agents that overlap, pasted text,
 //! other languages and tool search.
 
+mod about_agents;
 mod builtin;
 mod conversations;
 mod feedback_privacy;

@@ -1,16 +1,20 @@
 //! Decides what a message asks for: by the grammar, then by keywords, then by the classifier.
 //! Each function fails with the evidence that it lacks, so the host gathers only what is needed.
 
-use super::text::Words;
-use super::{guides, keywords, matches, state, totals, trail};
-use crate::bindings::answering::{EventOutcome, EventQuery, Evidence, Lookup, Need, Source, Step};
-use crate::codes::ActionType;
-use crate::inquiry::{Inquiry, inquire};
-use crate::name::is_account;
+use super::limits::{cannot, has_cue, objection};
+use super::scope::Scope;
+use super::search::is_about_target;
+use super::text::{Words, is_in};
+use super::vocabulary::{CALL, FIRST_PERSON, may_be_name};
+use super::{guides, keywords, lookups, matches, spending, totals};
+use crate::bindings::answering::{Evidence, Lookup, Need, Source, Step};
+use crate::inquiry::{Inquiry, Permission, inquire};
 use crate::operation::{CONSUMERS_DEFAULT, Message, Operation};
-use crate::question::asks_only_balance;
-use crate::token::{TEXT_BYTES_MAX, tokens};
-use crate::usage::{unclear, unclear_to_budget_agent};
+use crate::usage::unclear;
+
+/// The same for an agent that does not exist and one that is hidden from the caller.
+const NO_AGENT: &str =
+    "You named no agent that you can see. Check the name in `kgents agents list`";
 
 /// Returns the host's next step for `message`.
 pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
@@ -24,97 +28,198 @@ pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
         });
     }
     let parsed = if is_inquiry {
-        inquire(agent, &message.text).map_or_else(
-            || Step::Unclear(unclear("the question is unclear".to_owned(), &[])),
-            Step::Inquire,
-        )
+        let unknown = || cannot_tell(agent);
+        inquire(agent, &message.text).map_or_else(unknown, Step::Inquire)
     } else {
         crate::plan(message).map_or_else(Step::Unclear, Step::Run)
     };
-    if agent == "echo" || !is_inquiry && message.data.is_some() {
+    let is_command = matches!(
+        parsed,
+        Step::Run(Operation::Allocate(_) | Operation::Settle(_))
+    );
+    if is_command || agent == "echo" || !is_inquiry && message.data.is_some() {
         return parsed;
     }
     let words = Words::of(&message.text);
-    if matches!(parsed, Step::Run(Operation::Find(_))) && words.asks_who_can() {
-        let task = matches::task(message.text.trim());
-        return Step::Run(Operation::Find(task.to_owned()));
+    let is_search = matches!(parsed, Step::Run(Operation::Find(_))) && words.asks_who_can();
+    if is_search && !words.has(CALL) {
+        return search_for_task(&message.text);
     }
+    let known = match known_names(agent, &words, &parsed, evidence) {
+        Ok(known) => known,
+        Err(need) => return Step::Need(need),
+    };
     let question = Question {
         agent,
-        words,
+        text: &message.text,
+        words: words.with_names(&known),
+        known,
         parsed: &parsed,
         evidence,
     };
-    let revised = if is_inquiry {
-        question.revise_inquiry()
-    } else {
-        question.revise_plan().map(|revised| {
-            let step = revised.as_ref().unwrap_or(&parsed);
-            question.about_user(step, &message.text).or(revised)
-        })
+    let revised = match agent {
+        "b-gent" => question.revise_budget(),
+        "l-gent" => question.revise_library(is_search),
+        _ => question.revise_inquiry(),
     };
     revised.map_or_else(Step::Need, |revised| revised.unwrap_or(parsed))
 }
 
+fn cannot_tell(agent: &str) -> Step {
+    let message = format!("{agent} cannot answer this: the question is unclear");
+    Step::Unclear(unclear(message, &[]))
+}
+
+fn search_for_task(text: &str) -> Step {
+    Step::Run(Operation::Find(matches::task(text.trim()).to_owned()))
+}
+
+/// Returns the visible agents that the question names, or for b-gent the accounts.
+fn known_names(
+    agent: &str,
+    words: &Words,
+    parsed: &Step,
+    evidence: &Evidence,
+) -> Result<Vec<String>, Need> {
+    if agent == "b-gent" {
+        let need = || Need::Accounts(words.possible_names());
+        let mut accounts = evidence.accounts.clone().ok_or_else(need)?;
+        accounts.retain(|name| name != totals::MESH_ACCOUNT);
+        return Ok(accounts);
+    }
+    evidence.agents.clone().ok_or_else(|| {
+        let mut names = words.possible_names();
+        names.extend(match parsed {
+            Step::Run(Operation::Describe(name)) => Some(name.clone()),
+            Step::Inquire(Inquiry::Permission(permission)) => Some(permission.resource.clone()),
+            _ => None,
+        });
+        Need::Agents(names)
+    })
+}
+
 struct Question<'a> {
     agent: &'a str,
+    text: &'a str,
     words: Words,
+    /// See [`known_names`]. A hidden agent's name is an ordinary word.
+    known: Vec<String>,
     /// The grammar's result.
     parsed: &'a Step,
     evidence: &'a Evidence,
 }
 
+// INVARIANT: no operation that keywords or the classifier choose changes anything.
 impl Question<'_> {
-    /// Returns a better step for a message to b-gent or l-gent, if there is one.
-    fn revise_plan(&self) -> Result<Option<Step>, Need> {
-        if !self.is_command()
-            && let Some(step) = self.by_keywords()?
+    /// Returns a better step for a message to b-gent, if there is one.
+    fn revise_budget(&self) -> Result<Option<Step>, Need> {
+        let words = &self.words;
+        // A faulty command must get its error.
+        if matches!(self.parsed, Step::Unclear(_)) && words.is_command() {
+            return Ok(None);
+        }
+        let revised = match self.by_keywords() {
+            None if !self.is_certain()? => self.budget_skill()?,
+            step => step,
+        };
+        let step = revised.as_ref().unwrap_or(self.parsed);
+        let revised = spending::about_user(step, self.text, words).or(revised);
+        Ok(match revised.as_ref().unwrap_or(self.parsed) {
+            Step::Run(operation) => spending::refusal(operation, words, self.scope()).or(revised),
+            _ => revised,
+        })
+    }
+
+    fn budget_skill(&self) -> Result<Option<Step>, Need> {
+        let scope = self.scope();
+        let is_own = self.words.has(FIRST_PERSON) && (scope.is_own || !scope.has_name());
+        // The grammar may have taken a word of the vocabulary for a name.
+        let is_misread = match self.parsed {
+            Step::Run(Operation::Balance(Some(name))) => !may_be_name(name),
+            _ => false,
+        };
+        Ok(match self.skill()? {
+            Some("my-spending") if is_own => self.look_up("my-spending"),
+            Some("balance" | "my-spending") => {
+                spending::balance(&scope, &self.words).map(Step::Run)
+            }
+            Some("top-consumers") => Some(Step::Run(Operation::TopConsumers(CONSUMERS_DEFAULT))),
+            skill => skill.and_then(|skill| self.look_up(skill)).or_else(|| {
+                let balance = spending::balance(&scope, &self.words);
+                balance.filter(|_| is_misread).map(Step::Run)
+            }),
+        })
+    }
+
+    /// Returns a better step for a message to l-gent, if there is one.
+    fn revise_library(&self, is_search: bool) -> Result<Option<Step>, Need> {
+        let words = &self.words;
+        let scope = self.scope();
+        let agent = scope.names().find(|name| self.is_known(name));
+        if is_search {
+            let is_access = agent.is_some_and(|agent| words.has_pair(CALL, agent))
+                || scope.caller.is_some() && words.has("agents");
+            return Ok(Some(if is_access {
+                cannot(self.agent, "t-gent tells who may call which agent")
+            } else {
+                search_for_task(self.text)
+            }));
+        }
+        if let Step::Run(Operation::Describe(name)) = self.parsed
+            && let Some(agent) = agent.filter(|agent| agent != name && agent.starts_with(&**name))
+            && keywords::topic(self.agent, words, &scope).is_none()
         {
+            return Ok(Some(Step::Run(Operation::Describe(agent.to_owned()))));
+        }
+        if let Some(step) = self.by_keywords() {
             return Ok(Some(step));
         }
         if self.is_certain()? {
             return Ok(None);
         }
-        // INVARIANT: no operation that the classifier chooses changes anything.
-        let operation = match self.skill()? {
-            Some("balance") => match self.accounts()? {
-                [] if !self.words.has("team") => Some(Operation::Balance(None)),
-                [account] => Some(Operation::Balance(Some(account.clone()))),
-                _ => None,
-            },
-            Some("top-consumers") => Some(Operation::TopConsumers(CONSUMERS_DEFAULT)),
-            Some("list-agents") => {
-                let is_routable = self.evidence.is_routable.ok_or(Need::IsRoutable)?;
-                (!is_routable).then_some(Operation::ListAgents)
+        let chosen = match self.skill()? {
+            Some("list-agents") if !scope.has_name() && self.is_about_no_task()? => {
+                let why = objection("list-agents", words, &scope);
+                let all = Step::Run(Operation::ListAgents);
+                Some(why.map_or(all, |why| cannot(self.agent, &why)))
             }
-            Some(skill) => return self.look_up(skill),
-            None => None,
+            skill => skill.and_then(|skill| self.look_up(skill)),
         };
-        Ok(operation.map(Step::Run))
+        Ok(chosen.or_else(|| self.instead_of_search(agent, &scope)))
     }
 
-    /// Replaces `step` if a question about spending has a name that only a user can have, such as an
-    /// email address. The grammar splits or rejects such a name, so `step` is about someone else.
-    fn about_user(&self, step: &Step, text: &str) -> Option<Step> {
-        let asks_balance = match step {
-            _ if self.agent != "b-gent" => false,
-            Step::Run(Operation::Balance(_)) => true,
-            Step::LookUp(lookup) if matches!(lookup.source, Source::Spending) => true,
-            Step::LookUp(lookup) if matches!(lookup.source, Source::Nothing) => false,
-            _ => text.len() <= TEXT_BYTES_MAX && asks_only_balance(&tokens(text)),
-        };
-        let mut users = self.words.iter().filter(|word| {
-            !is_account(word) && (word.contains(['@', '_']) || self.words.marks_as_account(word))
-        });
-        let user = users.next().filter(|_| asks_balance)?;
-        let is_clear = user.len() <= TEXT_BYTES_MAX && users.all(|other| other == user);
-        Some(if is_clear {
-            Step::Run(Operation::Balance(Some(user.to_owned())))
-        } else {
-            Step::Unclear(unclear_to_budget_agent(
-                "which user? Ask about one at a time",
-            ))
-        })
+    fn is_about_no_task(&self) -> Result<bool, Need> {
+        Ok(!self.evidence.is_routable.ok_or(Need::IsRoutable)?)
+    }
+
+    /// The grammar takes any other text for a task. A question about an agent is none.
+    fn instead_of_search(&self, agent: Option<&str>, scope: &Scope<'_>) -> Option<Step> {
+        let words = &self.words;
+        let is_question =
+            words.starts_with("who why when where how what which did does was has is");
+        if !matches!(self.parsed, Step::Run(Operation::Find(_)))
+            || !is_question
+            || scope.condition.is_some()
+            || scope.strays.len() > 1
+        {
+            return None;
+        }
+        match agent {
+            Some(agent) if words.has("there exist exists registered") => {
+                Some(Step::Run(Operation::Describe(agent.to_owned())))
+            }
+            Some(agent) => {
+                let why = format!(
+                    "it knows only the description, tools and health of `{agent}`. Ask n-gent about \
+                     calls and t-gent about access, or see `kgents agents show {agent}`"
+                );
+                Some(cannot(self.agent, &why))
+            }
+            None if words.has("agents") && !words.iter().any(may_be_name) => {
+                Some(cannot_tell(self.agent))
+            }
+            None => None,
+        }
     }
 
     /// Returns a better step for a question to n-gent or t-gent, if there is one.
@@ -122,159 +227,128 @@ impl Question<'_> {
         if self.is_certain()? {
             return Ok(None);
         }
-        if let Some(step) = self.by_keywords()? {
-            return Ok(Some(step));
-        }
-        // "activity of NAME" is certain only now: "number of calls" has the same form.
-        let is_activity = matches!(self.parsed, Step::Inquire(Inquiry::Activity(_)));
-        if is_activity && self.words.has("of") && !self.words.has("i we") {
-            return Ok(None);
-        }
-        self.skill()?.map_or(Ok(None), |skill| self.look_up(skill))
-    }
-
-    /// Whether the message asks for a change, whatever keywords it has.
-    fn is_command(&self) -> bool {
-        match self.parsed {
-            Step::Run(Operation::Allocate(_) | Operation::Settle(_)) => true,
-            Step::Unclear(_) => self.words.is_command(),
-            _ => false,
-        }
+        let chosen = match self.by_keywords() {
+            None => self.skill()?.and_then(|skill| self.look_up(skill)),
+            step => step,
+        };
+        Ok(chosen.or_else(|| Some(cannot_tell(self.agent))))
     }
 
     /// The grammar tolerates unknown words in questions, so it may take one for a name.
     fn is_certain(&self) -> Result<bool, Need> {
         let words = &self.words;
+        let scope = self.scope();
+        let is_whole = |parts: &[&str]| {
+            let parts = parts.concat().to_lowercase();
+            let mut names = scope.names().chain(scope.condition);
+            names.all(|name| parts.contains(name))
+        };
         Ok(match self.parsed {
             Step::Unclear(_) if matches!(self.agent, "n-gent" | "t-gent") => false,
             Step::Unclear(_) => {
                 words.has_digit() || words.has("least lowest fewest") || words.is_command()
             }
-            Step::Run(Operation::Balance(None)) => !words.has("i my me mine myself"),
+            Step::Run(Operation::Balance(None)) => !words.has(FIRST_PERSON),
             Step::Run(Operation::Balance(Some(name))) => {
-                words.marks_as_account(name) || self.accounts()?.contains(name)
+                let is_name = scope.names().any(|named| named == name);
+                is_name || self.is_known(name) || words.marks_as_account(name) && may_be_name(name)
             }
             Step::Run(Operation::Describe(name)) => {
-                words.starts_with("describe") || self.agents()?.contains(name)
+                words.starts_with("describe") || self.is_known(name)
             }
             Step::Run(Operation::Find(_)) => false,
             Step::Run(Operation::ListAgents) => !words.starts_with("is are") || words.has("there"),
-            Step::Inquire(Inquiry::Activity(_)) => words.has("do done doing") && !words.has("i we"),
+            Step::Inquire(Inquiry::Task(id)) => may_be_name(&id.to_lowercase()),
+            Step::Inquire(Inquiry::Activity(name)) => {
+                let is_activity = words.has("do done doing") || words.has_pair("activity", "of");
+                let is_name = scope.has_name() || words.has("user agent");
+                is_activity && is_name && is_whole(&[name])
+            }
             Step::Inquire(Inquiry::Permission(permission)) => {
-                let need = || Need::IsAction(permission.action.clone());
+                let Permission {
+                    principal,
+                    action,
+                    resource,
+                } = permission;
+                let principal = principal.as_deref().unwrap_or_default();
+                let is_anyone = is_in("anyone anybody everyone everybody someone we", principal);
+                let is_named = self.is_known(resource)
+                    || !is_in("invoke list", action)
+                    || may_be_name(resource);
+                let need = || Need::IsAction(action.clone());
                 self.evidence.is_action.ok_or_else(need)?
-                    && (words.starts_with("may can could is am")
-                        || self.agents()?.contains(&permission.resource))
+                    && (words.starts_with("may can could is am") || self.is_known(resource))
+                    && !is_anyone
+                    && is_named
+                    && is_whole(&[principal, " ", action, " ", resource])
             }
             _ => true,
         })
     }
 
-    fn by_keywords(&self) -> Result<Option<Step>, Need> {
-        let has_subject = match self.agent {
-            "b-gent" => self
-                .accounts()?
-                .iter()
-                .any(|name| name != totals::MESH_ACCOUNT),
-            _ => self.subject()?.is_some(),
-        };
-        let topic = keywords::topic(self.agent, &self.words, has_subject);
-        topic.map_or(Ok(None), |topic| self.look_up(topic))
+    fn by_keywords(&self) -> Option<Step> {
+        self.look_up(keywords::topic(self.agent, &self.words, &self.scope())?)
     }
 
-    /// Returns `None` for a skill that only the grammar serves.
-    fn look_up(&self, topic: &str) -> Result<Option<Step>, Need> {
-        use EventOutcome::{Allowed, Denied, Failed};
-        let subject = match topic {
-            "list-tools" | "mesh-health" | "agent-callers" | "recent-activity" | "last-denial" => {
-                self.subject()?.map(str::to_owned)
-            }
-            _ => None,
+    /// Returns the lookup, or why it does not fit the question. Returns `None` for a skill that only
+    /// the grammar serves.
+    fn look_up(&self, topic: &str) -> Option<Step> {
+        let words = &self.words;
+        let mut scope = self.scope();
+        if self.agent != "b-gent" {
+            scope.settle_subject(is_about_target(topic, words));
+        }
+        // In "which tools does planner use?" the agent has the place of a caller.
+        if is_in("list-tools mesh-health", topic) && scope.target.is_none() {
+            scope.target = scope.caller.take_if(|name| self.is_known(name));
+        }
+        let is_guide = guides::guide(topic).is_some();
+        let target = scope.target.filter(|_| !is_guide);
+        let source = lookups::source(topic, words, target)?;
+        let permission = self.permission(&scope).filter(|_| topic == "list-access");
+        let topic = if permission.is_some() {
+            "explain"
+        } else {
+            topic
         };
-        let query = |target, outcome, actions: &[ActionType]| EventQuery {
-            target,
-            outcome,
-            actions: actions
-                .iter()
-                .filter_map(|action| action.name())
-                .map(str::to_owned)
-                .collect(),
-        };
-        let events =
-            |outcome, actions| Source::Events(vec![query(subject.clone(), outcome, actions)]);
-        let source = match topic {
-            "my-spending" => Source::Spending,
-            "list-tools" => Source::Tools(state::SERVERS_DETAILED_MAX),
-            "mesh-health" => Source::Health,
-            "pending-approvals" => Source::Approvals,
-            "list-policies" => Source::Policies,
-            "list-budgets" => Source::Budgets,
-            "model-cost" => events(None, &[ActionType::Infer]),
-            "call-counts" => events(None, &[ActionType::Invoke, ActionType::Infer]),
-            "slowest-agents" => events(Some(Allowed), &[ActionType::Invoke]),
-            "agent-callers" => events(None, &[ActionType::Invoke]),
-            "recent-activity" => match trail::outcome_asked(&self.words) {
-                None => events(
-                    None,
-                    &[
-                        ActionType::Invoke,
-                        ActionType::Infer,
-                        ActionType::HoldCall,
-                        ActionType::Register,
-                        ActionType::Remove,
-                    ],
-                ),
-                outcome => events(outcome, &[]),
-            },
-            "last-denial" => {
-                let failed = self
-                    .words
-                    .has("fail fails failed failing")
-                    .then_some(Failed);
-                let outcomes = [Denied].into_iter().chain(failed);
-                Source::Events(
-                    outcomes
-                        .map(|outcome| query(None, Some(outcome), &[]))
-                        .collect(),
-                )
-            }
-            _ if guides::guide(topic).is_some() => Source::Nothing,
-            _ => return Ok(None),
-        };
-        Ok(Some(Step::LookUp(Lookup {
+        if let Some(why) = objection(topic, words, &scope) {
+            return Some(cannot(self.agent, &why));
+        }
+        if target.is_some_and(|name| !self.is_known(name)) {
+            return Some(cannot(self.agent, NO_AGENT));
+        }
+        let lookup = Step::LookUp(Lookup {
             topic: topic.to_owned(),
-            subject,
+            subject: target.map(str::to_owned),
             source,
-        })))
+        });
+        Some(permission.map_or(lookup, |found| Step::Inquire(Inquiry::Permission(found))))
     }
 
-    fn skill(&self) -> Result<Option<&str>, Need> {
-        Ok(self.evidence.skill.as_ref().ok_or(Need::Skill)?.as_deref())
-    }
-
-    /// Returns the last agent that the text names. A hidden agent's name is an ordinary word.
-    fn subject(&self) -> Result<Option<&str>, Need> {
-        let agents = self.agents()?;
-        let mut others = self.words.iter().filter(|word| *word != self.agent);
-        Ok(others.rfind(|word| agents.iter().any(|name| name == word)))
-    }
-
-    /// Returns the visible agents among the words and the name that the grammar found.
-    fn agents(&self) -> Result<&[String], Need> {
-        self.evidence.agents.as_deref().ok_or_else(|| {
-            let parsed = match self.parsed {
-                Step::Run(Operation::Describe(name)) => Some(name.as_str()),
-                Step::Inquire(Inquiry::Permission(permission)) => Some(&*permission.resource),
-                _ => None,
-            };
-            Need::Agents(self.words.iter().chain(parsed).map(str::to_owned).collect())
+    /// The question for the policies, if it has one caller and a whole agent.
+    fn permission(&self, scope: &Scope<'_>) -> Option<Permission> {
+        let is_whole = scope.tool.is_none() && !self.words.has("tools");
+        let has_caller = scope.caller.is_some() || scope.is_own;
+        let target = scope.target.filter(|_| is_whole && has_caller)?;
+        Some(Permission {
+            principal: scope.caller.map(str::to_owned),
+            action: "invoke".to_owned(),
+            resource: target.to_owned(),
         })
     }
 
-    /// Returns the visible accounts among the words.
-    fn accounts(&self) -> Result<&[String], Need> {
-        let need = || Need::Accounts(self.words.iter().map(str::to_owned).collect());
-        self.evidence.accounts.as_deref().ok_or_else(need)
+    /// The classifier's choice, unless the question has no word of that topic.
+    fn skill(&self) -> Result<Option<&str>, Need> {
+        let skill = self.evidence.skill.as_ref().ok_or(Need::Skill)?.as_deref();
+        Ok(skill.filter(|skill| has_cue(skill, &self.words, &self.scope())))
+    }
+
+    fn scope(&self) -> Scope<'_> {
+        Scope::of(&self.words, &self.known)
+    }
+
+    fn is_known(&self, name: &str) -> bool {
+        self.known.iter().any(|known| known == name)
     }
 }
 
@@ -359,7 +433,7 @@ mod tests {
                 "find",
                 "list-tools Some(\"parrot\")",
             ),
-            ("l-gent", "tools of hidden", "list-tools", "list-tools None"),
+            ("l-gent", "tools of hidden", "list-tools", "named no agent"),
             ("l-gent", "anything around?", "list-agents", "ListAgents"),
             ("n-gent", "activity of bob", "recent-activity", "Activity"),
             ("n-gent", "number of calls", "trail", "call-counts"),

@@ -1,50 +1,98 @@
 //! Chooses an answer by keywords. Most of these answers are no skills on a card, because every
 //! example there takes probability from the users' agents.
 
+use super::period::When;
+use super::scope::Scope;
 use super::text::Words;
+use super::vocabulary::{ACT, ACTIVITY, CALL, FAILED, HEALTH, PERMITTED, REFUSED, SLOW, TOOLS};
 
-pub(super) const REFUSED: &str = "denied refused rejected blocked denial denials";
-pub(super) const FAILED: &str = "error errors fail fails failed failing failure failures";
 const ID_BYTES_MAX: usize = 256;
 const CHANGE: &str = "how where set create add write change edit raise increase configure \
     configured define";
 
-/// Returns the answer that the words ask `agent` for. `has_subject` tells whether they name an
-/// account, for b-gent, or else an agent.
-pub(super) fn topic(agent: &str, words: &Words, has_subject: bool) -> Option<&'static str> {
+/// Returns the answer that the words ask `agent` for.
+pub(super) fn topic(agent: &str, words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
+    match agent {
+        "b-gent" => budget_topic(words, scope),
+        "l-gent" => library_topic(words, scope),
+        "n-gent" => trail_topic(words, scope),
+        "t-gent" => policy_topic(words, scope),
+        _ => None,
+    }
+}
+
+fn budget_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
     let has = |list: &str| words.has(list);
+    if has("cost costs spend spent spending") && has("model models llm inference") && !has("who") {
+        return Some("model-cost");
+    }
+    let is_list = has("budgets") && !has(CHANGE)
+        || has("budget") && (words.starts_with("which") || has("any") && !has("left"));
+    (is_list && !scope.has_name() && !has("i my who")).then_some("list-budgets")
+}
+
+fn library_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
+    let has = |list: &str| words.has(list);
+    let asks_health =
+        (has(HEALTH) || has(FAILED) || has("doing")) && !words.has_pair("how", "do does can");
+    if scope.target.is_some() && has(TOOLS) {
+        Some("list-tools")
+    } else if scope.target.is_some() && asks_health {
+        Some("mesh-health")
+    } else {
+        let asks_which = has("agents servers") && has("is are") && !has("there");
+        (asks_health && asks_which && scope.strays.is_empty()).then_some("mesh-health")
+    }
+}
+
+fn trail_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
+    let has = |list: &str| words.has(list);
+    let is_unsuccessful = has(REFUSED) || has(FAILED);
     let counts_calls = has("many number") && has("calls requests");
-    Some(match agent {
-        "b-gent" if has_subject || has("i my who") => return None,
-        "b-gent" if has("cost costs spend spent spending") && has("model models llm inference") => {
-            "model-cost"
-        }
-        "b-gent" if has("budgets") && !has(CHANGE) => "list-budgets",
-        "b-gent" if has("budget") && words.starts_with("which") => "list-budgets",
-        "b-gent" if has("budget") && has("any") && !has("left") => "list-budgets",
-        "l-gent" if !has_subject => return None,
-        "l-gent" if has("tools skills functions capabilities") => "list-tools",
-        "l-gent"
-            if words.starts_with("is")
-                && has("working healthy unhealthy up down running alive online offline") =>
-        {
-            "mesh-health"
-        }
-        "n-gent" if has("tampered tampering intact verify integrity") => "verify-trail",
-        "n-gent" if has("audit") && has("modified altered changed") => "verify-trail",
-        "n-gent" if has("slow slowest") => "slowest-agents",
-        "n-gent" if has("why") && (has(REFUSED) || has(FAILED)) => "last-denial",
-        "n-gent" if has(REFUSED) || has(FAILED) => "recent-activity",
-        "n-gent" if has_subject && (counts_calls || has("who anyone anybody someone often")) => {
-            "agent-callers"
-        }
-        "n-gent" if counts_calls => "call-counts",
-        "t-gent" if has("why") && has(REFUSED) => "last-denial",
-        "t-gent" if has("policies") && !has(CHANGE) && !has(REFUSED) && !has("why") => {
-            "list-policies"
-        }
-        _ => return None,
+    let asks_callers = has("who anyone anybody someone often times callers which when")
+        || words.starts_with("did has have was were does is");
+    let doubts_trail = has("tampered tampering intact verify integrity")
+        || has("audit") && has("modified altered changed");
+    Some(if doubts_trail {
+        "verify-trail"
+    } else if has(SLOW) && !has("why") || words.has_pair("how", "long") && has("take takes") {
+        "slowest-agents"
+    } else if has("why") && (is_unsuccessful || has(HEALTH)) || has("wrong") && scope.has_name() {
+        "last-denial"
+    } else if is_unsuccessful {
+        "recent-activity"
+    } else if counts_calls && scope.target.is_none() {
+        "call-counts"
+    } else if !scope.has_name() || has("why task") {
+        return None;
+    } else if counts_calls || asks_callers && (has(CALL) || has("callers requests")) {
+        "agent-callers"
+    } else if has(CALL) || has(ACT) || has(ACTIVITY) {
+        "recent-activity"
+    } else {
+        return None;
     })
+}
+
+fn policy_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
+    let has = |list: &str| words.has(list);
+    let asks_permission = has(PERMITTED) && (has(CALL) || has("do permissions rights"));
+    let lists_denials = words.starts_with("who was were has have did how any show list");
+    Some(
+        if has("why") && (has(REFUSED) || asks_permission && scope.is_negated) {
+            "last-denial"
+        } else if has(REFUSED) {
+            lists_denials.then_some("recent-activity")?
+        } else if has(CHANGE) {
+            return None;
+        } else if scope.has_name() && (asks_permission || has("policies")) {
+            "list-access"
+        } else if has("policies") && !has("why") {
+            "list-policies"
+        } else {
+            return None;
+        },
+    )
 }
 
 /// Whether the text asks why a request ended as it did. It then names an event, a trace or a task,
@@ -67,7 +115,10 @@ pub(super) fn request_to_explain(text: &str) -> Option<Option<String>> {
         previous = word;
     }
     let is_last = words.has("my") && words.has("call request message") && words.has(FAILED);
-    (is_last && !words.has("to")).then_some(None)
+    // Any other word may be a name or a time, which `kgents why` would ignore.
+    let scope = Scope::of(&words, &[]);
+    let is_plain = !scope.has_name() && scope.condition.is_none() && scope.when == When::Unsaid;
+    (is_last && is_plain && !scope.is_negated).then_some(None)
 }
 
 #[cfg(test)]
@@ -102,7 +153,9 @@ mod tests {
             ("t-gent", "how do I write policies?", None),
             ("echo", "why was bob denied?", None),
         ] {
-            assert_eq!(topic(agent, &Words::of(text), false), expected, "{text}");
+            let words = Words::of(text);
+            let found = topic(agent, &words, &Scope::of(&words, &[]));
+            assert_eq!(found, expected, "{text}");
         }
     }
 }

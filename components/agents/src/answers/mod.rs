@@ -1,22 +1,37 @@
 //! Answers questions about the mesh that the grammar does not cover. [`interpret`] chooses the
 //! answer by keywords or the classifier, the host reads its data, and [`report`] formats it.
+//!
+//! Invariant: an answer honours every name, time range and negation that `scope` finds in its
+//! question, or else `limits` refuses the question.
 
+mod access;
 mod guides;
 mod history;
 mod interpret;
 mod keywords;
+mod limits;
+mod lookups;
 mod matches;
+mod period;
+mod scope;
+mod search;
+mod spending;
 mod state;
 mod text;
 mod totals;
 mod trail;
+mod vocabulary;
 
+pub use access::report_access;
 pub use history::narrate;
 pub use interpret::interpret;
+pub use limits::compare_window;
 pub use matches::list_matches;
+pub use search::narrow;
 pub use totals::separate_budgets;
 
-use crate::bindings::answering::{Facts, Lookup, Reply};
+use crate::bindings::answering::{Events, Facts, Lookup, Reply};
+use crate::bindings::searching::Search;
 use crate::json::Object;
 use text::Words;
 
@@ -29,41 +44,77 @@ struct Answer {
     data: Object,
 }
 
+impl Answer {
+    fn into_reply(self, topic: &str) -> Reply {
+        let data = self.data.text("operation", topic);
+        Reply {
+            text: format!("{}\nMore: {}", self.lines.join("\n"), self.command),
+            data: data.text("command", &self.command).finish(),
+        }
+    }
+}
+
 /// Formats the answer to the question `text`. Returns `None` if `facts` do not fit the topic.
 pub fn report(text: &str, lookup: &Lookup, facts: &Facts) -> Option<Reply> {
     let topic = lookup.topic.as_str();
     let subject = lookup.subject.as_deref();
-    let answer = match (topic, facts) {
+    let mut answer = match (topic, facts) {
         ("my-spending", Facts::Spending(spending)) => state::own_spending(spending.as_ref()),
         ("list-tools", Facts::Tools(toolsets)) => state::tool_list(subject, toolsets),
         ("mesh-health", Facts::Health(health)) => state::health_report(subject, health)?,
         ("pending-approvals", Facts::Approvals(all)) => state::pending_approvals(all),
         ("list-policies", Facts::Policies(policies)) => state::policy_list(policies),
         ("list-budgets", Facts::Budgets(budgets)) => totals::budget_list(budgets),
-        ("model-cost", Facts::Events(events)) => totals::model_cost(events),
-        ("call-counts", Facts::Events(events)) => totals::call_counts(events),
-        ("slowest-agents", Facts::Events(events)) => totals::slowest_agents(events),
-        ("agent-callers", Facts::Events(events)) => trail::caller_list(subject, events),
-        ("recent-activity", Facts::Events(events)) => {
-            trail::recent_activity(&Words::of(text), events)
-        }
-        ("last-denial", Facts::Events(events)) => {
-            trail::last_denial(&Words::of(text), subject, events)
+        (_, Facts::Events(events)) => {
+            return report_events(text, lookup, &search::unfiltered(), events, true);
         }
         (_, Facts::Nothing) => guides::guide(topic)?,
         _ => return None,
     };
-    let data = answer.data.text("operation", topic);
-    Some(Reply {
-        text: format!("{}\nMore: {}", answer.lines.join("\n"), answer.command),
-        data: data.text("command", &answer.command).finish(),
-    })
+    answer.lines.extend(match facts {
+        Facts::Spending(Some(spending)) => compare_window(text, &spending.window),
+        Facts::Health(_) if Words::of(text).has("why") => {
+            Some("l-gent cannot tell why. n-gent explains failed calls.".to_owned())
+        }
+        _ => None,
+    });
+    if !matches!(facts, Facts::Nothing) {
+        let search = narrow(text, lookup, lookup.subject.as_slice(), 0);
+        answer.lines.extend(search::ignored(&search));
+    }
+    Some(answer.into_reply(topic))
+}
+
+/// Formats the answer from the events of `search`. Returns `None` if the topic needs other facts.
+pub fn report_events(
+    text: &str,
+    lookup: &Lookup,
+    search: &Search,
+    events: &Events,
+    is_complete: bool,
+) -> Option<Reply> {
+    let subject = lookup.subject.as_deref();
+    let words = Words::of(text);
+    let scope = &search::describe(subject, search, events.is_auditor);
+    let mut answer = match lookup.topic.as_str() {
+        "model-cost" => totals::model_cost(scope, events),
+        "call-counts" => totals::call_counts(scope, events),
+        "slowest-agents" => totals::slowest_agents(scope, events),
+        "agent-callers" => trail::caller_list(subject, scope, events),
+        "recent-activity" => trail::recent_activity(&words, scope, events),
+        "last-denial" => trail::last_denial(&words, subject, search, events),
+        _ => return None,
+    };
+    let cut = "The search ended at its limit, so earlier events are missing.";
+    answer.lines.extend((!is_complete).then(|| cut.to_owned()));
+    answer.lines.extend(search::ignored(search));
+    Some(answer.into_reply(&lookup.topic))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bindings::answering::{Approval, Event, EventOutcome, Events, Source, Spending};
+    use crate::bindings::answering::{Approval, Event, EventOutcome, Source, Spending};
 
     #[track_caller]
     fn check(topic: &str, facts: Facts, text: &str, fields: &str) {
@@ -120,15 +171,15 @@ mod tests {
         check(
             "agent-callers",
             events(),
-            "You named no agent that you can see. Latest calls to all since yesterday: 1.\n\
-             - bob called parrot 1 time\nDenied, and not counted: 1.",
+            "Latest calls since yesterday: 1.\n\
+             - bob called parrot 1 time, last at T\nDenied, and not counted: 1.",
             r#""callers":[{"caller":"bob","agent":"parrot","calls":1}],"denied":1"#,
         );
         check(
             "model-cost",
             events(),
             "The cost of model calls since yesterday: 0.0015.\n\
-             - small: 1 call, 30 tokens, cost 0.0015\nThis counts at most the latest 1,000 events.",
+             - small: 1 call, 30 tokens, cost 0.0015",
             r#""cost_micros":1500"#,
         );
         check(
@@ -140,25 +191,30 @@ mod tests {
     }
 
     #[test]
-    fn the_denial_of_a_person_is_found_by_her_address() {
-        let Facts::Events(mut events) = events() else {
-            panic!("not events");
-        };
+    fn an_answer_names_its_filters_and_what_it_lacks() {
+        let text = "did Bob secretly call parrot yesterday?";
         let lookup = Lookup {
-            topic: "last-denial".into(),
-            subject: None,
+            topic: "agent-callers".into(),
+            subject: Some("parrot".into()),
             source: Source::Nothing,
         };
-        for (caller, shown) in [
-            ("o_27brien_40example.com", "o'brien@example.com"),
-            ("oauth.O_27Brien_40example.com", "oauth.O'Brien@example.com"),
-        ] {
-            events.all[0].caller = caller.into();
-            let facts = Facts::Events(events.clone());
-            let reply = report("Why was O'Brien@Example.com denied?", &lookup, &facts).unwrap();
-            let expected = format!("T {shown} called parrot");
-            assert!(reply.text.contains(&expected), "{}", reply.text);
-        }
+        let day_ms = 86_400_000;
+        let search = narrow(text, &lookup, &["parrot".into()], 10 * day_ms + 5);
+        assert_eq!(search.callers, ["bob", "Bob"]);
+        assert_eq!(search.since_ms, 9 * day_ms);
+        assert_eq!(search.until_ms, Some(10 * day_ms));
+        let events = Events {
+            all: Vec::new(),
+            is_auditor: true,
+        };
+        let reply = report_events(text, &lookup, &search, &events, false).unwrap();
+        assert_eq!(
+            reply.text,
+            "Latest calls by `bob` to `parrot` yesterday (UTC): 0.\n\
+             The search ended at its limit, so earlier events are missing.\n\
+             Not understood, and ignored: `secretly`.\n\
+             More: kgents audit search --target parrot"
+        );
     }
 
     #[test]

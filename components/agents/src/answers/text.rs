@@ -1,6 +1,9 @@
 //! Splits questions into words, and formats the parts of answers.
 
+use super::vocabulary::{KIND, may_be_name};
 use crate::callers::{is_address, shown};
+use crate::name::LABEL_BYTES_MAX;
+use crate::typo::keyword_for;
 
 /// Maximum number of bytes read from a question. Bounds the work for a text with few words.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
@@ -8,11 +11,14 @@ const TEXT_BYTES_MAX: usize = 64 * 1024;
 const WORDS_MAX: usize = 64;
 /// Maximum number of items that an answer lists.
 pub(super) const LISTED_MAX: usize = 10;
+/// Maximum number of words that are joined to a name.
+const NAME_WORDS_MAX: usize = 4;
 const NAME_CHARS_MAX: usize = 80;
 /// The symbols that separate words, except in an email address.
 const ADDRESS_SYMBOLS: [char; 4] = ['@', '+', '\'', '%'];
 
-/// The words of a question in lower case, without "the". A name or an email address is one word.
+/// The words of a question in lower case, without "the" and with keywords spelt correctly. A name
+/// or an email address is one word.
 pub(super) struct Words(Vec<String>);
 
 pub(super) fn is_in(list: &str, word: &str) -> bool {
@@ -35,15 +41,82 @@ fn split_unless_address(text: &str) -> Vec<&str> {
     }
 }
 
+fn split(text: &str) -> impl Iterator<Item = &str> {
+    let (head, _) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
+    head.split(|c: char| !is_name_character(c) && !ADDRESS_SYMBOLS.contains(&c))
+        .flat_map(split_unless_address)
+        .map(|word| word.trim_matches('.'))
+        .filter(|word| !word.is_empty() && !word.eq_ignore_ascii_case("the"))
+        .take(WORDS_MAX)
+}
+
+/// The names that the first words may stand for, longest first, each with its number of words.
+/// "expense agent" may be `expense-agent`, and "text stats" may be `text-stats`.
+fn joined_names(words: &[String]) -> impl Iterator<Item = (String, usize)> {
+    (2..=NAME_WORDS_MAX).rev().filter_map(move |length| {
+        let parts = words.get(..length)?;
+        let mut ending = words.iter().take(length + 1).skip(length - 1);
+        let has_kind = ending.any(|word| is_in(KIND, word));
+        let bytes: usize = parts.iter().map(String::len).sum();
+        let is_name = || has_kind || parts.iter().all(|word| may_be_name(word));
+        (bytes <= LABEL_BYTES_MAX && is_name()).then(|| (parts.join("-"), length))
+    })
+}
+
 impl Words {
     pub fn of(text: &str) -> Self {
-        let (head, _) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
-        let words = head
-            .split(|c: char| !is_name_character(c) && !ADDRESS_SYMBOLS.contains(&c))
-            .flat_map(split_unless_address)
-            .map(|word| word.trim_matches('.').to_lowercase())
-            .filter(|word| !word.is_empty() && word != "the");
-        Self(words.take(WORDS_MAX).collect())
+        let corrected = |word: &str| match keyword_for(word) {
+            Some(keyword) => keyword.to_owned(),
+            None => word.to_lowercase(),
+        };
+        let mut words: Vec<String> = split(text).map(corrected).collect();
+        // The two words have no meaning apart.
+        for index in 1..words.len() {
+            if let Some([time, out]) = words.get_mut(index - 1..=index)
+                && is_in("time times", time)
+                && out == "out"
+            {
+                time.replace_range(.., "timeout");
+            }
+        }
+        let greeting = words
+            .iter()
+            .take_while(|word| is_in("hey hi hello", word))
+            .count();
+        // "n-gent, who called?" is not about n-gent.
+        let is_address = |word: &String| is_in("b-gent l-gent n-gent t-gent", word);
+        if words.get(greeting).is_some_and(is_address) {
+            words.drain(..=greeting);
+        }
+        Self(words)
+    }
+
+    /// Returns `word` in the case that it has in `text`.
+    pub fn as_typed<'a>(text: &'a str, word: &'a str) -> &'a str {
+        let mut typed = split(text);
+        typed
+            .find(|typed| typed.to_lowercase() == word)
+            .unwrap_or(word)
+    }
+
+    /// The words, and the names that several of them may stand for.
+    pub fn possible_names(&self) -> Vec<String> {
+        let tails = (0..self.0.len()).filter_map(|start| self.0.get(start..));
+        let joined = tails.flat_map(joined_names).map(|(name, _)| name);
+        self.0.iter().cloned().chain(joined).collect()
+    }
+
+    /// Joins the words that stand for one of `names`.
+    pub fn with_names(&self, names: &[String]) -> Self {
+        let mut words = Vec::new();
+        let mut rest = self.0.as_slice();
+        while let Some(first) = rest.first() {
+            let joined = joined_names(rest).find(|(name, _)| names.contains(name));
+            let (word, length) = joined.unwrap_or_else(|| (first.clone(), 1));
+            words.push(word);
+            rest = rest.get(length..).unwrap_or_default();
+        }
+        Self(words)
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &str> {
@@ -69,7 +142,13 @@ impl Words {
         self.has("allocate settle") || self.starts_with("give grant charge")
     }
 
-    fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// Whether a word of the list `first` is followed by one of `second`.
+    pub fn has_pair(&self, first: &str, second: &str) -> bool {
+        self.pairs()
+            .any(|(word, next)| is_in(first, word) && is_in(second, next))
+    }
+
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.iter().zip(self.iter().skip(1))
     }
 
@@ -78,8 +157,7 @@ impl Words {
         const SUBJECT: &str = "who agent agents anyone anybody someone somebody";
         const VERB: &str =
             "can could that who for handles handle knows deals deal covers takes looks";
-        let is_opening = |(first, second)| is_in(SUBJECT, first) && is_in(VERB, second);
-        self.pairs().any(is_opening)
+        self.has_pair(SUBJECT, VERB)
             || self.has("who") && self.has("able ask talk speak contact here else")
             || self.has(SUBJECT) && self.has("responsible charge")
     }

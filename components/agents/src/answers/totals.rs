@@ -2,7 +2,6 @@
 
 use super::Answer;
 use super::text::{bullets, counted, plain, plain_account};
-use super::trail::scope;
 use crate::bindings::answering::{Budget, EventOutcome, Events};
 use crate::json::{Object, list, strings};
 use std::cmp::Reverse;
@@ -10,8 +9,6 @@ use std::collections::BTreeMap;
 
 /// The account of the mesh's total.
 pub(super) const MESH_ACCOUNT: &str = "mesh";
-/// The limit of a search in the trail, which a total must disclose.
-const BOUND: &str = "This counts at most the latest 1,000 events.";
 
 pub(super) fn budget_list(budgets: &[Budget]) -> Answer {
     let budgets = fullest_first(budgets);
@@ -61,24 +58,23 @@ fn budget_line(budget: &Budget) -> String {
 }
 
 /// Counts the calls by outcome.
-pub(super) fn call_counts(events: &Events) -> Answer {
+pub(super) fn call_counts(scope: &str, events: &Events) -> Answer {
     use EventOutcome::{Allowed, Denied, Failed};
     let [answered, denied, failed] = [Allowed, Denied, Failed].map(|outcome| {
         let all = events.all.iter();
         all.filter(|event| event.outcome == outcome).count() as u64
     });
-    let scope = scope(events);
     let head = format!("Calls {scope}: {answered} answered, {denied} denied, {failed} failed.");
     let data = Object::new().number("answered", answered);
     Answer {
-        lines: vec![head, BOUND.to_owned()],
+        lines: vec![head],
         command: "kgents status".to_owned(),
         data: data.number("denied", denied).number("failed", failed),
     }
 }
 
 /// Ranks the agents by the median duration of their calls.
-pub(super) fn slowest_agents(events: &Events) -> Answer {
+pub(super) fn slowest_agents(scope: &str, events: &Events) -> Answer {
     let mut latencies = BTreeMap::<&str, Vec<u64>>::new();
     for event in &events.all {
         let of_agent = latencies.entry(&event.target).or_default();
@@ -90,7 +86,6 @@ pub(super) fn slowest_agents(events: &Events) -> Answer {
         medians.push((agent, all.get(all.len() / 2).copied().unwrap_or(0)));
     }
     medians.sort_by_key(|(_, median)| Reverse(*median));
-    let scope = scope(events);
     let mut lines = vec![if medians.is_empty() {
         format!("There were no answered calls {scope}.")
     } else {
@@ -120,7 +115,7 @@ struct ModelUsage {
 }
 
 /// Adds up the tokens and the cost of model calls, by model.
-pub(super) fn model_cost(events: &Events) -> Answer {
+pub(super) fn model_cost(scope: &str, events: &Events) -> Answer {
     let mut models = BTreeMap::<&str, ModelUsage>::new();
     let mut total = 0_u64;
     for event in &events.all {
@@ -138,7 +133,6 @@ pub(super) fn model_cost(events: &Events) -> Answer {
     }
     let mut models: Vec<_> = models.into_iter().collect();
     models.sort_by_key(|(_, usage)| Reverse(usage.cost_micros));
-    let scope = scope(events);
     let cost = money(total);
     let mut lines = vec![format!("The cost of model calls {scope}: {cost}.")];
     lines.extend(bullets(models.iter().map(|(model, usage)| {
@@ -147,7 +141,6 @@ pub(super) fn model_cost(events: &Events) -> Answer {
         let tokens = usage.tokens;
         format!("{}: {calls}, {tokens} tokens, cost {cost}", plain(model))
     })));
-    lines.push(BOUND.to_owned());
     Answer {
         lines,
         command: "kgents budget list".to_owned(),

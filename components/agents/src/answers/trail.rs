@@ -1,52 +1,50 @@
-//! Answers from the audit trail since the start of yesterday: callers, recent calls and denials.
+//! Answers from the audit trail: callers, recent calls and denials. `scope` names the filters of
+//! the search.
 
 use super::Answer;
-use super::keywords::{FAILED, REFUSED};
+use super::scope::Scope;
+use super::search::describe;
 use super::text::{LISTED_MAX, Words, bullets, counted, plain, plain_caller};
+use super::vocabulary::{FAILED, HEALTH, REFUSED};
 use crate::bindings::answering::{Event, EventOutcome, Events};
-use crate::callers::cedar_ids;
+use crate::bindings::searching::Search;
 use crate::codes::ActionType;
 use crate::json::{Object, list, string, strings};
 use crate::name::is_label;
-use kgents_caller::removal_id;
-use std::collections::{BTreeMap, BTreeSet};
-
-const EXPLAIN: &str = "kgents policy explain --as USER invoke AGENT";
-
-pub(super) fn scope(events: &Events) -> &'static str {
-    if events.is_auditor {
-        "since yesterday"
-    } else {
-        "since yesterday, among your own"
-    }
-}
+use std::collections::BTreeMap;
 
 /// Counts the calls by caller and agent. A denied request reached no agent, and is counted apart.
-pub(super) fn caller_list(subject: Option<&str>, events: &Events) -> Answer {
-    let mut counts = BTreeMap::<_, usize>::new();
+pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -> Answer {
+    let mut counts = BTreeMap::<_, (usize, &str)>::new();
     let mut denied = 0;
     for event in &events.all {
-        match event.outcome {
-            EventOutcome::Denied => denied += 1,
-            _ => *counts.entry((&event.caller, &event.target)).or_default() += 1,
+        if event.outcome == EventOutcome::Denied {
+            denied += 1;
+        } else {
+            let (calls, last) = counts.entry((&event.caller, &event.target)).or_default();
+            *calls += 1;
+            *last = event.timestamp.as_str().max(last);
         }
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
-    counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let about = match subject {
-        Some(name) => format!("Latest calls to `{name}`"),
-        None => "You named no agent that you can see. Latest calls to all".to_owned(),
-    };
+    counts.sort_by_key(|(_, (calls, _))| std::cmp::Reverse(*calls));
     let reached = events.all.len() - denied;
-    let mut lines = vec![format!("{about} {}: {reached}.", scope(events))];
-    lines.extend(bullets(counts.iter().map(|((caller, agent), calls)| {
-        let times = counted(*calls, "time");
-        format!("{} called {} {times}", plain_caller(caller), plain(agent))
-    })));
+    let mut lines = vec![format!("Latest calls {scope}: {reached}.")];
+    lines.extend(bullets(counts.iter().map(
+        |((caller, agent), (calls, last))| {
+            let times = counted(*calls, "time");
+            let caller = plain_caller(caller);
+            format!(
+                "{caller} called {} {times}, last at {}",
+                plain(agent),
+                plain(last)
+            )
+        },
+    )));
     if denied > 0 {
         lines.push(format!("Denied, and not counted: {denied}."));
     }
-    let callers = counts.iter().map(|((caller, agent), calls)| {
+    let callers = counts.iter().map(|((caller, agent), (calls, _))| {
         let object = Object::new().text("caller", caller).text("agent", agent);
         object.number("calls", *calls as u64).finish()
     });
@@ -68,18 +66,23 @@ pub(super) fn outcome_asked(words: &Words) -> Option<EventOutcome> {
 }
 
 /// Lists the latest events, newest first.
-pub(super) fn recent_activity(words: &Words, events: &Events) -> Answer {
+pub(super) fn recent_activity(words: &Words, scope: &str, events: &Events) -> Answer {
     let outcome = outcome_asked(words);
     let (kind, command) = match outcome {
         Some(EventOutcome::Denied) => ("denied ", "search --outcome denied"),
         Some(EventOutcome::Failed) => ("failed ", "search --outcome failed"),
         _ => ("", "tail"),
     };
-    let latest: Vec<_> = events.all.iter().rev().take(LISTED_MAX).collect();
+    let mut latest: Vec<_> = events.all.iter().rev().collect();
+    latest.sort_by(|one, other| other.timestamp.cmp(&one.timestamp));
+    latest.truncate(LISTED_MAX);
     let mut lines = vec![if latest.is_empty() {
-        format!("There were no {kind}calls {}.", scope(events))
+        format!("There were no {kind}calls {scope}.")
+    } else if words.has("many number often") {
+        let count = counted(events.all.len(), &format!("{kind}event"));
+        format!("{count} {scope}. The latest:")
     } else {
-        format!("The latest {kind}events {}:", scope(events))
+        format!("The latest {kind}events {scope}:")
     }];
     lines.extend(latest.iter().map(|event| format!("- {}", summary(event))));
     let rest = events.all.len() - latest.len();
@@ -94,43 +97,78 @@ pub(super) fn recent_activity(words: &Words, events: &Events) -> Answer {
     }
 }
 
-/// Chooses the latest denial of the named caller, else the caller's own, else anyone's. The host
-/// then has [`crate::why`] explain the event.
-pub(super) fn last_denial(words: &Words, subject: Option<&str>, events: &Events) -> Answer {
+/// Whether a "why" question is about a failure, and not only about a denial.
+pub(super) fn asks_for_failure(words: &Words) -> bool {
+    words.has(FAILED) || words.has(HEALTH) || words.has("can cannot") && !words.has("allowed")
+}
+
+/// Chooses the latest denial or failure, and prefers the kind and the caller that were asked about.
+/// The host then has [`crate::why`] explain the event.
+pub(super) fn last_denial(
+    words: &Words,
+    subject: Option<&str>,
+    search: &Search,
+    events: &Events,
+) -> Answer {
+    let is_own = search.callers.is_empty() && Scope::of(words, &[]).is_own;
+    // "why is planner failing?" asks about the agent, and "why did bob's call fail?" about either.
+    let wants_failure = subject.is_some()
+        && search.callers.is_empty()
+        && !is_own
+        && (words.has(FAILED) || words.has(HEALTH));
+    let is_asked = |event: &Event| {
+        (!is_own || event.is_own) && (!wants_failure || event.outcome == EventOutcome::Failed)
+    };
     let about =
         |event: &&Event| subject.is_none_or(|name| name == event.target || name == event.caller);
-    let named: BTreeSet<String> = words.iter().flat_map(cedar_ids).collect();
     let best = events.all.iter().filter(about).max_by_key(|&event| {
-        let is_named = named.contains(&*removal_id(&event.caller));
         let is_target = subject == Some(&event.target);
-        (is_named, is_target, event.is_own, &event.timestamp)
+        (is_asked(event), is_target, &event.timestamp)
     });
+    let scope = describe(subject, search, events.is_auditor);
+    let whose = if is_own && events.is_auditor {
+        "by you "
+    } else {
+        ""
+    };
+    let none = if wants_failure {
+        format!("There was no failed request {scope}.")
+    } else if asks_for_failure(words) {
+        format!("No request was denied or has failed, of those {whose}{scope}.")
+    } else {
+        format!("No request was denied, of those {whose}{scope}.")
+    };
     let Some(event) = best else {
-        let lines = vec![
-            format!("No request was denied {}.", scope(events)),
-            "An agent that policies hide from you is reported as unknown.".to_owned(),
-        ];
+        let mut lines = vec![none];
+        if !events.is_auditor {
+            lines.push("An agent that policies hide from you is reported as unknown.".to_owned());
+        } else if subject.is_none() && !search.callers.is_empty() {
+            lines.push("No agent that you can see has that name either.".to_owned());
+        }
+        let agent = subject.unwrap_or("AGENT");
+        let command = if wants_failure {
+            format!("kgents agents show {agent}")
+        } else {
+            format!("kgents policy explain --as USER invoke {agent}")
+        };
         return Answer {
             lines,
-            command: EXPLAIN.to_owned(),
+            command,
             data: Object::new().optional("event", None),
         };
     };
-    let head = if event.is_own {
-        "Your latest such request"
+    let head = if !is_asked(event) {
+        format!("{none} The closest is this")
+    } else if event.is_own {
+        "Your latest such request".to_owned()
     } else {
-        "The latest such request, by another caller"
-    };
-    let unnamed = if subject.is_none() && words.has("to can cannot") {
-        "You named no agent that you can see. "
-    } else {
-        ""
+        "The latest such request, by another caller".to_owned()
     };
     // A sidecar writes its own events.
     let name = Some(event.name.as_str()).filter(|name| is_label(name));
     let data = Object::new().text("event", &event.name);
     Answer {
-        lines: vec![format!("{unnamed}{head}: {}.", summary(event))],
+        lines: vec![format!("{head}: {}.", summary(event))],
         command: format!("kgents why {}", name.unwrap_or("EVENT")),
         data: data.optional("reason", event.reason.as_deref().map(string)),
     }

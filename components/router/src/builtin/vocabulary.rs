@@ -5,6 +5,7 @@
 //! also say what they are about, in a word that a mesh has no use for: "why was my *claim* denied?"
 
 use super::{LIBRARY, after, is_builtin, is_in, words};
+use crate::typo::keyword_for;
 
 /// Only a mesh has these. With one of them, or a call to an agent by name, a question may have
 /// [`NAMES_MAX`] unknown words.
@@ -20,6 +21,7 @@ const COMMON: &str = "a about all already am an and another any anybody anyone a
     other our out over overview own please re right s see should show so some someone something \
     still summary t tell than thanks that the there these this to too total up us ve want was wasn \
     we were what when where which who whole whom whose why will with won would yet you \
+    actually again always anyway basically constantly even ever exactly really repeatedly roughly \
     add change check configure configured create delete explain find help keep keeps make put \
     remove set start use used uses using way write \
     current currently daily day days far hour hours last lately latest minute minutes moment month \
@@ -48,7 +50,7 @@ const TOPICS: [Topic; 5] = [
     Topic {
         agent: LIBRARY,
         keywords: "health healthy unhealthy status up down broken degraded failing failed working \
-            running ok okay fine good wrong alive online offline reachable responding problem \
+            paused running ok okay fine good wrong alive online offline reachable responding problem \
             problems issues outage outages alert alerts system tool tools server servers skills \
             registered registry started describe agent",
         words: "available built capabilities cluster clusters command connect connected deploy expose \
@@ -119,7 +121,10 @@ pub(super) fn fits(agent: &str, text: &str, is_agent: &dyn Fn(&str) -> bool) -> 
         return true;
     }
     let request = text.split_once(':').filter(|_| is_echo);
-    let words = tokens(request.map_or(text, |(request, _)| request));
+    let mut words = tokens(request.map_or(text, |(request, _)| request));
+    for word in words.iter_mut().filter(|word| !is_agent(word)) {
+        *word = keyword_for(word).unwrap_or(word);
+    }
     let names_mesh = !is_echo && words.iter().copied().any(is_mesh_word);
     let is_known = |word: &str| {
         if names_mesh {

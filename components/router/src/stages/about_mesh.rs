@@ -4,9 +4,12 @@
 use super::{SAME_MIN, StageOutcome, Stages};
 use crate::builtin::{self, is_builtin, vocabulary};
 use crate::classify::{Classed, Classified};
+use crate::decide::no_agent;
 use crate::features::has_vectors;
-use crate::mesh_question::recognize;
-use crate::question::{Candidate, Decision, Found};
+use crate::mesh_question::{self, MeshQuestion};
+use crate::question::{Candidate, Decision, Found, NearMisses};
+use crate::reason;
+use crate::typo::is_typo_of;
 
 /// Probability that a question about a named agent is for a built-in one. Assumed, not measured.
 const NAMED_CONFIDENCE: f32 = 0.95;
@@ -46,10 +49,17 @@ impl Stages<'_> {
 
     /// Whether the request says that it is about the mesh, or asks about an agent by name.
     pub(super) fn is_explicit(&self) -> bool {
-        let text = &self.question.text;
-        let is_agent = |word: &str| self.cluster_of(word).is_some();
-        builtin::is_explicit(text)
-            || recognize(text, &is_agent).is_some_and(|asked| asked.names_agent)
+        builtin::is_explicit(&self.question.text)
+            || self.mesh_question().is_some_and(|asked| asked.names_agent)
+    }
+
+    /// A misspelt name counts too, because the scores would still lead to its agent.
+    fn mesh_question(&self) -> Option<MeshQuestion> {
+        let is_agent = |word: &str| {
+            let mut names = self.listed().map(|(name, _)| name);
+            names.any(|name| name.eq_ignore_ascii_case(word) || is_typo_of(word, name))
+        };
+        mesh_question::recognize(&self.question.text, &is_agent)
     }
 
     /// Whether a built-in agent was chosen for a message that may continue the conversation with a
@@ -85,18 +95,18 @@ impl Stages<'_> {
 
     /// Whether the text is a question about the mesh, provided that its names are agents'.
     pub(super) fn may_be_about_mesh(&self) -> bool {
-        self.namesakes.is_empty() && recognize(&self.question.text, &|_| true).is_some()
+        self.namesakes.is_empty() && mesh_question::is_possible(&self.question.text)
     }
 
     /// Sends a question about the mesh to its built-in agent. An agent's identical example comes
     /// first. So does a user's agent that `outcome` accepts, unless the question names an agent.
+    /// Such a question is refused if the built-in agent cannot be chosen.
     pub(super) fn route_mesh_question(
         &self,
         found: &Found,
         outcome: &StageOutcome,
     ) -> Option<Decision> {
-        let is_agent = |word: &str| self.cluster_of(word).is_some();
-        let asked = recognize(&self.question.text, &is_agent)?;
+        let asked = self.mesh_question()?;
         if let StageOutcome::Chose(decision) = outcome {
             let chosen = decision.agent.as_deref()?;
             let is_example = self.classified().is_some_and(|all| {
@@ -113,18 +123,31 @@ impl Stages<'_> {
         } else {
             UNNAMED_CONFIDENCE
         };
-        let cluster = self.cluster_of(asked.agent)?;
-        (confidence >= self.question.accept)
-            .then(|| self.builtin_decision(asked.agent, cluster, confidence, found))
+        match self.cluster_of(asked.agent) {
+            Some(cluster) if confidence >= self.question.accept => {
+                Some(self.builtin_decision(asked.agent, cluster, confidence, found))
+            }
+            _ if !asked.names_agent => None,
+            _ => Some(no_agent(
+                reason::about_agent(asked.agent),
+                NearMisses::default(),
+            )),
+        }
     }
 
     /// Returns the cluster of an agent that the search or the classifier lists.
     fn cluster_of(&self, agent: &str) -> Option<&str> {
+        let copies = self
+            .listed()
+            .filter(|(name, _)| name.eq_ignore_ascii_case(agent));
+        copies.map(|(_, cluster)| cluster).min()
+    }
+
+    /// The agents that the search or the classifier lists, with their clusters.
+    fn listed(&self) -> impl Iterator<Item = (&str, &str)> {
         let found = self.evidence.search.iter().flat_map(|all| &all.candidates);
-        let searched = found.map(|c| (&c.agent, &c.cluster));
+        let searched = found.map(|c| (&*c.agent, &*c.cluster));
         let classed = self.classified().into_iter().flat_map(|all| &all.agents);
-        let listed = searched.chain(classed.map(|c| (&c.agent, &c.cluster)));
-        let copies = listed.filter(|(name, _)| name.eq_ignore_ascii_case(agent));
-        copies.map(|(_, cluster)| cluster.as_str()).min()
+        searched.chain(classed.map(|c| (&*c.agent, &*c.cluster)))
     }
 }

@@ -199,6 +199,13 @@ fn a_question_about_the_mesh_overrules_a_users_agent_only_if_it_names_an_agent()
 }
 
 #[test]
+fn a_question_about_an_agent_is_refused_if_its_built_in_agent_is_not_available() {
+    let evidence = classified("baker", 0.9, &[("baker", 0.8)]);
+    let refused = check("did bob call baker?", &evidence, None);
+    assert!(refused.reason.contains("`n-gent`"), "{}", refused.reason);
+}
+
+#[test]
 fn help_goes_to_l_gent_except_in_a_conversation() {
     let mut evidence = searched(vec![candidate("l-gent", 0.0)]);
     check("help", &evidence, Some("l-gent"));

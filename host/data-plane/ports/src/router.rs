@@ -52,7 +52,8 @@ pub struct Route {
     pub alternatives: Vec<(String, f32)>,
     /// The deprecated agent whose successor was chosen.
     pub instead_of: Option<String>,
-    /// An agent that the text names exactly, but that policy denies to the caller.
+    /// Without an `agent`: one that the text names exactly, but that policy denies to the caller, or
+    /// one that would be chosen if it were not paused or failing.
     pub denied: Option<String>,
     /// If no agent was accepted because several that do different things are close, those agents.
     pub ambiguous: Vec<String>,

@@ -132,12 +132,23 @@ impl kgents_nucleus::admin::Governance for GovernancePort {
         self: Arc<Self>,
         principal: &'a Principal,
         query: kgents_nucleus::admin::EventQuery,
-    ) -> BoxFuture<'a, Result<Vec<kgents_audit::AgentAuditEvent>, kgents_types::Failure>> {
+    ) -> BoxFuture<'a, Result<(Vec<kgents_audit::AgentAuditEvent>, bool), kgents_types::Failure>>
+    {
         Box::pin(async move {
             self.0
-                .recent_events(principal, query.target, query.outcome, query.actions)
+                .recent_events(
+                    principal,
+                    query.target,
+                    query.outcome,
+                    query.actions,
+                    query.search,
+                )
                 .await
         })
+    }
+
+    fn user_prefixes(&self) -> &[String] {
+        self.0.user_prefixes()
     }
 }
 
@@ -201,6 +212,7 @@ pub async fn start(
         components,
         api_keys: Arc::clone(&nucleus.api_keys),
         certificates: crate::settings::sidecars::certificates(config),
+        models: Arc::clone(&models),
         currency: config.mesh.currency.to_string(),
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
         capacity_bytes: config.mesh.audit.capacity,

@@ -112,6 +112,7 @@ pub mod agents {
     pub use super::bindings::agents::exports::kgents::agents::governing::{
         Assessment, Change, Inquiry, Permission,
     };
+    pub use super::bindings::agents::exports::kgents::agents::searching::{Access, Search};
 }
 
 /// The bytes of all five deciders.

@@ -26,9 +26,6 @@ const ELIGIBLE_MIN: usize = 6;
 /// From this limit on, a single eligible result is enough.
 const WIDE_LIMIT: usize = 2_048;
 
-/// The built-in agent that lists and finds the others.
-const DIRECTORY_AGENT: &str = "l-gent";
-
 /// An agent, and how the request names it.
 type Named<'a> = (&'a Arc<Agent>, Via);
 
@@ -145,10 +142,12 @@ impl Routing {
         let encoder = query.as_ref().and(encoder);
         let input = &state.input;
         let mut limit = CANDIDATES;
+        let mut failed_hit;
         let mut found = loop {
             let hits = input.directory.search(&input.text, query.as_ref(), limit);
             let agents: Vec<&Arc<Agent>> = hits.iter().map(|(agent, _)| *agent).collect();
             let eligible = self.eligible(state, &agents)?;
+            failed_hit = self.failed_best_hit(input, &hits);
             if is_enough(&hits, &eligible, limit) {
                 break retain_eligible(hits, &eligible);
             }
@@ -163,7 +162,7 @@ impl Routing {
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
         let overlaps = overlaps(&input.directory, &found);
-        found.extend(self.missing_library(state, &found, query.is_some())?);
+        found.extend(self.unscored(state, &found, query.is_some())?);
         let gains = name_gains(&input.text, &found);
         let trained = state.trained.as_ref();
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
@@ -185,6 +184,7 @@ impl Routing {
         for (candidate, gain) in candidates.iter_mut().zip(gains) {
             candidate.coverage += gain * (1.0 - candidate.coverage);
         }
+        state.failed_hit = failed_hit;
         state.context.overlaps = overlaps;
         state.context.is_unreadable =
             query.is_none() && state.readability() == Readability::Foreign;
@@ -240,34 +240,6 @@ impl Routing {
             near.extend(agents.map(|agent| (agent.name.clone(), Arc::clone(agent))));
         }
         Ok(near.into_values().collect())
-    }
-
-    /// Returns `l-gent` with scores of zero, if the search missed it and the caller may use it. The
-    /// router sends it questions about the mesh's agents regardless of its scores.
-    fn missing_library<'a>(
-        &self,
-        state: &'a RoutingState,
-        found: &[(&Arc<Agent>, Hit)],
-        has_vector: bool,
-    ) -> Result<Option<(&'a Arc<Agent>, Hit)>, Failure> {
-        let is_found = found.iter().any(|(agent, _)| agent.name == DIRECTORY_AGENT);
-        let Some(library) = state
-            .input
-            .directory
-            .agent(DIRECTORY_AGENT)
-            .filter(|_| !is_found)
-        else {
-            return Ok(None);
-        };
-        let hit = Hit {
-            agent: DIRECTORY_AGENT.into(),
-            skill: String::new(),
-            lexical: 0.0,
-            coverage: 0.0,
-            vector: has_vector.then_some(0.0),
-        };
-        let eligible = self.eligible(state, &[library])?;
-        Ok(eligible.contains(&true).then_some((library, hit)))
     }
 }
 

@@ -20,6 +20,7 @@ mod language;
 mod locality;
 mod lookup;
 mod memories;
+mod mentions;
 mod method;
 mod name_words;
 mod outage;

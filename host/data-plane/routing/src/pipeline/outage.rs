@@ -5,10 +5,11 @@
 //! is marked as degraded.
 
 use super::eligibility::SkippedAgent;
-use super::{Routing, RoutingState};
+use super::{Routing, RoutingInput, RoutingState};
 use crate::model::TrainedModel;
 use kgents_directory::{Agent, Status};
-use kgents_engine::deciders::router::{Decision, Method, Ranked};
+use kgents_engine::deciders::router::{Candidate, Decision, Method, Ranked};
+use kgents_search::Hit;
 use kgents_types::Failure;
 use std::sync::Arc;
 
@@ -55,6 +56,50 @@ impl Routing {
         };
         let replacement = self.usable_successor(&state.input, agent)?;
         Ok(replacement.is_none().then(|| agent.name.clone()))
+    }
+
+    /// Returns the search's best user agent, if it is failing. The caller may not be allowed to see it.
+    pub(super) fn failed_best_hit(
+        &self,
+        input: &RoutingInput,
+        hits: &[(&Arc<Agent>, Hit)],
+    ) -> Option<Candidate> {
+        let nearness = |hit: &Hit| hit.vector.unwrap_or_default() + hit.coverage;
+        let (agent, hit) = hits
+            .iter()
+            .filter(|(agent, _)| !agent.is_builtin())
+            .max_by(|(_, one), (_, other)| nearness(one).total_cmp(&nearness(other)))?;
+        (agent.status() == Status::Failed && !input.is_lookup).then(|| Candidate {
+            agent: agent.name.clone(),
+            cluster: agent.cluster.to_string(),
+            skill: hit.skill.clone(),
+            lexical: hit.lexical,
+            coverage: self.coverage(agent, hit),
+            vector: hit.vector,
+            is_taught: false,
+        })
+    }
+
+    /// After a miss, notes the failing agent that the search would have accepted. The classifier
+    /// accepts no agent without examples.
+    pub(super) fn note_failed_hit(&self, state: &mut RoutingState) -> Result<(), Failure> {
+        let (None, Some(hit), Some(found)) =
+            (&state.failing, &state.failed_hit, &state.evidence.search)
+        else {
+            return Ok(());
+        };
+        let input = &state.input;
+        let Some(agent) = input.directory.agent(&hit.agent) else {
+            return Ok(());
+        };
+        if self.permitted(input, &[agent])?.contains(&true)
+            && !state.overrides.rejects(&input.normalised, &agent.name)
+            && self.usable_successor(input, agent)?.is_none()
+            && self.confidence_alone(state, found, hit)? >= input.accept
+        {
+            state.failing = Some(agent.name.clone());
+        }
+        Ok(())
     }
 }
 

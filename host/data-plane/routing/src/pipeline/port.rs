@@ -139,7 +139,7 @@ impl From<Routed> for Route {
                 .map(|other| (other.agent, other.confidence))
                 .collect(),
             instead_of: routed.instead_of,
-            denied: routed.denied,
+            denied: routed.denied.or(routed.unavailable),
             ambiguous: routed.ambiguous,
             encoder: routed.encoder,
             degraded: routed.degraded,

@@ -37,6 +37,8 @@ pub struct Routed {
     /// The agent that the request names, if routing failed because the caller may see it but not
     /// use it.
     pub denied: Option<String>,
+    /// If routing failed, the agent that would have been chosen if it were not paused or failing.
+    pub unavailable: Option<String>,
     /// If no agent was accepted because several that do different things are close, those agents.
     pub ambiguous: Vec<String>,
     /// Whether an agent of another cluster was chosen over this cluster's.
@@ -74,6 +76,9 @@ impl Routing {
             None
         };
         let skipped = skipped.filter(|_| decision.fallback);
+        if decision.fallback {
+            self.note_failed_hit(state)?;
+        }
         let skipped = skipped.or_else(|| state.skipped_failing(&decision));
         let encoder = self.encoder_of(&decision, state);
         // A model trained while the sentence encoder was down uses only the static one.
@@ -100,9 +105,15 @@ impl Routing {
             decision.reason = format!("{}; {UNREADABLE}", decision.reason);
         }
         let mut denied = None;
+        let mut unavailable = None;
         if let Some(skipped) = skipped {
             decision.reason = skipped_reason(&skipped, &decision);
-            denied = Some(skipped.agent).filter(|_| skipped.is_denied && agent.is_none());
+            let cause = if skipped.is_denied {
+                &mut denied
+            } else {
+                &mut unavailable
+            };
+            *cause = Some(skipped.agent).filter(|_| agent.is_none());
         }
         if decision.fallback
             && let Some(refuted) = self.refuted(state)?
@@ -141,6 +152,7 @@ impl Routing {
             encoder,
             degraded: state.degraded,
             denied,
+            unavailable,
             is_federated: false,
             explanation,
         })

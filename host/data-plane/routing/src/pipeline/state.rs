@@ -53,6 +53,8 @@ pub struct RoutingState {
     pub(super) degraded: Option<&'static str>,
     /// See [`Routing::failing`].
     pub(super) failing: Option<String>,
+    /// See [`Routing::failed_best_hit`].
+    pub(super) failed_hit: Option<kgents_engine::deciders::router::Candidate>,
     /// Whether stages that take milliseconds may run.
     pub(super) may_block: bool,
 }
@@ -99,6 +101,7 @@ impl RoutingState {
             remembered: None,
             degraded: None,
             failing: None,
+            failed_hit: None,
             may_block: false,
         }
     }
@@ -121,6 +124,7 @@ impl RoutingState {
         self.evidence.search = None;
         self.sentence = None;
         self.failing = None;
+        self.failed_hit = None;
     }
 
     /// The stages that ran for `decision`, in the router's order.

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use crate::monitor::time;
+use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::{Filter, Period};
 use kgents_config::policy_tests::Question;
-use kgents_engine::deciders::agents::{Entry, History, Inquiry, Permission};
+use kgents_engine::deciders::agents::{Entry, History, Inquiry, Permission, Search};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Value, json};
 
@@ -20,7 +22,6 @@ const EVENTS_MAX: usize = 1000;
 const LISTED_MAX: usize = 20;
 /// Limit of each field that is passed to the decider, since a sidecar writes its own events.
 const FIELD_BYTES_MAX: usize = 2048;
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Governance {
     /// Answers a question to n-gent or t-gent, as text and as data.
@@ -122,32 +123,62 @@ impl Governance {
         ))
     }
 
-    /// Finds the latest events since the start of yesterday (UTC), oldest first and each call
-    /// once. Without `audit`, a caller gets only its own.
+    /// Finds the latest events, oldest first and each call once, and tells whether they are all that
+    /// match. Without `audit`, a caller gets only its own.
     pub async fn recent_events(
         &self,
         principal: &Principal,
         target: Option<String>,
         outcome: Option<DecisionOutcome>,
         actions: Vec<String>,
-    ) -> Result<Vec<AgentAuditEvent>, Failure> {
-        let yesterday = time(self.context.now_ms().saturating_sub(DAY_MS));
-        let filter = Filter {
-            target: target.map(|name| self.context.caller_filter(&name)),
-            outcome,
-            actions,
-            ..Filter::of(Period::from_day_of(yesterday))
+        search: Search,
+    ) -> Result<(Vec<AgentAuditEvent>, bool), Failure> {
+        let since = time(search.since_ms);
+        let day = |time: Timestamp| time.strftime("%F").to_string();
+        let last_day = search.until_ms.map(|end| day(time(end.saturating_sub(1))));
+        let period = Period::parse(Some(&day(since)), last_day.as_deref(), "UTC")
+            .map_err(|error| invalid(error.to_string()))?;
+        let own = search.is_own.then(|| principal.svid().to_owned());
+        let callers: Vec<Option<&String>> = if search.callers.is_empty() {
+            vec![own.as_ref()]
+        } else {
+            search.callers.iter().map(Some).collect()
         };
-        let owner = self.events_owner(principal)?;
-        let mut found = self
-            .monitor
-            .find_events(principal, filter, owner, EVENTS_MAX)
-            .await?;
+        let is_recent = |event: &AgentAuditEvent| {
+            let time = event.spec.timestamp.parse::<Timestamp>();
+            time.is_ok_and(|time| time >= since)
+        };
+        let mut events = Vec::new();
+        let mut is_complete = true;
+        for caller in callers {
+            let filter = Filter {
+                caller: caller.map(|name| self.context.caller_filter(name)),
+                target: target.as_ref().map(|name| self.context.caller_filter(name)),
+                tool: search.tool.clone(),
+                outcome,
+                actions: actions.clone(),
+                ..Filter::of(period.clone())
+            };
+            let owner = self.events_owner(principal)?;
+            let found = self
+                .monitor
+                .find_events(principal, filter, owner, EVENTS_MAX)
+                .await?;
+            let is_all = found.complete && found.events.len() < EVENTS_MAX;
+            is_complete &= is_all || found.events.first().is_some_and(|one| !is_recent(one));
+            events.extend(found.events.into_iter().filter(is_recent));
+        }
         let mut calls = Calls::default();
-        found
-            .events
-            .retain(|event| calls.pair(event) == Pairing::First);
-        Ok(found.events)
+        events.retain(|event| calls.pair(event) == Pairing::First);
+        // The decider's memory holds no more.
+        is_complete &= events.len() <= EVENTS_MAX;
+        events.truncate(EVENTS_MAX);
+        Ok((events, is_complete))
+    }
+
+    /// Returns the prefixes that the mesh's issuers put before their users' names.
+    pub fn user_prefixes(&self) -> &[String] {
+        &self.context.user_prefixes
     }
 
     /// Without `audit`, a caller reads its own events only; the anonymous caller has none.

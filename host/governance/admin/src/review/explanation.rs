@@ -85,6 +85,8 @@ impl std::fmt::Display for Explanation {
             ..
         } = self;
         let why = match (self.allowed, policy.as_str()) {
+            // A `forbid` can have `@approval` too.
+            (true, _) if self.approval.is_some() => format!("`{policy}` requires approval"),
             (true, _) => format!("`{policy}` permits it"),
             (false, "default-deny") if self.checked.is_empty() => {
                 "no policy's scope matches".to_owned()

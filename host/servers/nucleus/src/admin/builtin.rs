@@ -32,10 +32,13 @@ impl Admin {
             agent,
             reply_to,
         };
-        let reply = match self.interpret(question).await? {
+        let (step, agents) = self.interpret(question).await?;
+        let reply = match step {
             Step::Run(operation) => return self.run_plan(interaction, question, &operation).await,
             // Boxed, so that it does not enlarge the future of every operation.
-            Step::LookUp(lookup) => Box::pin(self.report(interaction, question, lookup)).await?,
+            Step::LookUp(lookup) => {
+                Box::pin(self.report(interaction, question, lookup, &agents)).await?
+            }
             Step::Inquire(inquiry) => {
                 let answering = self.governance()?.answer(interaction, principal, inquiry);
                 let (text, data) = answering.await?;
@@ -131,10 +134,13 @@ impl Admin {
         {
             OperationResult::Unchanged(result) => {
                 let result = self.redact_listings(principal, result, None)?;
-                let notes = match operation {
+                let mut notes = match operation {
                     Operation::Balance(None) => self.separate_budgets(principal)?,
                     _ => Vec::new(),
                 };
+                if matches!(result, Outcome::Balance(_) | Outcome::TopConsumers(_)) {
+                    notes.extend(self.window_note(&reply_to.message.text, subject(operation))?);
+                }
                 let agents = &self.services.builtin_agents;
                 Ok(Done::Once(agents.phrase_with(&result, &notes, reply_to)?))
             }

@@ -4,7 +4,7 @@ use super::Admin;
 use futures_util::future::BoxFuture;
 use kgents_admin::governance::NameService;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
-use kgents_engine::deciders::agents::Inquiry;
+use kgents_engine::deciders::agents::{Inquiry, Search};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_types::{AdminCall, Failure, FailureKind, Payload};
@@ -18,6 +18,8 @@ pub struct EventQuery {
     pub outcome: Option<DecisionOutcome>,
     /// Their action types; any if empty.
     pub actions: Vec<String>,
+    /// Their caller, tool and time.
+    pub search: Search,
 }
 
 /// Authorizes and performs the operations of [`kgents_types::AdminOperation`].
@@ -44,13 +46,16 @@ pub trait Governance: Send + Sync {
         inquiry: Inquiry,
     ) -> BoxFuture<'a, Result<(String, serde_json::Value), Failure>>;
 
-    /// Finds the latest events since the start of yesterday (UTC), oldest first. Without `audit`,
-    /// a caller gets only its own.
+    /// Finds the latest events, oldest first, and tells whether they are all that match. Without
+    /// `audit`, a caller gets only its own.
     fn recent_events<'a>(
         self: Arc<Self>,
         principal: &'a Principal,
         query: EventQuery,
-    ) -> BoxFuture<'a, Result<Vec<AgentAuditEvent>, Failure>>;
+    ) -> BoxFuture<'a, Result<(Vec<AgentAuditEvent>, bool), Failure>>;
+
+    /// Returns the prefixes that the mesh's issuers put before their users' names.
+    fn user_prefixes(&self) -> &[String];
 }
 
 impl Admin {

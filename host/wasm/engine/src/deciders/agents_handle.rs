@@ -3,10 +3,10 @@
 use super::Handle;
 use super::agents::explaining::{Explanation, Request, Surroundings};
 use super::agents::{
-    Assessment, Budget, Candidate, Change, Evidence, Facts, History, Inquiry, Lookup, Message,
-    Operation, Outcome, Reply, Step, Unclear,
+    Access, Assessment, Budget, Candidate, Change, Events, Evidence, Facts, History, Inquiry,
+    Lookup, Message, Operation, Outcome, Reply, Search, Step, Unclear,
 };
-use super::bindings::agents::{Agents as World, AgentsPre as WorldPre};
+use super::bindings::agents::{SearchingAgents as World, SearchingAgentsPre as WorldPre};
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
@@ -82,6 +82,57 @@ impl Agents {
         self.0.pool.call(|store, guest| {
             let answering = guest.kgents_agents_answering();
             answering.call_report(store, text, lookup, facts)
+        })
+    }
+
+    /// Returns the filters of a question that `lookup` does not have.
+    pub fn narrow(
+        &self,
+        text: &str,
+        lookup: &Lookup,
+        agents: &[String],
+        now_ms: u64,
+    ) -> Result<Search, Error> {
+        self.0.pool.call(|store, guest| {
+            let searching = guest.kgents_agents_searching();
+            searching.call_narrow(store, text, lookup, agents, now_ms)
+        })
+    }
+
+    /// Formats the answer from the events of a search; `None` if `lookup` needs other facts.
+    pub fn report_events(
+        &self,
+        text: &str,
+        lookup: &Lookup,
+        search: &Search,
+        events: &Events,
+        is_complete: bool,
+    ) -> Result<Option<Reply>, Error> {
+        self.0.pool.call(|store, guest| {
+            let searching = guest.kgents_agents_searching();
+            searching.call_report_events(store, text, lookup, search, events, is_complete)
+        })
+    }
+
+    /// Formats the answer to a question about who may use what.
+    pub fn report_access(
+        &self,
+        lookup: &Lookup,
+        search: &Search,
+        entries: &[Access],
+        notes: &[String],
+    ) -> Result<Reply, Error> {
+        self.0.pool.call(|store, guest| {
+            let searching = guest.kgents_agents_searching();
+            searching.call_report_access(store, lookup, search, entries, notes)
+        })
+    }
+
+    /// Returns a note if the question asks about another budget window than `window`.
+    pub fn compare_window(&self, text: &str, window: &str) -> Result<Option<String>, Error> {
+        self.0.pool.call(|store, guest| {
+            let searching = guest.kgents_agents_searching();
+            searching.call_compare_window(store, text, window)
         })
     }
 

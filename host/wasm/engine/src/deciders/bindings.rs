@@ -40,7 +40,7 @@ pub(crate) mod health {
 pub(crate) mod agents {
     wasmtime::component::bindgen!({
         path: "../../../wit/agents",
-        world: "agents",
+        world: "searching-agents",
         additional_derives: [PartialEq],
     });
 }

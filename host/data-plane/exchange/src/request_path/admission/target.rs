@@ -157,7 +157,7 @@ impl Targets<'_> {
     }
 
     /// Returns the route's agent. Without one, it returns the policy denial if the text is exactly the
-    /// name of an agent that the caller may not use.
+    /// name of an agent that the caller may not use, or says that the right agent is unavailable.
     fn agent_of(
         &self,
         context: &mut AuditContext,
@@ -181,6 +181,7 @@ impl Targets<'_> {
                         .check_agent(context, principal, agent, action),
                 )?;
             }
+            return Err(no_available_route(route, agent));
         }
         Err(no_route(route))
     }
@@ -200,6 +201,26 @@ impl Targets<'_> {
             .choose(route.method.clone(), route.confidence, route.fallback);
         context.routing.encoder.clone_from(&route.encoder);
         context.routing.degraded = route.degraded;
+    }
+}
+
+/// Other words would not help, nor would the agents that are merely close.
+fn no_available_route(route: &Route, agent: &Agent) -> Failure {
+    let name = &agent.name;
+    let failure = Failure::new(FailureKind::NobodyFound, route.reason.clone());
+    if agent.is_paused_here() {
+        failure.hint(format!(
+            "an operator can end the pause: kgents agents resume {name}"
+        ))
+    } else if agent.is_paused_at_home() {
+        failure.hint(format!(
+            "an operator of `{}` can end the pause with `kgents agents resume`",
+            agent.cluster
+        ))
+    } else {
+        failure.hint(format!(
+            "try again later, or see: kgents agents show {name}"
+        ))
     }
 }
 

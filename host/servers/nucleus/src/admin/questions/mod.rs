@@ -2,6 +2,7 @@
 //!
 //! Every request only reads, and yields only what the caller could get from the API.
 
+mod access;
 mod state;
 mod trail;
 
@@ -30,8 +31,12 @@ pub(super) struct Question<'a> {
 }
 
 impl Admin {
-    /// Gathers evidence until the decider knows what the message asks for.
-    pub(super) async fn interpret(&self, question: Question<'_>) -> Result<Step, Failure> {
+    /// Gathers evidence until the decider knows what the message asks for. Also returns the visible
+    /// agents that the message names.
+    pub(super) async fn interpret(
+        &self,
+        question: Question<'_>,
+    ) -> Result<(Step, Vec<String>), Failure> {
         let data = question.reply_to.message.data.as_ref();
         let message = Message {
             agent: question.agent.to_owned(),
@@ -51,7 +56,7 @@ impl Admin {
             match step.map_err(|error| failed(&error))? {
                 // Boxed, so that it does not enlarge the future of every operation.
                 Step::Need(need) => Box::pin(self.gather(question, need, &mut evidence)).await?,
-                step => return Ok(step),
+                step => return Ok((step, evidence.agents.unwrap_or_default())),
             }
         }
         tracing::error!("the agents decider requested the same evidence twice");
@@ -90,7 +95,8 @@ impl Admin {
         &self,
         interaction: &mut Interaction,
         question: Question<'_>,
-        mut lookup: Lookup,
+        lookup: Lookup,
+        agents: &[String],
     ) -> Result<Payload, Failure> {
         let principal = question.principal;
         if lookup.topic == "explain-request" {
@@ -102,24 +108,45 @@ impl Admin {
             Some(name) => self.listed_agent(principal, name)?,
             None => None,
         };
-        lookup.subject = subject.as_ref().map(|agent| agent.name.clone());
+        // An answer without the subject would be about all agents.
+        if let (Some(name), None) = (&lookup.subject, &subject) {
+            return Err(kgents_directory::unknown(name));
+        }
+        let decider = &self.services.builtin_agents.agents;
+        let text = &question.reply_to.message.text;
+        let narrow = || {
+            let search = decider.narrow(text, &lookup, agents, self.clock.now_ms());
+            search.map_err(|error| failed(&error))
+        };
+        let report = |facts: Facts| decider.report(text, &lookup, &facts);
         let mut data = Map::new();
-        let facts = match &lookup.source {
-            Source::Nothing => Facts::Nothing,
-            Source::Spending => Facts::Spending(self.own_spending(principal)?),
+        let reply = match &lookup.source {
+            Source::Nothing if lookup.topic == "list-access" => {
+                let search = narrow()?;
+                let agent = lookup.subject.as_deref();
+                let reading = self.access_facts(interaction, principal, agent, &search);
+                let (entries, notes) = reading.await?;
+                let reply = decider.report_access(&lookup, &search, &entries, &notes);
+                reply.map(Some)
+            }
+            Source::Nothing => report(Facts::Nothing),
+            Source::Spending => report(Facts::Spending(self.own_spending(principal)?)),
             Source::Tools(detailed_max) => {
                 let (toolsets, ids) = self.toolsets(principal, subject, *detailed_max)?;
                 data.insert("tools".to_owned(), ids);
-                Facts::Tools(toolsets)
+                report(Facts::Tools(toolsets))
             }
-            Source::Health => self.health_facts(interaction, principal, subject).await?,
-            Source::Approvals => self.pending_approvals(interaction, principal).await?,
-            Source::Policies => self.policy_sources(interaction, principal).await?,
-            Source::Budgets => Facts::Budgets(self.visible_budgets(principal)?),
-            Source::Events(queries) => self.readable_events(principal, queries).await?,
+            Source::Health => report(self.health_facts(interaction, principal, subject).await?),
+            Source::Approvals => report(self.pending_approvals(interaction, principal).await?),
+            Source::Policies => report(self.policy_sources(interaction, principal).await?),
+            Source::Budgets => report(Facts::Budgets(self.visible_budgets(principal)?)),
+            Source::Events(queries) => {
+                let search = narrow()?;
+                let reading = self.readable_events(principal, queries, &search);
+                let (events, is_complete) = reading.await?;
+                decider.report_events(text, &lookup, &search, &events, is_complete)
+            }
         };
-        let decider = &self.services.builtin_agents.agents;
-        let reply = decider.report(&question.reply_to.message.text, &lookup, &facts);
         let reply = reply
             .map_err(|error| failed(&error))?
             .ok_or_else(|| bug())?;

@@ -82,7 +82,10 @@ impl Admin {
             let is_account = user_of(name).is_none() && ledger.account(name, now_ms).is_some();
             (!is_account).then(|| ledger.clone())
         })?;
-        let prefixes = [OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX];
+        let governance = self.services.extensions.governance.as_ref();
+        let own = governance.into_iter().flat_map(|port| port.user_prefixes());
+        let usual = [OAUTH_PREFIX_DEFAULT, KUBERNETES_PREFIX];
+        let prefixes: Vec<&str> = own.map(String::as_str).chain(usual).collect();
         let name: CallerName = name.parse().ok()?;
         let ids = name.ids(ANY_TRUST_DOMAIN, &prefixes).ok()?;
         let default_users = ledger.default_users(now_ms);
@@ -104,6 +107,22 @@ impl Admin {
         let decider = &self.services.builtin_agents.agents;
         let lines = decider.separate_budgets(&self.visible_budgets(principal)?);
         lines.map_err(|error| failed(&error))
+    }
+
+    /// Says so if the question asks about another window than that of `account`.
+    pub(in crate::admin) fn window_note(
+        &self,
+        text: &str,
+        account: &str,
+    ) -> Result<Option<String>, Failure> {
+        let agents = &self.services.builtin_agents;
+        let now_ms = self.clock.now_ms();
+        let window = agents.journal.ledger(|ledger| {
+            let account = ledger.account(account, now_ms);
+            account.map(|account| account.window.name())
+        });
+        let note = window.map(|window| agents.agents.compare_window(text, window));
+        Ok(note.transpose().map_err(|error| failed(&error))?.flatten())
     }
 
     pub(super) fn visible_budgets(&self, principal: &Principal) -> Result<Vec<Budget>, Failure> {
@@ -229,7 +248,7 @@ impl Admin {
     }
 
     /// Performs an operation of the admin API under the caller's rights.
-    async fn fetch_as<T: DeserializeOwned>(
+    pub(super) async fn fetch_as<T: DeserializeOwned>(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,

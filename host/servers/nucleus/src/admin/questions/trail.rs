@@ -2,7 +2,7 @@
 
 use super::Admin;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
-use kgents_engine::deciders::agents::{Event, EventOutcome, EventQuery, Events, Facts};
+use kgents_engine::deciders::agents::{Event, EventOutcome, EventQuery, Events, Search};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::Reason;
@@ -13,14 +13,17 @@ use kgents_types::{Failure, FailureKind};
 const FIELD_BYTES_MAX: usize = 512;
 
 impl Admin {
+    /// Returns the events, and whether they are all that match.
     pub(super) async fn readable_events(
         &self,
         principal: &Principal,
         queries: &[EventQuery],
-    ) -> Result<Facts, Failure> {
+        search: &Search,
+    ) -> Result<(Events, bool), Failure> {
         let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
         let is_auditor = self.is_permitted(principal, audit)?;
         let mut all = Vec::new();
+        let mut is_complete = true;
         for query in queries {
             let query = crate::admin::EventQuery {
                 target: query.target.clone(),
@@ -30,14 +33,16 @@ impl Admin {
                     EventOutcome::Failed => DecisionOutcome::Failed,
                 }),
                 actions: query.actions.clone(),
+                search: search.clone(),
             };
-            let mut found = self.governance()?.recent_events(principal, query).await?;
+            let (mut found, is_all) = self.governance()?.recent_events(principal, query).await?;
+            is_complete &= is_all;
             if !is_auditor {
                 found.retain(|event| reveals_nothing(event) && is_same_origin(event, principal));
             }
             all.extend(found.iter().map(|event| for_decider(event, principal)));
         }
-        Ok(Facts::Events(Events { all, is_auditor }))
+        Ok((Events { all, is_auditor }, is_complete))
     }
 }
 
