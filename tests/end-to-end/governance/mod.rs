@@ -8,6 +8,7 @@ mod expiry;
 pub mod inference;
 pub mod key_rotation;
 mod ledger;
+mod many_users;
 mod policies;
 mod policy_changes;
 mod policy_tools;

@@ -3,6 +3,7 @@
 use kgents_admin::api;
 use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetList, BudgetView};
 use kgents_status::number;
+use kgents_types::admin::queries::BudgetQuery;
 use kgents_types::caller::{
     CallerName, KUBERNETES_PREFIX, OAUTH_PREFIX_DEFAULT, PrincipalKind, USER_ACCOUNT_PREFIX,
     display_account, display_path, is_same_person,
@@ -47,7 +48,11 @@ struct Shown<'a> {
 }
 
 pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Failure> {
-    let list = context.mesh()?.call::<api::ListBudgets>("", &()).await?;
+    let wanted = match &command {
+        BudgetCommand::Show { account, .. } => Some(account.as_str()),
+        BudgetCommand::List => None,
+    };
+    let list = fetch(context, wanted).await?;
     let currency = list.currency.as_str();
     let BudgetCommand::Show { account, by } = command else {
         let rows: Vec<_> = list
@@ -66,7 +71,9 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
         });
         return Ok(Exit::Done);
     };
-    let prefix = issuer_prefix(context);
+    // An earlier release does not send its prefixes.
+    let prefix = list.user_prefixes.first().cloned();
+    let prefix = prefix.or_else(|| issuer_prefix(context));
     let prefix = prefix.as_deref().unwrap_or(OAUTH_PREFIX_DEFAULT);
     let mut view = find(&list, &account, prefix)?.clone();
     if let Some(by) = by {
@@ -103,6 +110,36 @@ pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Fail
             .join("\n")
     });
     Ok(Exit::Done)
+}
+
+/// Gets all accounts, unless the first page has the one that is `wanted`.
+async fn fetch(context: &Context, wanted: Option<&str>) -> Result<BudgetList, Failure> {
+    let mesh = context.mesh()?;
+    let first = BudgetQuery::default();
+    let mut list = mesh.call::<api::ListBudgets>("", &first).await?;
+    let is_wanted = |view: &BudgetView| wanted == Some(view.account.as_str());
+    if list.unlisted_users == 0 || list.budgets.iter().any(is_wanted) {
+        return Ok(list);
+    }
+    let mut users = Vec::new();
+    let mut after = Some(USER_ACCOUNT_PREFIX.to_owned());
+    while after.is_some() {
+        let query = BudgetQuery { after };
+        let page = match mesh.call::<api::ListBudgets>("", &query).await {
+            Ok(page) => page,
+            // An earlier release has no pages. Its list counts the users that it leaves out.
+            Err(_) if users.is_empty() => return Ok(list),
+            Err(error) => return Err(error.into()),
+        };
+        users.extend(page.budgets.into_iter().filter(|view| view.is_default));
+        let last = users.last().filter(|_| page.unlisted_users > 0);
+        after = last.map(|view| view.account.clone());
+    }
+    users.sort_by(|a, b| b.used_share.total_cmp(&a.used_share));
+    list.budgets.retain(|view| !view.is_default);
+    list.budgets.extend(users);
+    list.unlisted_users = 0;
+    Ok(list)
 }
 
 /// The name in policies of the user whose account this is.
@@ -153,7 +190,7 @@ fn find<'a>(
             .first()
             .copied();
         let otherwise = if list.budgets.iter().any(|view| view.per_user.is_some()) {
-            "`kgents budget list` has the users who have used most of their default budget"
+            "`kgents budget list` has the users who have called in this window"
         } else {
             "see: kgents budget list"
         };

@@ -96,6 +96,11 @@ queries! {
         /// The cluster that answers; default this one
         cluster: Option<String>,
     }
+    /// Selects a page of the users' default budgets.
+    BudgetQuery {
+        /// List the default budgets whose accounts follow this name, instead of the fullest; start with `users/`
+        after: Option<String>,
+    }
     /// Selects audit events.
     EventQuery {
         /// The first day, such as 2025-12-01
