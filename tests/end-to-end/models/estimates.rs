@@ -146,7 +146,7 @@ fn an_interrupted_call_is_charged_its_likely_input_and_not_for_a_tool_that_never
 }
 
 #[test]
-fn a_fee_is_for_each_use_with_estimates_and_for_each_request_in_the_worst_case() {
+fn a_fee_is_for_each_use_and_in_the_worst_case_at_least_for_one() {
     let server = Scripted::start(scripted);
     let usage = json!({ "input_tokens": 10 });
     let searches = |count: u64| {
@@ -163,9 +163,9 @@ fn a_fee_is_for_each_use_with_estimates_and_for_each_request_in_the_worst_case()
     // The route, the fields, and the fees for the worst case and for estimates.
     let cases = [
         (MESSAGES, searches(0), [1, 0]),
-        (MESSAGES, searches(5), [1, 5]),
+        (MESSAGES, searches(5), [5, 5]),
         (RESPONSES, items(&[]), [1, 0]),
-        (RESPONSES, items(&["ws_1", "ws_2"]), [1, 2]),
+        (RESPONSES, items(&["ws_1", "ws_2"]), [2, 2]),
         (CHAT, uncounted, [1, 1]),
     ];
     for (index, mode) in ["worst-case", "estimate"].into_iter().enumerate() {

@@ -9,8 +9,11 @@ pub mod differential;
 mod echoed_keys;
 mod estimates;
 mod failover;
+mod history;
 mod names;
+mod prices;
 mod regions;
+mod reports;
 mod requests;
 mod transport;
 

@@ -1,14 +1,27 @@
 //! Decides what an attempt is charged, and records what later calls need to know of it.
 
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
 use kgents_exchange::Interaction;
+use quick_cache::sync::Cache;
 
 use crate::attempt::Attempt;
 use crate::bill::Used;
 use crate::cap;
+use crate::catalog::Target;
 use crate::meter::{Bound, Ending};
 use crate::prefixes::Prefixes;
 use crate::request::Mode;
 use crate::stored::Issued;
+
+/// The shortest time between two warnings about the prices of one model.
+const WARN_EVERY: Duration = Duration::from_secs(600);
+const WARNED_MAX: usize = 1024;
+
+/// When each provider's model was last warned of.
+static WARNED: LazyLock<Cache<(String, String), Instant>> =
+    LazyLock::new(|| Cache::new(WARNED_MAX));
 
 /// Sets what the attempt is charged, and the size of the state that it stored.
 pub(crate) fn settle(
@@ -38,9 +51,7 @@ pub(crate) fn settle(
     let bill = used.bill();
     let cost_micros = bill.as_ref().map(|bill| bill.micros);
     let unpriced = bill.unwrap_or_default().unpriced;
-    if !unpriced.is_empty() {
-        tracing::debug!(event = %interaction.context().event, provider = candidate.target.provider.name, model = candidate.target.model, ?unpriced, "a model call used something without a price");
-    }
+    log_unpriced(&candidate.target, &unpriced);
     let charged = if usage.total() > 0 {
         usage.plus(progress.meter.images)
     } else {
@@ -71,6 +82,23 @@ pub(crate) fn settle(
         prefixes.record(scope, &request.prompt, candidate.estimate, report);
     }
     record_sizes(attempt, &used, bound, interaction);
+}
+
+fn log_unpriced(target: &Target, unpriced: &[String]) {
+    if unpriced.is_empty() {
+        return;
+    }
+    let key = (target.provider.name.clone(), target.model.clone());
+    if WARNED.get(&key).is_some_and(|at| at.elapsed() < WARN_EVERY) {
+        return;
+    }
+    WARNED.insert(key, Instant::now());
+    tracing::warn!(
+        provider = target.provider.name,
+        model = target.model,
+        unpriced = unpriced.join(", "),
+        "a model call may cost more than it was charged; add the missing prices to mesh.yaml"
+    );
 }
 
 /// Records how much input a later reference to each of the call's ids adds.

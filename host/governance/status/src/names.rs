@@ -47,6 +47,8 @@ kgents_types::open_enum! {
         SidecarNotJoined = "SidecarNotJoined",
         /// The audit trail is still being read.
         StatusStale = "StatusStale",
+        /// Model calls used something that has no price.
+        UsageUnpriced = "UsageUnpriced",
     }
 }
 

@@ -40,6 +40,7 @@ function cause({ name, message }, { agents, at_ms }) {
     case "ReflexesNotInForce": return anchor(link("signals"), "Show the reflexes");
     case "SidecarNotJoined": return anchor(link("audit", { outcome: "denied", all: "on" }), "Show the denied requests");
     case "StatusStale": return "The mesh is still reading its audit trail.";
+    case "UsageUnpriced": return "Add the price to the provider's prices or features in mesh.yaml, and restart the mesh.";
     default: return "The mesh's log has the cause.";
   }
 }
