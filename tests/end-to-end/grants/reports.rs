@@ -48,9 +48,18 @@ fn a_grant_is_shown_as_without_effect_once_its_agent_is_another_tenants() {
     };
     let shown = || cluster.mesh.cli(&words("access show")).ended(0).stdout;
     let first = deploy("team");
-    let request = json!({ "group": "namespace.shop", "agent": "calc" });
-    with_controller(&cluster, || cluster.operator.post(GRANTS, &request));
+    let request = json!({ "user": "ada", "agent": "calc" });
+    let grant = with_controller(&cluster, || cluster.operator.post(GRANTS, &request));
     assert!(!shown().contains("no effect"));
+    // The dry run of a removal asks Kubernetes, and must delete nothing.
+    let stored = cluster.objects.lock().unwrap().clone();
+    let removal = cluster
+        .mesh
+        .json(&words("access remove-user ada --dry-run"));
+    assert_eq!(removal["grants"], json!([grant["id"]]));
+    assert_eq!(removal["failures"], json!([]));
+    assert_eq!(*cluster.objects.lock().unwrap(), stored);
+
     cluster.delete(&first);
     let transfer = words("agents remove calc --to-namespace late --keep-access");
     cluster.mesh.cli(&transfer).ended(0);
