@@ -29,7 +29,7 @@ fn budget_list_and_show_reach_every_user_of_the_default() {
     let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
     for number in 0..USERS {
         let claims = json!({
-            "iss": issuer.http.url, "aud": "mesh", "sub": format!("user{number:03}"),
+            "iss": issuer.http.url, "aud": "mesh", "sub": format!("user{number:03}@example.com"),
             "iat": now, "exp": now + 3600,
         });
         let client = Client::new(mesh.url(), Some(&issuer.state().sign(&claims)));
@@ -46,7 +46,8 @@ fn budget_list_and_show_reach_every_user_of_the_default() {
 
     // A remote client has no mesh folder, from which it could learn the prefix.
     let token = mesh.token(&[]);
-    for name in ["users/corp.user509", "corp.user509", "user509"] {
+    let account = list["budgets"][USERS]["account"].as_str().unwrap();
+    for name in [account, "user509@example.com"] {
         let mut command = mesh.command();
         command.env("KGENTS_TOKEN", &token);
         command.args([
@@ -61,7 +62,7 @@ fn budget_list_and_show_reach_every_user_of_the_default() {
         let output = command.output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let shown: Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert_eq!(shown["account"], "users/corp.user509");
+        assert_eq!(shown["account"], account);
         assert_eq!(shown["used"], 110);
     }
 }

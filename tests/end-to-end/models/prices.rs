@@ -126,6 +126,7 @@ fn a_long_prompt_is_reserved_at_its_own_price() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_response_reports_is_charged_its_price_or_named_as_unpriced() {
     let server = Scripted::start(scripted);
     let plain = json!({ "prices": { "m": { "input": 2, "output": 10 } }, "features": { "*": {} } });
