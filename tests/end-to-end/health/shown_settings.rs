@@ -19,7 +19,7 @@ fn an_agent_shows_its_settings_without_secrets_and_only_to_those_who_manage_it()
     ]);
     let program = json!({
         "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "local"},
-        "spec": {"program": {"command": ["true", "secret-argument"], "env": {"KEY": "secret-variable"}}},
+        "spec": {"description": "Runs here.", "program": {"command": ["true", "secret-argument"], "env": {"KEY": "secret-variable"}}},
     });
     let mut setup = with_agents(Setup::default(), [&agent]);
     setup.files.extend([

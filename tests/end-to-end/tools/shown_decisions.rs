@@ -34,10 +34,9 @@ fn tail_search_and_why_agree_on_a_denied_a_cancelled_and_an_approved_call() {
         });
         assert!(has_line(&tail, "held     HOLD_CALL ada"), "{tail}");
         assert_eq!(has_line(&tail, " APPROVE "), verb == "approve", "{tail}");
-        assert!(has_line(
-            &text(&["audit", "search", "--target", "shop"]),
-            &decision
-        ));
+        until("the signed event", || {
+            has_line(&text(&["audit", "search", "--target", "shop"]), &decision).then_some(())
+        });
         let found = shop
             .mesh
             .client()

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use kgents_audit::calls::Calls;
-use kgents_audit::{AgentAuditEvent, Bookmark, DecisionOutcome, Position, Record};
+use kgents_audit::{ActionType, AgentAuditEvent, Bookmark, DecisionOutcome, Position, Record};
 use kgents_compliance::Row;
 use kgents_types::admin::queries::CallQuery;
 
@@ -15,7 +15,7 @@ use crate::counter::{Counter, DAY_MS};
 use crate::day::{Day, MINUTE_MS};
 use crate::error::Error;
 use crate::model::{CallList, ListedCall};
-use crate::page::{Found, Page};
+use crate::page::{Found, Listed, Page};
 use crate::range::TimeRange;
 use crate::selection::{Selection, Viewer};
 use crate::totals::Totals;
@@ -90,7 +90,7 @@ impl Counter {
         })
     }
 
-    fn read(&self, search: &Search<'_>, records: Range<u64>) -> Result<Vec<(u64, Found)>, Error> {
+    fn read(&self, search: &Search<'_>, records: Range<u64>) -> Result<Vec<(u64, Listed)>, Error> {
         let bookmark = search.bookmarks.range(..=records.start).next_back();
         let replay = self.log.replay(Position::at(records.start));
         let mut found = Vec::new();
@@ -98,7 +98,9 @@ impl Counter {
             let (position, record) = item?;
             if let (true, Record::Outcome(outcome)) = (position.index() < records.end, record) {
                 let call = search.call_of(&outcome.event, &self.cluster);
-                found.extend(call.map(|call| (position.index(), call)));
+                let call = call.map(|call| Listed::Call(Box::new(call)));
+                let listed = call.or_else(|| relayed_wait(&outcome.event));
+                found.extend(listed.map(|listed| (position.index(), listed)));
             }
             if position.index() + 1 >= records.end {
                 break;
@@ -106,6 +108,15 @@ impl Counter {
         }
         Ok(found)
     }
+}
+
+fn relayed_wait(event: &AgentAuditEvent) -> Option<Listed> {
+    let metadata = &event.metadata;
+    let is_wait = event.spec.action.kind == ActionType::HoldCall && metadata.recorded_by.is_none();
+    Some(Listed::Wait {
+        at_sidecar: metadata.caller_event.as_ref().filter(|_| is_wait)?.clone(),
+        caller_id: event.spec.agent.svid.to_string(),
+    })
 }
 
 impl<'a> Search<'a> {

@@ -19,6 +19,17 @@ pub(crate) struct Found {
     pub at_sidecar: Option<String>,
 }
 
+/// A record that bears on a page.
+pub(crate) enum Listed {
+    Call(Box<Found>),
+    /// A relayed call's wait for approval. It stands for the sidecar's record, since an approved call
+    /// has an event of its own.
+    Wait {
+        at_sidecar: String,
+        caller_id: String,
+    },
+}
+
 pub(crate) struct Page {
     limit: usize,
     /// By the index of the record, newest first. It can have more than `limit`.
@@ -37,8 +48,23 @@ impl Page {
         }
     }
 
-    /// Adds the next older record. Of two records, the nucleus's is shown.
-    pub fn add(&mut self, index: u64, mut found: Found) {
+    /// Adds the next older record.
+    pub fn add(&mut self, index: u64, record: Listed) {
+        match record {
+            Listed::Call(found) => self.add_call(index, *found),
+            Listed::Wait {
+                at_sidecar,
+                caller_id,
+            } => {
+                if let Some(index) = self.unpaired.remove(&(at_sidecar, Some(caller_id), true)) {
+                    self.calls.remove(&Reverse(index));
+                }
+            }
+        }
+    }
+
+    /// Of two records, the nucleus's is shown.
+    fn add_call(&mut self, index: u64, mut found: Found) {
         if let Some(name) = found.at_sidecar.clone() {
             let is_sidecars = name == found.call.event;
             let mut key = (name, found.call.labels.caller_id.clone(), !is_sidecars);

@@ -339,6 +339,38 @@ fn a_relayed_call_is_on_one_page_whatever_the_size_of_pages() {
 }
 
 #[test]
+fn a_relayed_call_that_waited_for_approval_is_listed_once() {
+    let mut world = World::new(4);
+    let call = Call {
+        event: String::new(),
+        at_ms: world.now_ms,
+        caller: "ada",
+        user: "ada",
+        is_delegated: false,
+        agent: Some("hr"),
+        tool: None,
+        model: None,
+        outcome: "ALLOWED",
+        tokens: 0,
+        cost_micros: 0,
+    };
+    let names = ["approved", "wait", "at-sidecar", "next"];
+    let mut events = names.map(|name| {
+        let mut event = world::event_of(&call, 1);
+        event["metadata"]["name"] = name.into();
+        event
+    });
+    events[1]["spec"]["action"]["type"] = "HOLD_CALL".into();
+    events[1]["metadata"]["callerEvent"] = "at-sidecar".into();
+    events[2]["metadata"]["recordedBy"] = "sidecar".into();
+    events.into_iter().for_each(|event| world.append(event));
+    world.ship();
+    world.now_ms += 1000;
+    world.save();
+    assert_eq!(listed(&world, &[], None), ["next", "approved"]);
+}
+
+#[test]
 fn stored_days_hold_no_data_subject_and_are_counted_again_if_damaged_or_of_another_trail() {
     let mut world = saved_world(3);
     let documents = world.documents();
