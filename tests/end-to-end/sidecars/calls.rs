@@ -185,6 +185,36 @@ fn streams_pass_and_a_task_is_its_callers_on_every_replica() {
 }
 
 #[test]
+fn a_push_config_can_follow_a_direct_call_at_once() {
+    let pair = Pair::start("notifications: { allow: [loopback] }\n");
+    let receiver = Agent::named("receiver");
+    let url = format!("http://{}/hook", receiver.address());
+    let client = pair.planner.client();
+    for path in ["/agents/parrot", "/"].repeat(5) {
+        let begun = pair.say("begin").json();
+        let config = json!({ "taskId": begun["result"]["task"]["id"], "url": url });
+        event_of(&client.rpc(path, "CreateTaskPushNotificationConfig", &config));
+    }
+}
+
+#[test]
+fn a_relayed_message_can_refer_to_a_direct_calls_task_at_once() {
+    let pair = Pair::start("");
+    let plain = Agent::named("plain");
+    pair.mesh.add(&plain);
+    let client = pair.planner.client();
+    until("the agent without a sidecar", || {
+        is_answered(&client.say("/agents/plain", "hello")).then_some(())
+    });
+    for _ in 0..5 {
+        let begun = pair.say("begin").json();
+        let mut params = message("hello");
+        params["message"]["referenceTaskIds"] = json!([begun["result"]["task"]["id"]]);
+        event_of(&client.rpc("/agents/plain", "SendMessage", &params));
+    }
+}
+
+#[test]
 fn an_mcp_server_registers_and_is_called_through_its_sidecar() {
     let pair = Pair::start("");
     let server = Server::of("shout");

@@ -1,8 +1,8 @@
 //! Serves the calls that sidecars relay.
 //!
 //! The nucleus learns the owner of a direct call's task from the audit records, a moment after the
-//! caller has the answer. A new rule or an upgrade can make the caller's sidecar relay its next
-//! call about that task, which must then wait for those records.
+//! caller has the answer. A relayed call about that task, such as one that sets up push
+//! notifications or refers to it, must wait for those records.
 
 use crate::sidecars::Sidecars;
 use http::{Request, Response};
@@ -22,6 +22,8 @@ use tracing::debug;
 const OWNER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Sidecars ship their records at this interval.
 const OWNER_POLL: Duration = Duration::from_millis(50);
+/// Bounds the lookups for one call, which the budget and the rate limits have not admitted yet.
+const TASKS_MAX: usize = 16;
 
 impl Sidecars {
     pub(crate) async fn serve_relayed(
@@ -31,23 +33,30 @@ impl Sidecars {
         request: Request<Incoming>,
     ) -> Response<Body> {
         let reading = call::read_call(handler, &self.certificates.peers, peer, request);
-        let (peer, call) = match reading.await {
-            Ok(read) => read,
+        let received = match reading.await {
+            Ok(received) => received,
             Err(failure) => return respond(Err(failure)),
         };
-        if let Some(task) = call.as_ref().ok().and_then(|call| self.direct_task(call)) {
-            let waiting = self.wait_for_owner(caller(&peer.who), task);
-            if tokio::time::timeout(OWNER_WAIT_MAX, waiting).await.is_err() {
-                debug!(
-                    task,
-                    "no sidecar has shipped the owner of a relayed call's task"
-                );
+        let call = received.call.as_ref().ok();
+        let own_tasks = received.own_tasks.iter().map(String::as_str);
+        let tasks = own_tasks.chain(call.and_then(|call| self.direct_task(call)));
+        let tasks: Vec<&str> = tasks.take(TASKS_MAX).collect();
+        let waiting = async {
+            for task in &tasks {
+                self.wait_for_owner(caller(&received.peer.who), task).await;
             }
+        };
+        if tokio::time::timeout(OWNER_WAIT_MAX, waiting).await.is_err() {
+            debug!(
+                ?tasks,
+                "no sidecar has shipped the owner of a relayed call's task"
+            );
         }
-        call::run(handler, peer, call).await
+        call::run(handler, received.peer, received.call).await
     }
 
     /// The task that a call names, if a direct call can have begun it and the sidecar has checked its owner.
+    /// A sidecar of an earlier release does not name its agent's tasks.
     fn direct_task<'a>(&self, call: &'a Call) -> Option<&'a str> {
         let task = match &call.operation {
             Operation::GetTask(task)

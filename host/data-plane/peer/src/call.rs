@@ -51,6 +51,19 @@ pub struct PeerCall {
     /// The name of the sender's audit event.
     event: Option<String>,
     headers: Vec<(String, String)>,
+    /// As in [`ReceivedCall`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    own_tasks: Vec<String>,
+}
+
+/// A request to [`CALL`] that has been read.
+pub struct ReceivedCall {
+    /// The sender.
+    pub peer: Peer,
+    /// The call, or why it is invalid.
+    pub call: Result<Call, Failure>,
+    /// The call's tasks that the sender knows to be its agent's. Earlier releases name none.
+    pub own_tasks: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -203,7 +216,14 @@ impl PeerCall {
                 .origin
                 .map(|origin| origin.headers.to_vec())
                 .unwrap_or_default(),
+            own_tasks: Vec::new(),
         }
+    }
+
+    /// Names the tasks whose owner the nucleus may not have learnt yet.
+    #[must_use]
+    pub fn with_own_tasks(self, own_tasks: Vec<String>) -> Self {
+        Self { own_tasks, ..self }
     }
 
     /// Adds the caller's receipt for `callee` to the name of its event.
@@ -298,12 +318,12 @@ pub async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     match read_call(handler, peers, peer, request).await {
-        Ok((peer, call)) => run(handler, peer, call).await,
+        Ok(received) => run(handler, received.peer, received.call).await,
         Err(failure) => respond(Err(failure)),
     }
 }
 
-/// Reads a request to [`CALL`], and returns the arguments of [`run`].
+/// Reads a request to [`CALL`].
 ///
 /// # Errors
 /// If the body is too large, or is no [`PeerCall`].
@@ -312,7 +332,7 @@ pub async fn read_call(
     peers: &Peers,
     peer: Peer,
     request: Request<Incoming>,
-) -> Result<(Peer, Result<Call, Failure>), Failure> {
+) -> Result<ReceivedCall, Failure> {
     let bytes_max = ExchangeRequest::bytes_max(handler.body_max);
     // Only a model call may be larger, and only if it states its length.
     let length = request.body().size_hint().exact().unwrap_or(0);
@@ -338,8 +358,13 @@ pub async fn read_call(
         }
         Ok(Arc::new(hop))
     });
+    let own_tasks = std::mem::take(&mut call.own_tasks);
     let (call, event) = call.decode(false);
-    Ok((Peer { event, hop, ..peer }, call))
+    Ok(ReceivedCall {
+        peer: Peer { event, hop, ..peer },
+        call,
+        own_tasks,
+    })
 }
 
 /// Runs a peer's call through the exchange.

@@ -3,6 +3,7 @@
 //! A call goes directly to the callee's sidecar, and is charged to the lease. If that is not
 //! possible, the nucleus relays the call and applies reflexes, rate limits and the budget itself.
 
+use crate::catalog::Memory;
 use crate::leases::Leases;
 use crate::link::Link;
 use crate::relay_reason::RelayReason;
@@ -14,12 +15,13 @@ use kgents_peer::call::{self, PeerCall};
 use kgents_peer::items::EndpointItem;
 use kgents_peer::receipt::free_of_charge;
 use kgents_ports::affinity::ReplicaId;
+use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
     Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
     ResponseRules, Throttled, Verdict,
 };
-use kgents_types::{Call, Failure, Operation, Payload, Target};
+use kgents_types::{Call, Failure, Operation, Payload, Target, approval_of_task};
 use kgents_upstream::dial::AgentTransport;
 use std::sync::Arc;
 use tracing::debug;
@@ -28,6 +30,8 @@ pub struct Outbound {
     pub link: Arc<Link>,
     pub replica: Arc<Replica>,
     pub leases: Arc<Leases>,
+    /// The owners of tasks and conversations that this side has cached.
+    pub memory: Arc<Memory>,
 }
 
 impl Outbound {
@@ -47,10 +51,31 @@ impl Outbound {
         if !has_parent && about.trace.token.is_none() {
             link.reachability.wait_through_drain().await;
         }
-        let call = PeerCall::new(target, operation, about);
+        let call =
+            PeerCall::new(target, operation, about).with_own_tasks(self.own_tasks(operation));
         let call = call.with_chain(&link.peers, &link.nucleus, about)?;
         let posting = Box::pin(link.post_call(kgents_peer::server::json(&call)));
         call::receive(&link.peers, &link.nucleus, posting, about).await
+    }
+
+    /// The tasks that an operation names, and that this sidecar remembers as its agent's.
+    fn own_tasks(&self, operation: &Operation) -> Vec<String> {
+        let mut tasks = match operation {
+            Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+                let named = message.task_id.iter().chain(&message.reference_task_ids);
+                named.cloned().collect()
+            }
+            Operation::GetTask(task)
+            | Operation::CancelTask(task)
+            | Operation::SubscribeToTask(task) => vec![task.task_id.clone()],
+            Operation::PushConfig(push) => vec![push.task_id.clone()],
+            _ => Vec::new(),
+        };
+        tasks.retain(|task| {
+            let records = self.memory.records(&caller(&self.link.who), task);
+            !records.is_empty() && approval_of_task(task).is_none()
+        });
+        tasks
     }
 
     /// The sidecars of an agent, or why its calls go through the nucleus.

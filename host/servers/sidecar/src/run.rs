@@ -163,6 +163,7 @@ impl Sidecar {
         let wiring = Wiring {
             listening: bound.listening(&link, follower.address.clone()),
             outbound: Arc::new(Outbound {
+                memory: Arc::default(),
                 link: Arc::clone(&link),
                 replica: Arc::clone(&replica),
                 leases: Arc::clone(&leases),
@@ -193,7 +194,6 @@ impl Sidecar {
             },
             router: deciders.router.clone(),
             metrics: Metrics::new(&mut registry),
-            outbound_memory: Arc::default(),
             sessions: wiring::sessions(&folder.path),
         };
         let handlers = Arc::new(ArcSwap::from_pointee(wiring.handlers(settings)?));

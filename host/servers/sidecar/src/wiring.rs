@@ -69,8 +69,6 @@ pub struct Wiring {
     pub router: kgents_engine::Router,
     pub metrics: Metrics,
     pub listening: Listening,
-    /// The cache of the outbound side.
-    pub outbound_memory: Arc<Memory>,
     /// The MCP sessions of the outbound and the inbound side.
     pub sessions: [Sessions; 2],
 }
@@ -85,7 +83,7 @@ impl Wiring {
     pub fn handlers(&self, settings: Arc<Settings>) -> std::io::Result<Handlers> {
         let replica = &self.outbound.replica;
         let who = &self.outbound.link.who;
-        let catalog = self.catalog(&settings, &self.outbound_memory, false);
+        let catalog = self.catalog(&settings, &self.outbound.memory, false);
         let routing = Routing::new(pipeline::Parts {
             router: self.router.clone(),
             catalog: catalog.clone(),
