@@ -29,6 +29,23 @@ fn a_later_agent_or_key_that_was_removed_again_is_listed_only_as_removed() {
 }
 
 #[test]
+fn no_new_mesh_starts_in_place_of_a_restore_that_was_killed_early() {
+    let _folder = keep_state_in_folder();
+    let mut mesh = Mesh::start();
+    mesh.json(&["backup", "mesh.tar"]);
+    mesh.stop();
+    fs::remove_dir_all(mesh.data()).unwrap();
+    fs::create_dir_all(mesh.data().join(".restore/extracted/audit")).unwrap();
+    for command in [&["audit", "verify"][..], &["up", "--listen", "127.0.0.1:0"]] {
+        let refused = mesh.cli(command).ended(1);
+        assert_has(refused.stderr, "repeat `kgents restore`");
+    }
+    restore(&mesh, "mesh.tar");
+    mesh.up();
+    mesh.verified();
+}
+
+#[test]
 fn verifying_the_audit_log_names_an_interrupted_restore() {
     let _folder = keep_state_in_folder();
     let mut mesh = Mesh::start();

@@ -43,6 +43,11 @@ pub enum Error {
         "a restore of `{}` was interrupted; start the mesh, which completes it", .0.display()
     )]
     Interrupted(PathBuf),
+    /// A restore into an empty folder is still reading its backup, or was killed before it had.
+    #[error(
+        "a restore of `{0}` has not finished, so it holds no mesh; repeat `kgents restore`, or delete `{0}/.restore` to start a new mesh"
+    )]
+    NotRestored(PathBuf),
     /// The folder is linked to a database, so it has no state to replace.
     #[error("the state of `{}` is in a database", .0.display())]
     InDatabase(PathBuf),
@@ -112,7 +117,7 @@ impl Error {
             Self::Damaged(_) => "BACKUP_DAMAGED",
             Self::Newer(_) => "BACKUP_NEWER",
             Self::InUse(_) | Self::Led(_) => "ALREADY_RUNNING",
-            Self::Interrupted(_) => "RESTORE_INTERRUPTED",
+            Self::Interrupted(_) | Self::NotRestored(_) => "RESTORE_INTERRUPTED",
             Self::InDatabase(_) | Self::AlreadyImported(_) => "STATE_IN_DATABASE",
             Self::State(error) => error.code(),
             Self::Trail(_) => "STATE_TRAIL_FAILED",
@@ -159,6 +164,7 @@ impl Error {
             | Self::Newer(_)
             | Self::InUse(_)
             | Self::Interrupted(_)
+            | Self::NotRestored(_)
             | Self::Unfinished { .. } => return None,
         })
     }

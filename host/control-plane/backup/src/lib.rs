@@ -37,5 +37,5 @@ pub use kept::KeptChanges;
 pub use marker::Marker;
 pub use mesh_folder::{MeshFolder, last_mesh_folder, note_mesh_folder};
 pub use restore::{Plan, Restore, Target};
-pub use swap::{check_not_interrupted, finish_restore};
+pub use swap::{check_not_awaiting_restore, check_not_interrupted, finish_restore};
 pub use undone::RevertedChanges;

@@ -51,7 +51,22 @@ pub fn check_not_interrupted(data_dir: &Path) -> Result<(), Error> {
     if is_interrupted(data_dir) {
         return Err(Error::Interrupted(data_dir.to_owned()));
     }
-    Ok(())
+    check_not_awaiting_restore(data_dir)
+}
+
+/// Checks that a data folder holds more than an unconfirmed restore. A mesh that started in such a
+/// folder would be a new one, with new keys, in place of the one that its operator meant to restore.
+///
+/// # Errors
+/// If a restore has begun in an empty folder, and has not been confirmed.
+pub fn check_not_awaiting_restore(data_dir: &Path) -> Result<(), Error> {
+    if !staging(data_dir).exists() {
+        return Ok(());
+    }
+    match first_entry(data_dir).map_err(cannot("list", data_dir))? {
+        Some(_) => Ok(()),
+        None => Err(Error::NotRestored(data_dir.to_owned())),
+    }
 }
 
 /// Commits to the extracted archive. From here on, [`finish_restore`] puts it in place.

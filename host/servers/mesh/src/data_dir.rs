@@ -18,6 +18,7 @@ pub(crate) fn open(data_dir: &Path) -> anyhow::Result<File> {
     paths::make_data_dir(data_dir)
         .with_context(|| format!("cannot create `{}`", data_dir.display()))?;
     let file = lock(data_dir)?;
+    kgents_backup::check_not_awaiting_restore(data_dir)?;
     if let Some(replaced) = kgents_backup::finish_restore(data_dir)? {
         tracing::warn!(replaced = %replaced.display(), "completed an interrupted restore");
     }
