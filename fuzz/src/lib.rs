@@ -47,7 +47,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 28] = [
+pub const TARGETS: [Target; 29] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -76,7 +76,17 @@ pub const TARGETS: [Target; 28] = [
     ("argument", arguments::text),
     ("conninfo", conninfo),
     ("caller", caller::name),
+    ("authority", authority),
 ];
+
+/// An HPACK header block, from a client of the Workload API.
+pub fn authority(bytes: &[u8]) {
+    let mut block = bytes.to_vec();
+    let is_repaired = kgents_sidecar::repair_authority(&mut block).is_some();
+    for (after, before) in block.iter().zip(bytes) {
+        assert!(after == before || is_repaired && *after == b'x');
+    }
+}
 
 /// A database URL, or a password file.
 pub fn conninfo(bytes: &[u8]) {

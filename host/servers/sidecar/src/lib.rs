@@ -52,3 +52,4 @@ pub use args::{Args, parse_url};
 pub use deciders::Deciders;
 pub use run::run;
 pub use wiring::Listening;
+pub use workload_api::authority::repair as repair_authority;

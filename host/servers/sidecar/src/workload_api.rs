@@ -1,6 +1,6 @@
 //! Serves the X.509 part of the SPIFFE Workload API, which is gRPC on a Unix socket.
 
-mod authority;
+pub(crate) mod authority;
 
 use anyhow::Context as _;
 use bytes::{BufMut as _, Bytes};

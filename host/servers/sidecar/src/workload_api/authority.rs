@@ -40,7 +40,7 @@ pub async fn copy_repaired(
 
 /// Makes a literal `:authority` a valid host name. Its length stays, so that both sides' HPACK tables
 /// keep the same size. `None` if the block has none. Source: RFC 7541, section 6.
-fn repair(mut block: &mut [u8]) -> Option<()> {
+pub fn repair(mut block: &mut [u8]) -> Option<()> {
     loop {
         let (mask, is_literal) = match block.first()? {
             0x80.. => (0x7f, false),
