@@ -64,8 +64,16 @@ impl searching::Guest for Component {
         search: Search,
         events: Events,
         is_complete: bool,
+        health: Option<String>,
     ) -> Option<Reply> {
-        answers::report_events(&text, &lookup, &search, &events, is_complete)
+        answers::report_events(
+            &text,
+            &lookup,
+            &search,
+            &events,
+            is_complete,
+            health.as_deref(),
+        )
     }
 
     fn report_access(

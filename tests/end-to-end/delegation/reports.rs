@@ -154,7 +154,7 @@ fn a_request_in_a_loop_raises_one_anomaly_and_an_alert_that_names_it() {
             mesh.metrics().contains(&counted).then_some(())
         });
     }
-    let why = operator.say("/agents/t-gent", "why was I denied?");
+    let why = operator.say("/agents/t-gent", "explain the last denial");
     assert_has(why.text(), "No policy refused it");
     let metrics = mesh.metrics();
     let gauge = metrics.lines().find(|line| line.contains("LoopDetected"));

@@ -93,6 +93,7 @@ fn a_question_about_an_agent_gets_its_own_answer_and_calls_no_agent() {
             "No request was denied, of those by `zed`",
         ),
         ("why can't eve call hotels?", "no-eve"),
+        ("why is weather failing?", "`weather` is paused"),
         ("is weather down?", "`weather` is paused"),
         (
             "what can bob do?",
@@ -111,6 +112,12 @@ fn a_question_about_an_agent_gets_its_own_answer_and_calls_no_agent() {
     ] {
         check(&operator, "/", question, part);
     }
+    check(
+        &operator,
+        "/agents/t-gent",
+        "why was I denied?",
+        "No request was denied",
+    );
     let refusal = mesh
         .client_of("sam")
         .say("/", "did bob call hotels?")

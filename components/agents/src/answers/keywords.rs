@@ -33,11 +33,10 @@ fn budget_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
 
 fn library_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
     let has = |list: &str| words.has(list);
-    let asks_health =
-        (has(HEALTH) || has(FAILED) || has("doing")) && !words.has_pair("how", "do does can");
+    let asks_health = (has(HEALTH) || has(FAILED)) && !words.has_pair("how", "do does can");
     if scope.target.is_some() && has(TOOLS) {
         Some("list-tools")
-    } else if scope.target.is_some() && asks_health {
+    } else if scope.target.is_some() && asks_health || scope.caller.is_some() && has("doing") {
         Some("mesh-health")
     } else {
         let asks_which = has("agents servers") && has("is are") && !has("there");
@@ -83,7 +82,7 @@ fn policy_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
             "last-denial"
         } else if has(REFUSED) {
             lists_denials.then_some("recent-activity")?
-        } else if has(CHANGE) {
+        } else if has(CHANGE) && (scope.tool.is_none() || has("how where")) {
             return None;
         } else if scope.has_name() && (asks_permission || has("policies")) {
             "list-access"

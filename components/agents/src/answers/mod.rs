@@ -66,7 +66,7 @@ pub fn report(text: &str, lookup: &Lookup, facts: &Facts) -> Option<Reply> {
         ("list-policies", Facts::Policies(policies)) => state::policy_list(policies),
         ("list-budgets", Facts::Budgets(budgets)) => totals::budget_list(budgets),
         (_, Facts::Events(events)) => {
-            return report_events(text, lookup, &search::unfiltered(), events, true);
+            return report_events(text, lookup, &search::unfiltered(), events, true, None);
         }
         (_, Facts::Nothing) => guides::guide(topic)?,
         _ => return None,
@@ -92,6 +92,7 @@ pub fn report_events(
     search: &Search,
     events: &Events,
     is_complete: bool,
+    health: Option<&str>,
 ) -> Option<Reply> {
     let subject = lookup.subject.as_deref();
     let words = Words::of(text);
@@ -105,6 +106,12 @@ pub fn report_events(
         "last-denial" => trail::last_denial(&words, subject, search, events),
         _ => return None,
     };
+    // An agent that is down gets no routed calls, so none of them fails.
+    if let Some((agent, health @ ("degraded" | "failed" | "paused"))) = subject.zip(health) {
+        answer
+            .lines
+            .push(format!("The health of `{agent}` is {health}."));
+    }
     let cut = "The search ended at its limit, so earlier events are missing.";
     answer.lines.extend((!is_complete).then(|| cut.to_owned()));
     answer.lines.extend(search::ignored(search));
@@ -207,10 +214,11 @@ mod tests {
             all: Vec::new(),
             is_auditor: true,
         };
-        let reply = report_events(text, &lookup, &search, &events, false).unwrap();
+        let reply = report_events(text, &lookup, &search, &events, false, Some("paused")).unwrap();
         assert_eq!(
             reply.text,
             "Latest calls by `bob` to `parrot` yesterday (UTC): 0.\n\
+             The health of `parrot` is paused.\n\
              The search ended at its limit, so earlier events are missing.\n\
              Not understood, and ignored: `secretly`.\n\
              More: kgents audit search --target parrot"

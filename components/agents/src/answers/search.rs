@@ -30,8 +30,7 @@ pub fn narrow(text: &str, lookup: &Lookup, agents: &[String], now_ms: u64) -> Se
     callers.extend(typed.map(|name| Words::as_typed(text, name).to_owned()));
     callers.dedup();
     Search {
-        // The explanation of another caller's denial can be the next best answer.
-        is_own: scope.is_own && callers.is_empty() && lookup.topic != "last-denial",
+        is_own: scope.is_own && callers.is_empty(),
         callers,
         tool: scope
             .tool

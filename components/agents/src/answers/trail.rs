@@ -2,7 +2,6 @@
 //! the search.
 
 use super::Answer;
-use super::scope::Scope;
 use super::search::describe;
 use super::text::{LISTED_MAX, Words, bullets, counted, plain, plain_caller};
 use super::vocabulary::{FAILED, HEALTH, REFUSED};
@@ -102,67 +101,52 @@ pub(super) fn asks_for_failure(words: &Words) -> bool {
     words.has(FAILED) || words.has(HEALTH) || words.has("can cannot") && !words.has("allowed")
 }
 
-/// Chooses the latest denial or failure, and prefers the kind and the caller that were asked about.
-/// The host then has [`crate::why`] explain the event.
+/// Chooses the latest denial or failure. The host then has [`crate::why`] explain the event.
 pub(super) fn last_denial(
     words: &Words,
     subject: Option<&str>,
     search: &Search,
     events: &Events,
 ) -> Answer {
-    let is_own = search.callers.is_empty() && Scope::of(words, &[]).is_own;
     // "why is planner failing?" asks about the agent, and "why did bob's call fail?" about either.
-    let wants_failure = subject.is_some()
-        && search.callers.is_empty()
-        && !is_own
-        && (words.has(FAILED) || words.has(HEALTH));
-    let is_asked = |event: &Event| {
-        (!is_own || event.is_own) && (!wants_failure || event.outcome == EventOutcome::Failed)
-    };
-    let about =
+    let has_caller = search.is_own || !search.callers.is_empty();
+    let wants_failure =
+        subject.is_some() && !has_caller && (words.has(FAILED) || words.has(HEALTH));
+    let is_about =
         |event: &&Event| subject.is_none_or(|name| name == event.target || name == event.caller);
-    let best = events.all.iter().filter(about).max_by_key(|&event| {
-        let is_target = subject == Some(&event.target);
-        (is_asked(event), is_target, &event.timestamp)
-    });
-    let scope = describe(subject, search, events.is_auditor);
-    let whose = if is_own && events.is_auditor {
-        "by you "
-    } else {
-        ""
-    };
-    let none = if wants_failure {
-        format!("There was no failed request {scope}.")
-    } else if asks_for_failure(words) {
-        format!("No request was denied or has failed, of those {whose}{scope}.")
-    } else {
-        format!("No request was denied, of those {whose}{scope}.")
-    };
+    let about = || events.all.iter().filter(is_about);
+    let best = about()
+        .filter(|event| !wants_failure || event.outcome == EventOutcome::Failed)
+        .max_by_key(|&event| (subject == Some(&event.target), &event.timestamp));
     let Some(event) = best else {
-        let mut lines = vec![none];
+        let scope = describe(subject, search, events.is_auditor);
+        let agent = subject.unwrap_or("AGENT");
+        let mut command = format!("kgents policy explain --as USER invoke {agent}");
+        let mut lines = vec![if wants_failure {
+            command = format!("kgents agents show {agent}");
+            format!("There was no failed request {scope}.")
+        } else if asks_for_failure(words) {
+            format!("No request was denied or has failed, of those {scope}.")
+        } else {
+            format!("No request was denied, of those {scope}.")
+        }];
+        let denied = about().count();
+        lines.extend((denied > 0).then(|| format!("Denied, and not counted: {denied}.")));
         if !events.is_auditor {
             lines.push("An agent that policies hide from you is reported as unknown.".to_owned());
-        } else if subject.is_none() && !search.callers.is_empty() {
+        } else if subject.is_none() && !search.callers.is_empty() && asks_for_failure(words) {
             lines.push("No agent that you can see has that name either.".to_owned());
         }
-        let agent = subject.unwrap_or("AGENT");
-        let command = if wants_failure {
-            format!("kgents agents show {agent}")
-        } else {
-            format!("kgents policy explain --as USER invoke {agent}")
-        };
         return Answer {
             lines,
             command,
             data: Object::new().optional("event", None),
         };
     };
-    let head = if !is_asked(event) {
-        format!("{none} The closest is this")
-    } else if event.is_own {
-        "Your latest such request".to_owned()
+    let head = if event.is_own {
+        "Your latest such request"
     } else {
-        "The latest such request, by another caller".to_owned()
+        "The latest such request, by another caller"
     };
     // A sidecar writes its own events.
     let name = Some(event.name.as_str()).filter(|name| is_label(name));

@@ -119,7 +119,12 @@ fn row(index: usize, call: &Call) -> Row {
     // A grant's id says little on every line.
     let is_allowed = call.ending != Ending::Denied && (call.was_sent || call.ending == Ending::Ok);
     if call.depth == 0 && is_allowed && !["", "default-deny"].contains(&call.policy.as_str()) {
-        notes.push(format!("allowed by {}", call.policy));
+        // A policy that asks for approval can be a `forbid`.
+        notes.push(if call.approval.is_empty() {
+            format!("allowed by {}", call.policy)
+        } else {
+            format!("approved, as {} requires", call.policy)
+        });
     }
     let enforced = call.rules.iter().filter(|rule| rule.is_enforced);
     notes.extend(enforced.map(|rule| format!("{}: {}", rule.name, rule.actions.join(" "))));

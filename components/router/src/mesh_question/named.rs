@@ -35,7 +35,7 @@ const OTHER: &str = "who what which why when how are were am have do had been be
     exactly constantly repeatedly suddenly wrong offer offers provide provides expose available \
     mesh kgents agents users clients tool request token tokens usage budget left spend spent model \
     cost policies apply approval waiting minute minutes hours days weeks ago morning night \
-    out time return returns returned returning describe about know check \
+    out time return returns returned returning describe about know check version \
     monday tuesday wednesday thursday friday saturday sunday";
 /// These begin a task, whatever follows.
 const IMPERATIVE: &str = "call use invoke access ask get make send take keep echo";

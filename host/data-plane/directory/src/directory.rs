@@ -335,6 +335,21 @@ impl Directory {
         found
     }
 
+    /// Returns the best hits among the agents that [`Self::search`] skips, one for all copies.
+    pub fn search_failed(
+        &self,
+        text: &str,
+        query: Option<&kgents_encoder::Embedding>,
+    ) -> Vec<(&Arc<Agent>, Hit)> {
+        if self.agents().all(|agent| agent.is_available()) {
+            return Vec::new();
+        }
+        let query = query.map(|query| self.whitened(query));
+        let hits = self.index.search_unavailable(text, query.as_deref(), 1);
+        let with_agent = |hit: Hit| Some((self.agent(&hit.agent)?, hit));
+        hits.into_iter().filter_map(with_agent).collect()
+    }
+
     /// The id of the agent's skill that matches a text best; `None` if none matches at all.
     pub fn nearest_skill(
         &self,

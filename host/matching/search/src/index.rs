@@ -116,11 +116,25 @@ impl Index {
     ///
     /// Reads the first 16 KiB of the text and their first 512 distinct words.
     pub fn search(&self, text: &str, query: Option<&Embedding>, limit: usize) -> Vec<Hit> {
-        let input = SearchInput {
+        self.input(true).search(text, query, limit)
+    }
+
+    /// Like [`Self::search`], among the agents that it skips.
+    pub fn search_unavailable(
+        &self,
+        text: &str,
+        query: Option<&Embedding>,
+        limit: usize,
+    ) -> Vec<Hit> {
+        self.input(false).search(text, query, limit)
+    }
+
+    fn input(&self, is_available: bool) -> SearchInput<'_> {
+        SearchInput {
             blocks: &self.blocks,
             corpus: Corpus::new(self.skills, self.words),
-        };
-        input.search(text, query, limit)
+            is_available,
+        }
     }
 
     /// Whether the index contains the agent.

@@ -64,6 +64,8 @@ impl Buffers {
 pub(crate) struct SearchInput<'a> {
     pub(crate) blocks: &'a [Arc<Block>],
     pub(crate) corpus: Corpus,
+    /// Whether the available agents are searched, or the others.
+    pub(crate) is_available: bool,
 }
 
 impl SearchInput<'_> {
@@ -78,7 +80,7 @@ impl SearchInput<'_> {
         let mut question = QueryTerms::new(text, self.blocks, self.corpus, spans);
         let tokens = query.map_or(&[][..], Embedding::tokens);
         let query = query.map(Query::new);
-        let mut found = TopHits::new(limit);
+        let mut found = TopHits::new(limit, self.is_available);
         for (number, block) in self.blocks.iter().enumerate() {
             question.leave_out(found.by_words.threshold());
             question.score(number, block, &mut buffers.lexical);
@@ -149,6 +151,8 @@ struct TopHits {
     by_meaning: TopK,
     /// A buffer for one agent's lexical scores, computed without skipping words.
     full: Vec<f32>,
+    /// The availability that an agent must have.
+    is_available: bool,
 }
 
 /// A query's scores in one block.
@@ -176,12 +180,13 @@ struct Candidate {
 }
 
 impl TopHits {
-    fn new(limit: usize) -> Self {
+    fn new(limit: usize, is_available: bool) -> Self {
         Self {
             candidates: Vec::new(),
             by_words: TopK::new(limit, 0.0),
             by_meaning: TopK::new(limit, f32::NEG_INFINITY),
             full: Vec::new(),
+            is_available,
         }
     }
 
@@ -242,7 +247,7 @@ impl TopHits {
         }
         // Checked last, because it costs a memory access.
         let known = block.agents().get(agent);
-        if !known.is_some_and(|known| known.availability.is_available()) {
+        if known.is_none_or(|known| known.availability.is_available() != self.is_available) {
             return;
         }
         let at = self.candidates.len();

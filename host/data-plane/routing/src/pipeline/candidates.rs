@@ -142,12 +142,10 @@ impl Routing {
         let encoder = query.as_ref().and(encoder);
         let input = &state.input;
         let mut limit = CANDIDATES;
-        let mut failed_hit;
         let mut found = loop {
             let hits = input.directory.search(&input.text, query.as_ref(), limit);
             let agents: Vec<&Arc<Agent>> = hits.iter().map(|(agent, _)| *agent).collect();
             let eligible = self.eligible(state, &agents)?;
-            failed_hit = self.failed_best_hit(input, &hits);
             if is_enough(&hits, &eligible, limit) {
                 break retain_eligible(hits, &eligible);
             }
@@ -184,7 +182,6 @@ impl Routing {
         for (candidate, gain) in candidates.iter_mut().zip(gains) {
             candidate.coverage += gain * (1.0 - candidate.coverage);
         }
-        state.failed_hit = failed_hit;
         state.context.overlaps = overlaps;
         state.context.is_unreadable =
             query.is_none() && state.readability() == Readability::Foreign;

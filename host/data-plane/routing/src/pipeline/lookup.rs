@@ -92,7 +92,7 @@ impl Routing {
     }
 
     /// Returns the router's confidence in `hit` if the search had found nothing else.
-    pub(super) fn confidence_alone(
+    fn confidence_alone(
         &self,
         state: &RoutingState,
         found: &Found,

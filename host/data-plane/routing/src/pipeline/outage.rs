@@ -5,11 +5,11 @@
 //! is marked as degraded.
 
 use super::eligibility::SkippedAgent;
-use super::{Routing, RoutingInput, RoutingState};
+use super::explain::empty_evidence;
+use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use kgents_directory::{Agent, Status};
-use kgents_engine::deciders::router::{Candidate, Decision, Method, Ranked};
-use kgents_search::Hit;
+use kgents_engine::deciders::router::{Candidate, Decision, Evidence, Method, Ranked, Step};
 use kgents_types::Failure;
 use std::sync::Arc;
 
@@ -58,46 +58,42 @@ impl Routing {
         Ok(replacement.is_none().then(|| agent.name.clone()))
     }
 
-    /// Returns the search's best user agent, if it is failing. The caller may not be allowed to see it.
-    pub(super) fn failed_best_hit(
-        &self,
-        input: &RoutingInput,
-        hits: &[(&Arc<Agent>, Hit)],
-    ) -> Option<Candidate> {
-        let nearness = |hit: &Hit| hit.vector.unwrap_or_default() + hit.coverage;
-        let (agent, hit) = hits
-            .iter()
-            .filter(|(agent, _)| !agent.is_builtin())
-            .max_by(|(_, one), (_, other)| nearness(one).total_cmp(&nearness(other)))?;
-        (agent.status() == Status::Failed && !input.is_lookup).then(|| Candidate {
-            agent: agent.name.clone(),
-            cluster: agent.cluster.to_string(),
-            skill: hit.skill.clone(),
-            lexical: hit.lexical,
-            coverage: self.coverage(agent, hit),
-            vector: hit.vector,
-            is_taught: false,
-        })
-    }
-
     /// After a miss, notes the failing agent that the search would have accepted. The classifier
     /// accepts no agent without examples.
     pub(super) fn note_failed_hit(&self, state: &mut RoutingState) -> Result<(), Failure> {
-        let (None, Some(hit), Some(found)) =
-            (&state.failing, &state.failed_hit, &state.evidence.search)
-        else {
+        if state.failing.is_some() || state.evidence.search.is_none() {
             return Ok(());
-        };
+        }
+        // The search has computed it.
+        let query = self.sentence(state);
         let input = &state.input;
-        let Some(agent) = input.directory.agent(&hit.agent) else {
-            return Ok(());
-        };
-        if self.permitted(input, &[agent])?.contains(&true)
-            && !state.overrides.rejects(&input.normalised, &agent.name)
-            && self.usable_successor(input, agent)?.is_none()
-            && self.confidence_alone(state, found, hit)? >= input.accept
-        {
-            state.failing = Some(agent.name.clone());
+        for (agent, hit) in input.directory.search_failed(&input.text, query.as_ref()) {
+            if !self.permitted(input, &[agent])?.contains(&true)
+                || state.overrides.rejects(&input.normalised, &agent.name)
+            {
+                continue;
+            }
+            let mut evidence = Evidence {
+                search: state.evidence.search.clone(),
+                ..empty_evidence()
+            };
+            let candidate = Candidate {
+                agent: agent.name.clone(),
+                cluster: agent.cluster.to_string(),
+                coverage: self.coverage(agent, &hit),
+                skill: hit.skill,
+                lexical: hit.lexical,
+                vector: hit.vector,
+                is_taught: false,
+            };
+            if let Some(found) = &mut evidence.search {
+                found.candidates.push(candidate);
+            }
+            let step = self.step(&self.question(state), &evidence, &state.context)?;
+            if matches!(step, Step::Decided(best) if best.agent.as_ref() == Some(&agent.name)) {
+                state.failing = Some(agent.name.clone());
+                break;
+            }
         }
         Ok(())
     }

@@ -53,8 +53,6 @@ pub struct RoutingState {
     pub(super) degraded: Option<&'static str>,
     /// See [`Routing::failing`].
     pub(super) failing: Option<String>,
-    /// See [`Routing::failed_best_hit`].
-    pub(super) failed_hit: Option<kgents_engine::deciders::router::Candidate>,
     /// Whether stages that take milliseconds may run.
     pub(super) may_block: bool,
 }
@@ -101,7 +99,6 @@ impl RoutingState {
             remembered: None,
             degraded: None,
             failing: None,
-            failed_hit: None,
             may_block: false,
         }
     }
@@ -124,7 +121,6 @@ impl RoutingState {
         self.evidence.search = None;
         self.sentence = None;
         self.failing = None;
-        self.failed_hit = None;
     }
 
     /// The stages that ran for `decision`, in the router's order.

@@ -107,10 +107,11 @@ impl Agents {
         search: &Search,
         events: &Events,
         is_complete: bool,
+        health: Option<&str>,
     ) -> Result<Option<Reply>, Error> {
         self.0.pool.call(|store, guest| {
             let searching = guest.kgents_agents_searching();
-            searching.call_report_events(store, text, lookup, search, events, is_complete)
+            searching.call_report_events(store, text, lookup, search, events, is_complete, health)
         })
     }
 

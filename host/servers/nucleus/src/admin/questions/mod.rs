@@ -144,7 +144,8 @@ impl Admin {
                 let search = narrow()?;
                 let reading = self.readable_events(principal, queries, &search);
                 let (events, is_complete) = reading.await?;
-                decider.report_events(text, &lookup, &search, &events, is_complete)
+                let health = subject.map(|agent| self.services.builtin_agents.health_of(&agent));
+                decider.report_events(text, &lookup, &search, &events, is_complete, health)
             }
         };
         let reply = reply
