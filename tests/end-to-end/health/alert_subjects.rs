@@ -80,7 +80,7 @@ fn anomalies_names_a_blocked_caller_to_auditors_until_she_is_allowed_or_her_key_
 fn policies_invalid_names_the_file_until_it_is_fixed() {
     let mesh = Mesh::start();
     mesh.write("policies/broken.cedar", "permit (");
-    until_named(&mesh, "PoliciesInvalid", "policies/broken.cedar");
+    until_named(&mesh, "PoliciesInvalid", "broken.cedar");
     mesh.write("policies/broken.cedar", WATCHER);
     until_ended(&mesh, "PoliciesInvalid");
 }

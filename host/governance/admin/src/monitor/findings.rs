@@ -71,9 +71,11 @@ impl Findings {
             }
             _ if event.spec.decision.outcome != DecisionOutcome::Allowed => {}
             // If another sidecar without a name is still refused, its next attempt is noted.
-            ActionType::Join => self
-                .refused_joins
-                .retain(|agent, _| agent != target && agent != UNNAMED),
+            ActionType::Join => {
+                let joined = target.strip_prefix("sidecar:").unwrap_or(target);
+                self.refused_joins
+                    .retain(|agent, _| agent != joined && agent != UNNAMED);
+            }
             ActionType::Remove => self
                 .refused_joins
                 .retain(|agent, _| agent != target || agent == UNNAMED),
@@ -184,7 +186,7 @@ mod tests {
             ("CONNECT mesh DENIED", Some("")),
             ("CONNECT bank DENIED", Some("bank")),
             ("CONNECT shop DENIED", Some("bank shop")),
-            ("JOIN bank ALLOWED", Some("shop")),
+            ("JOIN sidecar:bank ALLOWED", Some("shop")),
             ("REMOVE shop ALLOWED", None),
         ] {
             findings.note(&event(summary), |_| false);
