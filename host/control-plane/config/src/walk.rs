@@ -20,10 +20,20 @@ pub fn files_below(
     while let Some(folder) = pending.pop() {
         let failed = |error| (folder.clone(), error);
         let path = dir.join(&folder);
-        if !visited.insert(path.canonicalize().map_err(failed)?) {
+        let opened = path
+            .canonicalize()
+            .and_then(|real| Ok((real, path.read_dir()?)));
+        let (real, entries) = match opened {
+            // A subfolder was deleted since its parent was listed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && folder != Path::new("") => {
+                continue;
+            }
+            opened => opened.map_err(failed)?,
+        };
+        if !visited.insert(real) {
             continue;
         }
-        for entry in path.read_dir().map_err(failed)? {
+        for entry in entries {
             let name = entry.map_err(failed)?.file_name();
             let relative = folder.join(&name);
             if name.as_encoded_bytes().starts_with(b".") {
@@ -69,6 +79,17 @@ pub fn has_extension(file: &Path, extensions: &[&str]) -> bool {
 mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn a_subfolder_that_is_deleted_meanwhile_is_no_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        std::fs::create_dir(dir.join("old")).unwrap();
+        std::fs::write(dir.join("a.yaml"), "").unwrap();
+        let found = files_below(dir, |folder| std::fs::remove_dir(dir.join(folder)).is_ok());
+        assert_eq!(found.unwrap(), [PathBuf::from("a.yaml")]);
+        assert!(files_below(&dir.join("old"), |_| true).is_err());
+    }
 
     #[test]
     fn a_config_map_volume_and_a_link_cycle_give_each_file_once() {
