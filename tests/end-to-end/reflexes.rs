@@ -1,5 +1,6 @@
 //! Built-in reflexes, and reflexes saved to the mesh folder at run time.
 
+mod editing;
 mod loading;
 
 use kgents_tests::{Client, Mesh, Setup, until};

@@ -6,6 +6,7 @@ mod cookbook;
 mod cut_text;
 mod diagnosis;
 mod masking;
+mod new_guard;
 mod one_way;
 mod paths;
 mod places;

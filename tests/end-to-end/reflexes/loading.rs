@@ -7,19 +7,19 @@ use kgents_tests::{Client, Mesh, until};
 use super::{FILE, deny_reflex, mesh_with, until_ready};
 use crate::governance::assert_has;
 
-fn for_echo(word: &str) -> String {
+pub(super) fn for_echo(word: &str) -> String {
     deny_reflex(word).replace("request: {} }", "request: { to: echo } }")
 }
 
 /// The statuses of the readiness probe, a call of `echo`, and a call of another agent.
-fn statuses(mesh: &Mesh) -> [u16; 3] {
+pub(super) fn statuses(mesh: &Mesh) -> [u16; 3] {
     let call = |agent| mesh.client().say(agent, "list agents").status;
     let calls = [call("/agents/echo"), call("/agents/l-gent")];
     [mesh.client().get("/readyz").status, calls[0], calls[1]]
 }
 
 /// Waits until `reflex list` has a rule that has failed, and returns its output.
-fn until_failed(mesh: &Mesh, cause: &str) -> String {
+pub(super) fn until_failed(mesh: &Mesh, cause: &str) -> String {
     until(cause, || {
         let list = mesh.cli(&["reflex", "list"]).stdout;
         (list.contains(cause) && !list.contains("being compiled")).then_some(list)

@@ -169,7 +169,8 @@ impl Cluster {
 
     /// Reports a Reflex that the controller could not compile.
     pub fn fail_build(&self, key: &Key, spec: &Value) {
-        let problem = json!({ "reason": "BuildFailed", "message": "no rustc", "spec": spec });
+        let message = "rustc is not on the PATH; install it from https://rustup.rs";
+        let problem = json!({ "reason": "BuildFailed", "message": message, "spec": spec });
         let desired = json!({
             "key": key.json(), "uid": key.json().to_string(), "created_ms": 1,
             "digest": "failed", "content": { "Err": problem },

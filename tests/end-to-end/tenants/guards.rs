@@ -4,6 +4,7 @@ use kgents_tests::{Agent, until};
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Key, MESH};
+use crate::governance::assert_has;
 
 fn guard(to: Option<&str>) -> Value {
     let request = to.map_or(json!({}), |agent| json!({ "to": agent }));
@@ -47,4 +48,37 @@ fn only_the_operators_missing_guard_makes_the_mesh_unready() {
     until("the rule to be in force", || {
         (statuses() == [200, 403, 200]).then_some(())
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_view_shows_why_a_reflex_resource_was_not_built_also_after_a_restart() {
+    let mut cluster = Cluster::start("", "");
+    let logs = json!({ "trigger": { "request": {} }, "then": [{ "log": { "text": "seen" } }] });
+    cluster.fail_build(&Key::new("Reflex", "team", "notes"), &logs);
+    let list = cluster.mesh.cli(&["reflex", "list"]).stdout;
+    assert_has(&list, "team--notes: not loaded: ");
+    cluster.fail_build(&Key::new("Reflex", MESH, "filter"), &guard(Some("echo")));
+    for _ in 0..2 {
+        let operator = cluster.mesh.client();
+        let refused = operator.say("/agents/echo", "hello");
+        assert_eq!(refused.status, 403);
+        assert_has(refused.text(), "rustc");
+        let why = ["why", refused.header("kgents-event").unwrap()];
+        for arguments in [
+            &why[..],
+            &["reflex", "list"],
+            &["reflex", "explain", "filter"],
+            &["check"],
+        ] {
+            let output = cluster.mesh.cli(arguments);
+            assert_has(output.stdout + &output.stderr, "rustc");
+        }
+        // The tenant's reflex is not counted.
+        until("the alert to name the operator's reflex", || {
+            let status = cluster.mesh.json(&["status"]).to_string();
+            status.contains("`filter` did not load").then_some(())
+        });
+        cluster.mesh.restart();
+    }
 }

@@ -125,11 +125,13 @@ fn compile(builder: &Builder, document: &Value) -> Result<Vec<u8>, Problem> {
     let built = built.map_err(|error| {
         if error.is_of_rule() {
             Problem::invalid(error.to_string())
-        } else {
+        } else if error.is_of_toolchain() {
             Problem::new(
                 FAILED,
                 format!("{error} (the controller needs the `-toolchain` image)"),
             )
+        } else {
+            Problem::new(FAILED, error.to_string())
         }
     })?;
     let reflex = ReflexEngine::new(ReflexConfig::default())

@@ -25,6 +25,8 @@ use crate::tenancy::Tenancy;
 
 /// Where their machine code is cached, in the data folder.
 const FOLDER: &str = "reflexes/kubernetes";
+/// The resources' name as a source of reflexes.
+const SOURCE: &str = "Kubernetes";
 
 /// A reflex that is deployed because of a resource.
 struct Active {
@@ -123,7 +125,7 @@ impl Reflexes {
         });
         services
             .reflexes
-            .set_missing_guards("Kubernetes", missing.collect());
+            .set_missing_guards(SOURCE, missing.collect());
         for gone in before.into_values() {
             // The mesh folder may have taken the name.
             if services.reflexes.owner(&gone.name) == Some(gone.owner) {
@@ -131,18 +133,16 @@ impl Reflexes {
             }
         }
         let own = settings.namespace.get();
-        let failed = records.iter().filter(|record| record.key.namespace == own);
-        let failed = failed.filter_map(|Record { key, problem, .. }| {
+        let failed = records.iter().filter_map(|Record { key, problem, .. }| {
             let problem = problems.get(key).or(problem.as_ref())?;
             Some(FailedLoad {
                 name: key.reflex_name(own).unwrap_or_else(|_| key.to_string()),
                 reason: format!("{key}: {}", problem.message),
                 has_active_version: self.active.contains_key(key),
+                is_of_tenant: key.namespace != own,
             })
         });
-        services
-            .reflexes
-            .set_failed_loads("the mesh's namespace", failed.collect());
+        services.reflexes.set_failed_loads(SOURCE, failed.collect());
         problems
     }
 
@@ -181,7 +181,7 @@ impl Reflexes {
             name: name.unwrap_or_else(|_| key.to_string()),
             calls,
             reason: format!("{key}: {}", problem.message),
-            cause: MissingCause::Other,
+            cause: cause(problem),
             is_of_tenant: tenancy.is_tenant(),
         })
     }
@@ -284,6 +284,15 @@ impl Reflexes {
             to.problem
                 .get_or_insert(Problem::new("RolledBack", message));
         }
+    }
+}
+
+fn cause(problem: &Problem) -> MissingCause {
+    match problem.reason.as_str() {
+        Problem::INVALID => MissingCause::Invalid,
+        // Every error about a missing or old compiler names rustup.
+        "BuildFailed" if problem.message.contains("rustup") => MissingCause::NoCompiler,
+        _ => MissingCause::Other,
     }
 }
 

@@ -113,6 +113,7 @@ impl ReflexLoader {
     /// 0.1 s of CPU time each.
     pub fn reload(&self, dir: &Path) {
         let mut files = self.files.lock();
+        let announcements = self.announcements();
         // If the folder cannot be listed, treat the known files as present but unreadable.
         let listed = folder::read_rules(dir).map_err(|problems| problems.to_string());
         let listing_error = listed.as_ref().err().cloned();
@@ -142,6 +143,11 @@ impl ReflexLoader {
             let last = now;
             for file in &read {
                 let state = self.load_file(file, &mut files);
+                // The placeholder of an earlier failure stays until all files are loaded.
+                let earlier = files.get(&file.path);
+                if state.problems.is_empty() && earlier.is_none_or(|old| old.problems.is_empty()) {
+                    self.settle_file(file);
+                }
                 files.insert(file.path.clone(), state);
             }
             now = active_versions(&files);
@@ -167,7 +173,7 @@ impl ReflexLoader {
             self.save(&now);
         }
         *self.problems.lock() = problems(&files);
-        self.settle(&read, &files);
+        self.settle(&read, &files, announcements);
     }
 
     /// Returns the problems of the last reload, one line each.

@@ -239,6 +239,7 @@ impl Application {
             name: url.to_owned(),
             reason: reason.clone(),
             has_active_version: false,
+            is_of_tenant: false,
         });
         reflexes.set_failed_loads(url, failed.collect());
         let before = problems.remove(url);

@@ -55,14 +55,27 @@ impl LoadingRule {
 /// What calls wait for.
 #[derive(Default)]
 pub(super) struct Loading {
-    holds: AtomicUsize,
+    /// How many [`CallHold`]s were taken, and how many were dropped. They end in order.
+    holds_taken: AtomicUsize,
+    holds_ended: AtomicUsize,
     pub rules: ArcSwap<Vec<LoadingRule>>,
     changed: Notify,
 }
 
 impl Loading {
     fn is_held(&self) -> bool {
-        self.holds.load(Ordering::SeqCst) > 0
+        !self.have_ended(self.holds_taken.load(Ordering::SeqCst))
+    }
+
+    fn have_ended(&self, holds: usize) -> bool {
+        self.holds_ended.load(Ordering::SeqCst) >= holds
+    }
+
+    /// Waits for the present holds only, since a folder that keeps changing always has one.
+    async fn wait_for_holds(&self) {
+        let holds = self.holds_taken.load(Ordering::SeqCst);
+        self.wait_while(READ_WAIT_MAX, || !self.have_ended(holds))
+            .await;
     }
 
     /// Returns false if `is_waiting` still holds after `limit`.
@@ -85,7 +98,7 @@ pub struct CallHold(Arc<Loading>);
 
 impl Drop for CallHold {
     fn drop(&mut self) {
-        self.0.holds.fetch_sub(1, Ordering::SeqCst);
+        self.0.holds_ended.fetch_add(1, Ordering::SeqCst);
         self.0.changed.notify_waiters();
     }
 }
@@ -94,7 +107,7 @@ impl Reflexes {
     /// Holds calls from the change of a rule file until [`Self::set_loading`] says which calls the
     /// file guards.
     pub fn hold_calls(&self) -> CallHold {
-        self.loading.holds.fetch_add(1, Ordering::SeqCst);
+        self.loading.holds_taken.fetch_add(1, Ordering::SeqCst);
         CallHold(Arc::clone(&self.loading))
     }
 
@@ -129,9 +142,7 @@ impl Reflexes {
         }
         Some(Box::pin(async move {
             let loading = &self.loading;
-            loading
-                .wait_while(READ_WAIT_MAX, || loading.is_held())
-                .await;
+            loading.wait_for_holds().await;
             let is_guarded = || {
                 let rules = loading.rules.load();
                 let mut guarded = rules.iter().filter_map(|rule| rule.calls.as_ref());
@@ -166,7 +177,7 @@ impl Reflexes {
     }
 }
 
-/// Whether request rules see a call. The admin API must answer while they load.
+/// Whether rules see a call. The admin API must answer while they load.
 const fn is_intercepted(call: &Call) -> bool {
     matches!(
         call.operation,
@@ -179,5 +190,28 @@ const fn is_intercepted(call: &Call) -> bool {
             | Operation::SubscribeToTask(_)
             | Operation::CancelTask(_)
             | Operation::ListTasks(_)
+            | Operation::Notify(_)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+
+    #[tokio::test]
+    async fn a_call_does_not_wait_for_a_file_that_changes_after_it_arrived() {
+        let loading = Arc::new(Loading::default());
+        let hold = || {
+            loading.holds_taken.fetch_add(1, Ordering::SeqCst);
+            CallHold(Arc::clone(&loading))
+        };
+        let earlier = hold();
+        let mut waiting = Box::pin(loading.wait_for_holds());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        let _later = hold();
+        drop(earlier);
+        assert!(waiting.now_or_never().is_some());
+        assert!(loading.is_held());
+    }
 }

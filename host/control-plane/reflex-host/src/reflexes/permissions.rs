@@ -67,7 +67,7 @@ impl Reflexes {
     /// Whether some reflex cannot be loaded, lacks a permission, or is a guard that is suspended
     /// or was not allowed to act.
     pub fn is_any_unenforced(&self) -> bool {
-        let is_failing = !self.failed_loads.lock().is_empty();
+        let is_failing = !self.operators_failed_loads().is_empty();
         is_failing || self.first_without_effect().is_some()
     }
 

@@ -18,6 +18,8 @@ pub struct FailedLoad {
     pub reason: String,
     /// Whether an earlier version is in force.
     pub has_active_version: bool,
+    /// Whether it is a tenant's, and so raises no alert.
+    pub is_of_tenant: bool,
 }
 
 /// A reflex whose current definition is not in force.
@@ -61,6 +63,12 @@ impl Reflexes {
         by_source.values().flatten().cloned().collect()
     }
 
+    pub(super) fn operators_failed_loads(&self) -> Vec<FailedLoad> {
+        let mut failed = self.all_failed_loads();
+        failed.retain(|failure| !failure.is_of_tenant);
+        failed
+    }
+
     /// Returns the rules that are loading or have failed, sorted by name.
     pub(super) fn unloaded(&self) -> Vec<UnloadedReflex> {
         let mut guards = self.placeholder_guards();
@@ -97,14 +105,17 @@ impl Reflexes {
 
     /// Returns the names of the rules that did not load, and of the first that has no effect.
     pub fn unenforced_names(&self) -> Vec<String> {
-        let failed = self.all_failed_loads().into_iter().map(|load| load.name);
+        let failed = self
+            .operators_failed_loads()
+            .into_iter()
+            .map(|load| load.name);
         let without_effect = self.first_without_effect().map(|name| name.to_string());
         failed.chain(without_effect).collect()
     }
 
     /// Describes in one line why [`Self::is_any_unenforced`] is true.
     pub fn unenforced_summary(&self) -> String {
-        let failed = self.all_failed_loads();
+        let failed = self.operators_failed_loads();
         let Some((FailedLoad { name, reason, .. }, others)) = failed.split_first() else {
             let name = self.first_without_effect();
             let subject = name.map_or_else(|| "a reflex".to_owned(), |name| format!("`{name}`"));

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// The deployed reflexes.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReflexList {
-    /// Sorted by name.
+    /// Sorted by name. A guard that is not in force has a placeholder here, `NAME---missing`.
     reflexes: Vec<ShownReflex>,
     /// The reflexes that are being loaded or cannot be, sorted by name; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -117,7 +117,6 @@ impl Reflexes {
         let reflexes = self
             .all()
             .iter()
-            .filter(|one| !one.current().rule.is_placeholder())
             .map(|one| self.summary(one, now))
             .collect();
         let unloaded = self.unloaded();

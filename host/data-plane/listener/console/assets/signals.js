@@ -12,6 +12,9 @@ const trigger = ({ calls, trigger }) => (calls ? `${calls.phase}: ${calls.kinds.
 /** @param {Json} reflex */
 const matched = (reflex) => escapeInvisible(Object.entries(reflex.matched ?? {}).map(([what, runs]) => `${what} ${number(runs)}`).join(", "));
 
+/** The table of rules that are not loaded stands for the placeholders. @param {Json} reflex */
+const isRule = ({ name }) => !name.endsWith("---missing");
+
 /** The rules whose current definition is not in force. @param {Json[]} rules */
 const unloaded = (rules) => table(["Reflex", "State", "Effect", "Cause"], rules.map((one) => [
   escapeInvisible(one.name), badge(one.state), effect(one), escapeInvisible(one.reason),
@@ -30,7 +33,7 @@ export function Signals({ query }) {
   const pheromones = useApi("pheromones?limit=100", 2000);
   return html`
     ${reflexes.data?.unloaded && card("Not loaded", unloaded(reflexes.data.unloaded))}
-    ${card("Reflexes", loaded(reflexes, (data) => table(["Reflex", "State", "Mode", "Trigger", "Runs", "Fired", "Faults", "Matched"], data.reflexes.map((/** @type {Json} */ one) => [
+    ${card("Reflexes", loaded(reflexes, (data) => table(["Reflex", "State", "Mode", "Trigger", "Runs", "Fired", "Faults", "Matched"], data.reflexes.filter(isRule).map((/** @type {Json} */ one) => [
       html`<a href=${link("signals", { name: one.name })}>${one.name}</a>`, badge(one.state), one.mode, trigger(one), number(one.runs), number(one.fired), number(one.faults), matched(one),
     ]), "None. Add one to the mesh folder's reflexes/.")))}
     ${query.name && card(query.name, loaded(chosen, (one) => html`<p>${one.description}</p>

@@ -37,6 +37,7 @@ impl ReflexLoader {
                 name: folder::REFLEXES.to_owned(),
                 reason,
                 has_active_version: false,
+                is_of_tenant: false,
             };
             report(failure, Some(GuardedCalls::all()), MissingCause::Other);
         }
@@ -51,6 +52,7 @@ impl ReflexLoader {
                 reason: format!("{path}: {}", state.problems.join("; ")),
                 has_active_version: active.is_some(),
                 name: active.or_else(|| name(file)).unwrap_or(path),
+                is_of_tenant: false,
             };
             let manifest = manifest(file);
             // An exact copy of an active rule leaves no call unguarded.

@@ -19,6 +19,8 @@ pub(super) struct Pending {
     loaded: BTreeMap<PathBuf, LoadedFile>,
     /// The files that have changed since, with their digests.
     changed: Vec<(PathBuf, Digest, LoadingRule)>,
+    /// How often `changed` was replaced. A reload follows each time.
+    announcements: u64,
 }
 
 struct LoadedFile {
@@ -29,6 +31,18 @@ struct LoadedFile {
 impl Pending {
     fn rules(&self) -> Vec<LoadingRule> {
         self.changed.iter().map(|(.., rule)| rule.clone()).collect()
+    }
+
+    /// Records the files of a reload that began after this many `announcements`.
+    fn settle(&mut self, loaded: BTreeMap<PathBuf, LoadedFile>, announcements: u64) {
+        // Only a file that was saved during the reload can count on another one. An earlier change
+        // that the reload did not find was undone, and polling may never notice that.
+        let is_reload_due = self.announcements != announcements;
+        self.changed.retain(|(path, digest, _)| {
+            let file = loaded.get(path);
+            is_reload_due && file.is_none_or(|file| file.digest != Some(*digest))
+        });
+        self.loaded = loaded;
     }
 }
 
@@ -52,11 +66,26 @@ impl ReflexLoader {
             ))
         });
         pending.changed = changed.collect();
+        pending.announcements += 1;
+        self.reflexes.set_loading(pending.rules());
+    }
+
+    /// The value for [`Self::settle`], which a reload gets before it reads the folder.
+    pub(super) fn announcements(&self) -> u64 {
+        self.pending.lock().announcements
+    }
+
+    /// Ends the wait for a file that is in force, while a reload compiles the others.
+    pub(super) fn settle_file(&self, file: &RuleFile) {
+        let mut pending = self.pending.lock();
+        pending
+            .changed
+            .retain(|(path, changed, _)| *path != file.path || digest(file) != Some(*changed));
         self.reflexes.set_loading(pending.rules());
     }
 
     /// Ends the wait for the files that a reload has `read`, and has loaded or reported as failed.
-    pub(super) fn settle(&self, read: &[RuleFile], files: &Files) {
+    pub(super) fn settle(&self, read: &[RuleFile], files: &Files, announcements: u64) {
         let loaded = read.iter().map(|file| {
             let state = files.get(&file.path);
             let loaded = LoadedFile {
@@ -65,15 +94,9 @@ impl ReflexLoader {
             };
             (file.path.clone(), loaded)
         });
-        let loaded: BTreeMap<_, _> = loaded.collect();
+        let loaded = loaded.collect();
         let mut pending = self.pending.lock();
-        // A file that was saved during the reload waits for the next one.
-        pending.changed.retain(|(path, digest, _)| {
-            loaded
-                .get(path)
-                .is_none_or(|file| file.digest != Some(*digest))
-        });
-        pending.loaded = loaded;
+        pending.settle(loaded, announcements);
         self.reflexes.set_loading(pending.rules());
     }
 
@@ -96,4 +119,28 @@ impl ReflexLoader {
 
 fn digest(file: &RuleFile) -> Option<Digest> {
     file.read.as_ref().ok().map(|bytes| Digest::of(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_a_reload_misses_is_waited_for_only_if_another_reload_follows() {
+        let rule = LoadingRule {
+            name: "a".to_owned(),
+            file: "reflexes/a.yaml".to_owned(),
+            calls: None,
+            has_active_version: false,
+        };
+        let mut pending = Pending {
+            changed: vec![(rule.file.clone().into(), Digest::of(b"a"), rule)],
+            announcements: 1,
+            ..Pending::default()
+        };
+        pending.settle(BTreeMap::new(), 0);
+        assert_eq!(pending.rules().len(), 1);
+        pending.settle(BTreeMap::new(), 1);
+        assert_eq!(pending.rules(), []);
+    }
 }

@@ -104,7 +104,10 @@ fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
     let head = [
         "NAME", "STATE", "MODE", "TRIGGER", "RUNS", "FIRED", "FAULTS", "MATCHED",
     ];
-    let mut rows: Vec<_> = list.reflexes.iter().map(row).collect();
+    // An older mesh shows a guard that is not in force only by its placeholder.
+    let is_shown =
+        |reflex: &&Listed| list.unloaded.is_empty() || !reflex.name.ends_with("---missing");
+    let mut rows: Vec<_> = list.reflexes.iter().filter(is_shown).map(row).collect();
     let absent = list.unloaded.iter().filter(|rule| !rule.has_active_version);
     rows.extend(absent.map(|rule| rule.row(head.len())));
     rows.sort_by(|a, b| a.first().cmp(&b.first()));
