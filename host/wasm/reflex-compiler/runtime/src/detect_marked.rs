@@ -1,7 +1,6 @@
 //! Detects keys that have a marker in their middle instead of a prefix, as Microsoft's do.
 //!
-//! Any word could begin such a key. A stream is held back only once its last word stops looking like
-//! one of a language, so up to [`WORD_BYTES_MAX`] bytes of a key can be sent before the key is found.
+//! Any word could begin such a key, so a stream's last word is held back until it ends.
 
 use crate::detect::{Class, Range, Reader};
 use crate::detect_name::trim_end;
@@ -9,7 +8,6 @@ use crate::detect_name::trim_end;
 const KEY: Class = Class::ALPHANUMERIC.and(b"+/-_");
 /// The characters of an Entra client secret, whose marker ends with `~`.
 const ENTRA: Class = Class::ALPHANUMERIC.and(b"-_.~");
-const WORD_BYTES_MAX: usize = 15;
 /// The longest start of a key that has no complete marker.
 const START_BYTES_MAX: usize = 80;
 
@@ -39,14 +37,7 @@ pub(crate) fn marked(text: &Reader, at: usize, marker: &str, lengths: [u8; 2]) -
 }
 
 /// Returns the start of the text before `at` that a later marker would make a key.
-pub(crate) fn undecided_start(text: &Reader, at: usize) -> Option<usize> {
+pub(crate) fn undecided_start(text: &Reader, at: usize) -> usize {
     let floor = at.saturating_sub(START_BYTES_MAX);
-    let start = floor + trim_end(text.slice((floor, at)), KEY).len();
-    let word = text.slice((start, at));
-    let is_change = |pair: &&[u8]| match pair {
-        [b'a'..=b'z', b'A'..=b'Z'] => true,
-        [digit, letter] | [letter, digit] if digit.is_ascii_digit() => letter.is_ascii_alphabetic(),
-        _ => false,
-    };
-    (word.len() > WORD_BYTES_MAX || word.windows(2).filter(is_change).count() > 1).then_some(start)
+    floor + trim_end(text.slice((floor, at)), const { ENTRA.and(b"+/") }).len()
 }

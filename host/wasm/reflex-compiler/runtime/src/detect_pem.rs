@@ -1,8 +1,8 @@
-//! Detects private keys in PEM (RFC 7468), also the first or the last lines of one.
+//! Detects private keys in PEM (RFC 7468), also some lines of one.
 
-use crate::detect::{Class, MARGIN_BYTES_MAX, Range, Reader};
+use crate::detect::{BEHIND_BYTES_MAX, Class, MARGIN_BYTES_MAX, Range, Reader};
 use crate::detect_name::trim_end;
-use crate::detect_value::is_random;
+use crate::detect_value::{contains, is_random};
 
 const BASE64: Class = Class::ALPHANUMERIC.and(b"+/=");
 const LABEL: Class = Class::UPPER_OR_DIGIT.and(b" ");
@@ -32,6 +32,61 @@ pub(crate) fn headless(text: &Reader, start: usize) -> Option<usize> {
     }
     let is_long = text.run(start, KEY_BYTES_MIN, BASE64) - start == KEY_BYTES_MIN;
     is_long.then(|| lines_end(text, start))
+}
+
+/// Returns lines from the middle of a key, if the first of them ends with the line break at `at..next`.
+///
+/// Nothing tells them from a certificate's, so two full lines count unless the text around them says
+/// what they are.
+pub(crate) fn middle(text: &Reader, (at, next): Range) -> Option<Range> {
+    /// PEM's and OpenSSH's. Other Base64 is mostly wrapped at 76.
+    const WIDTHS: [usize; 2] = [64, 70];
+    let (start, word) = last_word(text, at);
+    let added = word.strip_prefix(b"+").filter(|_| word.len() % 2 == 1);
+    let line = added.unwrap_or(word);
+    if !WIDTHS.contains(&line.len()) || !could_be_key(line) || !begins_block(text, start) {
+        return None;
+    }
+    let is_full = |at: &usize| text.run(*at, line.len() + 1, BASE64) - at == line.len();
+    let next_line = |start: &usize| {
+        let end = text.skip_margin(*start, |at| is_full(&at))? + line.len();
+        let after = text.any_literal(end, &["\n", "\r\n", "\\n", "\\r\\n"]);
+        Some(after.unwrap_or(end))
+    };
+    let lines = core::iter::successors(next_line(&next), next_line).take(LINES_MAX);
+    if !(1..LINES_MAX).contains(&lines.count()) {
+        return None;
+    }
+    let end = lines_end(text, start);
+    let last = text.behind(end);
+    let is_other = last.ends_with(b"-----") && !contains(last, "PRIVATE KEY");
+    Some((lines_start(text, at, 0)?, end)).filter(|_| !is_other)
+}
+
+/// Whether a line encodes random bytes, and not a text or the start of a certificate.
+fn could_be_key(line: &[u8]) -> bool {
+    // Each fourth digit has the high bit of a byte, which ASCII lacks.
+    let mut digits = line.iter().step_by(4);
+    digits.any(|digit| !matches!(digit, b'A'..=b'Z' | b'a'..=b'f'))
+        && is_random(line)
+        && !line.starts_with(b"MII")
+}
+
+/// Whether the line of Base64 at `start` follows neither another one nor a label of its content.
+fn begins_block(text: &Reader, start: usize) -> bool {
+    let behind = text.behind(start);
+    let is_label =
+        |bytes: &[u8]| matches!(bytes, [b'A'..=b'Z' | b'0'..=b'9', rest @ ..] if rest == b"-----");
+    if behind.windows(6).any(is_label)
+        || contains(behind, "base64,")
+        || behind.ends_with(b"sha384-")
+    {
+        return false;
+    }
+    let Some(floor) = start.checked_sub(BEHIND_BYTES_MAX) else {
+        return true;
+    };
+    previous_break(text, start).is_some_and(|at| last_word(text, at).0 > floor)
 }
 
 /// Returns the start of the lines before `at` that a later `END` line would make a key.
@@ -148,7 +203,8 @@ fn lines_end(text: &Reader, mut end: usize) -> usize {
                     .is_some()
                     || (text.byte(word) == b'.' && text.byte(word + 1).is_ascii_alphanumeric())
             };
-            if is_line || (is_after_line && follows_break && !continues()) {
+            let is_margin = text.slice((at, word)) == b"+";
+            if is_line || (is_after_line && follows_break && !is_margin && !continues()) {
                 end = word;
                 margin_bytes = 0;
             }

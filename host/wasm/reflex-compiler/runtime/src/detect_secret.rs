@@ -50,6 +50,8 @@ static INDEX: Index = {
     leads[b'=' as usize] = 2;
     leads[b'>' as usize] = 2;
     leads[b'-' as usize] = 2;
+    leads[b'\n' as usize] = 2;
+    leads[b'\\' as usize] = 2;
     Index {
         hashes,
         first,
@@ -106,6 +108,9 @@ pub(crate) fn secret(text: &Reader, at: usize) -> Option<Range> {
             .or_else(|| telegram(text, at))
             .or_else(|| assignment(text, at)),
         (_, [b'=' | b'>', ..]) => assignment(text, at),
+        (_, [b'\n', ..]) => pem::middle(text, (at, at + 1)),
+        (_, [b'\\', b'n', ..]) => pem::middle(text, (at, at + 2)),
+        (_, [b'\\', ..]) => None,
         _ => prefixed(text, at),
     }
 }
@@ -113,7 +118,7 @@ pub(crate) fn secret(text: &Reader, at: usize) -> Option<Range> {
 /// Returns where to hold an open text that is decided up to `at`. Some keys are known only by what
 /// follows their start.
 pub(crate) fn hold(text: &Reader, at: usize) -> Option<Hit> {
-    let start = marked::undecided_start(text, at).unwrap_or(at);
+    let start = marked::undecided_start(text, at);
     let start = pem::undecided_start(text, at).map_or(start, |lines| lines.min(start));
     let anchor = start.max(text.from);
     (!text.arrived(anchor).is_empty()).then_some(Hit { anchor, span: None })

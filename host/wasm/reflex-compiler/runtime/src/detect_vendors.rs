@@ -86,7 +86,7 @@ pub(crate) const PREFIXES: &[(&str, Body)] = &[
     ("pnu_", Plain(36)), ("pnb_", Plain(36)),
     // AWS, Amazon, Alibaba Cloud.
     ("bedrock-api-key-", Base64(28)), ("da2-", Plain(26)), ("amzn.mws.", Url(36)),
-    ("Atza|", Url(60)), ("Atzr|", Url(60)), ("LTAI", Plain(16)),
+    ("Atza|", Base64(60)), ("Atzr|", Base64(60)), ("LTAI", Plain(16)),
     ("AKIA", AwsId), ("ASIA", AwsId), ("ABIA", AwsId), ("ACCA", AwsId), ("ABSK", Base64(60)),
     // Google.
     ("AIza", Url(30)), ("ya29.", Dotted(20)), ("GOCSPX-", Url(20)), ("1//0", Url(40)),

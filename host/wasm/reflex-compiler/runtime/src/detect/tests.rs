@@ -473,7 +473,8 @@ fn phone_numbers_need_a_clear_format() {
 #[test]
 fn an_open_text_holds_only_a_possible_start() {
     for (detector, text, expected) in [
-        (Secret, "these words", ""),
+        (Secret, "these words", "words"),
+        (Secret, "these words ", ""),
         (Secret, "use sk-abc", "sk-abc"),
         (Secret, "use gh", "gh"),
         (Secret, "the answer is: ", ""),

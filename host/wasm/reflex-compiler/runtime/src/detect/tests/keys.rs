@@ -17,20 +17,15 @@ fn generated(mut seed: u64, length: usize) -> String {
     (0..length).map(next).collect()
 }
 
-/// Checks a text whole, and in every split. A stream may send `sent_max` bytes of a match.
-fn check_streams(marked: &str, sent_max: usize) {
+/// Checks a text whole, and in every split.
+fn check_streams(marked: &str) {
     check(Secret, marked);
     let text = marked.replace(['«', '»'], "");
     let every: Vec<usize> = (0..=text.len()).collect();
     let finders = [Finder::Detector(Secret)];
     let whole = streamed(&finders, &text, &[]);
     for cuts in every.chunks(1).chain([&every[..]]) {
-        let found = streamed(&finders, &text, cuts);
-        let fits = |(own, whole): (&(usize, usize), &(usize, usize))| {
-            own.1 == whole.1 && (whole.0..=whole.0 + sent_max).contains(&own.0)
-        };
-        let is_alike = found.len() == whole.len() && found.iter().zip(&whole).all(fits);
-        assert!(is_alike, "{text:?} {cuts:?}: {found:?} {whole:?}");
+        assert_eq!(streamed(&finders, &text, cuts), whole, "{text:?} {cuts:?}");
     }
 }
 
@@ -59,9 +54,13 @@ fn keys_of_gemini_and_azure_are_found_without_a_name() {
             "a\\n«#»\\n",
             "\n+«#»\n",
         ] {
-            check_streams(&place.replace('#', &key), 15);
+            check_streams(&place.replace('#', &key));
         }
     }
+    // Its start reads as a word.
+    let key = format!("Somewhere{}JQQJ9{}", generated(8, 43), generated(9, 27));
+    check_streams(&format!("It is «{key}»."));
+    check_streams(&format!("It is «a.b8Q~{}» now", generated(9, 34)));
     let long = generated(2, 90);
     check_lines(&format!(
         "{long}APIMabcdef==\nAQ.short FAQ.{long} 8Q~{long}"
@@ -88,16 +87,49 @@ fn the_lines_of_a_private_key_are_found_without_its_begin_line() {
             format!("a{gap}«{a}{gap}{end}»"),
             format!("a{gap}«{first}{gap}{a}{gap}{b}»{gap}and so on"),
         ] {
-            check_streams(&text, 15);
+            check_streams(&text);
         }
     }
-    check_streams(&format!("x = \"«{a}\\n\" +\n\"{b}\\n\" +\n\"{end}»\""), 15);
+    check_streams(&format!("x = \"«{a}\\n\" +\n\"{b}\\n\" +\n\"{end}»\""));
     let certificate = format!("MIIDdz{}", generated(6, 58));
     check(
         Secret,
         &format!("{certificate}\n{a}\n-----END CERTIFICATE-----"),
     );
     check(Secret, &format!("A key ends with the line\n{end}"));
+}
+
+#[test]
+fn lines_from_the_middle_of_a_key_are_found_and_other_base64_is_not() {
+    let gaps = "\n|\r\n|\\n|\n12:|\n    12→|\n-|\n+|\n |\nkeys/key.pem-12-";
+    for (gap, width) in gaps.split('|').flat_map(|gap| [(gap, 64), (gap, 70)]) {
+        let [a, b, c] = [3, 4, 5].map(|seed| generated(seed, width));
+        let lines = format!("{a}{gap}{b}{gap}{c}");
+        for text in [
+            format!("«{lines}»"),
+            format!(
+                "This is what I get from the command sed -n 5,12p key.pem{gap}«{lines}»{gap}$ ls"
+            ),
+            format!("-----BEGIN CERTIFICATE-----{gap}{lines}{gap}{lines}"),
+            format!("{lines}{gap}Ab=={gap}-----END CERTIFICATE-----"),
+            format!("data:image/png;base64,{lines}"),
+        ] {
+            check_streams(&text);
+        }
+    }
+    let [a, b] = [3, 4].map(|seed| generated(seed, 64));
+    let text = "VGhpcyBpcyBub3QgYSBrZXksIGJ1dCBhIHRleHQgb2YgNDggYnl0ZXMgaW4gYWxs";
+    for other in [
+        format!("{a}\nand so on"),
+        format!("sha384-{a}\nsha384-{b}\n"),
+        format!("first: {a}\nsecond: {b}\n"),
+        format!("{a}\n{b}\n").to_lowercase(),
+        format!("{a}\n{b}\n").repeat(100),
+        format!("{}\n", generated(5, 76)).repeat(3),
+        format!("{text}\n{text}\n"),
+    ] {
+        check(Secret, &other);
+    }
 }
 
 #[test]
@@ -111,7 +143,7 @@ fn both_values_of_a_changed_pair_in_a_diff_are_found() {
         "     8\t   - name: DB_PASSWORD\n     9\t-    value: ${OLD}\n    10\t+    value: «NEW»\n",
     ] {
         let diff = diff.replace("${OLD}", "${X}").replace("OLD", &old);
-        check_streams(&diff.replace("NEW", "Qw8rty7Zz91xK2p4"), 0);
+        check_streams(&diff.replace("NEW", "Qw8rty7Zz91xK2p4"));
     }
 }
 
