@@ -1,12 +1,13 @@
 //! A masked secret stays masked: after a client shortens its history, and in every field.
 
-use kgents_tests::{Client, until};
+use kgents_tests::http::message;
+use kgents_tests::{Client, until, until_computed};
 use serde_json::{Value, json};
 
 use super::cookbook::shipped;
 use super::masking::answers;
 use super::secret::expand;
-use super::{CHAT, MESSAGES, RESPONSES, World, chat, recorded, rule};
+use super::{CHAT, MESSAGES, RESPONSES, TELLER, World, chat, recorded, redacting_rules, rule};
 use crate::governance::assert_has;
 
 const PASSWORD: &str = concat!("q7Lm", "2xR9", "tb4Z");
@@ -66,6 +67,77 @@ fn a_password_stays_masked_for_its_caller_after_the_client_shortens_its_history(
     assert!(!world.mesh.log().contains(PASSWORD));
 }
 
+fn masking_rule(when: &str, except: &[&str]) -> super::File {
+    let redact = json!({ "detect": ["secret"], "restore": true, "except": except });
+    let trigger = json!({ "request": { "calls": ["models"] } });
+    rule(
+        "mask",
+        &json!({ "trigger": trigger, "when": when, "then": [{ "redact": redact }] }),
+    )
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_remembered_password_is_masked_although_a_condition_on_the_text_misses_it() {
+    let when = "request.model != 'claude' && detects(request.text, 'secret')";
+    let world = World::start(&[masking_rule(when, &[])]);
+    let send = |path, model, text: &str| sent(&world, &world.ada, path, &chat(model, text));
+    for password in [PASSWORD, "swordfish", "482916"] {
+        send(CHAT, "small", &format!("DB_PASSWORD={password}"));
+        let summary = format!("I logged in with {password}.");
+        for model in ["small", "medium"] {
+            assert_has(send(CHAT, model, &summary), "with MASKED_SECRET_");
+        }
+        assert_has(send(MESSAGES, "claude", &summary), &summary);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_edit_of_the_rule_releases_only_the_values_of_its_new_exception() {
+    let when = "request.text.contains('DB_') || request.model == 'medium'";
+    let world = World::start(&[masking_rule(when, &[])]);
+    let send = |model, text: &str| sent(&world, &world.ada, CHAT, &chat(model, text));
+    send(
+        "small",
+        &format!("DB_PASSWORD={PASSWORD}\nDB_PASSWORD=made-up-1"),
+    );
+    let summary = format!("I tried {PASSWORD} and made-up-1.");
+    assert_eq!(send("small", &summary).matches("MASKED_SECRET_").count(), 2);
+
+    let edited = masking_rule(when, &["^made-up"]);
+    world.mesh.write(&edited.0, &edited.1);
+    until_computed("the exception", || {
+        let sent = send("medium", &summary);
+        assert!(!sent.contains(PASSWORD), "{sent}");
+        sent.contains("made-up-1").then_some(())
+    });
+    assert!(!send("small", &summary).contains(PASSWORD));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_metadata_of_a_call_about_a_task_is_redacted() {
+    let world = World::start(&redacting_rules());
+    let mut begin = message("begin");
+    begin["configuration"] = json!({ "returnImmediately": true });
+    let started = world.ada.rpc(TELLER, "SendMessage", &begin);
+    let id = started.json()["result"]["task"]["id"].take();
+    let params = json!({ "id": id, "metadata": { "reason": expand("leaked $SECRET") } });
+    for method in ["GetTask", "CancelTask"] {
+        world.ada.rpc(TELLER, method, &params);
+        let mut received = world.upstream.received().into_iter();
+        let sent = received
+            .rfind(|own| own.body.contains(method))
+            .unwrap()
+            .json();
+        assert_eq!(
+            sent["params"]["metadata"]["reason"],
+            "leaked [REDACTED:secret]"
+        );
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_restored_value_has_the_escapes_of_its_new_place_and_is_masked_there_too() {
@@ -112,7 +184,7 @@ fn a_long_text_of_near_matches_is_scanned_within_the_time_limit() {
     let spec = json!({ "trigger": { "request": { "calls": ["models"] } }, "then": [redact] });
     let world = World::start(&[rule("hide", &spec)]);
     for unit in [
-        "pw=", "pw:", "PW=", "pwd:\n", "sk-", "value:", "+1.", "MII-",
+        "pw=", "pw:", "PW=", "pwd:\n", "sk-", "value:", "+1.", "MII-", "\n", "\\n",
     ] {
         let text = unit.repeat(300_000 / unit.len());
         world.passed(|| world.ada.post(CHAT, &chat("small", &text)));

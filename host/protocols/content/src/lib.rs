@@ -3,7 +3,7 @@
 //!
 //! Reading order: `json` and `splice` (bytes); `places`, `source` and `field` (where the text is);
 //! `syntax` and `run` (what a rule sees); `request`, `tool` and `model`; `placeholder`, `escaping`,
-//! `recall`, `occurrences` and `mask`; `channel`, `strand` and `response`.
+//! `recall`, `wording`, `occurrences` and `mask`; `channel`, `strand` and `response`.
 //!
 //! Invariants:
 //! - Every string is scanned, unless `places` names it as protocol structure at its position, or
@@ -30,10 +30,11 @@ mod splice;
 mod strand;
 mod syntax;
 mod tool;
+mod wording;
 
 use kgents_types::{Failure, FailureKind};
 
-pub use mask::{Masked, Masking, Masks, Rule};
+pub use mask::{Masked, Masking, Masks, Review, Rule};
 pub use model::{cap_output, model, set_model};
 pub use recall::{Recall, Trace};
 pub use request::{newest_turn_text, redact_request, request_text};

@@ -44,6 +44,17 @@ pub struct Rule<'a> {
     pub model: &'a str,
     /// Returns a value's keyed hash, which ends in hexadecimal digits.
     pub hash: &'a dyn Fn(&str) -> String,
+    /// Decides about remembered values.
+    pub review: &'a dyn Review,
+}
+
+/// Asks a rule about a remembered value, which the rule cannot find by itself.
+pub trait Review {
+    /// Whether the rule masks such values in this call.
+    fn applies(&self, category: &str, value: &str) -> bool;
+
+    /// Whether the rule leaves this value as it is, although an earlier version masked it.
+    fn excepts(&self, category: &str, value: &str) -> bool;
 }
 
 /// The result of [`Masks::apply`].

@@ -14,14 +14,11 @@ use crate::field::FIELDS_MAX;
 use crate::mask::{Masking, Match, Rule};
 use crate::recall::Trace;
 use crate::source::{Section, Source};
+use crate::wording::Wording;
 use crate::{Error, Part, Role, Text, escaping};
 
-/// A value of lower-case letters alone is an ordinary word below this length.
-const WORD_BYTES_MIN: usize = 12;
-/// A value of digits alone is an ordinary number below this length.
-const NUMBER_BYTES_MIN: usize = 8;
-/// Any value is an ordinary word below this length.
-const VALUE_BYTES_MIN: usize = 6;
+/// The lengths of a private key's lines.
+const KEY_LINE_BYTES: [usize; 3] = [64, 70, 76];
 /// The most earlier texts that keep a value. Further ones are masked from the next request on.
 const SENT_TEXTS_MAX: usize = 16;
 
@@ -106,17 +103,31 @@ impl<'a> Search<'a> {
     /// Adds the values that earlier requests had.
     fn add_remembered(&mut self) -> Result<(), Error> {
         let rule = self.rule;
-        for (range, trace) in rule.recall.find(&self.text.text)? {
+        let text = self.text;
+        let mut applies = HashMap::new();
+        for (range, trace) in rule.recall.find(&text.text)? {
+            let value = text.text.get(range.clone()).unwrap_or_default();
+            let category = &*trace.category;
             let mut maskings = rule.maskings.iter();
-            if let Some(masking) = maskings.find(|own| own.category == trace.category)
-                && let Some((part, source)) = maskable(self.text, &range)
-                && (!trace.is_outdated || source.is_from_model())
+            let masking = maskings.find(|own| *own.category == *category);
+            let Some((masking, (part, source))) = masking.zip(maskable(text, &range)) else {
+                continue;
+            };
+            let ask = || rule.review.applies(category, value);
+            if !*applies.entry(category).or_insert_with(ask) {
+                continue;
+            }
+            let reviewed = self.traces.entry(trace.id()).or_insert_with(|| {
+                let mut own = trace.clone();
+                own.is_outdated = own.is_outdated && rule.review.excepts(category, value);
+                own
+            });
+            let was_sent = !trace.sent_in.is_empty();
+            let is_secret = !reviewed.is_outdated && !is_ordinary(value, was_sent);
+            if (is_secret || source.is_from_model())
+                && !(was_sent && trace.sent_in.contains(&self.hash(part)))
             {
-                let entry = self.traces.entry(trace.id());
-                entry.or_insert_with(|| trace.clone());
-                if trace.sent_in.is_empty() || !trace.sent_in.contains(&self.hash(part)) {
-                    self.found.push((range, Arc::clone(masking)));
-                }
+                self.found.push((range, Arc::clone(masking)));
             }
         }
         Ok(())
@@ -126,7 +137,8 @@ impl<'a> Search<'a> {
     fn add_repetitions(&mut self, origins: HashMap<&str, Origin>) -> Result<(), Error> {
         let mut spellings: HashMap<String, &Origin> = HashMap::new();
         for (value, origin) in &origins {
-            for spelling in escaping::spellings(value) {
+            let lines = key_lines(value).map(str::to_owned);
+            for spelling in escaping::spellings(value).into_iter().chain(lines) {
                 let known = spellings.entry(spelling).or_insert(origin);
                 if (origin.0, &origin.1.category) < (known.0, &known.1.category) {
                     *known = origin;
@@ -141,22 +153,29 @@ impl<'a> Search<'a> {
             .kind(Some(AhoCorasickKind::ContiguousNFA))
             .build(values.iter().map(|(value, ..)| value))
             .map_err(|_| Error::TooManyValues)?;
+        let mut repetitions = Vec::new();
         for (count, found) in finder.find_overlapping_iter(&self.text.text).enumerate() {
             if count > FIELDS_MAX {
                 return Err(Error::TooManyValues);
             }
-            let Some((_, (turn, masking), sent_in)) = values.get_mut(found.pattern().as_usize())
-            else {
+            let Some((_, (turn, _), sent_in)) = values.get_mut(found.pattern().as_usize()) else {
                 continue;
             };
             let Some((part, source)) = maskable(self.text, &found.range()) else {
                 continue;
             };
             if cached_turn(part, source).is_none_or(|own| own >= *turn) {
-                self.found.push((found.range(), Arc::clone(masking)));
+                repetitions.push((found, source));
             } else if sent_in.len() < SENT_TEXTS_MAX {
                 sent_in.push(self.hash(part));
                 sent_in.dedup();
+            }
+        }
+        for (found, source) in repetitions {
+            if let Some((value, (_, masking), sent_in)) = values.get(found.pattern().as_usize())
+                && (source.is_from_model() || !is_ordinary(value, !sent_in.is_empty()))
+            {
+                self.found.push((found.range(), Arc::clone(masking)));
             }
         }
         for (value, (_, masking), sent_in) in values {
@@ -189,30 +208,48 @@ fn cached_turn(part: &Part, source: &Source) -> Option<u32> {
     is_prompt.then(|| source.turn.max(1))
 }
 
+/// Whether a value also occurs as ordinary text, as a word does that the model got before a rule found
+/// it. Such a value is masked again only where the model may have written it.
+fn is_ordinary(value: &str, was_sent: bool) -> bool {
+    match Wording::of(value) {
+        Wording::Ordinary => true,
+        Wording::Word => was_sent,
+        Wording::Distinct => false,
+    }
+}
+
 /// Returns the place of an occurrence that the rule has not matched itself, if it may be masked.
-///
-/// A value such as the password `postgres` also occurs as ordinary text. Masking all of that would give
-/// the value away, so it is masked again only where the model may have written it.
 fn maskable<'a>(text: &'a Text, range: &Range<usize>) -> Option<(&'a Part, &'a Source)> {
     let (part, source) = locate(text, range).ok()?;
-    let value = text.text.get(range.clone())?.as_bytes();
-    let is_letter = |at| {
-        let byte = text.text.as_bytes().get(at);
-        byte.is_some_and(u8::is_ascii_alphanumeric)
-    };
-    let stands_alone = !range.start.checked_sub(1).is_some_and(is_letter) && !is_letter(range.end);
-    let is_short = value.len() < WORD_BYTES_MIN;
-    let is_value = if is_short && value.iter().all(u8::is_ascii_digit) {
-        stands_alone && (value.len() >= NUMBER_BYTES_MIN || source.is_from_model())
-    } else if value.len() < VALUE_BYTES_MIN
-        || (is_short && value.iter().all(u8::is_ascii_lowercase))
-    {
-        stands_alone && source.is_from_model()
-    } else {
-        true
-    };
+    let before = text.text.get(..range.start)?;
+    let after = text.text.get(range.end..)?;
+    let is_letter = |letter: char| letter.is_ascii_alphanumeric();
+    let follows_escape = ["\\n", "\\t"].iter().any(|own| before.ends_with(own));
+    let stands_alone =
+        (follows_escape || !before.ends_with(is_letter)) && !after.starts_with(is_letter);
+    // A provider refuses a schema or a block whose keyword has changed.
+    let is_keyword = range.len() == (part.end - part.start) as usize
+        && (part.role == Role::Definition
+            || matches!(&source.names, [Some(key), _] if &**key == "type"));
+    let is_value = (stands_alone && !is_keyword)
+        || Wording::of(text.text.get(range.clone())?) == Wording::Distinct;
     let is_login = part.role == Role::Definition && source.is_login();
     (is_value && !is_signed(source) && !is_login).then_some((part, source))
+}
+
+/// Returns the lines of a private key in a value, without escaped line breaks and margins. A tool may
+/// print one of them alone.
+fn key_lines(value: &str) -> impl Iterator<Item = &str> {
+    let is_digit = |letter: char| letter.is_ascii_alphanumeric() || "+/".contains(letter);
+    let lines = value.split("\\n");
+    let words = lines.flat_map(move |line| line.split(move |letter| !is_digit(letter)));
+    words
+        .map(|word| {
+            word.strip_prefix('+')
+                .filter(|_| word.len() % 2 == 1)
+                .unwrap_or(word)
+        })
+        .filter(|word| KEY_LINE_BYTES.contains(&word.len()))
 }
 
 pub(crate) fn locate<'a>(

@@ -27,7 +27,7 @@ pub struct Trace {
     pub(crate) category: Arc<str>,
     /// The hashes of texts that a provider got with the value in them, before a rule found it.
     pub(crate) sent_in: Box<[u64]>,
-    /// Whether only an earlier version of the rule has found the value.
+    /// Whether the rule has changed since it last agreed to mask the value.
     pub(crate) is_outdated: bool,
     /// The number of the last request that had the value.
     used: u64,

@@ -12,8 +12,8 @@ use crate::{Edits, Error, Redaction, Role, Text};
 /// Stands in for a message's only block, since a message must have content.
 const EMPTY_BLOCK: &str = r#"{"type":"text","text":"[REDACTED]"}"#;
 
-/// Returns the text of a message, a question to the router, an MCP request or a model call. Other
-/// operations have none.
+/// Returns the text of a message, a call about a task, a question to the router, an MCP request or a
+/// model call. Other operations have none.
 ///
 /// # Errors
 /// The request is not JSON, is nested too deeply, or has too many texts.
@@ -87,6 +87,9 @@ fn body(call: &Call) -> Option<(&Payload, Place, Role)> {
         Operation::SendMessage(message) | Operation::StreamMessage(message) => {
             Some((&message.params, Place::A2a, Role::User))
         }
+        Operation::GetTask(task)
+        | Operation::CancelTask(task)
+        | Operation::SubscribeToTask(task) => Some((&task.params, Place::A2a, Role::User)),
         Operation::Mcp(mcp) => Some((&mcp.params, Place::McpRequest, Role::Tool)),
         Operation::Infer(infer) if infer.api.method() == "POST" => {
             Some((&infer.body, Place::Model, Role::User))
@@ -142,6 +145,11 @@ pub(crate) fn changed(call: &Call, splices: Vec<Splice>) -> Result<Call, Error> 
         Operation::SendMessage(message) | Operation::StreamMessage(message) => {
             message.params = splice::payload(&message.params, splices);
             derive(message)?;
+        }
+        Operation::GetTask(task)
+        | Operation::CancelTask(task)
+        | Operation::SubscribeToTask(task) => {
+            task.params = splice::payload(&task.params, splices);
         }
         Operation::Mcp(mcp) => {
             mcp.params = splice::payload(&mcp.params, splices);

@@ -20,6 +20,7 @@ use super::history_record::{self, RequestMetadata, Words};
 use super::masking::MaskState;
 use super::response_rules::{Context, Pipeline, Stage};
 use super::rule::moment;
+use super::version::Version;
 use kgents_codecs::card::declarations::SUBJECT_LABEL;
 use kgents_engine::reflexes::{
     CallTrigger, Cause, Input, Manifest, ReflexAction, Skipped, Stimulus, Trigger,
@@ -295,7 +296,7 @@ impl Reflexes {
                 ..*intercepted
             };
             let (decision, changed) =
-                match self.run_rule(reflex, manifest, &seen, &facts, &mut verdict.masks) {
+                match self.run_rule(reflex, &version, &seen, &facts, &mut verdict.masks) {
                     Ok(Some(decided)) => decided,
                     Ok(None) => continue,
                     Err(error) => match cannot_read(reflex, manifest, facts.now, &error) {
@@ -332,15 +333,16 @@ impl Reflexes {
         verdict
     }
 
-    /// Runs one rule, and applies its changes. Returns `None` if it did not fire.
+    /// Runs one rule, and applies its changes. Returns `None` if it has no effect.
     fn run_rule(
         &self,
         reflex: &Arc<Deployed>,
-        manifest: &Manifest,
+        version: &Version,
         seen: &InterceptedCall<'_>,
         facts: &Facts<'_>,
         masks: &mut Option<Arc<Masks>>,
     ) -> Result<Option<(RequestDecision, call_rule::Changed)>, kgents_content::Error> {
+        let manifest = version.manifest();
         let lineage = |_: &str| seen.lineage.of_request(seen.who.origin().svid());
         let run = |bytes, activation: Activation<'_>| {
             let act = |manifest: &_, reaction: &_| {
@@ -386,8 +388,21 @@ impl Reflexes {
             });
         }
         let activation = input.activation(now, subject, &lineage);
-        let Some(mut decision) = run(input.call.content_bytes(), activation) else {
+        let decision = run(input.call.content_bytes(), activation);
+        let has_fired = decision.is_some();
+        // A condition cannot see a remembered value, so that is masked even if the rule does not fire.
+        if !has_fired && calls.placeholders.iter().all(|own| own.text.is_some()) {
             return Ok(None);
+        }
+        let mut decision = decision.unwrap_or_default();
+        let rerun = |text| {
+            let mut input =
+                CallInput::new(calls, seen, &facts.request, facts.is_server, now).ok()?;
+            input.set_text(text);
+            let activation = input.activation(now, subject, &lineage);
+            reflex.run_without_effects(version, &activation, |manifest: &_, reaction: &_| {
+                self.executor.act(reflex, manifest, &activation, reaction)
+            })
         };
         let changed = if manifest.mode.is_enforce() && decision.denies.is_none() {
             let changes = std::mem::take(&mut decision.changes);
@@ -395,6 +410,9 @@ impl Reflexes {
                 remembered: &self.masked_values,
                 masks,
                 matched: &mut decision.matched,
+                rerun: &rerun,
+                has_fired,
+                text: &input.call.text,
             };
             sized(input.call.content_bytes(), || {
                 call_rule::apply(manifest, seen, changes, masks)

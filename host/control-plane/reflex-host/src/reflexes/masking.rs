@@ -4,19 +4,23 @@
 //! caller's hashes.
 
 use super::call_rule::take_edits;
+use super::executor::RequestDecision;
 use super::matched::Matched;
-use kgents_content::{self as content, Masking, Masks, Recall, Trace};
+use super::probe::Probe;
+use kgents_content::{self as content, Masking, Masks, Recall, Text, Trace};
 use kgents_engine::reflexes::call::Change;
 use kgents_engine::reflexes::{Manifest, ReflexAction};
 use kgents_ports::InterceptedCall;
 use kgents_types::{Call, Operation};
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::hash::RandomState;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 /// The most values of all callers. Each takes about 100 bytes.
 const VALUES_MAX: usize = 64 * Recall::VALUES_MAX;
+/// The most models of one holder.
+const MODELS_MAX: usize = 16;
 
 /// A rule and a caller. An agent that serves several users is another caller for each, so that none
 /// of them can test a guess.
@@ -33,6 +37,9 @@ struct Held {
     version: String,
     /// The number of the holder's last request that had a value.
     used: u64,
+    /// The hashes of the models for which the rule found values, and a [`Probe`] would not have. Its
+    /// condition looks for some other text, which the client may drop.
+    models: Vec<u64>,
 }
 
 #[derive(Default)]
@@ -56,6 +63,11 @@ pub(super) struct MaskState<'a> {
     pub masks: &'a mut Option<Arc<Masks>>,
     /// What the audit event records of the rule.
     pub matched: &'a mut Matched,
+    /// As [`Probe::run`].
+    pub rerun: &'a dyn Fn(Text) -> Option<RequestDecision>,
+    pub has_fired: bool,
+    /// The text that the rule saw.
+    pub text: &'a str,
 }
 
 impl MaskedValues {
@@ -72,20 +84,38 @@ impl MaskedValues {
         Arc::clone(&held.recall)
     }
 
+    /// Whether the holder's values stay masked for this model whatever the rule's condition says.
+    fn guards(&self, holder: &Holder, model: &str) -> bool {
+        let holders = self.holders.lock();
+        let held = holders.all.get(holder);
+        held.is_some_and(|held| held.models.contains(&self.key.hash_one(model)))
+    }
+
+    fn note_guarded(&self, holder: &Holder, model: &str) {
+        let model = self.key.hash_one(model);
+        if let Some(held) = self.holders.lock().all.get_mut(holder) {
+            if held.models.len() == MODELS_MAX {
+                held.models.remove(0);
+            }
+            held.models.push(model);
+        }
+    }
+
     fn empty(&self) -> Arc<Recall> {
         Arc::new(Recall::new(self.key.clone()))
     }
 
-    fn remember(&self, holder: Holder, version: &str, traces: Vec<Trace>) {
+    fn remember(&self, holder: &Holder, version: &str, traces: Vec<Trace>) {
         if traces.is_empty() {
             return;
         }
         let holders = &mut *self.holders.lock();
         holders.requests += 1;
-        let held = holders.all.entry(holder).or_insert_with(|| Held {
+        let held = holders.all.entry(holder.clone()).or_insert_with(|| Held {
             recall: self.empty(),
             version: version.to_owned(),
             used: 0,
+            models: Vec::new(),
         });
         held.used = holders.requests;
         holders.values -= held.recall.count();
@@ -162,11 +192,24 @@ pub(super) fn redact(
         let input = ["mask", &holder.caller, &holder.origin, value].map(str::as_bytes);
         seen.audit.input_hash(&input.join(&0xFF)).to_string()
     };
+    let model = seen.model.unwrap_or_default();
+    let is_guarded = state.remembered.guards(&holder, model);
+    let probe = Probe {
+        run: state.rerun,
+        has_fired: state.has_fired,
+        is_certain: is_guarded || !matches.is_empty(),
+    };
+    let needs_guard = !is_guarded
+        && matches.first().is_some_and(|(range, masking)| {
+            let value = state.text.get(range.clone()).unwrap_or_default();
+            probe.masks_such(&masking.category, value) != Some(true)
+        });
     let rule = content::Rule {
         maskings: &maskings,
         recall: &recall,
-        model: seen.model.unwrap_or_default(),
+        model,
         hash: &hash,
+        review: &probe,
     };
     let masks = Arc::make_mut(state.masks.get_or_insert_default());
     let masked = masks.apply(seen.call, (matches, others), &rule)?;
@@ -174,7 +217,10 @@ pub(super) fn redact(
     drop(recall);
     state
         .remembered
-        .remember(holder, &manifest.version, masked.traces);
+        .remember(&holder, &manifest.version, masked.traces);
+    if needs_guard {
+        state.remembered.note_guarded(&holder, model);
+    }
     for category in &masked.categories {
         state.matched.add_action(ReflexAction::Redact);
         state.matched.add_category(category);
@@ -234,9 +280,14 @@ mod tests {
             recall: &remembered.recall(&holder(caller), "1"),
             model: "",
             hash: &str::to_owned,
+            review: &Probe {
+                run: &|_| None,
+                has_fired: true,
+                is_certain: true,
+            },
         };
         let masked = Masks::default().apply(&call, (matches.collect(), Vec::new()), &rule);
-        remembered.remember(holder(caller), "1", masked.unwrap().traces);
+        remembered.remember(&holder(caller), "1", masked.unwrap().traces);
     }
 
     #[test]

@@ -24,6 +24,7 @@ mod outbox;
 mod owner;
 mod permissions;
 mod placeholders;
+mod probe;
 mod repetition;
 mod request_filters;
 mod response_rules;

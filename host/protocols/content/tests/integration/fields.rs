@@ -45,6 +45,17 @@ fn every_text_of_the_messages_api_is_scanned_and_no_opaque_field_is() {
 }
 
 #[test]
+fn every_text_of_an_mcp_request_is_scanned_and_no_name_is() {
+    check(
+        Protocol::Mcp,
+        r#"{"ref":{"type":"^","name":"^","title":"$","uri":"db://$"},"argument":{"name":"a","value":"$"},
+        "context":{"arguments":{"a":"$"}},"notifications":{"resourceSubscriptions":["db://$"]},"reason":"$",
+        "inputResponses":{"a":{"roots":[{"uri":"file:///$","name":"$","_meta":{"a":"$"}}]},
+        "b":{"content":[{"type":"tool_use","id":"^","input":{"a":"$"},"_meta":{"a":"$"}}]}}}"#,
+    );
+}
+
+#[test]
 fn a_file_in_a_variable_of_a_prompt_is_decoded() {
     let prompt = |text: &str| {
         let url = format!("data:text/plain;base64,{}", STANDARD.encode(text));

@@ -3,7 +3,9 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _, RandomState};
 use std::sync::Arc;
 
-use kgents_content::{Error, Masking, Masks, Recall, Rule, Section, placeholder, request_text};
+use kgents_content::{
+    Error, Masking, Masks, Recall, Review, Rule, Section, placeholder, request_text,
+};
 use serde_json::{Value, json};
 
 use crate::rule::{CHAT, body, request, value};
@@ -14,6 +16,19 @@ struct Caller {
     recall: Recall,
     /// Of the last request.
     masks: Masks,
+}
+
+/// Applies to every call, and has an exception for the domain `example.test`.
+struct Exception;
+
+impl Review for Exception {
+    fn applies(&self, _: &str, _: &str) -> bool {
+        true
+    }
+
+    fn excepts(&self, _: &str, value: &str) -> bool {
+        value.ends_with("@example.test")
+    }
 }
 
 impl Caller {
@@ -55,6 +70,7 @@ impl Caller {
             recall: &self.recall,
             model: marked["model"].as_str().unwrap_or_default(),
             hash: &hash,
+            review: &Exception,
         };
         self.masks = Masks::default();
         let masked = self.masks.apply(&call, (matches, Vec::new()), &rule)?;
@@ -103,7 +119,15 @@ fn replace(text: &str, with: impl Fn(&str, &str) -> String) -> String {
 #[test]
 fn a_value_is_masked_and_restored_after_the_text_that_named_it_is_gone() {
     let long = "0123456789abcdé".repeat(40);
-    for secret in [PASSWORD, "pässw0rd", "48151623", &long] {
+    for secret in [
+        PASSWORD,
+        "pässw0rd",
+        "48151623",
+        "481516",
+        "swordfish",
+        "hunter2x",
+        &long,
+    ] {
         let mut caller = Caller::new();
         let first = caller.send(&chat(&[&format!("PASSWORD=«{secret}»")]));
         let again = caller.send(&chat(&[&format!("PASSWORD={secret}")]));
@@ -177,14 +201,47 @@ fn a_list_of_addresses_does_not_evict_a_password() {
 }
 
 #[test]
-fn after_a_change_of_the_rule_a_value_is_masked_in_the_models_messages_until_it_is_found_again() {
+fn after_a_change_of_the_rule_a_value_stays_masked_unless_the_rule_has_an_exception_for_it() {
     let mut caller = Caller::new();
-    let named = format!("«{PASSWORD}»");
-    caller.chat(&[&named]);
+    caller.chat(&[&format!("«{PASSWORD}» «ann@example.test»")]);
     caller.recall.outdate();
-    assert_eq!(caller.chat(&[PASSWORD, PASSWORD]), [PASSWORD, "#"]);
-    caller.chat(&[&named]);
-    assert_eq!(caller.chat(&[PASSWORD]), ["#"]);
+    let bare = format!("{PASSWORD} ann@example.test");
+    for _ in 0..2 {
+        assert_eq!(caller.chat(&[&bare, &bare]), ["# ann@example.test", "# #"]);
+    }
+}
+
+#[test]
+fn a_word_is_masked_as_a_whole_word_and_never_as_a_keyword() {
+    let mut caller = Caller::new();
+    caller.chat(&["«integer» «Password» «100000»"]);
+    let text = r"integers, a\ninteger, Password, 100000";
+    assert_eq!(caller.chat(&[text]), [r"integers, a\n#, Password, 100000"]);
+    let mut request = chat(&["Hi"]);
+    request["tools"] =
+        json!([{ "parameters": { "properties": { "integer": { "type": "integer" } } } }]);
+    request["novel"] = json!({ "type": "integer" });
+    assert_eq!(caller.send(&request), request);
+}
+
+#[test]
+fn a_word_that_the_model_got_before_it_was_a_password_is_ordinary() {
+    let mut caller = Caller::new();
+    let sent = caller.chat(&["Fix the garden app", "Yes", "garden: «garden»"]);
+    assert_eq!(sent, ["Fix the garden app", "Yes", "garden: #"]);
+    assert_eq!(caller.chat(&["A garden", "A garden"]), ["A garden", "A #"]);
+}
+
+#[test]
+fn a_line_of_a_masked_key_is_masked_alone() {
+    let lines = ["aB3/", "cD4+", "eF5x"].map(|digits| digits.repeat(16));
+    for gap in ["\n", "\\n", "\\r\\n", "\n+", "\nkey.pem-12-"] {
+        let mut caller = Caller::new();
+        caller.chat(&[&format!("«BEGIN{gap}{}{gap}END»", lines.join(gap))]);
+        for line in &lines {
+            assert_eq!(caller.chat(&[&format!("7:{line}")]), ["7:#"], "{gap:?}");
+        }
+    }
 }
 
 #[test]

@@ -15,6 +15,13 @@ use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 use subscription::omits_initial_task;
 
+/// The agent that runs a task.
+struct Runner {
+    agent: Arc<Agent>,
+    /// The call about the task, if a reflex has changed it.
+    changed: Option<Box<Call>>,
+}
+
 impl Exchange {
     pub(crate) async fn task(
         &self,
@@ -30,7 +37,9 @@ impl Exchange {
                 return Ok(done);
             }
         }
-        let agent = self.runner(interaction, principal, call, task_id, action)?;
+        let Runner { agent, changed } =
+            self.find_runner(interaction, principal, call, task_id, action)?;
+        let call = changed.as_deref().unwrap_or(call);
         if call.operation.streams() && !agent.card.streaming {
             return Err(no_streams(&agent).hint("poll the task with GetTask"));
         }
@@ -58,6 +67,18 @@ impl Exchange {
         task: &str,
         action: Action,
     ) -> Result<Arc<Agent>, Failure> {
+        let runner = self.find_runner(interaction, principal, call, task, action)?;
+        Ok(runner.agent)
+    }
+
+    fn find_runner(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &Call,
+        task: &str,
+        action: Action,
+    ) -> Result<Runner, Failure> {
         let verdict = self.run_pre_route_rules(interaction, principal, call)?;
         let catalog = &*self.catalog;
         let event = &interaction.context.event;
@@ -69,7 +90,9 @@ impl Exchange {
         };
         interaction.set_target(&agent.name);
         self.authorize_agent(interaction, principal, &agent, action)?;
-        self.check_post_route_rules(interaction, principal, call, &agent.name)
+        let call = verdict.changed.as_deref().unwrap_or(call);
+        let changed = self
+            .check_post_route_rules(interaction, principal, call, &agent.name)
             .map_err(|denial| interaction.refuse(denial.into()))?;
         interaction.set_agent(&agent.name);
         owner::check_owner(catalog, principal, &agent, task)?;
@@ -87,7 +110,8 @@ impl Exchange {
             self.control
                 .task_renewed(&agent.name, task, principal, token);
         }
-        Ok(agent)
+        let changed = changed.or(verdict.changed);
+        Ok(Runner { agent, changed })
     }
 }
 
