@@ -4,7 +4,7 @@ use kgents_tests::scripted::Scripted;
 use serde_json::{Value, json};
 
 use super::estimates::scripted;
-use super::{MESSAGES, RESPONSES, chat, entry, merged, settled, start};
+use super::{MESSAGES, RESPONSES, chat, entry, merged, start, stream};
 use crate::governance::assert_has;
 
 /// A request whose answer has this id, and reports so much input.
@@ -80,10 +80,25 @@ fn a_thread_is_reserved_as_cached_only_if_the_request_marks_it() {
 }
 
 #[test]
-fn a_history_of_unknown_size_reserves_a_whole_context() {
-    let server = Scripted::start(scripted);
-    let mesh = start(&settings(&server, "estimate"), "tokens: 40000");
-    let body = turn("turn_1", 1, &json!({ "conversation": "conv_1" }));
-    assert_eq!(mesh.client_of("ada").post(RESPONSES, &body).status, 429);
-    assert_eq!(settled(&mesh)["used"], 0);
+fn a_history_of_unknown_size_reserves_a_context_or_half_of_a_small_budget() {
+    let server = Scripted::start(|_, reply| {
+        stream(
+            reply,
+            &[json!({ "type": "response.output_text.delta", "delta": "a" })],
+        );
+        reply.wait_for_close();
+    });
+    for (limits, expected) in [
+        ("tokens: 500000", 50_000..60_000),
+        ("tokens: 40000", 20_000..25_000),
+        ("tokens: 500000, cost: 0.04", 20_000..25_000),
+    ] {
+        let mesh = start(&settings(&server, "estimate"), limits);
+        let fields = json!({ "conversation": "conv_1", "stream": true });
+        let request = mesh.client_of("ada").request("POST", RESPONSES);
+        let _open = request.json(&turn("turn_1", 1, &fields)).open();
+        let account = mesh.json(&["budget", "show", "mesh"]);
+        let reserved = account["reserved"].as_u64().unwrap();
+        assert!(expected.contains(&reserved), "{limits}: {reserved}");
+    }
 }

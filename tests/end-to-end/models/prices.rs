@@ -106,6 +106,40 @@ fn a_long_prompt_makes_all_tokens_of_its_call_dearer() {
 }
 
 #[test]
+fn tokens_that_only_the_totals_detail_are_charged_once() {
+    let server = Scripted::start(scripted);
+    let long = json!([{ "above": 1000, "input": 4 }]);
+    let own = json!({ "input": 2, "output": 10, "reasoning": 20, "long_prompts": long });
+    let keys = json!({ "prices": { "m": own, "other": { "input": 1, "output": 5 } } });
+    let mesh = start(&settings(&server, "estimate", &keys), DEFAULT_LIMIT);
+    let fallback = json!({ "fallbacks": [{ "model": "other" }] });
+    for (model, fields, micros) in [("m", json!({}), 380), ("other", fallback, 150)] {
+        let round = json!({ "model": model, "input_tokens": 100, "output_tokens": 10 });
+        let more =
+            json!({ "iterations": [round], "output_tokens_details": { "thinking_tokens": 8 } });
+        check(&mesh, MESSAGES, &fields, &usage(100, &more), (micros, &[]));
+    }
+}
+
+#[test]
+fn odd_or_countless_names_without_a_price_are_recorded_within_bounds() {
+    let server = Scripted::start(scripted);
+    let keys = json!({ "prices": { "m": { "input": 2, "output": 10 } } });
+    let mesh = start(&settings(&server, "estimate", &keys), DEFAULT_LIMIT);
+    let none = json!({});
+    let odd = merged(usage(100, &none), &json!({ "service_tier": "Gold Plus" }));
+    check(&mesh, CHAT, &none, &odd, (300, &["service_tier=?"]));
+    let message = until("the alert", || alert(&mesh));
+    assert_has(message, "service_tier=? of m at o");
+
+    let counts: Value = (100..200).map(|n| (format!("t{n}_requests"), 1)).collect();
+    let many = usage(100, &json!({ "server_tool_use": counts }));
+    let names: Vec<_> = (100..116).map(|n| format!("tools=t{n}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    check(&mesh, MESSAGES, &none, &many, (300, &names));
+}
+
+#[test]
 fn a_long_prompt_is_reserved_at_its_own_price() {
     let server = Scripted::start(scripted);
     let long = json!([{ "above": 1000, "input": 100 }]);

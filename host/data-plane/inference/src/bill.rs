@@ -81,9 +81,7 @@ impl<'a> Used<'a> {
         let lacking = lacking.filter(|name| unpriced::lacks(provider, model, name));
         Some(Bill {
             micros: sum.micros,
-            unpriced: lacking
-                .filter(|name| unpriced::is_recordable(name))
-                .collect(),
+            unpriced: unpriced::recordable(lacking),
         })
     }
 
@@ -99,7 +97,11 @@ impl<'a> Used<'a> {
             let other = other.and_then(|model| self.other_price(model, true, sum));
             longest = longest.max(other.is_none().then_some(round.input));
             if other.is_some() || !own.long_prompts.is_empty() {
-                let round = round.written_for(features.cache_lifetime);
+                let mut round = round.written_for(features.cache_lifetime);
+                // Anthropic reports thinking only in the totals.
+                if other.is_none() {
+                    round.reasoning = round.reasoning.max(rest.reasoning.min(round.output));
+                }
                 sum.add_tokens(other.unwrap_or(own), &round, round.input);
                 rest = rest.without(round);
             }

@@ -16,13 +16,15 @@ use crate::price::{Ceiling, Price};
 use crate::prompt::UNKNOWN_TOKENS;
 use crate::provider::Provider;
 use crate::request::{Mode, Request};
-use crate::stored::THREAD;
+use crate::stored::{Reference, THREAD};
 use crate::tier::{self, TIER};
 
 /// The most characters of caller-supplied text to quote in an error.
 const NAME_CHARS_MAX: usize = 100;
 /// Input that no provider has counted yet is reserved with this fraction more.
 const MARGIN_DIVISOR: u64 = 8;
+/// A history of unknown size is reserved with at most this fraction of the balance.
+const HISTORY_DIVISOR: u64 = 2;
 
 /// A target, and those ids in the request that its provider issued to the caller.
 pub(crate) struct Offer {
@@ -117,8 +119,33 @@ fn candidate(request: &Request, offer: &Offer, payer: Payer<'_>) -> Result<Candi
     if request.is_charged() {
         input(request, offer, &mut candidate);
         price(request, &mut candidate, payer)?;
+        reserve_unsized_history(request, offer, &mut candidate, payer.unspent);
     }
     Ok(candidate)
+}
+
+/// With estimates, reserves a context for a history of unknown size. Only a call reveals that size,
+/// so a small budget reserves a part of its balance instead of refusing every such call.
+fn reserve_unsized_history(
+    request: &Request,
+    offer: &Offer,
+    candidate: &mut Candidate,
+    unspent: Available,
+) {
+    let is_unsized =
+        |reference: &Reference| reference.is_history() && !offer.sizes.contains_key(&reference.id);
+    if request.mode != Mode::Estimate || !request.references.iter().any(is_unsized) {
+        return;
+    }
+    let context = offer.target.provider.context_tokens;
+    let margin = candidate.allowance;
+    candidate.allowance = margin.saturating_add(context);
+    let price = ceiling(request, candidate).input;
+    let payable = unspent.cost_micros.filter(|_| price > 0.0);
+    let payable = payable.map_or(u64::MAX, |micros| (micros as f64 / price) as u64);
+    let balance = unspent.tokens.min(payable).saturating_sub(candidate.input);
+    candidate.allowance = margin.saturating_add(context.min(balance / HISTORY_DIVISOR));
+    candidate.ceiling = ceiling(request, candidate);
 }
 
 /// Bounds or estimates the input. A follow-up adds the recorded size of what it refers to.
@@ -128,7 +155,6 @@ fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
     } = &offer.target;
     let mut stored = Stored::default();
     let mut has_unsized = false;
-    let mut has_unsized_history = false;
     let mut is_uncached = false;
     for reference in request
         .references
@@ -147,10 +173,7 @@ fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
                 is_uncached |= reference.path == THREAD && !request.features.has_cache_marker();
             }
             Some(tokens) => stored.other = stored.other.saturating_add(tokens),
-            None => {
-                has_unsized |= !is_own_field(request, provider, &reference.path);
-                has_unsized_history |= reference.is_history();
-            }
+            None => has_unsized |= !is_own_field(request, provider, &reference.path),
         }
     }
     if request.mode == Mode::Estimate {
@@ -164,8 +187,7 @@ fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
             candidate.estimate.cached = 0;
         }
         candidate.input = candidate.estimate.tokens;
-        candidate.allowance = candidate.estimate.fresh / MARGIN_DIVISOR
-            + u64::from(has_unsized_history) * provider.context_tokens;
+        candidate.allowance = candidate.estimate.fresh / MARGIN_DIVISOR;
         return;
     }
     let is_open_ended = has_unsized || request.input.is_open_ended;

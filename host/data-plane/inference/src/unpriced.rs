@@ -4,6 +4,8 @@
 //! `model=NAME`. A settlement and the alert ask the same question, so the alert ends with the
 //! setting that would have priced the call.
 
+use std::collections::BTreeSet;
+
 use crate::features::{AUDIO_INPUT, AUDIO_OUTPUT};
 use crate::provider::Provider;
 use crate::tier::{TIER, tier_factor};
@@ -12,6 +14,8 @@ use crate::usage::Usage;
 /// The start of the name for a further model.
 pub(crate) const MODEL: &str = "model=";
 const NAME_CHARS_MAX: usize = 128;
+/// The most names in one audit event.
+const NAMES_MAX: usize = 16;
 
 /// The kinds of token in `usage` whose price has no default.
 pub(crate) fn kinds(usage: &Usage) -> impl Iterator<Item = &'static str> {
@@ -51,9 +55,17 @@ pub(crate) fn lacks(provider: &Provider, model: &str, name: &str) -> bool {
     }
 }
 
-/// Whether a name may be recorded. A caller can put any text in a request's option, and no such text
-/// belongs in the audit trail.
-pub(crate) fn is_recordable(name: &str) -> bool {
+/// The names to record. A caller or a provider can put any text in an option's value, and no such
+/// text belongs in the audit trail, so `?` replaces it.
+pub(crate) fn recordable(names: impl Iterator<Item = String>) -> Vec<String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"=_-.:/@".contains(&byte);
-    name.len() <= NAME_CHARS_MAX && name.bytes().all(is_plain)
+    let names = names.map(|name| {
+        if name.len() <= NAME_CHARS_MAX && name.bytes().all(is_plain) {
+            return name;
+        }
+        let option = name.split_once('=').map_or("", |(option, _)| option);
+        format!("{option}=?")
+    });
+    let names: BTreeSet<_> = names.collect();
+    names.into_iter().take(NAMES_MAX).collect()
 }

@@ -138,9 +138,14 @@ impl Usage {
         self.combine(other, u64::max)
     }
 
-    /// What remains without a part of it.
+    /// What remains without a part of it. The part may lack the details that the whole has, and
+    /// those must not outlast their tokens, or they would be charged again.
     pub fn without(self, part: Self) -> Self {
-        self.combine(part, u64::saturating_sub)
+        let mut rest = self.combine(part, u64::saturating_sub);
+        rest.cache_write_1h = rest.cache_write_1h.min(rest.cache_write);
+        rest.cache_write_12h = rest.cache_write_12h.min(rest.cache_write);
+        rest.reasoning = rest.reasoning.min(rest.output);
+        rest
     }
 
     /// The sum of two parts of a call.
