@@ -74,6 +74,34 @@ fn a_provider_that_answers_with_an_error_is_not_listed_as_unreachable() {
 }
 
 #[test]
+fn every_view_says_that_a_provider_rejected_the_meshs_key() {
+    let server = Scripted::start(|request, reply| {
+        let status = request.json()["model"].as_str().unwrap().parse().unwrap();
+        refuse(reply, status, "API key not valid");
+    });
+    let settings = json!({ "providers": { "p": entry(&server, &json!({ "models": ["4*"] })) } });
+    let mesh = start(&settings, DEFAULT_LIMIT);
+    // Gemini answers a wrong key with 400.
+    for (model, status) in [("401", 502), ("400", 400)] {
+        let got = mesh.client_of("ada").post(CHAT, &chat(model, &json!({})));
+        assert_eq!(got.status, status);
+        let reason = "CREDENTIALS_REJECTED";
+        assert_eq!(audited(&mesh, &got)["decision"]["reason"], reason);
+        let event = got.header("kgents-event").unwrap();
+        for view in [
+            &["audit", "tail"][..],
+            &["audit", "tree", event],
+            &["why", event],
+        ] {
+            let shown = mesh.cli(view).stdout;
+            assert!(!shown.contains("UNREACHABLE"), "{shown}");
+            assert_has(shown, reason);
+        }
+        assert_has(mesh.cli(&["why", event]).stdout, "`key_file`");
+    }
+}
+
+#[test]
 fn a_vendors_token_in_authorization_does_not_hide_the_meshs_key() {
     let server = Scripted::start(answer);
     let settings = json!({ "providers": { "p": entry(&server, &json!({})) } });

@@ -133,9 +133,11 @@ fn an_upstream_that_quotes_its_credentials_leaks_them_to_nobody() {
     ];
     let mesh = mesh_of("", &cards.map(with_secret));
     for name in ["page", "page-mcp"] {
-        let answer = call(&mesh, name).text();
+        let answer = call(&mesh, name);
         let hidden = [SECRET, "revoked"];
-        assert_text(&answer, &["CREDENTIALS_REJECTED"], &hidden);
+        assert_text(&answer.text(), &["CREDENTIALS_REJECTED"], &hidden);
+        let event = mesh.event(answer.header("kgents-event").unwrap());
+        assert_eq!(event["spec"]["decision"]["reason"], "CREDENTIALS_REJECTED");
         assert_text(&show(&mesh, name), &["*** is revoked"], &[SECRET]);
     }
     for name in ["error", "error-mcp"] {

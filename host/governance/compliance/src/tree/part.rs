@@ -6,7 +6,7 @@ use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
 use kgents_types::audit::{ActionType, Method, Reason};
 use kgents_types::caller::{CallerRef, PrincipalKind};
-use kgents_types::{FailureKind, NucleusOperation};
+use kgents_types::{Cause, FailureKind, NucleusOperation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -307,11 +307,12 @@ impl Part {
     }
 }
 
-/// Whether the mesh denied an operation, or could not reach its target.
+/// Whether the mesh denied an operation, or could not reach or use its target.
 fn is_refusal(event: &AgentAuditEvent) -> bool {
     let decision = &event.spec.decision;
     let reason = &decision.reason;
     decision.outcome == DecisionOutcome::Denied
+        || reason.as_ref().map(Reason::as_str) == Some(Cause::CredentialsRejected.code())
         || matches!(
             reason,
             Some(

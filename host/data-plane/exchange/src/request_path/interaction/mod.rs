@@ -19,7 +19,9 @@ use kgents_ports::spans::{Finished, sink};
 use kgents_ports::{Effects, LogPosition, ResponseRules};
 use kgents_types::audit::{ActionType, Reason};
 use kgents_types::result_metadata::UsageMeter;
-use kgents_types::{Failure, FailureKind, McpCall, Payload, ReplyHead, ResultMetadata, TaskState};
+use kgents_types::{
+    Cause, Failure, FailureKind, McpCall, Payload, ReplyHead, ResultMetadata, TaskState,
+};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tracing::Span;
@@ -208,7 +210,13 @@ impl Interaction {
         }
         self.note_failure(failure);
         let outcome = outcome_of(&self.context, failure);
-        self.close(outcome, Some(failure.codes().reason.into()))
+        // The caller's error code keeps its client from blaming its own key. Views list the reason, so
+        // that says what happened.
+        let rejection = failure
+            .cause()
+            .filter(|cause| *cause == Cause::CredentialsRejected);
+        let reason = rejection.map_or(failure.codes().reason, Cause::code);
+        self.close(outcome, Some(reason.into()))
     }
 
     /// Records why the stream is revoked, and returns the failure to end it with.

@@ -6,7 +6,7 @@ use kgents_engine::deciders::agents::{Event, EventOutcome, EventQuery, Events, S
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::Reason;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Cause, Failure, FailureKind};
 
 /// Limit of each field of an event. A sidecar writes its own events, and 2,000 of them must fit
 /// in the decider's memory.
@@ -69,7 +69,10 @@ fn reveals_nothing(event: &AgentAuditEvent) -> bool {
         FailureKind::Agent,
     ];
     let reason = event.spec.decision.reason.as_ref();
-    reason.is_none_or(|reason| matches!(reason, Reason::Failure(kind) if told.contains(kind)))
+    reason.is_none_or(|reason| {
+        matches!(reason, Reason::Failure(kind) if told.contains(kind))
+            || reason.as_str() == Cause::CredentialsRejected.code()
+    })
 }
 
 fn for_decider(event: &AgentAuditEvent, principal: &Principal) -> Event {
