@@ -34,12 +34,6 @@ fn a_tool_call_never_reaches_an_agent_that_is_not_an_mcp_server() {
 fn options_that_would_be_ignored_are_refused() {
     let mesh = Mesh::folders(Setup::default());
     for (line, expected) in [
-        ("completions bash --output json", "--output"),
-        ("stats --format csv --output json", "--output"),
-        (
-            "compliance report --start 2026-01-01 --end 2026-01-01 --format csv -o yaml",
-            "--output",
-        ),
         ("--token-file x init other", "--token-file"),
         ("--namespace x schema mesh", "--namespace"),
         ("--context a check --context b", "--context"),
@@ -47,6 +41,48 @@ fn options_that_would_be_ignored_are_refused() {
         let words: Vec<&str> = line.split(' ').collect();
         let refused = mesh.cli(&words).ended(2);
         assert!(refused.stderr.contains(expected), "{refused:?}");
+    }
+}
+
+#[test]
+fn a_redundant_option_gets_at_most_a_warning() {
+    let mesh = Mesh::start();
+    let run = |variable: &str, line: &str| {
+        let mut command = mesh.command();
+        command.env(variable, mesh.url()).args(line.split(' '));
+        command.env("KGENTS_DATA", mesh.data());
+        command.env("KUBECONFIG", mesh.scratch().join("absent"));
+        let output = command.output().unwrap();
+        (
+            output.status.code(),
+            String::from_utf8(output.stderr).unwrap(),
+        )
+    };
+    let report = "compliance report --start 2026-01-01 --end 2026-01-01 --format csv -o yaml";
+    for (variable, line, option) in [
+        ("UNUSED", "completions bash --output json", "--output"),
+        ("UNUSED", "stats --format csv --output json", "--output"),
+        ("UNUSED", report, "--output"),
+        (
+            "KGENTS_SERVER",
+            "--token-file x schema mesh",
+            "--token-file",
+        ),
+        ("KGENTS_CONTEXT", "--namespace x schema mesh", "--namespace"),
+    ] {
+        let ended = run(variable, line);
+        assert_eq!(ended.0, Some(0), "{line}: {ended:?}");
+        assert!(ended.1.contains(&format!("warning: {option}")), "{ended:?}");
+    }
+    // These get as far as the mesh or the kubeconfig.
+    let url = mesh.url();
+    for line in [
+        format!("--server {url}/ login {url} --no-open"),
+        format!("--server {url} --token-file x login --no-open"),
+        "--context a --namespace b check --context a --namespace b".to_owned(),
+    ] {
+        let ended = run("UNUSED", &line);
+        assert!(!ended.1.contains("cannot use"), "{line}: {ended:?}");
     }
 }
 

@@ -366,7 +366,6 @@ fn random_hex<const BYTES: usize>() -> Result<String, Failure> {
     Ok(hex::encode(bytes.as_slice()))
 }
 
-/// The one failure for a wrong id and a wrong secret.
 /// Explains a key that matches none. Only its length counts, so that a caller learns nothing about
 /// the keys that exist.
 fn unmatched(key: &str) -> Failure {
@@ -384,6 +383,7 @@ fn unmatched(key: &str) -> Failure {
     )
 }
 
+/// The one failure for a wrong id and a wrong secret.
 fn unknown() -> Failure {
     refuse("this cluster has no such API key".to_owned())
 }

@@ -54,7 +54,7 @@ pub async fn run(
     mut context: Context,
     selection: Selection,
 ) -> Result<Exit, Failure> {
-    check_output_format(&command, context.output.format)?;
+    warn_of_unused_format(&command, &context);
     let target = match selection {
         Selection::Local => {
             tracing::debug!(data_dir = %context.data_dir.display(), "using the local data folder");
@@ -129,19 +129,20 @@ pub async fn run(
     }
 }
 
-/// Refuses `--output` for a command that prints a document in another format.
-fn check_output_format(command: &Command, format: Format) -> Result<(), Failure> {
+/// Warns of `--output` for a command that prints a document in another format. Scripts pass it to
+/// every command, and it still formats an error.
+fn warn_of_unused_format(command: &Command, context: &Context) {
     let reason = match command {
-        _ if format == Format::Text => return Ok(()),
+        _ if context.output.format == Format::Text => return,
         Command::Completions(_) => "this command prints a shell script",
         Command::Stats(args) if args.format.is_some() => "--format sets the format",
         Command::Compliance(ComplianceCommand::Report(args)) if args.format.is_some() => {
             "--format sets the format"
         }
-        _ => return Ok(()),
+        _ => return,
     };
-    let message = format!("--output cannot be used here: {reason}");
-    Err(Failure::new(Exit::Usage, "USAGE", message).hint("run it without --output"))
+    let warning = format!("warning: --output applies only to errors here: {reason}");
+    context.output.note(&warning);
 }
 
 /// Reads a text file that an argument names, in any supported encoding.

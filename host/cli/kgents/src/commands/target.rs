@@ -13,7 +13,7 @@ use crate::cli::{
     ReflexCommand, RouterCommand, RoutesArgs,
 };
 use crate::config::folder::mesh_file;
-use crate::config::values::Label;
+use crate::config::values::{HttpUrl, Label};
 use crate::exit::{Exit, Failure};
 use crate::remote::{RemoteArgs, Target};
 
@@ -30,8 +30,8 @@ enum MeshAccess<'a> {
     Check(&'a CheckArgs),
     /// It reads from a cluster, and does not call the mesh.
     Cluster,
-    /// It logs in at a URL.
-    Login,
+    /// It logs in, at this URL if it was given one.
+    Login(Option<&'a str>),
     /// It ends the saved login.
     Logout,
 }
@@ -109,10 +109,7 @@ fn mesh_access<'a>(command: &'a Command, current_dir: &Path) -> MeshAccess<'a> {
             MeshAccess::Nothing("--config takes the place of the cluster")
         }
         Command::Inject(_) => MeshAccess::Cluster,
-        Command::Login(args) if args.url.is_some() => {
-            MeshAccess::Nothing("it logs in at the URL after its name")
-        }
-        Command::Login(_) => MeshAccess::Login,
+        Command::Login(args) => MeshAccess::Login(args.url.as_ref().map(HttpUrl::get)),
         Command::Logout => MeshAccess::Logout,
     }
 }
@@ -187,6 +184,22 @@ pub fn select(
     let data_dir = &context.data_dir;
     let passed = |target: Option<Target>| target.map_or(Selection::Local, Selection::Pass);
     let except = |unused: &str, name: &str| variable(name).filter(|_| name != unused);
+    // Refuses a mesh that the command would not use. The other options only add to the choice of one.
+    let allow_only = |allowed: &[&str], reason: &str| {
+        for option in flags.given().filter(|option| !allowed.contains(option)) {
+            let is_redundant = match option {
+                "--token-file" => flags.server.is_some() || variable("KGENTS_SERVER").is_some(),
+                "--namespace" => flags.context.is_some() || variable("KGENTS_CONTEXT").is_some(),
+                _ => false,
+            };
+            if !is_redundant {
+                return Err(refusal(option, reason).hint(format!("run it without {option}")));
+            }
+            let warning = format!("warning: {option} has no effect on this command: {reason}");
+            context.output.note(&warning);
+        }
+        Ok(())
+    };
     match mesh_access(command, &context.environment.current_dir) {
         MeshAccess::Calls => {
             let target = Target::or_logged_in(Target::of(flags, &variable)?, data_dir)?;
@@ -210,9 +223,23 @@ pub fn select(
                 None => Ok(Selection::Local),
             }
         }
-        MeshAccess::Nothing(reason) => allow_only(&[], flags, reason).map(|()| Selection::Local),
+        MeshAccess::Nothing(reason) => allow_only(&[], reason).map(|()| Selection::Local),
         MeshAccess::Check(args) => {
-            let selected = Target::of(&flags_of_check(args, flags)?, &variable)?;
+            let mut flags = flags.clone();
+            // `check` also takes these two options after its name.
+            if args.context.is_some() {
+                let mut allowed = Vec::new();
+                allowed.extend((args.context == flags.context).then_some("--context"));
+                let is_same = args.namespace.is_none() || args.namespace == flags.namespace;
+                allowed.extend(is_same.then_some("--namespace"));
+                allow_only(&allowed, "the options after its name select the mesh")?;
+                flags = RemoteArgs {
+                    context: args.context.clone(),
+                    namespace: args.namespace.clone().or(flags.namespace),
+                    ..RemoteArgs::default()
+                };
+            }
+            let selected = Target::of(&flags, &variable)?;
             if selected.is_none() && mesh_file(&context.environment.current_dir).is_some() {
                 return Ok(Selection::Local);
             }
@@ -220,42 +247,36 @@ pub fn select(
         }
         MeshAccess::Cluster => {
             let reason = "it reads the sidecar's settings from Kubernetes";
-            allow_only(&["--context", "--namespace"], flags, reason)?;
-            Target::of(flags, |name| except("KGENTS_SERVER", name)).map(passed)
+            allow_only(&["--context", "--namespace"], reason)?;
+            let flags = RemoteArgs {
+                token_file: None,
+                ..flags.clone()
+            };
+            Target::of(&flags, |name| except("KGENTS_SERVER", name)).map(passed)
         }
-        MeshAccess::Login => {
-            allow_only(
-                &["--server"],
-                flags,
-                "single sign-on needs only the mesh's URL",
-            )?;
-            Target::of(flags, |name| except("KGENTS_CONTEXT", name)).map(passed)
+        MeshAccess::Login(Some(url)) => {
+            let is_same = |server: &&str| server.trim_end_matches('/') == url.trim_end_matches('/');
+            let allowed = flags.server.as_deref().filter(is_same).map(|_| "--server");
+            allow_only(allowed.as_slice(), "it logs in at the URL after its name")?;
+            Ok(Selection::Local)
         }
-        MeshAccess::Logout => check_logout(flags, data_dir).map(|()| Selection::Local),
+        MeshAccess::Login(None) => {
+            allow_only(&["--server"], "single sign-on needs only the mesh's URL")?;
+            let flags = RemoteArgs {
+                server: flags.server.clone(),
+                ..RemoteArgs::default()
+            };
+            Target::of(&flags, |name| except("KGENTS_CONTEXT", name)).map(passed)
+        }
+        MeshAccess::Logout => {
+            allow_only(&["--server"], "it ends the login of `kgents login`")?;
+            check_logout(flags, data_dir).map(|()| Selection::Local)
+        }
     }
-}
-
-/// `check` also takes `--context` and `--namespace` after its name.
-fn flags_of_check(args: &CheckArgs, flags: &RemoteArgs) -> Result<RemoteArgs, Failure> {
-    if args.context.is_none() {
-        return Ok(flags.clone());
-    }
-    let allowed = args.namespace.is_none().then_some("--namespace");
-    allow_only(
-        allowed.as_slice(),
-        flags,
-        "the options after its name select the mesh",
-    )?;
-    Ok(RemoteArgs {
-        context: args.context.clone(),
-        namespace: args.namespace.clone().or_else(|| flags.namespace.clone()),
-        ..RemoteArgs::default()
-    })
 }
 
 /// Fails unless `--server` is absent, or names the mesh of the saved login.
 fn check_logout(flags: &RemoteArgs, data_dir: &Path) -> Result<(), Failure> {
-    allow_only(&["--server"], flags, "it ends the login of `kgents login`")?;
     let Some(server) = &flags.server else {
         return Ok(());
     };
@@ -273,13 +294,6 @@ fn check_logout(flags: &RemoteArgs, data_dir: &Path) -> Result<(), Failure> {
         "there is no saved login for that --server",
     )
     .hint(hint))
-}
-
-fn allow_only(allowed: &[&str], flags: &RemoteArgs, reason: &str) -> Result<(), Failure> {
-    match flags.given().find(|option| !allowed.contains(option)) {
-        Some(option) => Err(refusal(option, reason).hint(format!("run it without {option}"))),
-        None => Ok(()),
-    }
 }
 
 fn refusal(option: &str, reason: &str) -> Failure {

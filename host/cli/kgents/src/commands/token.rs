@@ -132,10 +132,12 @@ fn print_login_token(
     remote: &Remote,
     context: &Context,
 ) -> Result<Exit, Failure> {
-    let is_own = chosen_subject(args).is_none()
-        && args.audience.is_none()
-        && args.groups.is_empty()
-        && args.ttl == TTL_DEFAULT;
+    let is_own =
+        chosen_subject(args).is_none() && args.audience.is_none() && args.groups.is_empty();
+    if is_own && args.ttl != TTL_DEFAULT {
+        let warning = "warning: --ttl has no effect: a remote mesh sets the lifetime of your token";
+        context.output.note(warning);
+    }
     if is_own && matches!(remote.target, Target::LoggedIn { .. }) {
         let token = remote.token()?.unwrap_or_default();
         context
@@ -144,8 +146,8 @@ fn print_login_token(
         return Ok(Exit::Done);
     }
     let Some(login) = remote.login.as_ref().filter(|_| is_own) else {
-        let message = "a remote mesh issues only your own token, with a lifetime of its choice, and \
-             only with --context or a login, not with --server and a token";
+        let message = "a remote mesh issues only your own token, and only with --context or a login, \
+             not with --server and a token";
         return Err(Failure::new(Exit::Usage, "TOKEN", message)
             .hint("for others: kubectl -n kgents exec svc/kgents -- kgents token --user NAME"));
     };
