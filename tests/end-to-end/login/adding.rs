@@ -17,7 +17,6 @@ fn an_import_uses_the_oauth_client_of_an_entry_and_names_each_key_that_it_does_n
                 "oauth": {"clientId": "preset", "scopes": ["read", "write"], "callbackPort": 3118},
             },
             "secret": {"url": url, "oauth": {"clientId": "preset", "clientSecret": "hunter2"}},
-            "filtered": {"url": url, "tools": ["whoami"]},
         },
         "servers": {"cursor": {"url": url, "auth": {"CLIENT_ID": "cursors"}}},
         "projects": {"/home/ada/shop": {"mcpServers": {"local": {"url": url}}}},
@@ -28,8 +27,7 @@ fn an_import_uses_the_oauth_client_of_an_entry_and_names_each_key_that_it_does_n
     for part in [
         "`oauth.callbackPort` is not supported",
         "`env` applies only to a `command`",
-        "`oauth.clientSecret` is not supported",
-        "`tools` is not supported",
+        "`oauth.clientSecret` needs its issuer",
         "`local`: skipped",
         "/login/callback/",
     ] {
@@ -47,6 +45,44 @@ fn an_import_uses_the_oauth_client_of_an_entry_and_names_each_key_that_it_does_n
     );
     let page = operator.post("/v1/connections/cursor/begin", &json!({}));
     assert_has(page.text(), "client_id=cursors");
+}
+
+#[test]
+fn settings_that_the_mesh_cannot_use_do_not_stop_an_import_that_works_without_them() {
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
+    let url = hosted.url();
+    let import = |settings: Value, flags: &[&str]| {
+        fs::write(mesh.scratch().join("mcp.json"), settings.to_string()).unwrap();
+        mesh.cli(&[&["agents", "add", "mcp.json"], flags].concat())
+    };
+    let projects = json!({"/home/ada/shop": {"mcpServers": {"local": {"url": url}}}});
+    let settings = json!({
+        "mcpServers": {
+            "tickets": {"url": url, "oauth": {"clientId": "preset", "clientSecret": "hunter2"}},
+            "unset": {"url": url, "oauth": {"clientId": "${env:UNSET_CLIENT_ID}"}},
+            "filtered": {"url": url, "allowedTools": ["whoami"]},
+        },
+        "servers": {"filtered": {"url": url}},
+    });
+    let said = import(settings, &[]).ended(0).stderr;
+    for part in [
+        "`oauth.clientSecret` needs its issuer",
+        "UNSET_CLIENT_ID",
+        "`allowedTools` hides no tools",
+        "skipped in a further list",
+    ] {
+        assert_has(&said, part);
+    }
+    let operator = mesh.client();
+    connect(&operator, &hosted, "operator");
+    assert_eq!(call(&operator, "whoami"), "operator");
+
+    let one = json!({"mcpServers": {"one": {"url": url}}, "projects": projects});
+    import(one, &["--name", "renamed"]).ended(0);
+    let none = import(json!({"mcpServers": {}, "projects": projects}), &[]);
+    assert_ne!(none.code, 0);
+    assert_has(none.stderr, "only for single projects");
 }
 
 #[test]

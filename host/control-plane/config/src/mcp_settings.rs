@@ -4,6 +4,7 @@
 
 mod oauth;
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use kgents_config_yaml::{Mistake, Node};
@@ -22,15 +23,14 @@ const PROGRAM_KEYS: [&str; 4] = ["command", "args", "env", "cwd"];
 const REMOTE_KEYS: [&str; 2] = ["url", "headers"];
 /// The same for both.
 const COMMON_KEYS: [&str; 2] = ["type", "description"];
-/// The keys that hide some tools of a server.
-const TOOL_FILTERS: [&str; 8] = [
-    "disabledTools",
+/// The keys that hide some tools of a server, and refuse its entry.
+const TOOL_FILTERS: [&str; 3] = ["disabledTools", "excludeTools", "includeTools"];
+/// Keys that hide tools in some clients. They only get a warning, so that their entries still import.
+const OTHER_TOOL_FILTERS: [&str; 5] = [
     "disabled_tools",
     "enabledTools",
     "enabled_tools",
     "allowedTools",
-    "excludeTools",
-    "includeTools",
     "tools",
 ];
 
@@ -43,6 +43,11 @@ pub enum SettingsError {
     /// The list of servers is empty.
     #[error("no MCP servers found")]
     NoServers,
+    /// Every server belongs to one project.
+    #[error(
+        "its MCP servers are only for single projects; move them to the top-level `mcpServers`"
+    )]
+    OnlyOfProjects,
 }
 
 /// Why one server cannot be imported.
@@ -60,12 +65,6 @@ pub enum ServerError {
     /// The entry has an `envFile`.
     #[error("`envFile` is not supported; list its variables under `env`")]
     EnvFile,
-    /// The entry has an OAuth client's secret under this key.
-    #[error(
-        "`{0}` is not supported, because a client secret needs its issuer; add the server with \
-         --mcp URL --client-id ID --client-secret-file FILE --issuer URL"
-    )]
-    ClientSecret(String),
     /// The editor would prompt for a value.
     #[error(
         "the mesh cannot prompt for `${{input:…}}`; use `${{env:NAME}}` and set NAME for `kgents up`"
@@ -126,6 +125,8 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, SettingsError>
         return None;
     } else if servers.is_empty() && of_projects.is_empty() {
         return Some(Err(SettingsError::NoServers));
+    } else if servers.is_empty() {
+        return Some(Err(SettingsError::OnlyOfProjects));
     }
     // The settings of a project are in its `.vscode` or `.cursor`, or in the project itself.
     let folder = file.parent().unwrap_or(file);
@@ -133,7 +134,15 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, SettingsError>
         .iter()
         .any(|name| folder.ends_with(name));
     let workspace = folder.parent().filter(|_| is_hidden).unwrap_or(folder);
+    let mut names = HashSet::new();
     let entry = |(name, raw): (&String, &Value)| {
+        if !names.insert(name.clone()) {
+            return Entry {
+                name: name.clone(),
+                server: Ok(None),
+                notes: vec!["skipped in a further list, because the first has it".to_owned()],
+            };
+        }
         let mut notes = Vec::new();
         let server = server(raw.clone(), workspace, &mut notes);
         Entry {
@@ -187,7 +196,7 @@ fn server(
         entry
             .get(*key)
             .and_then(Value::as_array)
-            .is_some_and(|tools| !tools.is_empty() && (*key != "tools" || *tools != ["*"]))
+            .is_some_and(|tools| !tools.is_empty())
     };
     if let Some(key) = TOOL_FILTERS.into_iter().find(limits_tools) {
         return Err(ServerError::ToolFilter(key));
@@ -204,7 +213,7 @@ fn server(
         }
     }
     let login = if entry.contains_key("url") {
-        oauth::take_login(&mut entry, notes)?
+        oauth::take_login(&mut entry, notes)
     } else {
         None
     };
@@ -239,6 +248,8 @@ fn remove_unused(entry: &mut Map<String, Value>, notes: &mut Vec<String>) {
             (!is_program).then_some("applies only to a `command`,")
         } else if REMOTE_KEYS.contains(&key) {
             (!is_remote).then_some("applies only to a `url`,")
+        } else if OTHER_TOOL_FILTERS.contains(&key) {
+            Some("hides no tools in the mesh, where `kgents access grant --tools` does,")
         } else {
             (!COMMON_KEYS.contains(&key)).then_some("is not supported")
         };
@@ -360,6 +371,17 @@ mod tests {
             found[2].as_ref().unwrap()["program"]["command"],
             json!(["uvx", "mcp-server-time"])
         );
+    }
+
+    #[test]
+    fn an_authorization_header_is_not_replaced_by_a_login() {
+        let found = imported(
+            r#"{"mcpServers": {"a": {"url": "http://a.example/mcp",
+              "headers": {"authorization": "Bearer x"}, "oauth": {"clientId": "c"}}}}"#,
+        );
+        let credentials = found[0].as_ref().unwrap()["credentials"].to_string();
+        assert!(credentials.contains("Bearer x"), "{credentials}");
+        assert!(!credentials.contains("authorizationCode"), "{credentials}");
     }
 
     #[test]

@@ -286,7 +286,11 @@ fn import_servers(
     args: &AddArgs,
     context: &Context,
 ) -> Result<Plan, Failure> {
-    if args.url.is_some() || args.has_credentials() || (args.name.is_some() && entries.len() > 1) {
+    let unskipped = entries
+        .iter()
+        .filter(|entry| !matches!(entry.server, Ok(None)));
+    let has_several = unskipped.count() > 1;
+    if args.url.is_some() || args.has_credentials() || (args.name.is_some() && has_several) {
         return Err(usage(
             "an MCP configuration file sets its own names, URLs and credentials; omit those \
              options"
