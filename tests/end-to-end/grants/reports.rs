@@ -104,6 +104,12 @@ fn a_grant_to_an_address_covers_her_login_and_her_api_key() {
         .cli(&words("access show --user ada@acme.example"))
         .ended(0);
     assert_has(shown.stdout, of_key);
+    let explain = |user: &str| mesh.cli(&["policy", "explain", "--as", user, "invoke", "echo"]);
+    let refused = explain("ada@acme.example").stderr;
+    for user in ["oauth.ada@acme.example", "users/ada@acme.example"] {
+        assert_has(&refused, user);
+        explain(user).ended(0);
+    }
     let revoked = mesh
         .cli(&["access", "revoke", text(&granted["id"])])
         .ended(0);

@@ -50,6 +50,31 @@ fn a_call_that_was_approved_for_one_account_does_not_run_under_another() {
     assert_eq!(call(&bob, "whoami"), "production");
 }
 
+#[test]
+fn an_approval_and_a_cards_skills_survive_a_restart() {
+    let hosted = Hosted::start();
+    let mut mesh = Mesh::with(setup("approvals: {wait: 1s}", HELD));
+    add(&mesh, &hosted.url(), &[]);
+    let [ada, bob] = ["ada", "bob"].map(|user| mesh.client_of(user));
+    connect(&ada, &hosted, "ada");
+    connect(&bob, &hosted, "bob");
+    assert_has(call(&bob, "whoami"), "waiting for approval");
+    let me = bob.get("/v1/me").json();
+    let id = me["waiting"][0]["id"].as_str().unwrap();
+    mesh.cli(&["approvals", "approve", id]).ended(0);
+
+    mesh.restart();
+    hosted.expire();
+    assert_eq!(call(&mesh.client_of("bob"), "whoami"), "bob");
+    // An agent gets the shared list, which also fills the card.
+    let agent = Client::new(mesh.url(), Some(&mesh.token(&["--agent", "planner"])));
+    let card = |client: &Client| client.get("/v1/agents/tickets").text();
+    until("the card's skills", || {
+        card(&agent).contains("whoami").then_some(())
+    });
+    assert_has(card(&mesh.client_of("ada")), "whoami");
+}
+
 /// A server whose tool calls and subscriptions never end, and the number of those that are open.
 fn endless_server() -> (Scripted, Arc<AtomicUsize>) {
     let open = Arc::new(AtomicUsize::new(0));
@@ -210,4 +235,24 @@ fn the_account_of_list_as_shows_its_tools_to_users_who_have_not_connected() {
     let mesh = Mesh::with(setup(&format!("mcp: {servers}"), ""));
     connect(&mesh.client_of("service"), &hosted, "service");
     until_listed(&mesh.client_of("bob"), "tickets__whoami");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_users_list_is_read_again_when_the_shared_one_changes() {
+    let hosted = Hosted::start();
+    let mesh = Mesh::with(setup("", ""));
+    add(&mesh, &hosted.url(), &[]);
+    connect(&mesh.client_of("ada"), &hosted, "ada");
+    // His list is then under a minute old when the shared one is next read.
+    thread::sleep(std::time::Duration::from_secs(20));
+    let bob = mesh.client_of("bob");
+    connect(&bob, &hosted, "bob");
+    hosted.state().description = "Names the new account";
+    let agent = Client::new(mesh.url(), Some(&mesh.token(&["--agent", "planner"])));
+    let is_changed = |client: &Client| list(client, "/mcp", "tools").contains("the new account");
+    kgents_tests::until_computed("the shared list to change", || {
+        is_changed(&agent).then_some(())
+    });
+    assert!(is_changed(&bob));
 }

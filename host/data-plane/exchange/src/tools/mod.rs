@@ -4,7 +4,7 @@ pub mod arguments;
 pub mod error;
 pub mod input_schema;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,8 @@ use kgents_ports::{Annotations, Item};
 
 /// Calls of unknown tools make the mesh list a server's tools at most this often.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The parsed lists that are kept for one server. It has several at once if they differ by account.
+const LISTS_MAX: usize = 8;
 
 /// One tool of a server.
 pub struct Tool {
@@ -62,8 +64,21 @@ pub type Tools = std::collections::BTreeMap<String, Arc<Tool>>;
 
 #[derive(Default)]
 struct Server {
-    parsed: Option<(Payload, Arc<Tools>)>,
+    /// The most recently used first.
+    parsed: VecDeque<(Payload, Arc<Tools>)>,
     refreshed: Option<Instant>,
+}
+
+impl Server {
+    fn find(&mut self, offer: &Payload) -> Option<Arc<Tools>> {
+        let index = self
+            .parsed
+            .iter()
+            .position(|(known, _)| known.is_same(offer))?;
+        let list = self.parsed.remove(index)?;
+        self.parsed.push_front(list);
+        self.parsed.front().map(|(_, tools)| Arc::clone(tools))
+    }
 }
 
 /// The tools of all servers that were called.
@@ -76,9 +91,9 @@ impl ToolCache {
         let parsed = self
             .0
             .lock()
-            .get(server)
-            .and_then(|server| server.parsed.clone());
-        if let Some((_, tools)) = parsed.filter(|(known, _)| known.is_same(&offer)) {
+            .get_mut(server)
+            .and_then(|server| server.find(&offer));
+        if let Some(tools) = parsed {
             return tools;
         }
         let listed = offer
@@ -93,7 +108,9 @@ impl ToolCache {
         );
         let mut servers = self.0.lock();
         servers.retain(|name, _| exists(name));
-        servers.entry(server.to_owned()).or_default().parsed = Some((offer, Arc::clone(&tools)));
+        let parsed = &mut servers.entry(server.to_owned()).or_default().parsed;
+        parsed.push_front((offer, Arc::clone(&tools)));
+        parsed.truncate(LISTS_MAX);
         tools
     }
 
@@ -106,5 +123,26 @@ impl ToolCache {
             *refreshed = Some(now);
         }
         is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lists_of_alternating_accounts_are_parsed_once() {
+        let cache = ToolCache::default();
+        let of = |account: usize| {
+            let offer = serde_json::json!({"tools": [{"name": format!("tool-{account}")}]});
+            cache.of("tickets", Payload::of(&offer), |_| true)
+        };
+        let frequent = of(0);
+        let rare = of(1);
+        for account in 2..=LISTS_MAX {
+            assert!(of(account).contains_key(&format!("tool-{account}")));
+            assert!(Arc::ptr_eq(&frequent, &of(0)));
+        }
+        assert!(!Arc::ptr_eq(&rare, &of(1)));
     }
 }

@@ -13,6 +13,7 @@ use kgents_ports::principal::Principal;
 use kgents_types::Payload;
 use kgents_types::caller::PrincipalKind;
 use parking_lot::Mutex;
+use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,8 +23,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::debug;
 
-/// The lists that are kept. One that equals the shared list takes no further memory.
-const LISTS_MAX: usize = 4096;
+/// The memory for all lists. One that equals the shared list takes only [`ENTRY_BYTES`].
+const BYTES_MAX: u64 = 128 << 20;
+/// The approximate size of an entry without its list.
+const ENTRY_BYTES: u64 = 1024;
+/// The cache has at most one shard for each 32 of these, and a list must fit into a shard.
+const LISTS_ESTIMATED: usize = 128;
 /// The age at which a list is read again, as the shared one is.
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// The shortest time between reads of a list that is missing, or lacks a called tool.
@@ -41,10 +46,34 @@ pub(super) enum ListedFor {
     Nobody,
 }
 
-/// The lists, by the server's name, the user's SPIFFE ID and the time of her login.
+/// The server's name, the user's SPIFFE ID and the time of her login.
+type Key = (String, String, u64);
+
+/// The lists of all users.
 pub(super) struct OwnOffers {
-    lists: Cache<(String, String, u64), Arc<Mutex<List>>>,
+    lists: Arc<Cache<Key, Entry, Bytes>>,
     changes: Arc<AtomicU64>,
+}
+
+#[derive(Clone, Default)]
+struct Entry {
+    list: Arc<Mutex<List>>,
+    /// The size of the list, unless it is the shared one.
+    bytes: u64,
+}
+
+#[derive(Clone)]
+struct Bytes;
+
+impl Weighter<Key, Entry> for Bytes {
+    fn weight(&self, _: &Key, entry: &Entry) -> u64 {
+        ENTRY_BYTES + entry.bytes
+    }
+}
+
+fn key(agent: &Agent, login: &Login) -> Key {
+    let user = login.user.svid().to_owned();
+    (agent.name.clone(), user, login.connected_ms)
 }
 
 #[derive(Default)]
@@ -56,6 +85,8 @@ struct List {
 #[derive(Clone)]
 struct Read {
     began: Instant,
+    /// The shared list at that time. When that changes, hers has probably changed too.
+    shared: Option<Payload>,
     /// Closed at its end.
     running: watch::Receiver<()>,
 }
@@ -63,7 +94,7 @@ struct Read {
 impl OwnOffers {
     pub fn new() -> Self {
         Self {
-            lists: Cache::new(LISTS_MAX),
+            lists: Arc::new(Cache::with_weighter(LISTS_ESTIMATED, BYTES_MAX, Bytes)),
             changes: Arc::default(),
         }
     }
@@ -74,11 +105,9 @@ impl OwnOffers {
     }
 
     fn list(&self, agent: &Agent, login: &Login) -> Arc<Mutex<List>> {
-        let user = login.user.svid().to_owned();
-        let key = (agent.name.clone(), user, login.connected_ms);
-        let new = || Ok::<_, Infallible>(Arc::default());
-        let Ok(list) = self.lists.get_or_insert_with(&key, new);
-        list
+        let new = || Ok::<_, Infallible>(Entry::default());
+        let Ok(entry) = self.lists.get_or_insert_with(&key(agent, login), new);
+        entry.list
     }
 
     /// The user's list, if it has been read.
@@ -130,19 +159,31 @@ impl UpstreamClient {
         }
     }
 
-    /// Returns the latest read. Begins one unless that is running, or is younger than `age_max`.
+    /// Returns the latest read. Begins one unless that is running, or is younger than both `age_max`
+    /// and the shared list.
     fn begin_read(&self, agent: &Agent, login: &Login, age_max: Duration) -> Option<Read> {
         let runtime = tokio::runtime::Handle::try_current().ok()?;
         let stored = self.servers.own_offers.list(agent, login);
+        let shared = self.servers.offer(agent);
         let mut list = stored.lock();
-        let is_current =
-            |read: &&Read| read.running.has_changed().is_ok() || read.began.elapsed() < age_max;
+        let is_current = |read: &&Read| {
+            let is_server_unchanged = match (&read.shared, &shared) {
+                (Some(then), Some(now)) => then.is_same(now),
+                _ => true,
+            };
+            read.running.has_changed().is_ok()
+                || (read.began.elapsed() < age_max && is_server_unchanged)
+        };
         if let Some(read) = list.latest_read.as_ref().filter(is_current) {
             return Some(read.clone());
         }
         let (end, running) = watch::channel(());
-        let began = Instant::now();
-        let read = list.latest_read.insert(Read { began, running }).clone();
+        let read = Read {
+            began: Instant::now(),
+            shared: shared.clone(),
+            running,
+        };
+        list.latest_read = Some(read.clone());
         drop(list);
         let hop = Hop {
             callers: vec![login.user.clone()],
@@ -152,7 +193,8 @@ impl UpstreamClient {
         let remotes = backends.map(|backend| self.servers.of_chain(agent, backend, Some(&hop)));
         let reading = tokio::time::timeout(self.timeouts.answer, read_any(remotes.collect()));
         let server = agent.name.clone();
-        let shared = self.servers.offer(agent);
+        let key = key(agent, login);
+        let lists = Arc::clone(&self.servers.own_offers.lists);
         let changes = Arc::clone(&self.servers.own_offers.changes);
         runtime.spawn(async move {
             let _end = end;
@@ -164,10 +206,21 @@ impl UpstreamClient {
             );
             // After a failure she keeps her last list.
             let Some(offer) = offer else { return };
-            let offer = shared.filter(|shared| *shared == offer).unwrap_or(offer);
-            let mut list = stored.lock();
-            if list.offer.as_ref() != Some(&offer) {
-                list.offer = Some(offer);
+            let equal = shared.filter(|shared| *shared == offer);
+            let bytes = match equal {
+                Some(_) => 0,
+                None => offer.as_bytes().len() as u64,
+            };
+            let offer = Some(equal.unwrap_or(offer));
+            let previous = std::mem::replace(&mut stored.lock().offer, offer.clone());
+            lists.insert(
+                key,
+                Entry {
+                    list: stored,
+                    bytes,
+                },
+            );
+            if previous != offer {
                 changes.fetch_add(1, Ordering::Relaxed);
             }
         });

@@ -1,15 +1,58 @@
 //! Keeps the tools that a caller may never call out of routing decisions and l-gent's replies.
 
 use super::Admin;
+use futures_util::future::join_all;
+use kgents_directory::Agent;
 use kgents_engine::deciders::agents::Outcome;
 use kgents_ports::RouteRequest;
 use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_routing::pipeline::{NamedSkill, Routed};
-use kgents_types::Failure;
+use kgents_types::{Call, Failure, Operation, Target};
 use std::collections::HashMap;
 use std::sync::Arc;
 
 impl Admin {
+    /// Before a call that shows tools, reads those of the caller's own accounts at MCP servers. They
+    /// are only in memory, so the first call after a start would show none.
+    pub(super) async fn read_own_tools(
+        &self,
+        principal: &Principal,
+        call: &Call,
+    ) -> Result<(), Failure> {
+        let directory = self.catalog.directory();
+        let has_own = |agent: &&Arc<Agent>| self.upstream.has_own_offer(agent, principal);
+        let servers: Vec<&Arc<Agent>> = match (&call.operation, &call.target) {
+            (Operation::Rights | Operation::ListAgents, _) => {
+                directory.agents().filter(has_own).collect()
+            }
+            (
+                Operation::Card
+                | Operation::OriginalCard
+                | Operation::ExtendedCard
+                | Operation::DescribeAgent,
+                Target::Agent(name),
+            ) => Vec::from_iter(directory.agent(name).filter(has_own)),
+            _ => Vec::new(),
+        };
+        if servers.is_empty() {
+            return Ok(());
+        }
+        let requests: Vec<PolicyRequest<'_>> = servers
+            .iter()
+            .map(|server| PolicyRequest::new(Action::Invoke, Resource::Agent(server)))
+            .collect();
+        let decisions = self.evaluate_all(principal, &requests)?;
+        let mut reads = Vec::new();
+        for (server, decision) in servers.iter().zip(decisions) {
+            if decision.allowed {
+                reads.push(self.upstream.refresh_own_offer(server, principal, false));
+            }
+        }
+        join_all(reads).await;
+        Ok(())
+    }
+
     /// Routes as for a message: without a server whose best tool is hidden. The result names no
     /// hidden tool.
     pub(super) async fn resolve_visible(

@@ -75,6 +75,7 @@ impl Admin {
             let request = PolicyRequest::new(action, Resource::Mesh);
             self.authorize(interaction, principal, request, "the mesh")?;
         }
+        self.read_own_tools(principal, call).await?;
         let payload = match &call.operation {
             Operation::Card => self.card(interaction, principal, &call.target, base_url)?,
             Operation::OriginalCard => self.original_card(interaction, principal, &call.target)?,
@@ -103,7 +104,7 @@ impl Admin {
                     .perform(interaction, principal, call)
                     .await?
             }
-            Operation::Rights => self.current_rights(interaction, principal).await?,
+            Operation::Rights => self.rights(interaction, principal)?,
             Operation::ListReflexes => Payload::of(&self.services.reflexes.list()),
             Operation::DescribeReflex { name } => {
                 Payload::of(&self.services.reflexes.describe(name)?)

@@ -2,7 +2,6 @@
 //! grants nothing: each call is still authorized.
 
 use super::Admin;
-use futures_util::future::join_all;
 use kgents_codecs::Skill;
 use kgents_directory::Agent;
 use kgents_engine::deciders::pheromone::KINDS;
@@ -27,32 +26,6 @@ pub(super) fn audited_decision(decisions: &[PolicyDecision]) -> PolicyDecision {
 }
 
 impl Admin {
-    /// Like [`Self::rights`], after reading the tools of the caller's own accounts at MCP servers.
-    pub(super) async fn current_rights(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-    ) -> Result<Payload, Failure> {
-        let directory = self.catalog.directory();
-        let mut servers: Vec<&Arc<Agent>> = directory.agents().collect();
-        servers.retain(|agent| self.upstream.has_own_offer(agent, principal));
-        if !servers.is_empty() {
-            let requests: Vec<PolicyRequest<'_>> = servers
-                .iter()
-                .map(|server| PolicyRequest::new(Action::Invoke, Resource::Agent(server)))
-                .collect();
-            let decisions = self.evaluate_all(principal, &requests)?;
-            let mut reads = Vec::new();
-            for (server, decision) in servers.iter().zip(decisions) {
-                if decision.allowed {
-                    reads.push(self.upstream.refresh_own_offer(server, principal, false));
-                }
-            }
-            join_all(reads).await;
-        }
-        self.rights(interaction, principal)
-    }
-
     /// Reports the agents that the caller may see, which of them it may call, and its other permitted
     /// actions.
     pub(super) fn rights(
