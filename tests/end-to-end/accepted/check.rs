@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Mesh, Setup, until_computed};
+use kgents_tests::{Mesh, Setup, until, until_computed};
 use serde_json::json;
 
 #[test]
@@ -123,4 +123,41 @@ fn check_reports_an_agent_that_rejects_calls_until_it_answers_one() {
         let checked = mesh.cli(&["check"]).ended(0).stdout;
         assert!(!checked.contains("the last call"), "{checked}");
     }
+}
+
+#[test]
+fn check_reports_a_probes_401_until_the_agent_answers_a_call() {
+    let agent = Scripted::start(|request, reply| match request.path.as_str() {
+        _ if request.json().get("method").is_some() => {
+            let message =
+                json!({"messageId": "m", "role": "ROLE_AGENT", "parts": [{"text": "ok"}]});
+            reply.json(&request.result(&json!({ "message": message })));
+        }
+        "/post-only" => reply.head(404, &[]),
+        _ => reply.head(401, &[]),
+    });
+    let file = |name: &str| {
+        let card = json!({
+            "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": name},
+            "spec": {
+                "description": name,
+                "interfaces": [{"url": format!("{}/{name}", agent.url)}],
+            },
+        });
+        (format!("agents/{name}.json"), card.to_string())
+    };
+    let mesh = Mesh::with(Setup {
+        yaml: "health: {every: 1s}\n".to_owned(),
+        files: vec![file("protected"), file("post-only")],
+        ..Setup::default()
+    });
+    let check = || mesh.cli(&["check"]).ended(0).stdout;
+    until("the warning", || {
+        check()
+            .contains("`protected` answers its probes with HTTP 401")
+            .then_some(())
+    });
+    mesh.cli(&["call", "protected", "hello"]).ended(0);
+    let checked = check();
+    assert!(!checked.contains("its probes"), "{checked}");
 }

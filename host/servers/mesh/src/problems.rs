@@ -262,11 +262,8 @@ impl Inspector {
 
     /// The problem of an agent that passes its probes, and rejects calls.
     fn rejection_problem(&self, agent: &Agent) -> Option<Problem> {
-        let failure = self.upstream.rejected_call(agent)?;
-        let mut message = format!(
-            "the last call to `{}` failed: {}",
-            agent.name, failure.message
-        );
+        let failure = self.upstream.rejection(agent)?;
+        let mut message = failure.message.clone();
         message.extend(failure.detail.iter().flat_map(|line| ["\n", &**line]));
         let fix = failure.hint.as_deref();
         let fix = fix.unwrap_or("correct the URL or the credentials in its card");

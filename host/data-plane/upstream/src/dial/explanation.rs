@@ -33,7 +33,8 @@ impl UpstreamClient {
             move |failure| last.record(&explainer, Source::Call, failure)
         };
         if result.is_ok() {
-            self.last_failures.clear(agent, Source::RejectedCall);
+            self.last_failures
+                .note_answer(agent.number(), agent.revision);
         }
         match result {
             Ok(Answer::Once(payload)) => Ok(Answer::Once(payload)),
@@ -174,14 +175,23 @@ pub(super) enum Source {
     Call,
     /// A call that failed because of the card's URL or credentials, until a call gets an answer.
     RejectedCall,
+    /// A probe that got 401 from an agent whose card has no credentials.
+    UnauthorizedProbe,
 }
 
 /// The last failures by [`Agent::number`], each with the revision of the agent's card.
-pub(super) struct LastFailures(Cache<(u64, Source), (u64, Failure)>);
+pub(super) struct LastFailures {
+    failures: Cache<(u64, Source), (u64, Failure)>,
+    /// The revision of the card with which the agent last answered a call.
+    answered: Cache<u64, u64>,
+}
 
 impl LastFailures {
     pub fn new() -> Self {
-        Self(Cache::new(FAILURES_MAX))
+        Self {
+            failures: Cache::new(FAILURES_MAX),
+            answered: Cache::new(FAILURES_MAX),
+        }
     }
 
     /// Completes a failure, and keeps and logs it if the agent caused it.
@@ -190,36 +200,78 @@ impl LastFailures {
         let key = (agent.number, source);
         let rejected = (agent.number, Source::RejectedCall);
         if failure.agent_error.is_some() {
-            self.0.remove(&rejected);
+            self.note_answer(agent.number, agent.revision);
         } else if source == Source::Call && is_rejection(&failure) {
-            self.0.insert(rejected, (agent.revision, failure.clone()));
+            self.failures
+                .insert(rejected, (agent.revision, failure.clone()));
         }
         if failure.agent_fault().is_none() && failure.cause().is_none() {
             return failure;
         }
         // Probes repeat for as long as an agent is down.
-        let before = self.0.get(&key).filter(|_| source == Source::Probe);
+        let before = self.failures.get(&key).filter(|_| source == Source::Probe);
         if before.is_none_or(|(_, before)| before.message != failure.message) {
             log_failure(&agent.name, &failure);
         }
         // An error of the agent's own holds content, and its caller has got it.
         match failure.agent_error {
-            Some(_) => drop(self.0.remove(&key)),
-            None => self.0.insert(key, (agent.revision, failure.clone())),
+            Some(_) => drop(self.failures.remove(&key)),
+            None => self.failures.insert(key, (agent.revision, failure.clone())),
         }
         failure
     }
 
-    pub fn clear(&self, agent: &Agent, source: Source) {
-        let key = (agent.number(), source);
+    /// Ends a rejection.
+    fn note_answer(&self, number: u64, revision: u64) {
         // Every successful call gets here, and a lookup takes only a read lock.
-        if self.0.contains_key(&key) {
-            self.0.remove(&key);
+        if self.answered.get(&number) != Some(revision) {
+            self.answered.insert(number, revision);
+        }
+        let key = (number, Source::RejectedCall);
+        if self.failures.contains_key(&key) {
+            self.failures.remove(&key);
         }
     }
 
+    /// Records whether a probe got 401. That predicts a rejection only if calls carry no credentials
+    /// either.
+    pub fn note_probe(&self, agent: &Agent, is_unauthorized: bool) {
+        let card = &agent.card;
+        let is_rejected = is_unauthorized && !card.is_server() && card.credentials.is_empty();
+        if !is_rejected {
+            return self.clear(agent, Source::UnauthorizedProbe);
+        }
+        let message = format!(
+            "`{}` answers its probes with HTTP 401, and its card has no credentials",
+            agent.name
+        );
+        let failure =
+            Failure::new(FailureKind::Unreachable, message).hint("add `credentials` to its card");
+        let key = (agent.number(), Source::UnauthorizedProbe);
+        self.failures.insert(key, (agent.revision, failure));
+    }
+
+    /// See [`UpstreamClient::rejection`].
+    pub fn rejection(&self, agent: &Agent) -> Option<Failure> {
+        if let Some(mut failure) = self.get(agent, Source::RejectedCall) {
+            failure.message = format!(
+                "the last call to `{}` failed: {}",
+                agent.name, failure.message
+            );
+            return Some(failure);
+        }
+        // An agent may protect only its GET.
+        let has_answered = self.answered.get(&agent.number()) == Some(agent.revision);
+        self.get(agent, Source::UnauthorizedProbe)
+            .filter(|_| !has_answered)
+    }
+
+    pub fn clear(&self, agent: &Agent, source: Source) {
+        self.failures.remove(&(agent.number(), source));
+    }
+
     pub fn get(&self, agent: &Agent, source: Source) -> Option<Failure> {
-        let (revision, failure) = self.0.get(&(agent.number(), source))?;
+        let (revision, failure) = self.failures.get(&(agent.number(), source))?;
         (revision == agent.revision).then_some(failure)
     }
 }

@@ -9,7 +9,7 @@ use super::{UpstreamClient, get};
 use crate::probe::Probe;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use kgents_codecs::grpc;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
@@ -23,7 +23,14 @@ use tokio::time::Instant;
 /// The standard gRPC health check. Any gRPC status counts as alive, including `UNIMPLEMENTED`.
 const GRPC_HEALTH: &str = "/grpc.health.v1.Health/Check";
 
-type Probing = BoxFuture<'static, Result<Outcome, Error>>;
+type Probing = BoxFuture<'static, Result<Probed, Error>>;
+
+/// The result of one probe.
+struct Probed {
+    outcome: Outcome,
+    /// Whether the status was 401, with which a probe still passes.
+    is_unauthorized: bool,
+}
 
 impl Probe for UpstreamClient {
     /// An agent passes if one of its replicas does.
@@ -61,13 +68,16 @@ impl Probe for UpstreamClient {
             let mut probes: FuturesUnordered<_> = probes.collect();
             let mut outcome = Outcome::Unreachable;
             let mut failure = None;
+            let mut is_unauthorized = false;
             while !matches!(outcome, Outcome::Answered(_))
                 && let Some((next, url)) = probes.next().await
             {
                 let error = next.as_ref().err();
                 failure = error.map(|error| (request_failed(&agent.name, error), url));
-                outcome = next.unwrap_or(Outcome::Unreachable);
+                is_unauthorized = next.as_ref().is_ok_and(|probed| probed.is_unauthorized);
+                outcome = next.map_or(Outcome::Unreachable, |probed| probed.outcome);
             }
+            self.last_failures.note_probe(agent, is_unauthorized);
             match failure {
                 Some((failure, url)) => {
                     self.last_failures
@@ -98,9 +108,10 @@ impl UpstreamClient {
     }
 
     /// For operators: how the agent has rejected a call, as with 404 or 401, unless it has answered
-    /// one since. A probe cannot tell: it sends no credentials, and agents need not serve its GET.
-    pub fn rejected_call(&self, agent: &Agent) -> Option<Failure> {
-        self.last_failures.get(agent, Source::RejectedCall)
+    /// one since. Before any call, a probe's 401 counts too. Its 404 does not, since many agents
+    /// serve only POST.
+    pub fn rejection(&self, agent: &Agent) -> Option<Failure> {
+        self.last_failures.rejection(agent)
     }
 
     /// Whether the server responds to `ping`. An error response counts too.
@@ -120,7 +131,11 @@ impl UpstreamClient {
     /// Whether one replica passes a probe.
     pub(super) fn responds(&self, agent: &Agent, backend: Backend<'_>) -> BoxFuture<'static, bool> {
         let probing = self.probe_backend(agent, backend);
-        Box::pin(async move { matches!(probing.await, Ok(Outcome::Answered(_))) })
+        Box::pin(async move {
+            probing
+                .await
+                .is_ok_and(|probed| matches!(probed.outcome, Outcome::Answered(_)))
+        })
     }
 
     /// Probes the HTTP server at the origin of `url`, by requesting an agent card.
@@ -129,8 +144,8 @@ impl UpstreamClient {
             return Outcome::Unreachable;
         };
         let url = format!("{scheme}://{authority}/.well-known/agent-card.json");
-        let outcome = self.probe_url(url, (None, None), Binding::JsonRpc).await;
-        outcome.unwrap_or(Outcome::Unreachable)
+        let probed = self.probe_url(url, (None, None), Binding::JsonRpc).await;
+        probed.map_or(Outcome::Unreachable, |probed| probed.outcome)
     }
 
     fn probe_backend(&self, agent: &Agent, backend: Backend<'_>) -> Probing {
@@ -180,11 +195,20 @@ impl UpstreamClient {
         Box::pin(async move {
             let started = Instant::now();
             let Ok(status) = tokio::time::timeout(timeout, request).await else {
-                return Ok(Outcome::TimedOut(millis(timeout)));
+                return Ok(Probed {
+                    outcome: Outcome::TimedOut(millis(timeout)),
+                    is_unauthorized: false,
+                });
             };
-            Ok(match status? {
-                status if status.is_server_error() => Outcome::Status(status.as_u16()),
-                _ => Outcome::Answered(millis(started.elapsed())),
+            let status = status?;
+            let outcome = if status.is_server_error() {
+                Outcome::Status(status.as_u16())
+            } else {
+                Outcome::Answered(millis(started.elapsed()))
+            };
+            Ok(Probed {
+                outcome,
+                is_unauthorized: status == StatusCode::UNAUTHORIZED,
             })
         })
     }
