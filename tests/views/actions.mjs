@@ -160,6 +160,19 @@ async function callTools() {
   assert.equal(agents.calls.length, 2);
 }
 
+/** The list sorts by calls, and is loaded again and again. */
+async function keepFocus() {
+  await open("Agents");
+  const link = await page.waitForSelector("td a::-p-text(t-gent)");
+  await link.focus();
+  const params = { message: { messageId: "m", role: "ROLE_USER", parts: [{ text: "help" }] } };
+  const body = JSON.stringify({ jsonrpc: "2.0", id: 1, method: "SendMessage", params });
+  const headers = { Authorization: `Bearer ${tokens.operator}`, "Content-Type": "application/json", "A2A-Version": "1.0" };
+  for (let count = 0; count < 15; count += 1) await (await fetch(`${mesh}/agents/t-gent`, { method: "POST", headers, body })).text();
+  await page.waitForFunction(() => document.querySelector("td a").textContent === "t-gent");
+  assert.equal(await page.evaluate(() => document.activeElement.textContent), "t-gent");
+}
+
 async function lackRights() {
   await logIn(tokens.ada);
   await choose("echo");
@@ -312,7 +325,7 @@ async function followAlert() {
 try {
   await page.setViewport({ width: 1280, height: 860 });
   await page.goto(`${mesh}/ui/#token=${tokens.operator}`);
-  for (const step of [addAgents, converse, callTools, lackRights, showTree, changePolicy, manageKeys, grantTools, followAlert]) await step();
+  for (const step of [addAgents, converse, callTools, keepFocus, lackRights, showTree, changePolicy, manageKeys, grantTools, followAlert]) await step();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(page.url(), await text(), problems);

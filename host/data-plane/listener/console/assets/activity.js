@@ -62,6 +62,9 @@ export function charts(stats, spent = { ...stats.total, series: stats.series }) 
   </div>`;
 }
 
+/** @param {Json} row */
+const rowKey = (row) => JSON.stringify([row.model, row.agent, row.caller_id, row.user_id, row.group, row.tool]);
+
 /** The name of a row of `/v1/stats`, as a link. @param {Json} row */
 function rowName(row) {
   const kind = ["model", "agent", "caller", "user", "group"].find((name) => row[name] !== undefined) ?? "tool";
@@ -91,7 +94,7 @@ export function Ranking({ title, columns, params, keep = () => true, more, child
   if (rows.length === 0 && !response.error) return null;
   const shown = columns.filter((name) => name !== "Cost" || rows.some((row) => row.cost > 0));
   return card(title, loaded(response, (stats) => html`
-    ${table(shown, rows.map((row) => [rowName(row), ...shown.slice(1).map((name) => CELLS[name](row, stats))]), "", "figures")}
+    ${table(shown, rows.map((row) => [rowName(row), ...shown.slice(1).map((name) => CELLS[name](row, stats))]), "", "figures", rows.map(rowKey))}
     ${stats.unlisted_rows > 0 && keep(stats.rows.at(-1)) && html`<p class="dim">${more ? html`<a href=${more}>Show more</a>` : `And ${number(stats.unlisted_rows)} more.`}</p>`}`), children);
 }
 

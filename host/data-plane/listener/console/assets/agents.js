@@ -118,13 +118,14 @@ const lastFailure = ({ calls }) => (calls?.last_failure ? `${calls.last_failure.
 function list(all, filter, figures) {
   const calls = (/** @type {Json} */ agent) => figures.get(agent.name)?.calls ?? 0;
   const agents = all.filter((agent) => `${agent.name} ${state(agent)} ${agent.cluster} ${agent.description}`.toLowerCase().includes(filter));
-  const rows = agents.sort((a, b) => calls(b) - calls(a)).slice(0, ROWS_MAX).map((agent) => {
+  const shown = agents.sort((a, b) => calls(b) - calls(a)).slice(0, ROWS_MAX);
+  const rows = shown.map((agent) => {
     const { series, success_rate: share = null, p95_ms: p95 = null } = figures.get(agent.name) ?? {};
     return [html`${nameLink("agent", agent.name)}<div class="dim summary">${agent.description}</div>`, badge(state(agent)), agent.cluster,
       series && sparkline(series.calls, "accent"), number(calls(agent)), success(share), p95 === null ? "–" : duration(p95), lastFailure(agent)];
   });
   return card(`${number(rows.length)} of ${number(all.length)} agents`,
-    table(["Agent", "Health", "Cluster", "Trend", "Calls", "Success", "p95", "Last failure"], rows, "No agent matches.", "figures agents"));
+    table(["Agent", "Health", "Cluster", "Trend", "Calls", "Success", "p95", "Last failure"], rows, "No agent matches.", "figures agents", shown.map((agent) => agent.name)));
 }
 
 /** The settings that differ from their defaults. @param {Json} settings */

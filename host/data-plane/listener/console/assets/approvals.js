@@ -25,7 +25,7 @@ function list(approvals, isAll) {
     one.chain ? `${displayName(one.caller)} for ${displayName(one.chain.onBehalfOf)}` : displayName(one.caller ?? ""), utc(one.createdMs), escapeInvisible(one.reason),
   ]);
   return card(`${isAll ? "All" : "Pending"} approvals: ${rows.length}`,
-    table(["Target", "Kind", "Status", "Caller", "UTC", "Reason"], rows, "None is visible to you."),
+    table(["Target", "Kind", "Status", "Caller", "UTC", "Reason"], rows, "None is visible to you.", undefined, approvals.map((one) => one.id)),
     html`<p><a href=${link("approvals", isAll ? {} : { all: "on" })}>${isAll ? "Show only pending" : "Show all"}</a></p>`);
 }
 

@@ -66,7 +66,8 @@ function list(events, withDetails) {
     html`<a href=${link("request", { id: metadata.name })}>Explain</a>`,
   ]);
   return card(`Latest events: ${events.length}`,
-    table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Reflexes", "Trace", "Request"], rows, "No event matches."),
+    table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Reflexes", "Trace", "Request"], rows, "No event matches.",
+      undefined, events.map(({ metadata }) => metadata.name).reverse()),
     [...events].reverse().filter(({ spec }) => spec.action.diff).map(({ spec: { timestamp, action } }) => html`<details>
       <summary>${utc(timestamp)} ${escapeInvisible(`${[action.target, action.tool].filter(Boolean).join("/")}: ${action.operation}`)}</summary>${diffView(action.diff)}
     </details>`),

@@ -26,7 +26,7 @@ export function Keys() {
       ${may_create
         ? html`<${Create} onCreated=${response.reload} />`
         : notice("Only an administrator who logged in with a token, not a key, can create keys.", "dim")}
-      ${card(`Keys: ${keys.length}`, notice(action.error), table(COLUMNS, keys.map(row), "None is visible to you."))}`)}
+      ${card(`Keys: ${keys.length}`, notice(action.error), table(COLUMNS, keys.map(row), "None is visible to you.", undefined, keys.map((/** @type {Json} */ key) => key.id)))}`)}
     ${chosen && html`<${Confirm} question="Revoke ${chosen.id}?" verb="Revoke" onAnswer=${answer}>
       <p>Clients that use this key as ${shortName(chosen.subject)} stop working. This cannot be undone.</p>
     <//>`}`;

@@ -17,10 +17,12 @@ export function Proposals({ query }) {
 /** @param {Json[]} all */
 function list(all) {
   const waits = (/** @type {Json} */ one) => Number(one.phase === "Reviewing");
-  const rows = [...all].sort((a, b) => waits(b) - waits(a) || b.created_ms - a.created_ms).slice(0, ROWS_MAX).map((one) => [
+  const shown = [...all].sort((a, b) => waits(b) - waits(a) || b.created_ms - a.created_ms).slice(0, ROWS_MAX);
+  const rows = shown.map((one) => [
     html`<a href=${link("proposals", { id: one.id })}>${one.target}</a>`, badge(one.phase), one.risk && badge(one.risk.level), shortName(one.proposer), utc(one.created_ms), one.reason,
   ]);
-  return card(`${rows.length} of ${all.length} proposals`, table(["Target", "Phase", "Risk", "Proposer", "UTC", "Reason"], rows, "None. Edit a policy, or run `kgents proposals create`."));
+  return card(`${rows.length} of ${all.length} proposals`, table(["Target", "Phase", "Risk", "Proposer", "UTC", "Reason"], rows, "None. Edit a policy, or run `kgents proposals create`.",
+    undefined, shown.map((one) => one.id)));
 }
 
 /** @param {{proposal: Json, path: string, reload: () => void}} props */

@@ -117,17 +117,26 @@ export const bar = (parts) => html`<div class="bar" aria-hidden="true">
   ${parts.filter(([share]) => share > 0).map(([share, name]) => html`<i class=${name} style=${{ width: percent(Math.min(share, 1)) }} />`)}
 </div>`;
 
+/** A browser drops the focus of a row that is moved. This gives it back after the current rendering. */
+function keepFocus() {
+  const focused = document.activeElement;
+  if (!(focused instanceof HTMLElement) || !focused.closest("tbody")) return;
+  queueMicrotask(() => document.activeElement === document.body && focused.focus({ preventScroll: true }));
+}
+
 /**
  * A table that scrolls sideways where it does not fit.
  * @param {string[]} columns @param {View[][]} rows @param {string} whenEmpty @param {string} [kind] `figures` aligns all columns but the first to the right
+ * @param {string[]} [keys] one for each row, if rows can move. Otherwise a focused link or button would come to act on another row.
  */
-export const table = (columns, rows, whenEmpty, kind) =>
-  rows.length === 0
-    ? html`<p class="dim">${whenEmpty}</p>`
-    : html`<div class="scroll" tabindex="0"><table class=${kind}>
-        <thead><tr>${columns.map((name) => (name ? html`<th scope="col">${name}</th>` : html`<td />`))}</tr></thead>
-        <tbody>${rows.map((cells) => html`<tr>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`)}</tbody>
-      </table></div>`;
+export function table(columns, rows, whenEmpty, kind, keys) {
+  if (rows.length === 0) return html`<p class="dim">${whenEmpty}</p>`;
+  if (keys) keepFocus();
+  return html`<div class="scroll" tabindex="0"><table class=${kind}>
+    <thead><tr>${columns.map((name) => (name ? html`<th scope="col">${name}</th>` : html`<td />`))}</tr></thead>
+    <tbody>${rows.map((cells, index) => html`<tr key=${keys?.[index]}>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`)}</tbody>
+  </table></div>`;
+}
 
 /**
  * Shows a response. After an error, older data is dimmed in place, so that its forms keep their input.
