@@ -98,3 +98,42 @@ fn a_caller_withdraws_only_its_own_pheromones_also_through_a_sidecar() {
         json!([])
     );
 }
+
+#[test]
+fn the_id_of_a_withdrawn_pheromone_is_not_used_again_after_a_crash() {
+    let mut mesh = Mesh::start();
+    let id = id_of(&warn(&mesh.client(), "echo"));
+    assert_eq!(withdraw(&mesh.client(), &id).status, 200);
+    mesh.kill();
+    mesh.up();
+    let next = id_of(&warn(&mesh.client(), "echo"));
+    assert_has(withdraw(&mesh.client(), &id).text(), "no active pheromone");
+    let listed = mesh.json(&["pheromones", "list", "--type", "WARNING"]);
+    let listed = listed["pheromones"].as_array().unwrap();
+    assert!(listed.len() == 1 && listed[0]["id"] == next, "{listed:?}");
+}
+
+#[test]
+fn an_agent_that_may_remove_itself_cannot_withdraw_a_warning_about_itself() {
+    let agent = kgents_tests::Agent::start();
+    let mut setup = with_agents(Setup::default(), []);
+    let may_remove = r#"permit (principal is Agent, action == Action::"remove", resource);"#;
+    setup
+        .files
+        .push(("policies/remove.cedar".into(), may_remove.into()));
+    let mesh = Mesh::with(setup);
+    let sidecar = Sidecar::join(&mesh, "parrot", Some(&agent.card_url()));
+    let id = id_of(&warn(&mesh.client(), "parrot"));
+    assert_eq!(withdraw(&sidecar.client(), &id).status, 403);
+    // Its own event does not tell it the type.
+    until("the denial", || {
+        let tail = mesh.cli(&["audit", "tail", "-n", "500"]).ended(0).stdout;
+        let denial = format!("WITHDRAW parrot → mesh, {id}");
+        tail.contains(&denial).then_some(())
+    });
+
+    // Another agent may, and needs no registration to emit about itself.
+    let other = Sidecar::join(&mesh, "planner", None);
+    assert_eq!(withdraw(&other.client(), &id).status, 200);
+    id_of(&warn(&other.client(), "planner"));
+}

@@ -102,6 +102,18 @@ impl Row {
         }
     }
 
+    /// An expired row that takes this one's place, with nothing about its emitter or its target.
+    pub fn tombstone(&self) -> Self {
+        let signal = Pheromone {
+            source: String::new(),
+            emitted_at_ms: 0,
+            target: None,
+            ttl_ms: Some(1),
+            ..self.signal()
+        };
+        Self::new(&signal, None, Lineage::default())
+    }
+
     /// The callers that it steers.
     pub fn audience(&self) -> &Audience {
         static NOBODY: Audience = Audience::NOBODY;

@@ -51,15 +51,22 @@ impl Pheromones {
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("delete its file in pheromones/, or its resource in Kubernetes"));
         }
-        let signal = self.rows.read().kinds.get(&emission.kind).and_then(|kind| {
+        let row = self.rows.read().kinds.get(&emission.kind).and_then(|kind| {
             let (_, row) = kind.rows.iter().find(|row| row.0 == number)?;
-            Some(row.signal())
+            Some(row.clone()).filter(|row| *row != row.tombstone())
         });
-        let mut signal = signal.ok_or_else(|| not_found(&number.to_string()))?;
-        self.store.remove_pheromones(&[number]).map_err(|error| {
-            tracing::error!(code = error.code(), "cannot delete a pheromone");
-            Failure::new(FailureKind::Unavailable, "cannot delete the pheromone")
-        })?;
+        let row = row.ok_or_else(|| not_found(&number.to_string()))?;
+        let mut signal = row.signal();
+        // After a restart, ids go on from the last stored row. Without this one, a repeated
+        // withdrawal would end another pheromone. A later emission sweeps it away.
+        let tombstone = row.tombstone();
+        let bytes = serde_json::to_vec(&tombstone).unwrap_or_default();
+        self.store
+            .put_pheromone(number, &bytes, &[])
+            .map_err(|error| {
+                tracing::error!(code = error.code(), "cannot delete a pheromone");
+                Failure::new(FailureKind::Unavailable, "cannot delete the pheromone")
+            })?;
         if let Some(history) = &self.history {
             // A replay keeps a pheromone's last record, so there it ends at the same time.
             signal.ttl_ms = Some(now_ms.saturating_sub(signal.emitted_at_ms).max(1));
@@ -67,6 +74,7 @@ impl Pheromones {
         }
         let mut rows = self.rows.write();
         rows.remove(&[number]);
+        rows.push(number, tombstone);
         // Subscribers watch this counter for changes.
         rows.next = rows.next.saturating_add(1);
         self.changed.notify_one();

@@ -33,14 +33,15 @@ impl PheromoneService {
         tracing::debug!(id, is_allowed, "decided the withdrawal of a pheromone");
         interaction.set_decision(decision);
         let id = kgents_types::json::clip(id, 64);
-        interaction.set_operation(format!("{} {id}", emission.kind));
         if !is_allowed {
+            interaction.set_operation(id.clone());
             let message = format!("you may not withdraw pheromone `{id}`");
             return Err(Failure::new(FailureKind::Denied, message).hint(
                 "ask its emitter, a caller that may `remove` its target, or an administrator",
             ));
         }
         // Only now, because a caller may read her own events.
+        interaction.set_operation(format!("{} {id}", emission.kind));
         if let Some(target) = &emission.target {
             interaction.set_target(target);
         }
@@ -68,7 +69,10 @@ impl PheromoneService {
         let exchange = &self.context.exchange;
         let directory = exchange.catalog.directory();
         let target = emission.target.as_deref();
-        if let Some(agent) = target.and_then(|name| directory.agent(name)) {
+        // An agent that may unregister itself must not silence the warnings of others about it.
+        if let Some(agent) = target.and_then(|name| directory.agent(name))
+            && !principal.serves(agent)
+        {
             let request = PolicyRequest::new(Action::Remove, Resource::Agent(agent));
             let mut decisions = exchange.evaluate_all(principal, &[request])?.into_iter();
             if let Some(decision) = decisions.find(|decision| decision.allowed) {

@@ -23,6 +23,10 @@ impl Admin {
         if target.is_empty() || target.contains('/') || principal.kind() == PrincipalKind::Reflex {
             return Ok(());
         }
+        // An agent may report its own state before it registers, or without ever doing so.
+        if target == principal.name() {
+            return Ok(());
+        }
         let directory = self.catalog.directory();
         let named = directory.agent(target).map(|agent| &**agent);
         if let Some(agent) = named
@@ -38,11 +42,11 @@ impl Admin {
         }
         tracing::debug!(suggestion, "refusing a pheromone with an unknown target");
         let message = format!(
-            "the target `{}` is not an agent of this mesh",
+            "the target `{}` is not an agent that you can list",
             clip(target, 64)
         );
         Err(Failure::new(FailureKind::UnknownAgent, message)
-            .hint("see `kgents agents list`; address an unregistered agent as `/agents/NAME`")
+            .hint("see `kgents agents list`; for an unregistered agent, emit and sense with the target `/agents/NAME`")
             .suggesting(suggestion))
     }
 
