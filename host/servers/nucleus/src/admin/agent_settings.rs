@@ -115,7 +115,7 @@ fn describe(credentials: &Credentials) -> String {
             "authorizationCode".to_owned(),
             &[
                 ("clientId", &login.client_id),
-                ("issuer", &login.issuer),
+                ("issuer", &login.issuer.as_deref().map(masked)),
                 ("secretFile", &login.secret_file),
                 ("secretEnv", &login.secret_env),
                 ("scope", &login.scope),

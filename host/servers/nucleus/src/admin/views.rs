@@ -214,8 +214,32 @@ impl Admin {
     }
 }
 
-/// Masks the query of a URL, since hosted servers often take their API key there.
+/// Masks the userinfo and the query of a URL, since hosted servers often take their API key there.
 pub(super) fn masked(url: &str) -> String {
-    url.split_once('?')
-        .map_or_else(|| url.to_owned(), |(address, _)| format!("{address}?***"))
+    let url = url
+        .split_once('?')
+        .map_or_else(|| url.to_owned(), |(address, _)| format!("{address}?***"));
+    let without_userinfo = url.split_once("://").and_then(|(scheme, rest)| {
+        let authority = rest.split(['/', '?', '#']).next()?;
+        let (userinfo, _) = authority.rsplit_once('@')?;
+        Some(format!("{scheme}://***{}", rest.strip_prefix(userinfo)?))
+    });
+    without_userinfo.unwrap_or(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::masked;
+
+    #[test]
+    fn a_shown_url_has_neither_userinfo_nor_query() {
+        for (url, shown) in [
+            ("https://ada:p@ss@host/a?key=1", "https://***@host/a?***"),
+            ("https://host/@team/a", "https://host/@team/a"),
+            ("https://host?to=a@b", "https://host?***"),
+            ("agents/a.yaml", "agents/a.yaml"),
+        ] {
+            assert_eq!(masked(url), shown);
+        }
+    }
 }
