@@ -74,6 +74,13 @@ async function findCause() {
   await page.waitForFunction(() => location.hash.startsWith("#/request?") && /refused/i.test(document.body.innerText));
 }
 
+async function labelHistory() {
+  await open("#/requests?since=7d&until=1d");
+  await page.waitForSelector("td .badge::-p-text(generated)");
+  const { calls: [{ event }] } = await api("calls?since=7d&until=1d");
+  assert.match(kgents("why", event), /Generated history/);
+}
+
 async function followCalls() {
   await open("#/agents?name=planner&since=7d");
   const names = (title) => page.$$eval(`[aria-label='${title}'] td:first-child`, (cells) => cells.map((cell) => cell.innerText).sort());
@@ -208,7 +215,7 @@ try {
   await page.setViewport(DESKTOP);
   while (!(await api("stats")).complete) await pause();
   await logIn(operator);
-  for (const step of [findCause, followCalls, findTopSpender, keepRange, readBudgets, useKeyboardAndPhone, keepNamesAsText, inspectEveryPage, beMember]) await step();
+  for (const step of [findCause, labelHistory, followCalls, findTopSpender, keepRange, readBudgets, useKeyboardAndPhone, keepNamesAsText, inspectEveryPage, beMember]) await step();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(page.url(), await text("body"), problems);

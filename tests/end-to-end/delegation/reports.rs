@@ -162,6 +162,23 @@ fn a_request_in_a_loop_raises_one_anomaly_and_an_alert_that_names_it() {
 }
 
 #[test]
+fn a_loop_alert_ends_when_its_agent_is_removed() {
+    let mesh = Mesh::with(setup("delegation: { max_visits: 2 }", ""));
+    let _agents = ["ping", "pong"].map(|name| Relay::join(&mesh, name));
+    let answer = mesh.client_of("ada").say("/agents/ping", "fan 2 pong");
+    assert_eq!(outcome(&answer), "LOOP_DETECTED");
+    let subject = || {
+        let status = mesh.client().get("/v1/status").json();
+        let mut alerts = status["alerts"].as_array().unwrap().iter();
+        let alert = alerts.find(|alert| alert["name"] == "LoopDetected")?;
+        Some(alert["subjects"][0].as_str().unwrap().to_owned())
+    };
+    let agent = until("the alert", subject);
+    mesh.cli(&["agents", "remove", &agent]).ended(0);
+    until("the end of the alert", || subject().is_none().then_some(()));
+}
+
+#[test]
 #[ignore = "slow"]
 fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
     let policies = r#"

@@ -217,6 +217,20 @@ fn one_alert_counts_the_budgets_with_80_percent_used_and_names_them_to_those_who
 }
 
 #[test]
+fn the_alert_about_a_default_budget_ends_when_its_user_is_removed() {
+    let provider = Scripted::start(generate);
+    let agent = Agent::start();
+    let mesh = Mesh::with(setup(&provider, &spec("{tokens: 1000}")));
+    mesh.add(&agent);
+    let viewer = mesh.client_of("viewer");
+    assert!(spend(&mesh.client_of("ada@example.com"), 1000));
+    until_alerts(&viewer, &["budgets used up: 1"]);
+    let removal = ["access", "remove-user", "ada@example.com"];
+    mesh.cli(&removal).ended(0);
+    until_alerts(&viewer, &[]);
+}
+
+#[test]
 fn a_forecast_is_for_the_end_of_the_budgets_own_window() {
     let provider = Scripted::start(generate);
     let mut setup = setup(&provider, "tokens: 1000, window: total");
