@@ -395,10 +395,33 @@ pub fn ask(bytes: &[u8]) {
     let _ = kgents_decide_wire::from_json::<HealthAsk>(bytes);
 }
 
-/// A question to n-gent or t-gent.
+/// A question about the mesh, as the router and each built-in agent read it.
 pub fn inquiry(bytes: &[u8]) {
-    for agent in ["n-gent", "t-gent"] {
-        let _ = kgents_agents::inquiry::inquire(agent, &String::from_utf8_lossy(bytes));
+    use kgents_agents::answers::{compare_window, interpret, narrow};
+    use kgents_agents::bindings::answering::{Evidence, Step};
+    let text = String::from_utf8_lossy(bytes);
+    let _ = kgents_router::mesh_question::is_possible(&text);
+    let _ = kgents_router::mesh_question::recognize(&text, &|word| word == "hotels");
+    let _ = compare_window(&text, "day");
+    let names = vec!["hotels".to_owned()];
+    let evidence = Evidence {
+        agents: Some(names.clone()),
+        accounts: Some(names.clone()),
+        is_action: Some(true),
+        skill: Some(None),
+        is_routable: Some(false),
+    };
+    for agent in ["b-gent", "l-gent", "n-gent", "t-gent"] {
+        let _ = kgents_agents::inquiry::inquire(agent, &text);
+        let message = kgents_agents::Message {
+            agent: agent.to_owned(),
+            text: text.to_string(),
+            data: None,
+        };
+        if let Step::LookUp(lookup) = interpret(&message, &evidence) {
+            let search = narrow(&text, &lookup, &names, 1_800_000_000_000);
+            assert!(search.until_ms.is_none_or(|end| search.since_ms <= end));
+        }
     }
 }
 

@@ -88,6 +88,10 @@ impl searching::Guest for Component {
     fn compare_window(text: String, window: String) -> Option<String> {
         answers::compare_window(&text, &window)
     }
+
+    fn cost_limits(budgets: Vec<Budget>) -> Vec<String> {
+        answers::cost_limits(&budgets)
+    }
 }
 
 impl explaining::Guest for Component {

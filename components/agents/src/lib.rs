@@ -27,6 +27,8 @@ pub mod inquiry;
 pub mod json;
 pub mod lexicon;
 pub mod library;
+#[path = "../../model_name.rs"]
+mod model_name;
 mod mood;
 pub mod name;
 pub mod number;

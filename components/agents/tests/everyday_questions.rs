@@ -1,9 +1,10 @@
 //! Whichever skill the classifier chooses, a question gets its own answer or none.
 
-use kgents_agents::answers::{interpret, narrow};
-use kgents_agents::bindings::answering::{Evidence, Need, Source, Step};
+use kgents_agents::answers::{compare_window, interpret, narrow};
+use kgents_agents::bindings::answering::{Evidence, Lookup, Need, Source, Step};
 use kgents_agents::inquiry::Inquiry;
 use kgents_agents::{Message, Operation};
+use proptest::prelude::*;
 
 /// Model-labelled, as `AGENT | QUESTION | ANSWERS`. The first answer is the best one.
 const QUESTIONS: &str = include_str!("everyday_questions.txt");
@@ -101,4 +102,45 @@ fn no_name_time_range_or_negation_is_dropped() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// Mixes the words of the questions with dates, large numbers and arbitrary text.
+fn any_question() -> impl Strategy<Value = String> {
+    let words: Vec<&str> = QUESTIONS.split_whitespace().collect();
+    let word = prop_oneof![
+        6 => prop::sample::select(words).prop_map(str::to_owned),
+        1 => "(since |last |this )?([0-9]{1,21} )?(minutes|day|weeks|month|monday|yesterday)",
+        1 => "[0-9]{4}-[01]?[0-9]-[0-3]?[0-9]",
+        1 => "\\PC{0,8}",
+    ];
+    prop::collection::vec(word, 0..12).prop_map(|words| words.join(" "))
+}
+
+proptest! {
+    #[test]
+    fn any_question_is_answered_or_refused(
+        agent in prop::sample::select(vec!["b-gent", "l-gent", "n-gent", "t-gent"]),
+        text in any_question(),
+    ) {
+        for skill in skills(agent).split(' ') {
+            prop_assert!(!answer(agent, &text, skill).is_empty());
+        }
+        let _ = compare_window(&text, "day");
+    }
+
+    #[test]
+    fn a_time_range_ends_at_a_midnight_after_its_start(
+        text in any_question(),
+        now_ms in 0..4_000_000_000_000_u64,
+    ) {
+        let lookup = Lookup {
+            topic: "agent-callers".into(),
+            subject: None,
+            source: Source::Nothing,
+        };
+        let search = narrow(&text, &lookup, &["hotels".into()], now_ms);
+        if let Some(end) = search.until_ms {
+            prop_assert!(end % 86_400_000 == 0 && search.since_ms <= end);
+        }
+    }
 }

@@ -34,8 +34,10 @@ pub mod excerpt;
 pub mod fast_path;
 pub mod features;
 pub mod locality;
-mod mesh_question;
+pub mod mesh_question;
 pub mod model;
+#[path = "../../model_name.rs"]
+mod model_name;
 mod neighbours;
 mod quantized;
 pub mod question;

@@ -102,6 +102,7 @@ pub fn recognize(text: &str, is_agent: &dyn Fn(&str) -> bool) -> Option<MeshQues
 }
 
 /// Whether the text is a question about the mesh for some set of agents.
+#[must_use]
 pub fn is_possible(text: &str) -> bool {
     words(text).is_some_and(|words| {
         TOPICS.iter().any(|topic| topic.has_all(&words)) || named::is_possible(&words)
@@ -137,6 +138,25 @@ impl Topic {
 mod tests {
     use super::*;
     use crate::builtin::LIBRARY;
+    use proptest::prelude::*;
+
+    const WORD: &str = "(who|why|is|did|can|you|the|to|on|s|agent|call|failed|requests|available|\
+        cost|policies|apply|today|notes|expense|bob|a@b\\.c|[0-9]{1,3}|\\PC{0,8})";
+
+    proptest! {
+        #[test]
+        fn only_a_short_text_with_an_agents_name_is_about_that_agent(
+            parts in prop::collection::vec(WORD, 0..20),
+        ) {
+            let text = parts.join(" ");
+            let without = recognize(&text, &|_| false);
+            let has_model = tokens(&text).into_iter().any(crate::model_name::is_model_name);
+            prop_assert!(has_model || without.is_none_or(|asked| !asked.names_agent));
+            let with = recognize(&text, &|word| is_in("notes expense-agent", word));
+            prop_assert!(with.is_none_or(|asked| crate::builtin::is_builtin(asked.agent)));
+            prop_assert!(words(&text).is_some() || with.is_none() && !is_possible(&text));
+        }
+    }
 
     #[test]
     fn a_question_about_an_agent_is_told_from_a_task_for_it() {
@@ -166,6 +186,43 @@ mod tests {
             ("how many tokens did notes use?", Some("b-gent")),
             ("can you tell me if bob called notes?", Some("n-gent")),
             ("why does notes time out?", Some("n-gent")),
+            ("is orders available?", Some(LIBRARY)),
+            ("is orders available to bob?", Some("t-gent")),
+            ("does weather work?", Some(LIBRARY)),
+            ("how much did orders cost today?", Some("b-gent")),
+            ("what does the expense agent cost?", Some("b-gent")),
+            ("which policies apply to eve?", Some("t-gent")),
+            ("list the policies for orders", Some("t-gent")),
+            ("which policy blocks eve?", Some("t-gent")),
+            ("what is bob allowed to do?", Some("t-gent")),
+            ("was bob denied on notes?", Some("n-gent")),
+            ("show http requests to notes", Some("n-gent")),
+            ("show failed tasks of notes", Some("n-gent")),
+            ("orders is down, why?", Some("n-gent")),
+            ("orders keeps timing out, any idea why?", Some("n-gent")),
+            (
+                "why is the cars agent returning 500 errors to my customers?",
+                Some("n-gent"),
+            ),
+            ("why is gpt-5 failing?", Some("n-gent")),
+            ("did bob call gpt-5?", Some("n-gent")),
+            ("how much has dana@example.com spent?", Some("b-gent")),
+            ("what is eve's budget?", Some("b-gent")),
+            ("when was gpt-5 released?", None),
+            ("why is INV-7 failing?", None),
+            ("notes is down, open a ticket", None),
+            ("are cars available?", None),
+            ("is cars available for 3 days?", None),
+            ("how does weather work?", None),
+            ("how much does weather cost?", None),
+            ("how much did cars cost in 2019?", None),
+            ("how much did I spend on cars last month?", None),
+            ("what is the policy for orders?", None),
+            ("is weather ok tomorrow?", None),
+            ("what is the status of orders 4711?", None),
+            ("show pull requests from notes", None),
+            ("show failed payments from expense-agent", None),
+            ("why did CI fail on notes?", None),
             ("start using notes", None),
             ("am I running low on cars?", None),
             ("why are orders failing?", None),

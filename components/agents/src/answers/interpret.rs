@@ -4,11 +4,12 @@
 use super::limits::{cannot, has_cue, objection};
 use super::scope::Scope;
 use super::search::is_about_target;
-use super::text::{Words, is_in};
+use super::text::{Words, is_in, plain};
 use super::vocabulary::{CALL, FIRST_PERSON, may_be_name};
 use super::{guides, keywords, lookups, matches, spending, totals};
 use crate::bindings::answering::{Evidence, Lookup, Need, Source, Step};
 use crate::inquiry::{Inquiry, Permission, inquire};
+use crate::model_name::is_model_name;
 use crate::operation::{CONSUMERS_DEFAULT, Message, Operation};
 use crate::usage::unclear;
 
@@ -295,7 +296,7 @@ impl Question<'_> {
     fn look_up(&self, topic: &str) -> Option<Step> {
         let words = &self.words;
         let mut scope = self.scope();
-        if self.agent != "b-gent" {
+        if self.agent != "b-gent" || topic == "model-cost" {
             scope.settle_subject(is_about_target(topic, words));
         }
         // In "which tools does planner use?" the agent has the place of a caller.
@@ -312,6 +313,14 @@ impl Question<'_> {
             topic
         };
         if let Some(why) = objection(topic, words, &scope) {
+            return Some(cannot(self.agent, &why));
+        }
+        let is_model = |name: &&str| !is_guide && is_model_name(name) && !self.is_known(name);
+        if let Some(model) = scope.names().find(is_model) {
+            let why = format!(
+                "it has no answers about one model. See `kgents audit search --target model:{}`",
+                plain(model)
+            );
             return Some(cannot(self.agent, &why));
         }
         if target.is_some_and(|name| !self.is_known(name)) {

@@ -26,6 +26,13 @@ fn budget_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
     if has("cost costs spend spent spending") && has("model models llm inference") && !has("who") {
         return Some("model-cost");
     }
+    // A name that is no account's can still be a caller's.
+    if scope.subject.is_some() && has("cost") && has("did has") {
+        return Some("model-cost");
+    }
+    if words.has_pair("over", "budget") && has("who anyone anybody") && !scope.has_name() {
+        return Some("list-budgets");
+    }
     let is_list = has("budgets") && !has(CHANGE)
         || has("budget") && (words.starts_with("which") || has("any") && !has("left"));
     (is_list && !scope.has_name() && !has("i my who")).then_some("list-budgets")
@@ -34,6 +41,8 @@ fn budget_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
 fn library_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
     let has = |list: &str| words.has(list);
     let asks_health = (has(HEALTH) || has(FAILED)) && !words.has_pair("how", "do does can");
+    let asks_health =
+        asks_health || words.starts_with("is was") && has("available") && !has("there");
     if scope.target.is_some() && has(TOOLS) {
         Some("list-tools")
     } else if scope.target.is_some() && asks_health || scope.caller.is_some() && has("doing") {
@@ -75,16 +84,18 @@ fn trail_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
 
 fn policy_topic(words: &Words, scope: &Scope<'_>) -> Option<&'static str> {
     let has = |list: &str| words.has(list);
-    let asks_permission = has(PERMITTED) && (has(CALL) || has("do permissions rights"));
+    let asks_permission = has(PERMITTED) && (has(CALL) || has("do permissions rights"))
+        || words.has_pair("available", "to");
+    let asks_cause = has("why") || words.has_pair("which what", "policy policies rule");
     let lists_denials = words.starts_with("who was were has have did how any show list");
     Some(
-        if has("why") && (has(REFUSED) || asks_permission && scope.is_negated) {
+        if asks_cause && (has(REFUSED) || asks_permission && scope.is_negated) {
             "last-denial"
         } else if has(REFUSED) {
             lists_denials.then_some("recent-activity")?
         } else if has(CHANGE) && (scope.tool.is_none() || has("how where")) {
             return None;
-        } else if scope.has_name() && (asks_permission || has("policies")) {
+        } else if scope.has_name() && (asks_permission || has("policies applies")) {
             "list-access"
         } else if has("policies") && !has("why") {
             "list-policies"

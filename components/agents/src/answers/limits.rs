@@ -71,6 +71,10 @@ pub(super) fn objection(topic: &str, words: &Words, scope: &Scope<'_>) -> Option
     if guide(topic).is_some() {
         return None;
     }
+    // The access report has no filter for the one who asks.
+    if topic == "list-access" && scope.is_own && scope.caller.is_none() {
+        return Some(format!("it needs the caller's name. {}", elsewhere(topic)));
+    }
     let names = match topic {
         "agent-callers" | "recent-activity" | "last-denial" | "call-counts" | "slowest-agents"
         | "list-access" | "explain" | "balance" => [None; 4],

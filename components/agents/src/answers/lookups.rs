@@ -30,7 +30,7 @@ pub(super) fn source(topic: &str, words: &Words, target: Option<&str>) -> Option
         "model-cost" => events(None, &[ActionType::Infer]),
         "call-counts" => events(None, &[ActionType::Invoke, ActionType::Infer]),
         "slowest-agents" => events(Some(Allowed), &[ActionType::Invoke]),
-        "agent-callers" => events(None, &[ActionType::Invoke]),
+        "agent-callers" => events(None, &[ActionType::Invoke, ActionType::HoldCall]),
         "recent-activity" => match trail::outcome_asked(words) {
             None if words.has(REFUSED) && words.has(FAILED) => {
                 let outcomes = [Denied, Failed];

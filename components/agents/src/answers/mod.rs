@@ -28,7 +28,7 @@ pub use interpret::interpret;
 pub use limits::compare_window;
 pub use matches::list_matches;
 pub use search::narrow;
-pub use totals::separate_budgets;
+pub use totals::{cost_limits, separate_budgets};
 
 use crate::bindings::answering::{Events, Facts, Lookup, Reply};
 use crate::bindings::searching::Search;
@@ -223,6 +223,35 @@ mod tests {
              Not understood, and ignored: `secretly`.\n\
              More: kgents audit search --target parrot"
         );
+    }
+
+    #[test]
+    fn a_denied_or_held_call_is_not_left_out() {
+        let Facts::Events(mut events) = events() else {
+            panic!();
+        };
+        let answer = |topic: &str, text: &str, events: &Events| {
+            let lookup = Lookup {
+                topic: topic.into(),
+                subject: Some("parrot".into()),
+                source: Source::Nothing,
+            };
+            report_events(text, &lookup, &search::unfiltered(), events, true, None).unwrap()
+        };
+        events.all[0].kind = crate::codes::ActionType::HoldCall.name().unwrap().into();
+        let text = answer("agent-callers", "who called parrot?", &events).text;
+        assert!(
+            text.contains("yesterday: 0.") && text.contains("if approved: 1."),
+            "{text}"
+        );
+        events.all.remove(0);
+        let reply = answer("last-denial", "why is parrot failing?", &events);
+        assert!(
+            reply.text.contains("Denied: 1. The latest denial"),
+            "{}",
+            reply.text
+        );
+        assert!(reply.data.contains(r#""event":"evt-2""#), "{}", reply.data);
     }
 
     #[test]

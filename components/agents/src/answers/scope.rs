@@ -184,9 +184,12 @@ fn role(before: &[&str], word: &str, after: &[&str], is_known: bool) -> Role {
         Role::Caller
     } else if is_known && is_in("by from", previous) && is_outcome(earlier) {
         Role::Target
-    } else if previous == "by" || previous == "from" && !is_outcome(earlier) {
+    } else if previous == "by"
+        || previous == "from" && !is_outcome(earlier)
+        || !is_known && is_in("policy policies rule", earlier) && is_in(REFUSED, previous)
+    {
         Role::Caller
-    } else if previous == "to" && !is_in("apply applies", earlier) || is_passive {
+    } else if previous == "to" && !is_in("apply applies available", earlier) || is_passive {
         Role::Target
     } else if acts && (follows_verb || is_known && !is_in(CALL, previous)) {
         Role::Caller

@@ -34,9 +34,27 @@ pub fn separate_budgets(budgets: &[Budget]) -> Vec<String> {
     head.into_iter().chain(items).collect()
 }
 
+/// Describes the cost limits of these budgets. A budget can have tokens left and no money.
+pub fn cost_limits(budgets: &[Budget]) -> Vec<String> {
+    let line = |budget: &Budget| {
+        let limit = budget.cost_micros_max?;
+        let name = plain_account(&budget.name);
+        let usage = format!("{} of {}", money(budget.cost_micros), money(limit));
+        Some(if budget.cost_micros >= limit {
+            format!("But {name} has reached its cost limit: {usage} spent.")
+        } else {
+            format!("The cost limit of {name}: {usage} spent.")
+        })
+    };
+    budgets.iter().filter_map(line).collect()
+}
+
 fn fullest_first(budgets: &[Budget]) -> Vec<&Budget> {
     let mut sorted: Vec<&Budget> = budgets.iter().collect();
-    sorted.sort_by_key(|budget| Reverse(percent_spent(budget)));
+    sorted.sort_by_key(|budget| {
+        let of_cost = |limit: u64| budget.cost_micros.saturating_mul(100) / limit.max(1);
+        Reverse(percent_spent(budget).max(budget.cost_micros_max.map_or(0, of_cost)))
+    });
     sorted
 }
 

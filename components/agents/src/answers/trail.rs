@@ -16,8 +16,11 @@ use std::collections::BTreeMap;
 pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -> Answer {
     let mut counts = BTreeMap::<_, (usize, &str)>::new();
     let mut denied = 0;
+    let mut held = 0;
     for event in &events.all {
-        if event.outcome == EventOutcome::Denied {
+        if matches!(ActionType::from(event.kind.as_str()), ActionType::HoldCall) {
+            held += 1;
+        } else if event.outcome == EventOutcome::Denied {
             denied += 1;
         } else {
             let (calls, last) = counts.entry((&event.caller, &event.target)).or_default();
@@ -27,7 +30,7 @@ pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, (calls, _))| std::cmp::Reverse(*calls));
-    let reached = events.all.len() - denied;
+    let reached = events.all.len() - denied - held;
     let mut lines = vec![format!("Latest calls {scope}: {reached}.")];
     lines.extend(bullets(counts.iter().map(
         |((caller, agent), (calls, last))| {
@@ -42,6 +45,11 @@ pub(super) fn caller_list(subject: Option<&str>, scope: &str, events: &Events) -
     )));
     if denied > 0 {
         lines.push(format!("Denied, and not counted: {denied}."));
+    }
+    if held > 0 {
+        lines.push(format!(
+            "Held for approval, and counted only if approved: {held}."
+        ));
     }
     let callers = counts.iter().map(|((caller, agent), (calls, _))| {
         let object = Object::new().text("caller", caller).text("agent", agent);
@@ -115,9 +123,15 @@ pub(super) fn last_denial(
     let is_about =
         |event: &&Event| subject.is_none_or(|name| name == event.target || name == event.caller);
     let about = || events.all.iter().filter(is_about);
-    let best = about()
-        .filter(|event| !wants_failure || event.outcome == EventOutcome::Failed)
-        .max_by_key(|&event| (subject == Some(&event.target), &event.timestamp));
+    // To its callers, an agent whose calls are denied fails too.
+    let is_wanted = |event: &Event| !wants_failure || event.outcome == EventOutcome::Failed;
+    let best = about().max_by_key(|&event| {
+        (
+            is_wanted(event),
+            subject == Some(&event.target),
+            &event.timestamp,
+        )
+    });
     let Some(event) = best else {
         let scope = describe(subject, search, events.is_auditor);
         let agent = subject.unwrap_or("AGENT");
@@ -130,8 +144,6 @@ pub(super) fn last_denial(
         } else {
             format!("No request was denied, of those {scope}.")
         }];
-        let denied = about().count();
-        lines.extend((denied > 0).then(|| format!("Denied, and not counted: {denied}.")));
         if !events.is_auditor {
             lines.push("An agent that policies hide from you is reported as unknown.".to_owned());
         } else if subject.is_none() && !search.callers.is_empty() && asks_for_failure(words) {
@@ -143,10 +155,14 @@ pub(super) fn last_denial(
             data: Object::new().optional("event", None),
         };
     };
-    let head = if event.is_own {
-        "Your latest such request"
+    let head = if !is_wanted(event) {
+        let scope = describe(subject, search, events.is_auditor);
+        let denied = about().count();
+        format!("There was no failed request {scope}. Denied: {denied}. The latest denial")
+    } else if event.is_own {
+        "Your latest such request".to_owned()
     } else {
-        "The latest such request, by another caller"
+        "The latest such request, by another caller".to_owned()
     };
     // A sidecar writes its own events.
     let name = Some(event.name.as_str()).filter(|name| is_label(name));

@@ -5,7 +5,7 @@ use crate::lexicon::{ALLOCATE, SETTLE, is_known};
 
 // Word lists are separated by spaces.
 pub(super) const REFUSED: &str =
-    "denied refused rejected blocked denial denials forbidden reject refuse deny";
+    "denied refused rejected blocked denial denials forbidden reject refuse deny blocks denies";
 pub(super) const FAILED: &str = "error errors fail fails failed failing failure failures crash \
     crashes crashed crashing erroring timeout timeouts timing timed";
 pub(super) const HEALTH: &str = "health healthy unhealthy status working work works up down \
@@ -44,7 +44,7 @@ const OTHER: &str = "s t d m ll re ve able about actually again agents alert ale
     registered repeatedly report reset resets rest rule rules says servers served services something \
     stop stopped succeed succeeded successful suddenly system take takes task tasks things through \
     time times too tried trying very way went whether caller people return returns returned \
-    returning";
+    returning idea";
 
 /// Whether a word can be a name. "bill" and "grant" are verbs only in commands.
 pub(super) fn may_be_name(word: &str) -> bool {

@@ -5,6 +5,7 @@
 
 use super::{KIND, MeshQuestion, TIME};
 use crate::builtin::{LIBRARY, is_in};
+use crate::model_name::is_model_name;
 use crate::typo::keyword_for;
 
 /// Maximum number of words that are joined to a name, as "expense agent" is to `expense-agent`.
@@ -13,7 +14,8 @@ const NAME_WORDS_MAX: usize = 3;
 const UNKNOWN_MAX: usize = 4;
 
 // Word lists are separated by spaces.
-const REFUSED: &str = "denied refused rejected blocked denials forbidden reject refuse deny";
+const REFUSED: &str = "denied refused rejected blocked denials forbidden reject refuse deny \
+    blocks denies";
 const FAILED: &str = "error errors fail fails failed failing failure failures crash crashes \
     crashed crashing erroring timeout timeouts timing";
 const HEALTH: &str = "health healthy unhealthy status working up down running alive online offline \
@@ -34,9 +36,11 @@ const OTHER: &str = "who what which why when how are were am have do had been be
     get got gets getting make made send sent take takes done doing in over than now really actually \
     exactly constantly repeatedly suddenly wrong offer offers provide provides expose available \
     mesh kgents agents users clients tool request token tokens usage budget left spend spent model \
-    cost policies apply approval waiting minute minutes hours days weeks ago morning night \
-    out time return returns returned returning describe about know check version \
+    cost policy policies apply applies work approval waiting minute minutes hours days weeks ago morning night \
+    out time return returns returned returning describe about know check version idea \
     monday tuesday wednesday thursday friday saturday sunday";
+/// The mesh knows nothing of the future.
+const FUTURE: &str = "tomorrow tonight next later soon weekend";
 /// These begin a task, whatever follows.
 const IMPERATIVE: &str = "call use invoke access ask get make send take keep echo";
 
@@ -54,6 +58,10 @@ impl Word<'_> {
     fn is_in(self, list: &str) -> bool {
         matches!(self, Self::Known(word) if is_in(list, word))
     }
+
+    fn is_number(self) -> bool {
+        matches!(self, Self::Known(word) if word.parse::<u64>().is_ok())
+    }
 }
 
 /// The names of a question, and its other unknown words.
@@ -61,6 +69,10 @@ impl Word<'_> {
 struct Names {
     agents: usize,
     has_explicit_agent: bool,
+    /// Whether an agent has a singular verb, or is explicit.
+    has_subject: bool,
+    /// Whether an agent stands where a place can, as in "on github".
+    has_place: bool,
     callers: usize,
     has_address: bool,
     strays: usize,
@@ -75,11 +87,13 @@ pub(super) fn is_possible(words: &[&str]) -> bool {
     let unknown = words.iter().filter(|word| matches!(word, Word::Unknown(_)));
     let is_explicit = words.iter().any(|word| match word {
         Word::Unknown(word) => word.contains('-'),
+        Word::Agent { .. } => true,
         known => known.is_in(KIND),
     });
     let with_agent = Names {
         agents: 1,
         has_explicit_agent: is_explicit,
+        has_subject: true,
         ..Names::default()
     };
     let with_caller = Names {
@@ -99,6 +113,12 @@ pub(super) fn recognize(words: &[&str], is_agent: &dyn Fn(&str) -> bool) -> Opti
         return None;
     }
     let words = classify(words, is_agent);
+    if asks_why_agent_fails(&words) {
+        return Some(MeshQuestion {
+            agent: "n-gent",
+            names_agent: true,
+        });
+    }
     let names = names_in(&words)?;
     let strays_max = usize::from(names.agents > 0);
     if names.strays > strays_max || names.agents + names.callers == 0 {
@@ -110,9 +130,20 @@ pub(super) fn recognize(words: &[&str], is_agent: &dyn Fn(&str) -> bool) -> Opti
     })
 }
 
+/// "why is the hotels agent returning errors to my customers?" is no task, whatever else it says.
+fn asks_why_agent_fails(words: &[Word<'_>]) -> bool {
+    let mut rest = words.iter().filter(|word| !word.is_in("the t"));
+    rest.next().is_some_and(|word| word.is_in("why"))
+        && rest.next().is_some_and(|word| word.is_in(SINGULAR))
+        && rest.next() == Some(&Word::Agent { is_explicit: true })
+        && rest.any(|word| word.is_in(FAILED))
+        && !words.iter().any(|word| word.is_in(REFUSED))
+}
+
 /// Rules out most requests, faster than [`classify`].
 fn has_keyword(words: &[&str]) -> bool {
-    const FURTHER: &str = "token tokens model budget wrong do done doing offer out describe";
+    const FURTHER: &str = "token tokens model budget wrong do done doing offer out describe \
+        available work cost spend spent policy policies";
     let lists = [
         REFUSED, FAILED, HEALTH, CALL, RECORDS, TOOLS, SLOW, KIND, FURTHER,
     ];
@@ -164,6 +195,8 @@ fn classify<'a>(mut words: &[&'a str], is_agent: &dyn Fn(&str) -> bool) -> Vec<W
         } else if is_agent(first) && (is_labelled || !is_known(first)) {
             let is_explicit = is_labelled || first.contains('-');
             Word::Agent { is_explicit }
+        } else if is_model_name(first) {
+            Word::Agent { is_explicit: false }
         } else if is_known(first) {
             Word::Known(first)
         } else {
@@ -181,6 +214,7 @@ fn names_in(words: &[Word<'_>]) -> Option<Names> {
     for (index, word) in words.iter().copied().enumerate() {
         let (before, rest) = words.split_at(index);
         let previous = before.last().copied().unwrap_or(nothing);
+        let earlier = before.iter().rev().nth(1).copied().unwrap_or(nothing);
         let next = rest.get(1).copied().unwrap_or(nothing);
         match word {
             Word::Known(_) => {}
@@ -195,16 +229,23 @@ fn names_in(words: &[Word<'_>]) -> Option<Names> {
                     || previous.is_in("and or") && names.agents > 0
                     || next.is_in("s")
                     || next.is_in(RECORDS) && previous.is_in("show list me any many")
-                    || before.is_empty() && (next.is_in(HEALTH) || next.is_in(FAILED));
-                if !is_name && !is_explicit || previous.is_in("tell my") {
+                    || before.is_empty() && (next.is_in(HEALTH) || next.is_in(FAILED))
+                    || before.is_empty() && next.is_in("is was isn wasn keeps");
+                // "the status of invoice 4711"
+                let is_numbered = !is_explicit && next.is_number();
+                if !is_name && !is_explicit || previous.is_in("tell my") || is_numbered {
                     return None;
                 }
+                names.has_subject |= is_explicit || previous.is_in(SINGULAR);
+                names.has_place |= !is_explicit && previous.is_in("on at");
                 names.agents += 1;
                 names.has_explicit_agent |= is_explicit;
             }
             Word::Unknown(word) => {
                 let is_caller = word.contains('@')
                     || previous.is_in("user agent by except reject refuse deny")
+                    || earlier.is_in("policy policies") && previous.is_in(REFUSED)
+                    || earlier.is_in("apply applies available") && previous.is_in("to")
                     || previous.is_in("for") && before.iter().any(|one| one.is_in(REFUSED))
                     || next.is_in("agent") && rest.get(2).is_some_and(|verb| verb.is_in(CALL))
                     || previous.is_in("from of") && before.iter().any(|one| one.is_in(RECORDS))
@@ -216,8 +257,9 @@ fn names_in(words: &[Word<'_>]) -> Option<Names> {
                     || previous.is_in(PREPOSITION)
                     || previous.is_in(CALL)
                     || is_agent(previous)
-                    || is_agent(next);
-                if is_in("you he she they our your that", word) {
+                    || is_agent(next)
+                    || is_compound(previous, word, rest);
+                if is_in("you he she they our your that", word) || is_in(FUTURE, word) {
                     return None;
                 } else if is_caller {
                     names.callers += 1;
@@ -231,6 +273,19 @@ fn names_in(words: &[Word<'_>]) -> Option<Names> {
         }
     }
     Some(names)
+}
+
+/// Whether a keyword only describes `word` or is part of its name: "failed builds", "pull requests".
+/// `rest` begins with the word.
+fn is_compound(previous: Word<'_>, word: &str, rest: &[Word<'_>]) -> bool {
+    let is_described = previous.is_in("failed failing denied rejected blocked running broken slow");
+    let is_prefix = match rest {
+        [_, _, to, ..] if to.is_in("to") => false,
+        [_, next, ..] => next.is_in("requests") && !word.ends_with("ly"),
+        _ => false,
+    };
+    let is_record = is_in("tasks attempts invocations messages events", word);
+    is_described && word.ends_with('s') && !is_record || is_prefix
 }
 
 /// In "show used cars" the verb describes a noun.
@@ -258,10 +313,24 @@ fn addressee(words: &[Word<'_>], names: &Names) -> Option<&'static str> {
         || opens("how") && has("doing")
         || opens("describe") && (words.len() == 2 || names.has_explicit_agent)
         || opens("tell") && has("about") && names.has_explicit_agent;
-    if has("token tokens") || has("model") && has("cost spend spent") {
+    // "why did CI fail on github?" has no call, so "CI" is no caller.
+    let has_others = names.callers + names.strays > 0 && !names.has_address;
+    if names.has_place && has_others && !(has(CALL) || has(REFUSED) || has("tool")) {
+        return None;
+    }
+    if has("token tokens") || has("model") && has("cost spend spent") || asks_cost(words, names) {
         Some("b-gent")
-    } else if has("why") && has(REFUSED) || asks_permission {
+    } else if has("why policy policies") && has(REFUSED)
+        || asks_permission
+        || asks_policies(words, names)
+    {
         Some("t-gent")
+    } else if asks_availability(words, names) {
+        Some(if names.callers == 0 {
+            LIBRARY
+        } else {
+            "t-gent"
+        })
     } else if names.agents == 0 {
         about_caller(&has, asks_what, names.has_address)
     } else if has("budget") {
@@ -284,6 +353,41 @@ fn addressee(words: &[Word<'_>], names: &Names) -> Option<&'static str> {
     }
 }
 
+/// Whether the question has only names, times and these words.
+fn has_only(words: &[Word<'_>], names: &Names, list: &str) -> bool {
+    let fits = |word: &Word<'_>| {
+        !matches!(word, Word::Known(_)) || [list, TIME, KIND].iter().any(|list| word.is_in(list))
+    };
+    names.strays == 0 && words.iter().all(fits)
+}
+
+/// "is hotels available?", but not "is parking available for 3 nights?".
+fn asks_availability(words: &[Word<'_>], names: &Names) -> bool {
+    names.has_subject
+        && words.iter().any(|word| word.is_in("available work"))
+        && has_only(words, names, "is was does the available work again to")
+}
+
+/// "how much did hotels cost today?", but not "how much does parking cost?".
+fn asks_cost(words: &[Word<'_>], names: &Names) -> bool {
+    const WORDS: &str = "how much what did has does the cost spend spent us in";
+    let has = |list: &str| words.iter().any(|word| word.is_in(list));
+    let is_usage = has("spend spent") || has("did has") && has(TIME) || names.has_explicit_agent;
+    names.has_subject
+        && names.callers == 0
+        && has("cost spend spent")
+        && is_usage
+        && has_only(words, names, WORDS)
+}
+
+/// "which policies apply to eve?", but not "what is the policy of hotels?".
+fn asks_policies(words: &[Word<'_>], names: &Names) -> bool {
+    const WORDS: &str = "which what list show me the all policy policies apply applies to for";
+    let has = |list: &str| words.iter().any(|word| word.is_in(list));
+    (has("policy policies") && has("apply applies") || has("policies") && has("list show"))
+        && has_only(words, names, WORDS)
+}
+
 /// Any word can be a caller's name, so the question needs more of the mesh's words.
 fn about_caller(
     has: &dyn Fn(&str) -> bool,
@@ -291,9 +395,9 @@ fn about_caller(
     has_address: bool,
 ) -> Option<&'static str> {
     let has_time = has("today yesterday hour week recently lately");
-    if has("budget") && has("over left") {
+    if has("budget") && has("over left s") || has("much") && has("spend spent") {
         Some("b-gent")
-    } else if asks_what && has("can may") {
+    } else if asks_what && has("can may allowed permitted") {
         Some("t-gent")
     } else if asks_what && has("did has") && (has_time || has_address) {
         Some("n-gent")

@@ -137,6 +137,14 @@ impl Agents {
         })
     }
 
+    /// Formats the cost limits of these budgets.
+    pub fn cost_limits(&self, budgets: &[Budget]) -> Result<Vec<String>, Error> {
+        self.0.pool.call(|store, guest| {
+            let searching = guest.kgents_agents_searching();
+            searching.call_cost_limits(store, budgets)
+        })
+    }
+
     /// Formats the budgets that the mesh's total does not include.
     pub fn separate_budgets(&self, budgets: &[Budget]) -> Result<Vec<String>, Error> {
         self.0.pool.call(|store, guest| {
