@@ -67,6 +67,28 @@ fn a_password_stays_masked_for_its_caller_after_the_client_shortens_its_history(
     assert!(!world.mesh.log().contains(PASSWORD));
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_password_reaches_no_provider_in_a_url_or_in_signed_thinking() {
+    let world = World::start(&[shipped("mask-secrets")]);
+    let send = |path, request: &Value| sent(&world, &world.ada, path, request);
+    send(CHAT, &chat("small", r#"DB_PASSWORD="Lynx0Horse!x9""#));
+    let url = chat("small", "https://h/login?p=Lynx0Horse%21x9");
+    assert_has(send(CHAT, &url), "login?p=MASKED_SECRET_");
+
+    let thinking = |text| json!({ "type": "thinking", "thinking": text, "signature": "c2ln" });
+    let kept = thinking("Log in.");
+    let done = json!({ "type": "text", "text": "Done." });
+    let mut request = chat("claude", "");
+    request["messages"] = json!([
+        { "role": "user", "content": "Hello" },
+        { "role": "assistant", "content": [kept, thinking("Use Lynx0Horse!x9."), done] },
+        { "role": "user", "content": "Go on." },
+    ]);
+    let sent: Value = send(MESSAGES, &request).parse().unwrap();
+    assert_eq!(sent["messages"][1]["content"], json!([kept, done]));
+}
+
 fn masking_rule(when: &str, except: &[&str]) -> super::File {
     let redact = json!({ "detect": ["secret"], "restore": true, "except": except });
     let trigger = json!({ "request": { "calls": ["models"] } });

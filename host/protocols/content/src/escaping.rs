@@ -8,7 +8,7 @@ use crate::json;
 /// A stream shows a scan 64 bytes of what it has released, less a partial character.
 pub(crate) const CONTEXT_BYTES: usize = 60;
 
-const ENTITIES: [(&str, &str); 5] = [
+pub(crate) const ENTITIES: [(&str, &str); 5] = [
     ("&lt;", "<"),
     ("&gt;", ">"),
     ("&quot;", "\""),
@@ -33,15 +33,6 @@ pub(crate) enum Escaping {
 }
 
 impl Escaping {
-    const ALL: [Self; 6] = [
-        Self::None,
-        Self::Quoted,
-        Self::QuotedTwice,
-        Self::SingleQuoted,
-        Self::Xml,
-        Self::Url,
-    ];
-
     /// Returns the escaping of a value that follows `text`, by at most `bytes_max` bytes of its line.
     pub fn after(text: &str, bytes_max: usize) -> Self {
         let start = text.ceil_char_boundary(text.len().saturating_sub(bytes_max));
@@ -110,22 +101,6 @@ impl Escaping {
 pub(crate) fn is_plain(value: &str) -> bool {
     let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     value.bytes().all(is_safe)
-}
-
-/// Returns every text in which a masked value can come back from an answer, itself included.
-pub(crate) fn spellings(text: &str) -> Vec<String> {
-    let mut all = vec![text.to_owned()];
-    if !is_plain(text) {
-        let mut values = Vec::from(Escaping::ALL.map(|escaping| escaping.decode(text)));
-        values.sort_unstable();
-        values.dedup();
-        for value in &values {
-            all.extend(Escaping::ALL.map(|escaping| escaping.encode(value)));
-        }
-        all.sort_unstable();
-        all.dedup();
-    }
-    all
 }
 
 /// Returns the text of a JSON string with this content.

@@ -12,10 +12,11 @@ use aho_corasick::{AhoCorasick, AhoCorasickKind};
 
 use crate::field::FIELDS_MAX;
 use crate::mask::{Masking, Match, Rule};
+use crate::reading::{self, Reading};
 use crate::recall::Trace;
 use crate::source::{Section, Source};
 use crate::wording::Wording;
-use crate::{Error, Part, Role, Text, escaping};
+use crate::{Error, Part, Role, Text};
 
 /// The lengths of a private key's lines.
 const KEY_LINE_BYTES: [usize; 3] = [64, 70, 76];
@@ -24,6 +25,24 @@ const SENT_TEXTS_MAX: usize = 16;
 
 /// The first turn in which a rule found a value, and how it masks the value.
 type Origin = (u32, Arc<Masking>);
+
+/// An occurrence of a value.
+#[derive(Clone)]
+struct Place<'a> {
+    range: Range<usize>,
+    part: &'a Part,
+    source: &'a Source,
+}
+
+impl Place<'_> {
+    /// Returns the turn since which its text is part of the prompt. Metadata, a prediction and other
+    /// settings have none.
+    fn cached_turn(&self) -> Option<u32> {
+        let turn = self.source.turn;
+        let is_prompt = turn > 0 || matches!(self.part.role, Role::System | Role::Definition);
+        is_prompt.then(|| turn.max(1))
+    }
+}
 
 /// A search of one request for one rule's values.
 pub(crate) struct Search<'a> {
@@ -51,7 +70,12 @@ impl<'a> Search<'a> {
             hashes: HashMap::new(),
         };
         let origins = search.add_matches(matches)?;
-        search.add_remembered()?;
+        if rule.recall.count() > 0 {
+            let mut applies = HashMap::new();
+            Reading::each(&text.text, |reading| {
+                search.add_remembered(reading, &mut applies)
+            })?;
+        }
         search.add_repetitions(origins)?;
         let mut all = search.found;
         all.sort_by_key(|(range, _)| (range.start, std::cmp::Reverse(range.end)));
@@ -67,8 +91,8 @@ impl<'a> Search<'a> {
 
     /// Adds the rule's own matches, and returns the origin of each value.
     ///
-    /// The provider wrote a signed block, and refuses a changed one. So such a block is masked only where
-    /// it has a value from the caller, which means that it is older than the rule.
+    /// A signed block is dropped if it is masked. So a match in one counts only if the caller had the
+    /// value first.
     fn add_matches(&mut self, mut matches: Vec<Match>) -> Result<HashMap<&'a str, Origin>, Error> {
         let text = self.text;
         let value = |range: &Range<usize>| text.text.get(range.clone()).unwrap_or_default();
@@ -100,17 +124,19 @@ impl<'a> Search<'a> {
         Ok(origins)
     }
 
-    /// Adds the values that earlier requests had.
-    fn add_remembered(&mut self) -> Result<(), Error> {
+    /// Adds the values that earlier requests had. `applies` keeps the rule's answer for each category.
+    fn add_remembered(
+        &mut self,
+        reading: &Reading<'_>,
+        applies: &mut HashMap<&'a str, bool>,
+    ) -> Result<(), Error> {
         let rule = self.rule;
-        let text = self.text;
-        let mut applies = HashMap::new();
-        for (range, trace) in rule.recall.find(&text.text)? {
-            let value = text.text.get(range.clone()).unwrap_or_default();
+        for (read, trace) in rule.recall.find(&reading.text)? {
+            let value = reading.text.get(read.clone()).unwrap_or_default();
             let category = &*trace.category;
             let mut maskings = rule.maskings.iter();
             let masking = maskings.find(|own| *own.category == *category);
-            let Some((masking, (part, source))) = masking.zip(maskable(text, &range)) else {
+            let Some((masking, place)) = masking.zip(maskable(self.text, reading, read)) else {
                 continue;
             };
             let ask = || rule.review.applies(category, value);
@@ -124,10 +150,10 @@ impl<'a> Search<'a> {
             });
             let was_sent = !trace.sent_in.is_empty();
             let is_secret = !reviewed.is_outdated && !is_ordinary(value, was_sent);
-            if (is_secret || source.is_from_model())
-                && !(was_sent && trace.sent_in.contains(&self.hash(part)))
+            if self.hides(place.source, is_secret, Some(trace))
+                && !(was_sent && trace.sent_in.contains(&self.hash(place.part)))
             {
-                self.found.push((range, Arc::clone(masking)));
+                self.found.push((place.range, Arc::clone(masking)));
             }
         }
         Ok(())
@@ -135,55 +161,83 @@ impl<'a> Search<'a> {
 
     /// Adds the further occurrences of the values that the rule has found in this request.
     fn add_repetitions(&mut self, origins: HashMap<&str, Origin>) -> Result<(), Error> {
-        let mut spellings: HashMap<String, &Origin> = HashMap::new();
-        for (value, origin) in &origins {
-            let lines = key_lines(value).map(str::to_owned);
-            for spelling in escaping::spellings(value).into_iter().chain(lines) {
-                let known = spellings.entry(spelling).or_insert(origin);
+        let mut earliest: HashMap<String, &Origin> = HashMap::new();
+        for (matched, origin) in &origins {
+            let lines = key_lines(matched).map(str::to_owned);
+            for value in reading::values(matched).into_iter().chain(lines) {
+                let known = earliest.entry(value).or_insert(origin);
                 if (origin.0, &origin.1.category) < (known.0, &known.1.category) {
                     *known = origin;
                 }
             }
         }
-        let values = spellings.into_iter();
-        let mut values: Vec<_> = values
-            .map(|(value, origin)| (value, origin, Vec::new()))
-            .collect();
-        let finder = AhoCorasick::builder()
-            .kind(Some(AhoCorasickKind::ContiguousNFA))
-            .build(values.iter().map(|(value, ..)| value))
-            .map_err(|_| Error::TooManyValues)?;
-        let mut repetitions = Vec::new();
-        for (count, found) in finder.find_overlapping_iter(&self.text.text).enumerate() {
-            if count > FIELDS_MAX {
-                return Err(Error::TooManyValues);
+        let mut values: Vec<_> = earliest.into_iter().collect();
+        // Where two values have one spelling, each request must choose the same.
+        values.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        let places = self.places(values.iter().map(|(value, _)| value))?;
+        for ((value, (turn, masking)), places) in values.into_iter().zip(places) {
+            let mut sent_in = Vec::new();
+            let mut repetitions = Vec::new();
+            for place in places {
+                if is_signed(place.source) || place.cached_turn().is_none_or(|own| own >= *turn) {
+                    repetitions.push(place);
+                } else if sent_in.len() < SENT_TEXTS_MAX {
+                    let hash = self.hash(place.part);
+                    if !sent_in.contains(&hash) {
+                        sent_in.push(hash);
+                    }
+                }
             }
-            let Some((_, (turn, _), sent_in)) = values.get_mut(found.pattern().as_usize()) else {
-                continue;
-            };
-            let Some((part, source)) = maskable(self.text, &found.range()) else {
-                continue;
-            };
-            if cached_turn(part, source).is_none_or(|own| own >= *turn) {
-                repetitions.push((found, source));
-            } else if sent_in.len() < SENT_TEXTS_MAX {
-                sent_in.push(self.hash(part));
-                sent_in.dedup();
-            }
-        }
-        for (found, source) in repetitions {
-            if let Some((value, (_, masking), sent_in)) = values.get(found.pattern().as_usize())
-                && (source.is_from_model() || !is_ordinary(value, !sent_in.is_empty()))
-            {
-                self.found.push((found.range(), Arc::clone(masking)));
-            }
-        }
-        for (value, (_, masking), sent_in) in values {
+            let was_sent = !sent_in.is_empty();
+            let known_to = (was_sent || turn.is_multiple_of(2)).then_some(self.rule.model);
             let category = Arc::clone(&masking.category);
-            let trace = self.rule.recall.trace(&value, category, &sent_in);
+            let trace = self.rule.recall.trace(&value, category, &sent_in, known_to);
+            let is_secret = !is_ordinary(&value, was_sent);
+            for place in repetitions {
+                if self.hides(place.source, is_secret, trace.as_ref()) {
+                    self.found.push((place.range, Arc::clone(masking)));
+                }
+            }
             self.traces.extend(trace.map(|trace| (trace.id(), trace)));
         }
         Ok(())
+    }
+
+    /// Returns the places of each value, in any spelling.
+    fn places<'v>(
+        &self,
+        values: impl ExactSizeIterator<Item = &'v String>,
+    ) -> Result<Vec<Vec<Place<'a>>>, Error> {
+        let mut places = vec![Vec::new(); values.len()];
+        if places.is_empty() {
+            return Ok(places);
+        }
+        let finder = AhoCorasick::builder()
+            .kind(Some(AhoCorasickKind::ContiguousNFA))
+            .build(values)
+            .map_err(|_| Error::TooManyValues)?;
+        Reading::each(&self.text.text, |reading| {
+            for (count, found) in finder.find_overlapping_iter(&*reading.text).enumerate() {
+                if count > FIELDS_MAX {
+                    return Err(Error::TooManyValues);
+                }
+                if let Some(own) = places.get_mut(found.pattern().as_usize()) {
+                    own.extend(maskable(self.text, reading, found.range()));
+                }
+            }
+            Ok(())
+        })?;
+        Ok(places)
+    }
+
+    /// Whether a value is masked in a text. The model's messages may have had it restored, but its
+    /// signed thinking has not. That is dropped if it is masked, so it keeps what the model knows.
+    fn hides(&self, source: &Source, is_secret: bool, trace: Option<&Trace>) -> bool {
+        if !is_signed(source) {
+            return is_secret || source.is_from_model();
+        }
+        let is_known = |trace| self.rule.recall.is_known_to(trace, self.rule.model);
+        is_secret && !trace.is_some_and(is_known)
     }
 
     fn hash(&mut self, part: &Part) -> u64 {
@@ -198,14 +252,13 @@ impl<'a> Search<'a> {
 }
 
 fn is_signed(source: &Source) -> bool {
-    source.section == Section::Thinking { is_signed: true }
-}
-
-/// Returns the turn since which a text is part of the prompt. Metadata, a prediction and other settings
-/// have none.
-fn cached_turn(part: &Part, source: &Source) -> Option<u32> {
-    let is_prompt = source.turn > 0 || matches!(part.role, Role::System | Role::Definition);
-    is_prompt.then(|| source.turn.max(1))
+    matches!(
+        source.section,
+        Section::Thinking {
+            is_signed: true,
+            ..
+        }
+    )
 }
 
 /// Whether a value also occurs as ordinary text, as a word does that the model got before a rule found
@@ -219,22 +272,29 @@ fn is_ordinary(value: &str, was_sent: bool) -> bool {
 }
 
 /// Returns the place of an occurrence that the rule has not matched itself, if it may be masked.
-fn maskable<'a>(text: &'a Text, range: &Range<usize>) -> Option<(&'a Part, &'a Source)> {
-    let (part, source) = locate(text, range).ok()?;
-    let before = text.text.get(..range.start)?;
-    let after = text.text.get(range.end..)?;
-    let is_letter = |letter: char| letter.is_ascii_alphanumeric();
-    let follows_escape = ["\\n", "\\t"].iter().any(|own| before.ends_with(own));
-    let stands_alone =
-        (follows_escape || !before.ends_with(is_letter)) && !after.starts_with(is_letter);
+fn maskable<'a>(text: &'a Text, reading: &Reading<'_>, read: Range<usize>) -> Option<Place<'a>> {
+    let range = reading.original(read.clone());
+    let (part, source) = locate(text, &range).ok()?;
     // A provider refuses a schema or a block whose keyword has changed.
     let is_keyword = range.len() == (part.end - part.start) as usize
         && (part.role == Role::Definition
             || matches!(&source.names, [Some(key), _] if &**key == "type"));
-    let is_value = (stands_alone && !is_keyword)
-        || Wording::of(text.text.get(range.clone())?) == Wording::Distinct;
+    let is_value = (reading.stands_alone(&read) && !is_keyword)
+        || Wording::of(reading.text.get(read)?) == Wording::Distinct;
     let is_login = part.role == Role::Definition && source.is_login();
-    (is_value && !is_signed(source) && !is_login).then_some((part, source))
+    // Without its signed summary, a conversation would lose its past.
+    let is_summary = matches!(
+        source.section,
+        Section::Thinking {
+            is_summary: true,
+            ..
+        }
+    );
+    (is_value && !is_summary && !is_login).then_some(Place {
+        range,
+        part,
+        source,
+    })
 }
 
 /// Returns the lines of a private key in a value, without escaped line breaks and margins. A tool may

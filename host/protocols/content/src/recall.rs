@@ -27,6 +27,8 @@ pub struct Trace {
     pub(crate) category: Arc<str>,
     /// The hashes of texts that a provider got with the value in them, before a rule found it.
     pub(crate) sent_in: Box<[u64]>,
+    /// The hash of the model that wrote or got the value before a rule found it.
+    known_to: Option<u64>,
     /// Whether the rule has changed since it last agreed to mask the value.
     pub(crate) is_outdated: bool,
     /// The number of the last request that had the value.
@@ -98,9 +100,15 @@ impl Recall {
         }
     }
 
-    /// Returns the trace of a value that the rule has just found. `sent_in` counts only if the value is
-    /// new: a remembered one was masked in those texts.
-    pub(crate) fn trace(&self, value: &str, category: Arc<str>, sent_in: &[u64]) -> Option<Trace> {
+    /// Returns the trace of a value that the rule has just found. `sent_in` and the model that the value
+    /// is `known_to` count only if the value is new: a remembered one was masked in those texts.
+    pub(crate) fn trace(
+        &self,
+        value: &str,
+        category: Arc<str>,
+        sent_in: &[u64],
+        known_to: Option<&str>,
+    ) -> Option<Trace> {
         let hash = self.hash(value.as_bytes());
         let known = self.traces.get(&hash);
         Some(Trace {
@@ -109,9 +117,18 @@ impl Recall {
             length: value.len(),
             category,
             sent_in: known.map_or(sent_in, |known| &known.sent_in).into(),
+            known_to: known.map_or_else(
+                || known_to.map(|model| self.key.hash_one(model)),
+                |known| known.known_to,
+            ),
             is_outdated: false,
             used: 0,
         })
+    }
+
+    /// Whether `model` wrote or got a value before a rule found it.
+    pub(crate) fn is_known_to(&self, trace: &Trace, model: &str) -> bool {
+        trace.known_to == Some(self.key.hash_one(model))
     }
 
     /// Returns the hash of a text that is sent to `model`.

@@ -39,6 +39,8 @@ pub enum Section {
     Thinking {
         /// Whether the signature is in the same block. In a stream it comes later.
         is_signed: bool,
+        /// Whether it replaces the earlier messages.
+        is_summary: bool,
     },
     /// A call of this tool, which the client runs. The name is empty if the model gave none.
     ToolCall(Arc<str>),
@@ -64,10 +66,16 @@ impl Section {
     pub(crate) fn of(object: Node<'_>, key: &str, kind: &str) -> Option<Self> {
         if matches!(kind, "thinking" | "thinking_delta" | "reasoning.text") {
             let is_signed = !object.word("signature").is_empty();
-            return Some(Self::Thinking { is_signed });
+            return Some(Self::Thinking {
+                is_signed,
+                is_summary: false,
+            });
         }
         if kind == "compaction" && !object.word("signature").is_empty() {
-            return Some(Self::Thinking { is_signed: true });
+            return Some(Self::Thinking {
+                is_signed: true,
+                is_summary: true,
+            });
         }
         let is_event = kind.starts_with("response.") && kind.contains("_call");
         let is_item = kind.ends_with("_call") && kind != "image_generation_call";

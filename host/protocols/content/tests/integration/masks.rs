@@ -190,6 +190,112 @@ fn a_signed_summary_is_sent_back_as_it_came() {
     assert_eq!(sent, request.to_string().replace(['«', '»'], ""));
 }
 
+fn thinking(text: &str) -> Value {
+    json!({ "type": "thinking", "thinking": text, "signature": "c2ln" })
+}
+
+/// Returns whether the provider gets a signed `thought`, which the model had between the first two `texts`.
+/// It gets the block intact or not at all.
+fn keeps_thought(caller: &mut Caller, texts: [&str; 3], thought: &str) -> bool {
+    let mut request = chat(&texts);
+    let other = thinking("Nothing to hide");
+    request["messages"][1]["content"] =
+        json!([other, thinking(thought), { "type": "text", "text": texts[1] }]);
+    let sent = caller.send(&request);
+    let blocks = sent["messages"][1]["content"].as_array().unwrap();
+    assert_eq!(blocks[0], other);
+    let is_kept = blocks[1] == thinking(&thought.replace(['«', '»'], ""));
+    assert_eq!(blocks.len(), 2 + usize::from(is_kept));
+    is_kept
+}
+
+#[test]
+fn signed_thinking_with_a_callers_value_is_dropped_whole() {
+    let named = format!("PASSWORD=«{PASSWORD}»");
+    for thought in [PASSWORD, &named, "?p=Summer2024%21x"] {
+        for texts in [[&named, "Yes", "Go on"], ["Hi", "Yes", &named]] {
+            let mut caller = Caller::new();
+            for texts in [texts, ["Hi", "Yes", "Go on"], ["Hi", &named, "Go on"]] {
+                assert!(!keeps_thought(&mut caller, texts, thought), "{texts:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn signed_thinking_keeps_common_words_and_values_that_the_model_had_first() {
+    let named = format!("PASSWORD=«{PASSWORD}»");
+    for (texts, thought) in [
+        (["Choose a password", &named, "Go on"], PASSWORD),
+        ([PASSWORD, "Yes", &named], PASSWORD),
+        (["PASSWORD=«postgres»", "Yes", "Go on"], "Start postgres"),
+    ] {
+        let mut caller = Caller::new();
+        for texts in [texts, texts, ["Hi", "Yes", "Go on"]] {
+            assert!(keeps_thought(&mut caller, texts, thought), "{texts:?}");
+        }
+    }
+}
+
+#[test]
+fn a_signed_summary_keeps_a_remembered_value() {
+    let mut caller = Caller::new();
+    caller.chat(&[&format!("«{PASSWORD}»")]);
+    let block = json!({ "type": "compaction", "content": PASSWORD, "signature": "c2ln" });
+    let request = json!({ "messages": [{ "role": "assistant", "content": [block] }] });
+    assert_eq!(caller.send(&request), request);
+}
+
+#[test]
+fn a_value_is_masked_in_every_spelling_whichever_came_first() {
+    let spellings = [
+        ("Lynx0Horse!x9", "Lynx0Horse%21x9"),
+        ("a1!*$&+(b2", "a1!*%24%26%2B(b2"),
+        ("a1!*$&+(b2", "a1%21%2A%24%26%2B%28b2"),
+        ("a1!*$&+(b2", "a1%21*%24%26%2b%28b2"),
+        ("a1!*$&+(b2", "a1%2521%252A%2524%2526%252B%2528b2"),
+        ("a1!*$&+(b2", r"a1\!\*\$\&+\(b2"),
+        ("a1!*$&+(b2", r"a1!*\\$&+(b2"),
+        ("a1!*$&+(b2", r"a1!*$\u0026\u002B(b2"),
+        ("a1!*$&+(b2", "a1&#33;*$&amp;&#x2b;(b2"),
+        ("a1 /~+@b2", "a1%20/~%2B%40b2"),
+        ("a1 /~+@b2", "a1+%2F%7E%2B%40b2"),
+        ("a1 /~+@b2", r"a1\ \/~+@b2"),
+        ("a1+b2@c3", "a1+b2%40c3"),
+        ("ä1😀b2€", "%C3%A41%f0%9f%98%80b2%E2%82%AC"),
+        ("ä1😀b2€", r"\u00e41\ud83d\ude00b2\u20AC"),
+        ("ä1b2c3ä", r"\xc3\xa41b2c3\xe4"),
+        ("it's-1x", r"it'\''s-1x"),
+        ("it's-1x", r"it'\\''s-1x"),
+        ("it's-1x", r#"it'"'"'s-1x"#),
+        ("it's-1x", "it''s-1x"),
+        (r#"a"1%41\n"#, r#"a\"1%41\\n"#),
+        (r#"a"1%41\n"#, "a%221%2541%5Cn"),
+        (r#"a"1%41\n"#, "a%5C%221%2541%5C%5Cn"),
+    ];
+    for (plain, escaped) in spellings {
+        for (first, later) in [(plain, escaped), (escaped, plain)] {
+            let named = format!("«{first}»");
+            let around = |value| format!("é%20\\t 5% \\\nplain\n%C3 p={value} %41\n{value}");
+            let text = around(later);
+            let mut caller = Caller::new();
+            assert_eq!(caller.chat(&[&named, "Yes", &text])[2], around("#"));
+            assert_eq!(caller.chat(&[&text]), [around("#")]);
+            let sent = caller.send(&chat(&[&text]));
+            let masked = sent["messages"][0]["content"].as_str().unwrap();
+            assert_eq!(caller.restore(masked), text);
+        }
+    }
+}
+
+#[test]
+fn a_word_is_masked_between_escapes() {
+    let mut caller = Caller::new();
+    caller.chat(&["«swordfish»"]);
+    let sent = caller.chat(&["p%3Dswordfish%26q%3Dswordfishes"]);
+    assert_eq!(sent, ["p%3D#%26q%3Dswordfishes"]);
+}
+
 #[test]
 fn a_list_of_addresses_does_not_evict_a_password() {
     let mut caller = Caller::new();
