@@ -14,6 +14,7 @@ mod readiness;
 mod roles;
 mod rolling;
 pub mod standbys;
+mod stopped_check;
 mod storage;
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

@@ -345,6 +345,20 @@ pub fn registered_cards(store: &Store) -> Result<Vec<Card>, store::Error> {
     Ok(registered.collect())
 }
 
+/// Reads the names of the stored agents that do not come from the mesh folder's files. Blocks.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn registered_names(store: &Store) -> Result<Vec<String>, store::Error> {
+    let (_, rows) = store.cards()?;
+    let names = rows.into_iter().filter_map(|(name, bytes)| {
+        let (_, source, _) = read(&bytes).ok()?;
+        let origin = Origin::Registered { source };
+        origin.file().is_none().then_some(name)
+    });
+    Ok(names.collect())
+}
+
 /// Fills the embedding cache for these cards before a directory is built. Blocks up to a remote
 /// encoder's timeout, or for less than a second locally. If the local encoder would need more
 /// than one batch, all texts are left to [`Registry::catch_up`].

@@ -22,8 +22,9 @@ pub struct KnownNames<'a> {
 }
 
 impl<'a> KnownNames<'a> {
-    /// The names in a mesh folder. Its servers' tools are unknown.
-    pub fn in_folder(config: &'a Config) -> Self {
+    /// The names in a mesh folder, and those of the agents that the state has `stored`, if it can be
+    /// read. The servers' tools are unknown.
+    pub fn in_folder(config: &'a Config, stored: Option<Vec<String>>) -> Self {
         let label = |card: &Card| match card {
             Card::File { json, .. } => {
                 let card = kgents_codecs::Card::try_from(bytes::Bytes::from(json.clone()));
@@ -34,8 +35,11 @@ impl<'a> KnownNames<'a> {
         let labels: Vec<Option<String>> = config.cards.iter().map(label).collect();
         let mesh = &config.mesh;
         let has_others = mesh.kubernetes.is_some() || mesh.federation.is_some();
-        let is_partial = has_others || labels.contains(&None);
-        let names = labels.into_iter().flatten();
+        let is_partial = has_others || stored.is_none() || labels.contains(&None);
+        let names = labels
+            .into_iter()
+            .flatten()
+            .chain(stored.unwrap_or_default());
         let names = names.chain(BUILTIN_AGENTS.map(str::to_owned));
         Self {
             agents: names.map(|name| (name, None)).collect(),

@@ -1,5 +1,6 @@
 //! Checks the database of a data folder that is linked to one.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use kgents_storage_backend::postgres::{Database, Durability, Leader};
@@ -43,6 +44,15 @@ fn server(database: &Database) -> Result<Vec<Finding>, Error> {
     }
     findings.push(leader(database.leader()?));
     Ok(findings)
+}
+
+/// The address of the leader, if that is the replica of another data folder. A killed leader keeps
+/// its lease for a few seconds.
+pub fn other_leader(state: &State) -> Option<SocketAddr> {
+    let leader = state.database()?.leader().ok()??;
+    let own = Link::read(state.data_dir()).ok()??.folder_id;
+    let is_own = leader.folder_id?.split('/').next() == Some(own.as_str());
+    leader.listen.filter(|_| !is_own)
 }
 
 fn leader(leader: Option<Leader>) -> Finding {

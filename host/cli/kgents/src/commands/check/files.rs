@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_config::Budget;
 use kgents_nucleus::HISTORY;
-use kgents_records::store::Store;
+use kgents_records::store::{self, Store};
 use kgents_types::caller::{USER_ACCOUNT_PREFIX, display_name};
 use kgents_types::error_chain;
 
@@ -105,10 +105,12 @@ fn exposed_entries(dir: &Path) -> Vec<Finding> {
     open.collect()
 }
 
-/// Checks that the state database opens. A running mesh holds it exclusively, so it is then
-/// skipped. Opening it also recovers from a crash, as startup does.
-pub fn state(data_dir: &Path) -> Option<Finding> {
-    let subject = "state";
+/// Opens the state database for `read`; `None` if there is none, or a running mesh holds it.
+/// Opening it also recovers from a crash, as startup does.
+pub fn with_store<T>(
+    data_dir: &Path,
+    read: impl FnOnce(Result<Store, store::Error>) -> T,
+) -> Option<T> {
     let path = data_dir.join(STATE_FILE);
     if !path.exists() {
         // Opening would create the database.
@@ -123,8 +125,17 @@ pub fn state(data_dir: &Path) -> Option<Finding> {
         return None;
     }
     match Store::open(&path) {
-        Ok(_) => Some(Finding::ok(subject, "can be opened")),
         Err(error) if error.is_in_use() => None,
+        opened => Some(read(opened)),
+    }
+}
+
+/// Checks that the state database opens, unless a mesh holds it.
+pub fn state(data_dir: &Path) -> Option<Finding> {
+    let subject = "state";
+    let path = data_dir.join(STATE_FILE);
+    with_store(data_dir, |opened| match opened {
+        Ok(_) => Finding::ok(subject, "can be opened"),
         Err(error) => {
             let unusable = || {
                 format!(
@@ -133,9 +144,9 @@ pub fn state(data_dir: &Path) -> Option<Finding> {
                 )
             };
             let fix = error.recovery_hint().unwrap_or_else(unusable);
-            Some(Finding::fail(subject, error_chain(&error), fix))
+            Finding::fail(subject, error_chain(&error), fix)
         }
-    }
+    })
 }
 
 /// Checks that only their owner can read the private keys.

@@ -16,6 +16,7 @@ mod rules;
 mod runtime;
 mod secrets;
 mod settings;
+mod stored_agents;
 mod trail;
 mod trust;
 
@@ -186,6 +187,7 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
         folder: mesh.as_ref(),
         invalid_files: &invalid_files,
         has_encoder,
+        state: state.as_ref(),
     };
     findings.extend(runtime::mesh(context, &found, on_disk).await);
     if has_own_state && matches!(found, Found::Stopped | Found::Stale(_)) {

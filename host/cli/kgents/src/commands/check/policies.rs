@@ -43,9 +43,9 @@ pub async fn in_folder(context: &Context, dir: &Path, files: &[PolicyFile]) -> V
     };
     let config = Config::load(&context.environment, start).ok();
     let known = Known {
-        agents: config
-            .as_ref()
-            .and_then(|it| KnownNames::in_folder(it).agents()),
+        agents: config.as_ref().and_then(|config| {
+            KnownNames::in_folder(config, super::stored_agents::names(&context.data_dir)).agents()
+        }),
         servers: None,
         models: config.as_ref().map(|Config { mesh, .. }| {
             let served = mesh.providers.values().flat_map(|it| &it.models);

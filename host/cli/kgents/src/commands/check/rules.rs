@@ -67,7 +67,8 @@ pub fn before_start(mesh_dir: &Path, data_dir: &Path, config: Option<&Config>) -
             )),
         }
     }
-    let unknown = KnownNames::in_folder(config).unknown(&files, &manifests);
+    let stored = super::stored_agents::names(data_dir);
+    let unknown = KnownNames::in_folder(config, stored).unknown(&files, &manifests);
     let warn = |message| Finding::warn(SUBJECT, message, UNKNOWN_NAME_FIX);
     found.extend(unknown.into_iter().map(warn));
     found

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use kgents_admin::api::ExplainAccess;
 use kgents_admin::review::access::AccessQuestion;
+use kgents_storage_backend::State;
 use kgents_types::caller::PrincipalKind;
 use kgents_types::error_chain;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::files::Folder;
-use super::{Finding, learning, problems, reflexes, routing};
+use super::{Finding, database, learning, problems, reflexes, routing};
 use crate::client::{Mesh, restart_command};
 use crate::clock;
 use crate::commands::Context;
@@ -42,6 +43,8 @@ pub struct OnDisk<'a> {
     pub invalid_files: &'a [PathBuf],
     /// Whether an encoder is available.
     pub has_encoder: bool,
+    /// The state, if it is usable.
+    pub state: Option<&'a State>,
 }
 
 /// Checks that a mesh runs on the data folder and responds.
@@ -52,23 +55,27 @@ pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<
         Some(dir) => format!("kgents up {}", quoted(dir)),
         None => restart_command(&context.data_dir).unwrap_or_else(|| "kgents up".to_owned()),
     };
+    let down = |of_mesh: String, of_replica: String| {
+        let finding = match on_disk.state.and_then(database::other_leader) {
+            Some(leader) => Finding::warn(
+                subject,
+                format!("{of_replica}; the mesh still runs, led by the replica at {leader}"),
+                format!("to have this replica join it again, run {start}"),
+            ),
+            None => Finding::warn(subject, of_mesh, &start),
+        };
+        [finding].into_iter().chain(config.map(port)).collect()
+    };
     match found {
         Found::Running(run) => running(context, run, on_disk).await,
-        Found::Stopped => {
-            let mut findings = vec![Finding::warn(
-                subject,
-                "no mesh is running on this data folder",
-                start,
-            )];
-            findings.extend(config.map(port));
-            findings
-        }
-        Found::Stale(run) => {
-            let message = format!("the last mesh (process {}) was killed", run.pid);
-            let mut findings = vec![Finding::warn(subject, message, start)];
-            findings.extend(config.map(port));
-            findings
-        }
+        Found::Stopped => down(
+            "no mesh is running on this data folder".to_owned(),
+            "this replica is stopped".to_owned(),
+        ),
+        Found::Stale(run) => down(
+            format!("the last mesh (process {}) was killed", run.pid),
+            format!("this replica (process {}) was killed", run.pid),
+        ),
         Found::Unreadable(reason) => vec![Finding::fail(
             subject,
             format!("cannot read run.json: {reason}"),
