@@ -1,6 +1,6 @@
 //! The views of a held call say what was decided.
 
-use kgents_tests::until;
+use kgents_tests::{Client, until};
 use serde_json::json;
 
 use super::{Shop, data_message, large_refund};
@@ -46,4 +46,29 @@ fn tail_search_and_why_agree_on_a_denied_a_cancelled_and_an_approved_call() {
         assert_has(&why, explained);
         assert!(!why.contains("kgents approvals approve"), "{why}");
     }
+}
+
+#[test]
+fn why_has_the_reviewer_and_the_comment_only_for_those_who_may_read_the_approval() {
+    let shop = Shop::start("");
+    let auditor =
+        r#"@id("auditor") permit (principal == User::"eve", action == Action::"audit", resource);"#;
+    shop.mesh.write("policies/auditor.cedar", auditor);
+    let message = data_message("refund", &large_refund("A-1"));
+    shop.ada.rpc("/agents/shop", "SendMessage", &message);
+    let id = shop.pending();
+    shop.mesh
+        .json(&["approvals", "deny", &id, "--comment", "wrong order"]);
+    let why = |client: &Client| {
+        until("the explanation", || {
+            let answer = client.get(&format!("/v1/why?id={id}"));
+            (answer.status == 200).then(|| answer.json()["cause"]["message"].to_string())
+        })
+    };
+    for client in [&shop.reviewer, &shop.ada] {
+        let text = why(client);
+        assert_has(&text, "is denied by `user/");
+        assert_has(&text, ": wrong order");
+    }
+    assert_has(why(&shop.mesh.client_of("eve")), "is denied.");
 }

@@ -27,7 +27,7 @@ pub(crate) struct ApprovalService {
 }
 
 /// Whether `principal` makes the call, or it is made on their behalf.
-fn is_own(approval: &Approval, principal: &Principal) -> bool {
+pub(crate) fn is_own(approval: &Approval, principal: &Principal) -> bool {
     let name = caller(principal);
     let is_origin = approval.on_behalf_of() == Some(name.as_str());
     principal.is_identified() && (approval.caller == name || is_origin)

@@ -6,7 +6,7 @@
 
 mod agents;
 mod approval_webhook;
-mod approvals;
+pub(crate) mod approvals;
 mod connections;
 mod explain;
 mod inquiries;

@@ -3,19 +3,20 @@
 //! An operator sees all. Any other caller sees her own calls with the errors that she was told, and
 //! the codes of the calls below them to targets that she may use.
 
-use kgents_approvals::Status;
+use kgents_approvals::{Approval, Status};
 use kgents_compliance::tree::{CallOutcome, Facts, Node, Part, Source, Tree};
 use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Routing, RuleMatch};
 use kgents_exchange::Refusal;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::{Reason, RoutingMethod};
-use kgents_types::caller::display_name;
+use kgents_types::caller::{display_name, display_path};
 use kgents_types::cause::bare_url;
 use kgents_types::json::escape_invisible;
 use kgents_types::{Cause, Failure, FailureKind};
 
 use super::Asker;
+use crate::governance::approvals;
 
 /// With the limits on texts, the calls take a few megabytes of the decider's memory.
 const CALLS_MAX: usize = 2000;
@@ -63,7 +64,7 @@ impl Asker<'_> {
             }
             let below = match self.visible_call(node, depth)? {
                 Some(mut call) => {
-                    self.add_decision(&mut call);
+                    self.add_decision(&mut call)?;
                     focus = if is_focus { calls.len() as u32 } else { focus };
                     let below = Some(call.depth + 1);
                     calls.push(call);
@@ -88,22 +89,41 @@ impl Asker<'_> {
     }
 
     /// Adds the decision about a held call, which came after its event and is not in its tree.
-    fn add_decision(&self, call: &mut Call) {
+    fn add_decision(&self, call: &mut Call) -> Result<(), Failure> {
         if call.ending != Ending::Held || call.approval.is_empty() || !call.decided_in.is_empty() {
-            return;
+            return Ok(());
         }
         let now_ms = self.handles.context.now_ms();
         let approval = self.handles.approvals.get(&call.approval, now_ms);
-        match approval.map(|approval| approval.status) {
-            Some(Status::Pending) => {}
-            Some(status @ (Status::Denied | Status::Expired | Status::Cancelled)) => {
+        match approval.as_ref().map(|found| (found, found.status)) {
+            Some((_, Status::Pending)) => {}
+            Some((approval, Status::Denied | Status::Expired | Status::Cancelled)) => {
                 call.ending = Ending::Denied;
                 call.reason = FailureKind::Denied.code().to_owned();
-                call.message = format!("it is {}", status.name());
+                call.message = sentence(&self.decision_text(approval)?);
             }
             // Nobody is to be told to approve it, or to wait for it.
             _ => call.approval.clear(),
         }
+        Ok(())
+    }
+
+    /// Has the reviewer and the comment only for an asker to whom `approvals show` has them too.
+    fn decision_text(&self, approval: &Approval) -> Result<String, Failure> {
+        let text = format!("it is {}", approval.status.name());
+        let target = approval.target();
+        let review = PolicyRequest::for_target(Action::Approve, &target);
+        let may_read = approvals::is_own(approval, self.principal)
+            || self.principal.is_identified()
+                && self.handles.context.may(self.principal, review)?;
+        let Some(decider) = approval.decided_by.as_deref().filter(|_| may_read) else {
+            return Ok(text);
+        };
+        let text = format!("{text} by `{}`", display_path(decider));
+        Ok(match &approval.comment {
+            Some(comment) => format!("{text}: {comment}"),
+            None => text,
+        })
     }
 
     /// Whether the call with `event` is among these, and is the asker's.
