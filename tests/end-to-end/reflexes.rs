@@ -2,6 +2,7 @@
 
 mod editing;
 mod loading;
+mod shown_refusals;
 
 use kgents_tests::{Client, Mesh, Setup, until};
 use serde_json::{Value, json};

@@ -247,6 +247,7 @@ fn agent_text(agent: &Value, style: &Style) -> String {
     }
     if let Some(calls) = calls(agent) {
         fact("calls", calls_text(&calls));
+        fact("denied", denials_text(&calls));
         if let Some(failure) = &calls.last_failure {
             let event = one_line(&failure.event);
             fact("failure", format!("{} ({event})", failure_text(failure)));
@@ -312,11 +313,26 @@ fn call_cells(agent: &Value) -> Vec<String> {
 fn calls_text(calls: &AgentCalls) -> String {
     let [per_minute, rate, p50, p95] = calls.figures();
     match calls.count {
+        0 if calls.denied > 0 => "none was allowed in the last five minutes".to_owned(),
         0 => "none in the last five minutes".to_owned(),
         count => format!(
             "{count} in the last five minutes: {per_minute} a minute, {rate} ok, p50 {p50}, p95 {p95}"
         ),
     }
+}
+
+/// Empty without a denial.
+fn denials_text(calls: &AgentCalls) -> String {
+    calls
+        .last_denial
+        .as_ref()
+        .map_or_else(String::new, |event| {
+            format!(
+                "{} in the last five minutes; `kgents why {}` explains the latest",
+                calls.denied,
+                one_line(event)
+            )
+        })
 }
 
 fn failure_text(failure: &FailedCall) -> String {

@@ -15,6 +15,7 @@ const SLOT_MS: u64 = 30_000;
 #[derive(Default)]
 struct Slot {
     failed: u64,
+    denied: u64,
     /// A latency histogram: bucket `n` ends at 2^(n/4) ms.
     buckets: BTreeMap<u8, u64>,
 }
@@ -23,6 +24,8 @@ struct Slot {
 struct Counts {
     slots: BTreeMap<u64, Slot>,
     last_failure: Option<FailedCall>,
+    /// The event of the latest denied call.
+    last_denial: Option<String>,
     /// The caller of the latest failed task, and when that ended.
     failed_task: Option<(SmolStr, u64)>,
     /// When a task of any other caller last failed.
@@ -74,6 +77,15 @@ impl CallCounter {
         counts.slots.retain(|slot, _| *slot >= first_slot(now_ms));
     }
 
+    /// Counts a call that the mesh denied at `at_ms`. It says nothing about the agent's health.
+    pub fn add_denial(&mut self, event: &AgentAuditEvent, at_ms: u64, now_ms: u64) {
+        let agent = event.spec.action.target.clone();
+        let counts = self.agents.entry(agent).or_default();
+        counts.last_denial = Some(event.metadata.name.to_string());
+        counts.slots.entry(at_ms / SLOT_MS).or_default().denied += 1;
+        counts.slots.retain(|slot, _| *slot >= first_slot(now_ms));
+    }
+
     /// Whether at least five calls, and four in five, have failed: the latest as a failed task, and
     /// tasks of at least two callers. Such a task is no fault and ejects no agent, but some agents
     /// report each of their errors that way.
@@ -110,6 +122,7 @@ impl CallCounter {
         let mut sum = Slot::default();
         for (_, slot) in counts.slots.range(first_slot(now_ms)..=now_ms / SLOT_MS) {
             sum.failed += slot.failed;
+            sum.denied += slot.denied;
             for (bucket, count) in &slot.buckets {
                 *sum.buckets.entry(*bucket).or_default() += count;
             }
@@ -133,6 +146,8 @@ impl CallCounter {
             p50_ms: percentile(0.5),
             p95_ms: percentile(0.95),
             last_failure: counts.last_failure.clone(),
+            denied: sum.denied,
+            last_denial: counts.last_denial.clone().filter(|_| sum.denied > 0),
         })
     }
 }

@@ -151,7 +151,7 @@ pub struct ListedAgent {
 }
 
 /// An agent's messages and its calls of tools, prompts and resources, in the last five minutes.
-/// Calls that the mesh refused or the caller cancelled do not count.
+/// Calls that the caller cancelled do not count, and those that the mesh denied count only in `denied`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AgentCalls {
     /// The number of calls.
@@ -168,6 +168,12 @@ pub struct AgentCalls {
     pub p95_ms: Option<u64>,
     /// Its latest failed call, which may be older than five minutes.
     pub last_failure: Option<FailedCall>,
+    /// The calls that a policy, a rule, a rate limit or a budget refused.
+    #[serde(default)]
+    pub denied: u64,
+    /// The name of the audit event of the latest of those; absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_denial: Option<String>,
 }
 
 /// A call that failed.

@@ -117,7 +117,7 @@ impl MissingCause {
             Self::NameTaken => ", because another file uses its name",
             Self::Other => "",
         };
-        format!("a rule that guards this call is not in force{because}; `kgents check` shows why")
+        format!("it guards this call and is not in force{because}; `kgents check` shows why")
     }
 }
 

@@ -4,7 +4,7 @@ use super::Reflexes;
 use super::deployed::{Deployed, Now};
 use super::permissions::how_to_permit;
 use super::run_log::{Outcome, ShownReaction};
-use super::unloaded::UnloadedReflex;
+use super::unloaded::{LoadState, UnloadedReflex};
 use kgents_engine::reflexes::{self as wit, CallTrigger, Manifest, Mode, ReflexAction, Trigger};
 use kgents_types::spelling::similar;
 use kgents_types::{Failure, FailureKind};
@@ -145,7 +145,11 @@ impl Reflexes {
         let Some(reflex) = known else {
             if let Some(rule) = self.unloaded().iter().find(|rule| rule.name == name) {
                 let message = format!("the reflex `{name}` is not loaded: {}", rule.reason);
-                return Err(Failure::new(FailureKind::InvalidParams, message));
+                let hint = match rule.state {
+                    LoadState::Loading => "wait a few seconds, and ask again",
+                    LoadState::Failed => "fix the cause, then run `kgents check`",
+                };
+                return Err(Failure::new(FailureKind::InvalidParams, message).hint(hint));
             }
             let names = self.names();
             let meant = similar(name, names.iter().map(|name| &**name));

@@ -36,7 +36,7 @@ mod tasks;
 pub use admission::budget::Reserver;
 pub use admission::exemptions::{EXEMPTIONS, Exemption};
 pub use admission::policy::{Authorizer, denied};
-pub use admission::reflexes::rule;
+pub use admission::reflexes::{rule, with_rule_names};
 pub use admission::refusal::Refusal;
 pub use admission::{Admission, Admitted, Callee};
 pub use arrival::chain::Presented;

@@ -38,6 +38,8 @@ type Pair = (SmolStr, SmolStr);
 pub(crate) struct Outcomes {
     pub counter: CallCounter,
     pairs: Calls,
+    /// Separate, since only one of a call's two events may be a denial.
+    denials: Calls,
     /// Until when each pair has a SCARCITY.
     scarce: HashMap<Pair, u64>,
     /// The registry's revision when removed agents were last forgotten.
@@ -60,6 +62,7 @@ impl Outcomes {
         Self {
             counter: CallCounter::default(),
             pairs: Calls::limited(UNPAIRED_MAX),
+            denials: Calls::limited(UNPAIRED_MAX),
             scarce: HashMap::new(),
             revision: 0,
             batch: Batch::default(),
@@ -82,16 +85,22 @@ impl Outcomes {
             self.counter.forget_failed_tasks(agent);
             self.batch.reset.push(agent.clone());
         }
+        let began_ms = read_timestamp(&spec.timestamp).unwrap_or(0);
+        let at_ms = began_ms
+            .saturating_add(spec.decision.latency_ms)
+            .min(now_ms);
+        if is_denial(event)
+            && directory.agent(agent).is_some()
+            && self.denials.pair(event) == Pairing::First
+        {
+            self.counter.add_denial(event, at_ms, now_ms);
+        }
         if !is_outcome(event)
             || directory.agent(agent).is_none()
             || self.pairs.pair(event) != Pairing::First
         {
             return;
         }
-        let began_ms = read_timestamp(&spec.timestamp).unwrap_or(0);
-        let at_ms = began_ms
-            .saturating_add(spec.decision.latency_ms)
-            .min(now_ms);
         // Another cluster could make up any number of callers.
         let is_local = spec.agent.cluster == cluster;
         let caller = if is_local {
@@ -203,6 +212,11 @@ fn is_outcome(event: &AgentAuditEvent) -> bool {
         && is_work
         && !is_callees
         && !is_cut_short
+}
+
+fn is_denial(event: &AgentAuditEvent) -> bool {
+    event.spec.action.kind == ActionType::Invoke
+        && event.spec.decision.outcome == DecisionOutcome::Denied
 }
 
 /// Whether an operator has told the mesh to forget an agent's calls.

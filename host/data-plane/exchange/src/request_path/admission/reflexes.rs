@@ -204,9 +204,15 @@ pub fn rule(route_override: &RouteOverride) -> Rule<'_> {
     }
 }
 
+/// Names the guards in a text for people, in place of their placeholders.
+pub fn with_rule_names(text: &str) -> String {
+    text.replace("---missing", "")
+}
+
 impl From<RuleDenial> for Refusal {
     fn from(RuleDenial { reflex, reason }: RuleDenial) -> Self {
-        let message = format!("the rule `{reflex}` denied the request: {reason}");
+        let name = with_rule_names(&reflex);
+        let message = format!("the rule `{name}` denied the request: {reason}");
         Self::new(
             reflex_decision(&reflex),
             Failure::new(FailureKind::Denied, message),

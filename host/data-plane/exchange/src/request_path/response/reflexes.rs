@@ -1,7 +1,7 @@
 //! Passes a response through the reflexes that see it. They can change it, hold events back, or
 //! withhold the rest of it.
 
-use crate::request_path::admission::reflexes::reflex_decision;
+use crate::request_path::admission::reflexes::{reflex_decision, with_rule_names};
 use crate::request_path::{Exchange, Interaction, Refusal};
 use kgents_ports::ownership::{TaskOwner, caller};
 use kgents_ports::principal::Principal;
@@ -180,7 +180,8 @@ impl Interaction {
 }
 
 fn withheld(RuleDenial { reflex, reason }: RuleDenial) -> Refusal {
-    let message = format!("the rule `{reflex}` withheld the response: {reason}");
+    let name = with_rule_names(&reflex);
+    let message = format!("the rule `{name}` withheld the response: {reason}");
     let failure = Failure::new(FailureKind::Denied, message);
     Refusal::new(reflex_decision(&reflex), failure).naming_policy()
 }

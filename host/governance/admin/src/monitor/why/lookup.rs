@@ -86,7 +86,10 @@ impl Asker<'_> {
             // Clients end their idle streams by disconnecting.
             let is_routine =
                 event.spec.decision.reason == Some(Reason::Cancelled) && !is_call(event);
-            has_failed(event) && !is_routine && event.spec.action.method != method
+            // Somebody who looks into a failure may ask for a name that is not loaded.
+            let is_lookup = event.spec.action.kind == ActionType::Observe
+                && event.spec.decision.reason == Some(Reason::Failure(FailureKind::InvalidParams));
+            has_failed(event) && !is_routine && !is_lookup && event.spec.action.method != method
         };
         let svid = self.principal.shared_svid();
         let is_own =

@@ -1,6 +1,7 @@
 //! An explanation as the API returns it.
 
 use kgents_engine::deciders::agents::explaining::{Explanation, Request};
+use kgents_exchange::with_rule_names;
 use kgents_types::Cause;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,7 +92,8 @@ impl Why {
         waterfall: Waterfall,
         generated: bool,
     ) -> Self {
-        let mut text = explanation.text;
+        // The decider needs the names of placeholders to choose its advice.
+        let mut text = with_rule_names(&explanation.text);
         if generated {
             text.push_str("\n\nGenerated history: the demo made up this request.");
         }
@@ -107,7 +109,7 @@ impl Why {
                 target: row.target,
                 outcome: row.outcome,
                 duration_ms: call.duration_ms,
-                notes: row.notes,
+                notes: row.notes.iter().map(|note| with_rule_names(note)).collect(),
                 is_cause: cause_index == Some(row.index),
             })
         });
@@ -122,14 +124,14 @@ impl Why {
                 step: cause.step,
                 code: code.or_else(|| present(&call.reason)),
                 name: present(&cause.name),
-                message: cause.message,
+                message: with_rule_names(&cause.message),
                 detail: present(&call.detail.join("\n")),
             })
         });
         Self {
             event: call(request.focus).map(|call| call.event.clone()),
             text,
-            summary: explanation.summary,
+            summary: with_rule_names(&explanation.summary),
             calls: calls.collect(),
             cause,
             next: explanation.next.map(|next| NextStep {
