@@ -58,7 +58,7 @@ impl MeshFolder for Folder {
     }
 
     fn reload(&self) -> Vec<String> {
-        self.reloader.reload(&self.dir, &self.mesh, None);
+        self.reloader.reload(&self.dir, &self.mesh, None, || ());
         self.reflex_loader.reload(&self.reloader.rules_dir);
         self.reflex_loader.problems()
     }

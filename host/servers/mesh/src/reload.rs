@@ -37,11 +37,20 @@ pub struct Reloader {
 
 impl Reloader {
     /// Reloads everything but the reflexes. `mesh` is mesh.yaml as of the start. In a cluster,
-    /// budgets and examples are merged with the Kubernetes resources. Blocks.
-    pub fn reload(&self, mesh_dir: &Path, mesh: &MeshFile, cluster: Option<&Cluster>) {
+    /// budgets and examples are merged with the Kubernetes resources. Calls `first` as soon as
+    /// `rules_dir` has the files to load. Blocks.
+    pub fn reload(
+        &self,
+        mesh_dir: &Path,
+        mesh: &MeshFile,
+        cluster: Option<&Cluster>,
+        first: impl FnOnce(),
+    ) {
         // Locked to the end, so that no later edit is loaded before it is stored.
         let mut replica = self.shared.as_ref().map(|shared| shared.replica.lock());
-        if let Some(Err(error)) = replica.as_mut().map(|replica| replica.merge()) {
+        let merged = replica.as_mut().map(|replica| replica.merge());
+        first();
+        if let Some(Err(error)) = merged {
             let error = format!("{error:#}");
             tracing::error!(
                 error,

@@ -107,8 +107,9 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
             let reloading = tokio::task::spawn_blocking(move || {
                 // The next scan then finds only the changes that this reload may have missed.
                 scanner.scan();
-                reloader.reload(&dir, &mesh, cluster.as_deref());
-                loader.announce(&reloader.rules_dir);
+                // Standbys and sidecars serve a new guard's calls until they hear of it.
+                let announce = || loader.announce(&reloader.rules_dir);
+                reloader.reload(&dir, &mesh, cluster.as_deref(), announce);
                 drop(holds);
             });
             if let Err(error) = reloading.await {
