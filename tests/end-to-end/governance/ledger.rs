@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use super::{assert_has, budget, setup};
 
 const POLICY: &str = r#"permit (principal, action == Action::"infer", resource);
-    permit (principal is Agent, action in Action::"use", resource);"#;
+    permit (principal is Agent, action in Action::"use", resource);
+    permit (principal, action in Action::"use", resource == Agent::"b-gent");"#;
 
 /// A mock Responses API with sequential ids. It reports `metadata.tokens` as its input tokens.
 fn provider() -> Scripted {
@@ -123,6 +124,25 @@ fn a_cost_limit_binds_allocated_accounts_and_refuses_what_has_no_price() {
         ask(&mesh, "ada", json!({})).text(),
         "`mesh` has too little left of its cost limit",
     );
+}
+
+#[test]
+fn b_gent_names_a_cost_limit_that_is_reached_while_tokens_are_left() {
+    let provider = provider();
+    let spec = "tokens: 9000000, cost: 100, perUser: {tokens: 5000000,cost: 2}";
+    let mesh = mesh_with(&provider, "", &[("mesh", spec)]);
+    let large = json!({ "metadata": { "tokens": 1_250_000 } });
+    assert_eq!(ask(&mesh, "dana@example.com", large).status, 200);
+    assert_eq!(ask(&mesh, "dana@example.com", json!({})).status, 429);
+    let reached = "has reached its cost limit: 2.5000 of 2.0000";
+    let answer = mesh.client().say("/", "is dana@example.com over budget?");
+    assert_has(answer.words(), reached);
+    assert_has(answer.words(), "2.5000 of 100.0000");
+    let dana = mesh.client_of("dana@example.com");
+    let answer = dana.say("/agents/b-gent", "how many tokens have I used?");
+    let answer = answer.words();
+    assert_has(&answer, reached);
+    assert!(!answer.contains("100.0000"), "the mesh's limit: {answer}");
 }
 
 #[test]

@@ -104,6 +104,15 @@ fn a_question_about_an_agent_gets_its_own_answer_and_calls_no_agent() {
             "can bob call the expense agent?",
             "`review` requires approval",
         ),
+        ("is hotels available?", "health of `hotels`"),
+        (
+            "how much did hotels cost today?",
+            "model calls by `hotels` today",
+        ),
+        ("which policies apply to eve?", "The access of `eve`"),
+        ("which policy blocks eve?", "no-eve"),
+        ("hotels is down, why?", "no-eve"),
+        ("why is gpt-5 failing?", "--target model:gpt-5"),
         ("who called hotles?", "named no agent"),
         ("who did not call hotels?", "cannot answer"),
         ("who except bob called hotels?", "cannot answer"),
@@ -220,9 +229,26 @@ fn a_request_that_has_an_agents_name_still_reaches_it() {
         ("ask hotels for a room", "hotels"),
         ("are there hotels in Rome?", "hotels"),
         ("can I use hotels in Dublin for three nights?", "hotels"),
+        ("are hotels available in Paris?", "hotels"),
+        ("how much do hotels cost in Rome?", "hotels"),
         ("why is my flight late?", "flights"),
         ("are flights running today?", "flights"),
     ] {
         assert_eq!(route(&mesh.client(), text)["agent"], agent, "{text}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_named_agent_that_the_caller_may_not_use_is_neither_chosen_nor_suggested() {
+    let agents = Agents::start();
+    let Some(mesh) = with_encoder(setup(&agents)) else {
+        return;
+    };
+    for text in ["hotels please", "a room in one of the hotels"] {
+        let decision = route(&mesh.client_of("eve"), text);
+        assert_ne!(decision["agent"], "hotels", "{decision}");
+        let others = decision["alternatives"].to_string();
+        assert!(!others.contains("hotels"), "{decision}");
     }
 }

@@ -128,6 +128,15 @@ impl Ledger {
         lineage.filter_map(|(name, role)| (role == Role::Ancestor).then(|| name.into()))
     }
 
+    /// Returns the accounts that count this account's money, itself first.
+    pub fn cost_accounts(&self, name: &str) -> impl Iterator<Item = String> + use<> {
+        let default_account = user_of(name).map(|_| name.to_owned());
+        let lineage = self.lineage(name).into_iter();
+        default_account
+            .into_iter()
+            .chain(lineage.map(|(name, _)| name.into()))
+    }
+
     /// Whether any token limit that applies to the account is exceeded.
     pub(super) fn is_overdrawn(&self, name: &str, now_ms: u64) -> bool {
         self.lineage(name).iter().any(|(name, role)| {

@@ -160,8 +160,9 @@ impl Routing {
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
         let overlaps = overlaps(&input.directory, &found);
-        found.extend(self.unscored(state, &found, query.is_some())?);
+        // INVARIANT: an unscored agent gains nothing. It may be ineligible, and any score ranks it.
         let gains = name_gains(&input.text, &found);
+        found.extend(self.unscored(state, &found, query.is_some())?);
         let trained = state.trained.as_ref();
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
             agent: agent.name.clone(),

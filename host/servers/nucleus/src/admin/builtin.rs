@@ -134,10 +134,13 @@ impl Admin {
         {
             OperationResult::Unchanged(result) => {
                 let result = self.redact_listings(principal, result, None)?;
-                let mut notes = match operation {
-                    Operation::Balance(None) => self.separate_budgets(principal)?,
+                let mut notes = match &result {
+                    Outcome::Balance(account) => self.cost_notes(principal, &account.name)?,
                     _ => Vec::new(),
                 };
+                if matches!(operation, Operation::Balance(None)) {
+                    notes.extend(self.separate_budgets(principal)?);
+                }
                 if matches!(result, Outcome::Balance(_) | Outcome::TopConsumers(_)) {
                     notes.extend(self.window_note(&reply_to.message.text, subject(operation))?);
                 }

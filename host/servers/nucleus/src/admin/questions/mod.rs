@@ -120,6 +120,7 @@ impl Admin {
         };
         let report = |facts: Facts| decider.report(text, &lookup, &facts);
         let mut data = Map::new();
+        let mut notes = Vec::new();
         let reply = match &lookup.source {
             Source::Nothing if lookup.topic == "list-access" => {
                 let search = narrow()?;
@@ -130,7 +131,13 @@ impl Admin {
                 reply.map(Some)
             }
             Source::Nothing => report(Facts::Nothing),
-            Source::Spending => report(Facts::Spending(self.own_spending(principal)?)),
+            Source::Spending => {
+                let spending = self.own_spending(principal)?;
+                if let Some(readable) = spending.as_ref().filter(|own| own.free.is_some()) {
+                    notes = self.cost_notes(principal, &readable.account)?;
+                }
+                report(Facts::Spending(spending))
+            }
             Source::Tools(detailed_max) => {
                 let (toolsets, ids) = self.toolsets(principal, subject, *detailed_max)?;
                 data.insert("tools".to_owned(), ids);
@@ -153,6 +160,10 @@ impl Admin {
             .ok_or_else(|| bug())?;
         data.extend(serde_json::from_str::<Map<_, _>>(&reply.data).map_err(|_| bug())?);
         let mut text = reply.text;
+        if !notes.is_empty() {
+            let (answer, more) = text.rsplit_once('\n').unwrap_or_default();
+            text = format!("{answer}\n{}\n{more}", notes.join("\n"));
+        }
         if let Some(event) = data.get("event").and_then(Value::as_str) {
             let why = self
                 .why(interaction, principal, Some(event.to_owned()))

@@ -3,7 +3,7 @@
 use super::Admin;
 use crate::builtin_agents::failed;
 use kgents_approvals::ApprovalList;
-use kgents_budget::{MESH_ACCOUNT, user_of};
+use kgents_budget::{Ledger, MESH_ACCOUNT, user_of};
 use kgents_directory::Agent;
 use kgents_engine::deciders::agents::{
     Approval, Budget, Facts, Health, Policies, Spending, Toolset,
@@ -44,6 +44,19 @@ struct PolicyFiles {
 struct PolicyFile {
     name: String,
     namespace: Option<String>,
+}
+
+fn budget_of(ledger: &Ledger, name: &str, now_ms: u64) -> Option<Budget> {
+    let account = ledger.account(name, now_ms)?;
+    Some(Budget {
+        name: name.to_owned(),
+        window: account.window.name().to_owned(),
+        has_parent: ledger.ancestors(name).next().is_some(),
+        spent: account.spent,
+        allocated: account.allocated(),
+        cost_micros: account.cost_spent,
+        cost_micros_max: account.terms.cost_micros,
+    })
 }
 
 impl Admin {
@@ -125,22 +138,37 @@ impl Admin {
         Ok(note.transpose().map_err(|error| failed(&error))?.flatten())
     }
 
+    /// Describes the cost limits of `account`, whose balance the caller may read, and of those
+    /// accounts above it that the caller may read too.
+    pub(in crate::admin) fn cost_notes(
+        &self,
+        principal: &Principal,
+        account: &str,
+    ) -> Result<Vec<String>, Failure> {
+        let agents = &self.services.builtin_agents;
+        let now_ms = self.clock.now_ms();
+        let limited: Vec<Budget> = agents.journal.ledger(|ledger| {
+            let names = ledger.cost_accounts(account);
+            let budgets = names.filter_map(|name| budget_of(ledger, &name, now_ms));
+            budgets
+                .filter(|one| one.cost_micros_max.is_some())
+                .collect()
+        });
+        let mut visible = Vec::new();
+        for budget in limited {
+            if budget.name == account || self.may_read_balance(principal, &budget.name)? {
+                visible.push(budget);
+            }
+        }
+        let lines = agents.agents.cost_limits(&visible);
+        lines.map_err(|error| failed(&error))
+    }
+
     pub(super) fn visible_budgets(&self, principal: &Principal) -> Result<Vec<Budget>, Failure> {
         let now_ms = self.clock.now_ms();
         let all: Vec<Budget> = self.services.builtin_agents.journal.ledger(|ledger| {
             let funded = ledger.accounts().filter(|(_, account)| account.is_funded());
-            let current = funded.filter_map(|(name, _)| {
-                let account = ledger.account(name, now_ms)?;
-                Some(Budget {
-                    name: name.to_owned(),
-                    window: account.window.name().to_owned(),
-                    has_parent: ledger.ancestors(name).next().is_some(),
-                    spent: account.spent,
-                    allocated: account.allocated(),
-                    cost_micros: account.cost_spent,
-                    cost_micros_max: account.terms.cost_micros,
-                })
-            });
+            let current = funded.filter_map(|(name, _)| budget_of(ledger, name, now_ms));
             current.collect()
         });
         let mut visible = Vec::new();
