@@ -1602,8 +1602,8 @@ spec:
                           nullable: true
                           type: array
                         roles:
-                          description: 'Only text with these roles. Default: all but
-                            `definition`.'
+                          description: 'Only text with these roles. Default: all,
+                            but only `secret` scans `definition`.'
                           items:
                             description: The author of a text.
                             enum:
