@@ -12,7 +12,7 @@ use kgents_engine::deciders::router::{
     Classified, Decision, Evidence, Method, Question, Rung, Step,
 };
 use kgents_routing::pipeline::history_record::{
-    IneligibleReason, RouteRecord, agents, is_named, policies,
+    IneligibleReason, RouteRecord, agents, is_named, policies, scored,
 };
 use kgents_routing::pipeline::{CANDIDATES, method_name};
 use std::collections::BTreeSet;
@@ -170,11 +170,11 @@ fn without_agents(record: &RouteRecord, removed: &BTreeSet<&str>) -> Evidence {
     let search = evidence.search.take();
     let widened = without.and_then(|without| without.search.clone());
     evidence.search = widened.or(search).and_then(|mut found| {
-        let before = found.candidates.len();
+        let before = scored(&found).count();
         // If the search hit its limit, it would have widened to further agents.
         let is_all = before + record.left_out.len() < CANDIDATES;
         found.candidates.retain(|entry| !is_removed(&entry.agent));
-        let left = found.candidates.len();
+        let left = scored(&found).count();
         (is_all || left > 0 || left == before).then_some(found)
     });
     evidence
@@ -218,7 +218,7 @@ fn fallback(
     {
         return Ok(Some(None));
     }
-    if agents(&record.evidence).any(|name| name == fallback) {
+    if was_eligible(&record.evidence, fallback) {
         let is_available = !removed.contains(fallback.as_str());
         return Ok(Some(is_available.then(|| fallback.clone())));
     }
@@ -232,4 +232,14 @@ fn fallback(
     Ok(allowed
         .get(fallback.as_str())
         .map(|allowed| allowed.then(|| fallback.clone())))
+}
+
+/// Whether the evidence shows that the caller could use the agent. A candidate without a score does not.
+fn was_eligible(evidence: &Evidence, agent: &str) -> bool {
+    let mut hits = evidence.search.iter().flat_map(scored);
+    let other_stages = Evidence {
+        search: None,
+        ..evidence.clone()
+    };
+    hits.any(|one| one.agent == agent) || agents(&other_stages).any(|name| name == agent)
 }

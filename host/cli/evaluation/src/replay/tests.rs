@@ -279,6 +279,21 @@ fn a_new_fallback_applies_if_the_caller_may_use_it() {
 }
 
 #[test]
+fn an_agent_that_the_text_only_names_is_not_taken_for_an_allowed_one() {
+    let mut search = found(&["a", "desk"]);
+    search.candidates[1].lexical = 0.0;
+    let mut record = question();
+    record.evidence.search = Some(search);
+    let tried = ReplayOverrides {
+        accept: Some(0.9),
+        fallback: Some(Some("desk".to_owned())),
+        today: only(&["a"]),
+        ..no_changes()
+    };
+    check(tried, &record, Ok(None));
+}
+
+#[test]
 fn a_successor_answers_unless_it_is_removed() {
     let mut record = question();
     record.successors.insert("a".to_owned(), "heir".to_owned());

@@ -1,6 +1,7 @@
 //! Collects candidates from the search and the classifier, as if the agents that the caller may
 //! not use did not exist.
 
+use super::history_record::scored;
 use super::name_words::gains;
 use super::overlaps::overlaps;
 use super::{Routing, RoutingState};
@@ -199,7 +200,7 @@ impl Routing {
         let directory = &state.input.directory;
         let found = state.evidence.search.as_ref();
         let is_found = |agent: &Agent| {
-            let candidates = found.iter().flat_map(|found| &found.candidates);
+            let candidates = found.into_iter().flat_map(scored);
             candidates
                 .map(|one| &one.agent)
                 .any(|name| *name == agent.name)

@@ -3,12 +3,11 @@
 //! decision.
 
 use super::eligibility::SkippedAgent;
+use super::history_record::scored;
 use super::method::method_name;
 use super::state::STAGES;
 use super::{Routing, RoutingState, router_failed, undecided};
-use kgents_engine::deciders::router::{
-    Candidate, Decision, Evidence, Method, Question, Rung, Step,
-};
+use kgents_engine::deciders::router::{Decision, Evidence, Method, Question, Rung, Step};
 use kgents_ports::rounded;
 use kgents_types::Failure;
 use kgents_types::audit::RoutingMethod;
@@ -322,11 +321,6 @@ pub(super) fn empty_evidence() -> Evidence {
     }
 }
 
-/// Whether a candidate has no score, like `l-gent` when the search missed it.
-fn is_unscored(candidate: &Candidate) -> bool {
-    candidate.lexical == 0.0 && candidate.vector.is_none_or(|cosine| cosine == 0.0)
-}
-
 /// Returns the message for a stage that found nothing; `None` if it has evidence.
 fn no_evidence_reason(all: &Evidence, rung: Rung) -> Option<&'static str> {
     let if_empty = |is_empty: bool, reason| is_empty.then_some(reason);
@@ -356,9 +350,7 @@ fn no_evidence_reason(all: &Evidence, rung: Rung) -> Option<&'static str> {
             "the classifier has no candidate",
         ),
         Rung::Search => if_empty(
-            all.search
-                .as_ref()
-                .is_none_or(|found| found.candidates.iter().all(is_unscored)),
+            all.search.iter().flat_map(scored).next().is_none(),
             "no skill matches by keyword or by meaning",
         ),
         Rung::Fallback => if_empty(

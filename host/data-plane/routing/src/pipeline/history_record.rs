@@ -2,7 +2,7 @@
 //! replayed under other settings. The text is recorded only if the operator enables that, and
 //! is then encrypted with the caller's key.
 
-use kgents_engine::deciders::router::{Classified, Context, Evidence, Found, Turn};
+use kgents_engine::deciders::router::{Candidate, Classified, Context, Evidence, Found, Turn};
 use kgents_history::{Record, Sealed};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -137,6 +137,13 @@ pub fn agents(evidence: &Evidence) -> impl Iterator<Item = &str> {
         ))
         .chain(found(evidence.search.as_ref()))
         .chain(fallback.map(|name| &**name))
+}
+
+/// Yields the agents that the search matched, all of them eligible. The other candidates are listed
+/// only for a question about the mesh.
+pub fn scored(found: &Found) -> impl Iterator<Item = &Candidate> {
+    let candidates = found.candidates.iter();
+    candidates.filter(|one| one.lexical != 0.0 || one.vector.is_some_and(|cosine| cosine != 0.0))
 }
 
 /// Whether the request is the agent's name or display name. It then answers even if deprecated.

@@ -6,6 +6,7 @@
 
 use super::history_record::{
     EvidenceWithoutAgent, IneligibleReason, Revisions, RouteOutcome, RouteRecord, agents, policies,
+    scored,
 };
 use super::method::method_name;
 use super::state::STAGES;
@@ -213,7 +214,7 @@ impl Routing {
             .agent(&agent)
             .is_some_and(|chosen| directory.copies(chosen).len() > 1);
         let is_only_hit = found.is_some_and(|found| {
-            !found.candidates.is_empty() && found.candidates.iter().all(|one| one.agent == agent)
+            scored(found).next().is_some() && scored(found).all(|one| one.agent == agent)
         });
         let is_searched_again = has_copy || is_only_hit;
         if is_searched_again {

@@ -40,6 +40,7 @@ impl Routing {
         let eligible = self.eligible(state, &builtins)?;
         let mut agents = super::candidates::retain_eligible(builtins, &eligible);
         named.retain(|agent| is_missing(agent) && !OTHER_BUILTINS.contains(&&*agent.name));
+        named.retain(|agent| input.without.as_ref() != Some(&agent.name));
         for agent in named.into_iter().filter(|_| !input.is_lookup) {
             let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
             let decisions = self.parts.policy.judge(&input.principal, &[request])?;
