@@ -176,6 +176,7 @@ fn imports(path: &Path, is_top: bool) -> BTreeSet<String> {
 fn no_crate_has_an_import_cycle_among_its_top_level_modules() {
     let host = crates().into_values().map(|krate| krate.path);
     let components = entries(&root().join("components")).into_iter();
+    let mut cycles = Vec::new();
     for folder in host.chain(components.filter(|path| path.is_dir())) {
         let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for path in entries(&folder.join("src")) {
@@ -196,6 +197,9 @@ fn no_crate_has_an_import_cycle_among_its_top_level_modules() {
         {
             graph.remove(&leaf);
         }
-        assert!(graph.is_empty(), "{}: {:?}", folder.display(), graph.keys());
+        if !graph.is_empty() {
+            cycles.push(format!("{}: {:?}", folder.display(), graph.keys()));
+        }
     }
+    assert!(cycles.is_empty(), "{cycles:#?}");
 }

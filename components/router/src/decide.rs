@@ -7,7 +7,7 @@ use crate::conversation::{Conversation, Turn};
 use crate::exact::{self, Exact};
 use crate::question::{
     Alternative, Decision, Evidence, Holder, Method, NearMisses, Question, Ruled, Rung, Step,
-    distinct_agents,
+    distinct_agents, no_agent,
 };
 use crate::reason;
 use crate::stages::{StageOutcome, Stages};
@@ -176,17 +176,4 @@ fn cluster_of(agent: &str, evidence: &Evidence) -> Option<String> {
     let classed = classified.flat_map(|all| &all.agents);
     let classed = classed.filter(|c| c.agent == agent).map(|c| &c.cluster);
     searched.min().or(classed.min()).cloned()
-}
-
-pub(crate) fn no_agent(reason: String, near: NearMisses) -> Decision {
-    Decision {
-        agent: None,
-        cluster: None,
-        method: Method::Fallback,
-        confidence: 0.0,
-        in_scope: near.in_scope,
-        fallback: true,
-        reason,
-        alternatives: near.misses,
-    }
 }

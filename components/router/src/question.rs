@@ -218,6 +218,19 @@ pub struct Decision {
     pub alternatives: Vec<Alternative>,
 }
 
+pub(crate) fn no_agent(reason: String, near: NearMisses) -> Decision {
+    Decision {
+        agent: None,
+        cluster: None,
+        method: Method::Fallback,
+        confidence: 0.0,
+        in_scope: near.in_scope,
+        fallback: true,
+        reason,
+        alternatives: near.misses,
+    }
+}
+
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {

@@ -4,10 +4,9 @@
 use super::{SAME_MIN, StageOutcome, Stages};
 use crate::builtin::{self, is_builtin, vocabulary};
 use crate::classify::{Classed, Classified};
-use crate::decide::no_agent;
 use crate::features::has_vectors;
 use crate::mesh_question::{self, MeshQuestion};
-use crate::question::{Candidate, Decision, Found, NearMisses};
+use crate::question::{Candidate, Decision, Found, NearMisses, no_agent};
 use crate::reason;
 use crate::typo::is_typo_of;
 

@@ -139,6 +139,11 @@ impl Approval {
         Some(&self.chain.as_ref()?.on_behalf_of)
     }
 
+    /// Whether `caller` makes the call, or it is made on their behalf.
+    pub fn is_by_or_for(&self, caller: &str) -> bool {
+        self.caller == caller || self.on_behalf_of() == Some(caller)
+    }
+
     /// Whether an identical call has run before. `reason` then says when.
     pub fn is_repeated(&self) -> bool {
         self.reason.starts_with(REPEATED)

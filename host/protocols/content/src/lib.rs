@@ -3,7 +3,7 @@
 //!
 //! Reading order: `json` and `splice` (bytes); `places`, `source` and `field` (where the text is);
 //! `syntax` and `run` (what a rule sees); `request`, `tool` and `model`; `placeholder`, `escaping`,
-//! `reading`, `recall`, `wording`, `occurrences` and `mask`; `channel`, `strand` and `response`.
+//! `reading`, `recall`, `wording` and `mask`; `channel`, `strand` and `response`.
 //!
 //! Invariants:
 //! - Every string is scanned, unless `places` names it as protocol structure at its position, or
@@ -18,7 +18,6 @@ mod field;
 mod json;
 mod mask;
 mod model;
-mod occurrences;
 pub mod placeholder;
 mod places;
 mod reading;

@@ -1,14 +1,16 @@
 //! Replaces values in a model request by placeholders that the answer can turn back.
 
+mod occurrences;
+
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
 use kgents_types::{Call, Operation};
 
+use self::occurrences::Search;
 use crate::escaping::{self, CONTEXT_BYTES, Escaping};
 use crate::json::Document;
-use crate::occurrences::{self, Search};
 use crate::recall::{Recall, Trace};
 use crate::source::Section;
 use crate::{Error, Redaction, Text, placeholder, request};

@@ -26,11 +26,8 @@ pub(crate) struct ApprovalService {
     pub store: Arc<Approvals>,
 }
 
-/// Whether `principal` makes the call, or it is made on their behalf.
-pub(crate) fn is_own(approval: &Approval, principal: &Principal) -> bool {
-    let name = caller(principal);
-    let is_origin = approval.on_behalf_of() == Some(name.as_str());
-    principal.is_identified() && (approval.caller == name || is_origin)
+fn is_own(approval: &Approval, principal: &Principal) -> bool {
+    principal.is_identified() && approval.is_by_or_for(&caller(principal))
 }
 
 impl ApprovalService {

@@ -6,7 +6,7 @@
 
 mod agents;
 mod approval_webhook;
-pub(crate) mod approvals;
+mod approvals;
 mod connections;
 mod explain;
 mod inquiries;

@@ -7,6 +7,7 @@ use kgents_approvals::{Approval, Status};
 use kgents_compliance::tree::{CallOutcome, Facts, Node, Part, Source, Tree};
 use kgents_engine::deciders::agents::explaining::{Call, Ending, Request, Routing, RuleMatch};
 use kgents_exchange::Refusal;
+use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::audit::{Reason, RoutingMethod};
@@ -16,7 +17,6 @@ use kgents_types::json::escape_invisible;
 use kgents_types::{Cause, Failure, FailureKind};
 
 use super::Asker;
-use crate::governance::approvals;
 
 /// With the limits on texts, the calls take a few megabytes of the decider's memory.
 const CALLS_MAX: usize = 2000;
@@ -113,9 +113,9 @@ impl Asker<'_> {
         let text = format!("it is {}", approval.status.name());
         let target = approval.target();
         let review = PolicyRequest::for_target(Action::Approve, &target);
-        let may_read = approvals::is_own(approval, self.principal)
-            || self.principal.is_identified()
-                && self.handles.context.may(self.principal, review)?;
+        let may_read = self.principal.is_identified()
+            && (approval.is_by_or_for(&caller(self.principal))
+                || self.handles.context.may(self.principal, review)?);
         let Some(decider) = approval.decided_by.as_deref().filter(|_| may_read) else {
             return Ok(text);
         };

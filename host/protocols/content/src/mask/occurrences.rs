@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 
+use super::{Masking, Match, Rule};
 use crate::field::FIELDS_MAX;
-use crate::mask::{Masking, Match, Rule};
 use crate::reading::{self, Reading};
 use crate::recall::Trace;
 use crate::source::{Section, Source};
