@@ -71,7 +71,7 @@ fn check_fetches_the_issuers_keys_before_the_mesh_starts() {
 }
 
 #[test]
-fn neither_check_nor_a_scrape_starts_the_training() {
+fn check_starts_no_training() {
     let mesh = Mesh::start();
     mesh.cli(&["check"]).ended(0);
     // Longer than the trainer waits for further changes.
@@ -83,6 +83,16 @@ fn neither_check_nor_a_scrape_starts_the_training() {
         mesh.cli(&["check"])
             .stdout
             .contains("the model is trained")
+            .then_some(())
+    });
+}
+
+#[test]
+fn polling_the_metrics_of_an_empty_mesh_ends_with_a_trained_model() {
+    let mesh = Mesh::start();
+    until_computed("a scrape to start the training", || {
+        mesh.metrics()
+            .contains(r#"kgents_router_model_state{state="learnt"} 1"#)
             .then_some(())
     });
 }

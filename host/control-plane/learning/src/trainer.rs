@@ -184,6 +184,11 @@ impl Trainer {
         self.shared.trained_model.load_full()
     }
 
+    /// Schedules the first training, if it was deferred.
+    pub fn need_model(&self) {
+        self.shared.need_model();
+    }
+
     /// Returns the active model's training report.
     pub fn report(&self) -> Option<Report> {
         Some(self.trained_model()?.model.report.clone())

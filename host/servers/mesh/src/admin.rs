@@ -66,16 +66,22 @@ impl Admin {
             Some(cluster) if request.uri().path().starts_with("/v1/") => {
                 cluster.answer(request).await
             }
-            _ => self.respond(request.uri().path(), request.headers()),
+            _ => self.respond(request.uri(), request.headers()),
         }
     }
 
-    fn respond(&self, path: &str, headers: &http::HeaderMap) -> Response<Body> {
-        match path {
-            "/metrics" => http_handler::metrics(&self.metrics, headers),
+    fn respond(&self, uri: &http::Uri, headers: &http::HeaderMap) -> Response<Body> {
+        match uri.path() {
+            "/metrics" => {
+                // Scripts poll the model's state until it is trained. `kgents check` only looks.
+                if uri.query() != Some("train=false") {
+                    self.trainer.need_model();
+                }
+                http_handler::metrics(&self.metrics, headers)
+            }
             "/healthz" => http_handler::text(StatusCode::OK, "ok\n"),
             "/readyz" => self.handler.ready(),
-            _ => match self.page(path) {
+            path => match self.page(path) {
                 Some(page) => http_handler::json(&page),
                 None => http_handler::text(
                     StatusCode::NOT_FOUND,

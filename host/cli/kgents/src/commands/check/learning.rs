@@ -11,7 +11,7 @@ const WAITING: &str = "kgents_agents_without_vectors ";
 
 /// Reports the training status. An unreachable mesh is reported by another check.
 pub async fn findings(mesh: &Mesh) -> Vec<Finding> {
-    let metrics = mesh.admin("/metrics").await.unwrap_or_default();
+    let metrics = mesh.admin("/metrics?train=false").await.unwrap_or_default();
     let found = [training_status(&metrics), embedding(&metrics)];
     found.into_iter().flatten().collect()
 }
