@@ -185,7 +185,13 @@ fn router_forget_erases_the_text_under_every_id_of_an_address() {
     assert_eq!(left.as_array().unwrap().len(), 2, "{left}");
 
     mesh.stop();
-    let forgotten = mesh.json(&["router", "forget", "o'brien_x+ci@example.com"]);
+    let forget = ["router", "forget", "o'brien_x+ci@example.com"];
+    if mesh.database().is_some() {
+        let refused = mesh.cli(&forget).ended(1);
+        assert!(refused.stderr.contains("where the mesh is running"));
+        mesh.up();
+    }
+    let forgotten = mesh.json(&forget);
     assert_eq!(forgotten["feedback"], 1, "{forgotten}");
     assert_eq!(names.map(has_key), [false, false, false, false, true]);
 }
