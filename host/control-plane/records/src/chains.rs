@@ -181,9 +181,11 @@ impl Chains {
             .collect();
         for (token, record) in changes {
             let row = record.map(|record| self.encode(record)).transpose();
-            let row = row.inspect_err(|error| {
-                tracing::error!(%error, "cannot store a chain; its agent's calls will be refused after a restart");
-            });
+            if let Err(error) = &row {
+                tracing::error!(%error, "cannot store a chain; retrying");
+                self.calls.restore_changes(std::iter::once(token));
+            }
+            // After an error the earlier row is deleted, since it may lack a later restriction.
             rows.push((format!("{TASK}{}", token.text()), row.unwrap_or_default()));
         }
         if !rows.is_empty() {
@@ -228,4 +230,46 @@ fn stop_rows(calls: &OpenCalls, name: &str, at_ms: Option<u64>) -> [(String, Opt
             owner.map(|it| it.as_bytes().to_vec()),
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use kgents_ports::delegation::{Callee, Flags, Hop};
+    use kgents_ports::principal::Principal;
+    use kgents_storage_api::{Documents, MemoryStore};
+
+    use super::*;
+
+    #[test]
+    fn a_chain_is_stored_once_its_subjects_key_can_be_read_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(&folder.path().join("state.redb")).unwrap());
+        let keys = Arc::new(MemoryStore::default());
+        let subjects = Subjects::of(Documents::new(Arc::clone(&keys) as _));
+        subjects.get_or_create("customer").unwrap();
+        let chains = Chains::new(Arc::clone(&store), subjects.clone()).unwrap();
+        let user = Principal::anonymous("mesh.local").about("customer");
+        let token = chains.calls.issue(Flags::default());
+        chains.calls.keep(CallRecord {
+            token,
+            hop: Hop::default().made_by(user, "event".into()),
+            callee: Callee {
+                name: "planner".to_owned(),
+                namespace: None,
+                is_remote: false,
+            },
+            opened_ms: 0,
+            task: Some("task".to_owned()),
+        });
+
+        keys.fail_reads(true);
+        chains.save(0).unwrap();
+        keys.fail_reads(false);
+        chains.save(0).unwrap();
+
+        let restarted = Chains::new(store, subjects).unwrap();
+        restarted.load().unwrap();
+        let call = restarted.calls.get(token).unwrap();
+        assert_eq!(call.hop.subject(), Some("customer"));
+    }
 }
