@@ -11,7 +11,7 @@ use kgents_tests::mesh::leads;
 use kgents_tests::process::free_address;
 use kgents_tests::relay::{Relay, outcome};
 use kgents_tests::scripted::Received;
-use kgents_tests::{Client, Mesh, Postgres, Setup, Sidecar, until};
+use kgents_tests::{Answer, Client, Mesh, Postgres, Setup, Sidecar, until};
 use serde_json::json;
 
 use super::number;
@@ -192,11 +192,16 @@ impl Agents {
     fn use_up(&self) {
         for (name, _) in self.tasks.lock().unwrap().iter() {
             let client = self.acting(0, &self.first_chain(0, name).unwrap(), 0);
-            let mut answers = (0..=CAP).map(|_| send(&client, "home", "sent", None).unwrap().0);
-            let refusal = answers.find(|answer| answer != "sent");
+            let mut answers = (0..=CAP).map(|_| client.say("/agents/home", "sent"));
+            let refusal = answers.find(|answer| outcome(answer) != "sent");
             let expected = [("Cap", "BUDGET_EXHAUSTED"), ("Stop", "DENIED")];
             let expected = expected.into_iter().find(|(kind, _)| name.contains(kind));
-            assert_eq!(refusal.as_deref(), expected.map(|it| it.1), "{name}");
+            assert_eq!(
+                refusal.as_ref().map(outcome).as_deref(),
+                expected.map(|(_, reason)| reason),
+                "{name}: {:?}",
+                refusal.as_ref().map(Answer::json)
+            );
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use std::thread;
 
+use kgents_tests::process::free_address;
 use kgents_tests::relay::Relay;
-use kgents_tests::{Mesh, Sidecar, until};
+use kgents_tests::{Mesh, Setup, Sidecar, until};
 
 use super::budgets::{used, with_model};
 use super::loops::calls;
@@ -64,6 +65,37 @@ fn sidecars_enforce_a_chain_without_the_nucleus() {
             .iter()
             .all(|it| it.body.contains("paid"))
     );
+}
+
+#[test]
+fn a_chain_with_a_subject_is_not_called_ended_while_the_nucleus_is_down() {
+    let mut mesh = Mesh::with(Setup {
+        listen: Some(free_address()),
+        ..setup("", "")
+    });
+    let [(planner, sidecar), _helper] = pods(&mesh, ["planner", "helper"]);
+    let ada = mesh.client_of("ada").with("x-kgents-subject", "customer");
+    say(&ada, "planner", "task");
+    let go_on = || say(&planner.client(&planner.baggage(0)), "helper", "sent");
+    assert_eq!(go_on(), "sent");
+
+    mesh.kill();
+    until("the sidecar to miss the nucleus", || {
+        let log = sidecar.log();
+        log.contains("cannot sync with the nucleus").then_some(())
+    });
+    let refusal = go_on();
+    assert!(
+        matches!(refusal.as_str(), "UNAVAILABLE" | "UNREACHABLE"),
+        "{refusal}"
+    );
+
+    mesh.up();
+    until("the task to go on", || {
+        let answer = go_on();
+        assert_ne!(answer, "DENIED");
+        (answer == "sent").then_some(())
+    });
 }
 
 #[test]

@@ -45,17 +45,15 @@ pub fn needs_nucleus(
         return Some(RelayReason::OtherCallersTasks);
     }
     if context.caller.presented.parent.is_none() {
-        let flags = context.caller.presented.token.map(|token| token.flags());
+        let presented = &context.caller.presented;
+        let flags = presented.token?.flags();
+        let end = presented.ended.as_ref().map(|ended| ended.end);
         // A later message may have given a revoked chain a cap that its token does not show.
-        let is_revoked = context
-            .caller
-            .presented
-            .ended
-            .as_ref()
-            .is_some_and(|ended| ended.end == End::Revoked);
-        return flags
-            .is_some_and(|flags| flags.is_from_nucleus && (is_up || flags.is_strict || is_revoked))
-            .then_some(RelayReason::ChainAtNucleus);
+        let is_revoked = end == Some(End::Revoked);
+        // The sidecar could only refuse the chain as ended, though the nucleus may have it open.
+        let has_unknown_restrictions = flags.is_restricted && end.is_none();
+        let is_needed = is_up || flags.is_strict || is_revoked || has_unknown_restrictions;
+        return (flags.is_from_nucleus && is_needed).then_some(RelayReason::ChainAtNucleus);
     }
     let age_ms = hop
         .proven_ms
