@@ -8,6 +8,7 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 use wasmtime::component::{Component, InstancePre, Linker};
 
+use crate::checksummed;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::store::StoreData;
@@ -123,9 +124,11 @@ pub enum Origin {
 }
 
 /// A component ready to be instantiated.
+#[derive(Clone)]
 pub(crate) struct Prepared {
     pub(crate) name: String,
     pub(crate) origin: Origin,
+    pub(crate) digest: checksummed::Digest,
     pub(crate) component: InstancePre<StoreData>,
 }
 
@@ -133,22 +136,36 @@ pub(crate) struct Prepared {
 /// has no imports.
 pub(crate) fn prepare(engine: &Engine, artifact: &Artifact<'_>) -> Result<Prepared, Error> {
     let (component, origin) = machine_code(engine, artifact)?;
+    // Hashing an embedded component would make all of it resident.
+    let stamped = artifact
+        .precompiled
+        .filter(|_| origin == Origin::Precompiled)
+        .and_then(|code| Stamp::parse(code.stamp)?.wasm.parse().ok());
+    Ok(Prepared {
+        name: artifact.name.to_owned(),
+        origin,
+        digest: stamped.unwrap_or_else(|| checksummed::Digest::of(artifact.wasm)),
+        component: link(engine, artifact.name, &component)?,
+    })
+}
+
+/// Checks that a component has no imports.
+pub(crate) fn link(
+    engine: &Engine,
+    decider: &str,
+    component: &Component,
+) -> Result<InstancePre<StoreData>, Error> {
     let kind = component.component_type();
     if let Some((import, _)) = kind.imports(engine.wasmtime()).next() {
         return Err(Error::Imports {
-            decider: artifact.name.to_owned(),
+            decider: decider.to_owned(),
             import: import.to_owned(),
         });
     }
     // INVARIANT: the linker stays empty, so linking fails for any import.
-    let component = Linker::new(engine.wasmtime())
-        .instantiate_pre(&component)
-        .map_err(|error| load_error(artifact, &error))?;
-    Ok(Prepared {
-        name: artifact.name.to_owned(),
-        origin,
-        component,
-    })
+    Linker::new(engine.wasmtime())
+        .instantiate_pre(component)
+        .map_err(|error| load_error(decider, &error))
 }
 
 fn machine_code(engine: &Engine, artifact: &Artifact<'_>) -> Result<(Component, Origin), Error> {
@@ -184,7 +201,7 @@ fn compile(engine: &Engine, artifact: &Artifact<'_>, reason: Origin) -> Result<C
          decider",
     );
     Component::from_binary(engine.wasmtime(), artifact.wasm)
-        .map_err(|error| load_error(artifact, &error))
+        .map_err(|error| load_error(artifact.name, &error))
 }
 
 fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Origin> {
@@ -232,9 +249,9 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     })
 }
 
-fn load_error(artifact: &Artifact<'_>, error: &wasmtime::Error) -> Error {
+fn load_error(decider: &str, error: &wasmtime::Error) -> Error {
     Error::Artifact {
-        decider: artifact.name.to_owned(),
+        decider: decider.to_owned(),
         detail: format!("{error:#}"),
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Calls block for microseconds and never past their deadline, so async code may make them.
 //! Four of the handles can call a [`Remote`] decider instead, at one HTTP request per call.
+//! A [`Replacement`] takes precedence over a remote decider.
 
 mod agents_handle;
 mod bindings;
@@ -10,30 +11,31 @@ mod health_handle;
 mod pheromone_handle;
 mod policy_handle;
 mod policy_remote;
+mod policy_set;
 mod remote;
+mod replacement;
 mod router_handle;
 mod router_model;
 mod router_world;
+mod slot;
+mod version;
+mod world;
 
 pub use agents_handle::Agents;
 pub use health_handle::Health;
 pub use pheromone_handle::Pheromones;
-pub use policy_handle::{FormatError, LoadError, Policy, PolicySet};
+pub use policy_handle::{FormatError, Policy};
+pub use policy_set::{LoadError, PolicySet};
 pub use remote::{Remote, RemoteError};
+pub use replacement::{Replaceable, Replacement};
 pub use router_handle::Router;
 pub use router_model::{LoadModelError, RouterModel};
 
 use std::sync::Arc;
 
-use remote::RemoteClient;
-use wasmtime::Store;
-use wasmtime::component::InstancePre;
-
-use crate::artifact::{Artifact, Origin, Prepared, prepare};
+use crate::artifact::Artifact;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::pool::{Pool, PooledInstance};
-use crate::store::StoreData;
 
 /// Records of the router decider (`wit/router`).
 pub mod router {
@@ -157,6 +159,17 @@ impl Deciders {
         })
     }
 
+    /// Returns the deciders, to replace them or to read their digests.
+    pub fn all(&self) -> [&dyn Replaceable; 5] {
+        [
+            self.router.replaceable(),
+            self.policy.replaceable(),
+            self.pheromone.replaceable(),
+            self.health.replaceable(),
+            self.agents.replaceable(),
+        ]
+    }
+
     /// Sends the decisions of each decider that has a transport to it. Sends no request yet.
     #[must_use]
     pub fn with_remotes(mut self, remote_of: impl Fn(&str) -> Option<Arc<dyn Remote>>) -> Self {
@@ -170,116 +183,8 @@ impl Deciders {
             self.pheromone = self.pheromone.with_remote(remote);
         }
         if let Some(remote) = remote_of("health") {
-            self.health = Health::remote(remote);
+            self.health = self.health.with_remote(remote);
         }
         self
-    }
-}
-
-/// A stateless decider: a local instance pool or a remote client.
-enum Backing<T: Send + 'static> {
-    Local(Handle<T>),
-    Remote(RemoteClient),
-}
-
-impl<T: Send + 'static> Clone for Backing<T> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Local(handle) => Self::Local(handle.clone()),
-            Self::Remote(client) => Self::Remote(client.clone()),
-        }
-    }
-}
-
-impl<T: Send + 'static> Backing<T> {
-    fn origin(&self) -> Origin {
-        match self {
-            Self::Local(handle) => handle.origin,
-            Self::Remote(_) => Origin::Remote,
-        }
-    }
-
-    /// Creates and drops an instance. Does nothing for a remote decider.
-    fn instantiate(&self) -> Result<(), Error> {
-        match self {
-            Self::Local(handle) => handle.pool.instantiate_and_drop(),
-            Self::Remote(_) => Ok(()),
-        }
-    }
-}
-
-/// The instance pool of a stateless decider, and the origin of its code.
-struct Handle<T: Send + 'static> {
-    pool: Pool<T>,
-    origin: Origin,
-}
-
-impl<T: Send + 'static> Clone for Handle<T> {
-    fn clone(&self) -> Self {
-        Self {
-            pool: self.pool.clone(),
-            origin: self.origin,
-        }
-    }
-}
-
-impl<T: Send + 'static> Handle<T> {
-    /// Loads a component, checks its exports with `bind` and fills the pool.
-    fn open<P: Send + Sync + 'static>(
-        engine: &Engine,
-        artifact: &Artifact<'_>,
-        bind: impl FnOnce(InstancePre<StoreData>) -> wasmtime::Result<P>,
-        instantiate: impl Fn(&P, &mut Store<StoreData>) -> wasmtime::Result<T> + Send + Sync + 'static,
-    ) -> Result<Self, Error> {
-        let prepared = prepare(engine, artifact)?;
-        let origin = prepared.origin;
-        let (decider, world) = bind_world(prepared, bind)?;
-        Self::with_pool(engine, decider, origin, move |store| {
-            instantiate(&world, store)
-        })
-    }
-
-    /// Fills a pool with instances of a component whose exports were checked.
-    fn with_pool(
-        engine: &Engine,
-        decider: String,
-        origin: Origin,
-        instantiate: impl Fn(&mut Store<StoreData>) -> wasmtime::Result<T> + Send + Sync + 'static,
-    ) -> Result<Self, Error> {
-        let limits = engine.config().small;
-        let make = {
-            let engine = engine.clone();
-            let decider = decider.clone();
-            move || {
-                PooledInstance::load(&engine, &limits, &instantiate)
-                    .map_err(|error| instance_error(&decider, &error))
-            }
-        };
-        let pool = Pool::new(engine, &decider, limits, None, Box::new(make))?;
-        Ok(Self { pool, origin })
-    }
-}
-
-/// Checks a component's exports against its WIT world.
-fn bind_world<P>(
-    prepared: Prepared,
-    bind: impl FnOnce(InstancePre<StoreData>) -> wasmtime::Result<P>,
-) -> Result<(String, P), Error> {
-    let Prepared {
-        name, component, ..
-    } = prepared;
-    match bind(component) {
-        Ok(world) => Ok((name, world)),
-        Err(error) => Err(Error::World {
-            decider: name,
-            detail: format!("{error:#}"),
-        }),
-    }
-}
-
-fn instance_error(decider: &str, error: &wasmtime::Error) -> Error {
-    Error::Instance {
-        decider: decider.to_owned(),
-        detail: format!("{error:#}"),
     }
 }

@@ -1,11 +1,15 @@
 //! The wasmtime engine for deciders, with its epoch ticker thread and the loader thread
 //! that replaces discarded instances.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
+use arc_swap::ArcSwapOption;
 use wasmtime::{Config, EngineWeak};
 
+use crate::checksummed::Digest;
 #[cfg(feature = "compile")]
 pub use crate::compiler::fingerprint;
 use crate::config::{EngineConfig, TICK};
@@ -30,8 +34,9 @@ pub struct Engine {
     wasmtime: wasmtime::Engine,
     config: EngineConfig,
     loader: Sender<Job>,
+    replaced: Arc<ArcSwapOption<BTreeMap<String, String>>>,
     #[cfg(feature = "compile")]
-    compatibility: std::sync::Arc<str>,
+    compatibility: Arc<str>,
 }
 
 impl Engine {
@@ -50,6 +55,7 @@ impl Engine {
             wasmtime,
             config,
             loader,
+            replaced: Arc::default(),
         })
     }
 
@@ -63,6 +69,21 @@ impl Engine {
     #[cfg(feature = "compile")]
     pub fn compatibility(&self) -> &str {
         &self.compatibility
+    }
+
+    /// Returns the `sha256:HEX` of each active replacement by its decider's name; `None` if all
+    /// deciders are the built-in ones.
+    pub fn replaced(&self) -> Option<Arc<BTreeMap<String, String>>> {
+        self.replaced.load_full()
+    }
+
+    pub(crate) fn set_replaced(&self, decider: &str, digest: Option<Digest>) {
+        self.replaced.rcu(|before| {
+            let mut all = before.as_deref().cloned().unwrap_or_default();
+            all.remove(decider);
+            all.extend(digest.map(|digest| (decider.to_owned(), format!("sha256:{digest}"))));
+            (!all.is_empty()).then(|| Arc::new(all))
+        });
     }
 
     pub(crate) fn wasmtime(&self) -> &wasmtime::Engine {

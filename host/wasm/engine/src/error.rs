@@ -84,6 +84,22 @@ pub enum Error {
         /// How long the call waited, in milliseconds.
         deadline_ms: u64,
     },
+    /// The decider's result breaks the contract of its interface.
+    #[error("decider `{decider}` returned an invalid result: {detail}")]
+    Contract {
+        /// Name of the decider.
+        decider: String,
+        /// The rule that the result breaks.
+        detail: String,
+    },
+    /// One of the other errors, of a component that replaces a built-in decider.
+    #[error("`{file}`: {error}")]
+    Replacement {
+        /// The component's file, or its OCI reference.
+        file: String,
+        /// The cause.
+        error: Box<Error>,
+    },
 }
 
 impl Error {
@@ -100,16 +116,31 @@ impl Error {
             Self::Memory { .. } => "decider-memory",
             Self::Remote { .. } => "decider-remote",
             Self::Busy { .. } => "decider-busy",
+            Self::Contract { .. } => "decider-contract",
+            Self::Replacement { error, .. } => error.code(),
         }
     }
 
-    /// Returns a message for callers: `summary`, and the cause if a remote decider failed. Other
-    /// causes, and the decider's URL, are only for the log.
+    /// Attributes the error to the replacement in `file`.
+    pub(crate) fn of_replacement(self, file: &str) -> Self {
+        Self::Replacement {
+            file: file.to_owned(),
+            error: Box::new(self),
+        }
+    }
+
+    /// Returns a message for callers: `summary`, and the cause if a remote decider or a replacement
+    /// failed. Other causes, and the decider's URL or file, are only for the log.
     pub fn for_caller(&self, summary: &str) -> String {
         match self {
             Self::Remote {
                 decider, detail, ..
             } => format!("{summary}: the remote decider `{decider}` failed: {detail}"),
+            Self::Replacement { error, .. } => format!(
+                "{summary}: the replacement of the decider `{}` failed ({})",
+                error.decider().unwrap_or_default(),
+                error.code()
+            ),
             _ => summary.to_owned(),
         }
     }
@@ -118,6 +149,7 @@ impl Error {
     pub fn decider(&self) -> Option<&str> {
         match self {
             Self::Setup { .. } => None,
+            Self::Replacement { error, .. } => error.decider(),
             Self::Artifact { decider, .. }
             | Self::Imports { decider, .. }
             | Self::World { decider, .. }
@@ -126,6 +158,7 @@ impl Error {
             | Self::Deadline { decider, .. }
             | Self::Memory { decider, .. }
             | Self::Remote { decider, .. }
+            | Self::Contract { decider, .. }
             | Self::Busy { decider, .. } => Some(decider),
         }
     }

@@ -11,6 +11,8 @@
 //! - The linker is empty, so a component with any import cannot be loaded.
 //! - An instance that trapped, timed out or ran out of memory is dropped and never entered
 //!   again; a preloaded spare takes the next call.
+//! - A [`Replacement`] runs under the limits of the decider that it replaces. If it fails, the call
+//!   fails: the built-in decider answers only for interfaces that the replacement lacks.
 //! - Every call ends, with a result or with an [`Error`] that names the decider.
 //!
 //! Design:
@@ -50,7 +52,7 @@ pub use artifact::{Artifact, Origin, Precompiled, Stamp};
 pub use config::{CallLimits, EngineConfig};
 pub use deciders::{
     Agents, Artifacts, Deciders, FormatError, Health, LoadError, LoadModelError, Pheromones,
-    Policy, PolicySet, Remote, RemoteError, Router, RouterModel,
+    Policy, PolicySet, Remote, RemoteError, Replaceable, Replacement, Router, RouterModel,
 };
 pub use engine::Engine;
 pub use error::Error;

@@ -40,6 +40,15 @@ impl<T> PooledInstance<T> {
         })
     }
 
+    pub(crate) fn guest_mut(&mut self) -> &mut T {
+        &mut self.guest
+    }
+
+    /// Drops the store, and returns the result of the `load` closure.
+    pub(crate) fn into_guest(self) -> T {
+        self.guest
+    }
+
     fn grown_bytes(&self) -> usize {
         self.store
             .data()
@@ -48,9 +57,9 @@ impl<T> PooledInstance<T> {
     }
 }
 
-impl<T> PooledInstance<Option<T>> {
-    /// Returns the instance, or `None` if its `load` closure returned `None`.
-    pub(crate) fn filter(self) -> Option<PooledInstance<T>> {
+impl<T, E> PooledInstance<Result<T, E>> {
+    /// Returns the instance, or the error that its `load` closure returned.
+    pub(crate) fn transpose(self) -> Result<PooledInstance<T>, E> {
         let Self {
             store,
             guest,

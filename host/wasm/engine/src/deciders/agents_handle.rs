@@ -1,75 +1,80 @@
 //! Handle of the agents decider, which parses messages to the built-in agents.
 
-use super::Handle;
+use std::sync::Arc;
+
 use super::agents::explaining::{Explanation, Request, Surroundings};
 use super::agents::{
     Access, Assessment, Budget, Candidate, Change, Events, Evidence, Facts, History, Inquiry,
     Lookup, Message, Operation, Outcome, Reply, Search, Step, Unclear,
 };
-use super::bindings::agents::{SearchingAgents as World, SearchingAgentsPre as WorldPre};
+use super::bindings::agents::exports::kgents::agents::{
+    answering, conversing, explaining, governing, searching,
+};
+use super::replacement::Replaceable;
+use super::slot::{Instances, Slot};
+use super::world::world;
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
+world!("agents": conversing, governing, answering, explaining, searching);
+
 /// The agents decider. Always local.
 #[derive(Clone)]
-pub struct Agents(Handle<World>);
+pub struct Agents {
+    pub(super) slot: Arc<Slot<World>>,
+}
 
 impl Agents {
     /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        Handle::open(engine, artifact, WorldPre::new, |world, store| {
-            world.instantiate(store)
-        })
-        .map(Self)
+        let slot = Slot::load(engine, artifact, Instances::Pooled)?;
+        Ok(Self { slot })
+    }
+
+    /// Returns the decider, to replace it or to read its digest.
+    pub fn replaceable(&self) -> &dyn Replaceable {
+        &*self.slot
     }
 
     /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
-        self.0.origin
+        self.slot.origin()
     }
 
     /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.0.pool.instantiate_and_drop()
+        self.slot.instantiate()
     }
 
     /// Parses a message into the operation that it requests, or the reason why it is unclear.
     pub fn plan(&self, message: &Message) -> Result<Result<Operation, Unclear>, Error> {
-        self.0
-            .pool
-            .call(|store, guest| guest.kgents_agents_conversing().call_plan(store, message))
+        self.slot
+            .call(|guest: &conversing::Guest, store| guest.call_plan(store, message))
     }
 
     /// Parses a question to n-gent or t-gent; `None` if it is unclear.
     pub fn inquire(&self, agent: &str, text: &str) -> Result<Option<Inquiry>, Error> {
-        self.0.pool.call(|store, guest| {
-            guest
-                .kgents_agents_governing()
-                .call_inquire(store, agent, text)
-        })
+        self.slot
+            .call(|guest: &governing::Guest, store| guest.call_inquire(store, agent, text))
     }
 
     /// Assesses the risk of a proposed change.
     pub fn assess(&self, change: &Change) -> Result<Assessment, Error> {
-        self.0
-            .pool
-            .call(|store, guest| guest.kgents_agents_governing().call_assess(store, change))
+        self.slot
+            .call(|guest: &governing::Guest, store| guest.call_assess(store, change))
     }
 
     /// Renders an operation's outcome as a reply.
     pub fn phrase(&self, outcome: &Outcome) -> Result<Reply, Error> {
-        self.0
-            .pool
-            .call(|store, guest| guest.kgents_agents_conversing().call_phrase(store, outcome))
+        self.slot
+            .call(|guest: &conversing::Guest, store| guest.call_phrase(store, outcome))
     }
 
     /// Decides what a message asks for, or which evidence that decision still needs.
     pub fn interpret(&self, message: &Message, evidence: &Evidence) -> Result<Step, Error> {
-        self.0.pool.call(|store, guest| {
-            let answering = guest.kgents_agents_answering();
-            answering.call_interpret(store, message, evidence)
-        })
+        self.slot
+            .call(|guest: &answering::Guest, store| guest.call_interpret(store, message, evidence))
     }
 
     /// Formats the answer to a question; `None` if `facts` do not fit `lookup`.
@@ -79,10 +84,8 @@ impl Agents {
         lookup: &Lookup,
         facts: &Facts,
     ) -> Result<Option<Reply>, Error> {
-        self.0.pool.call(|store, guest| {
-            let answering = guest.kgents_agents_answering();
-            answering.call_report(store, text, lookup, facts)
-        })
+        self.slot
+            .call(|guest: &answering::Guest, store| guest.call_report(store, text, lookup, facts))
     }
 
     /// Returns the filters of a question that `lookup` does not have.
@@ -93,9 +96,8 @@ impl Agents {
         agents: &[String],
         now_ms: u64,
     ) -> Result<Search, Error> {
-        self.0.pool.call(|store, guest| {
-            let searching = guest.kgents_agents_searching();
-            searching.call_narrow(store, text, lookup, agents, now_ms)
+        self.slot.call(|guest: &searching::Guest, store| {
+            guest.call_narrow(store, text, lookup, agents, now_ms)
         })
     }
 
@@ -109,9 +111,8 @@ impl Agents {
         is_complete: bool,
         health: Option<&str>,
     ) -> Result<Option<Reply>, Error> {
-        self.0.pool.call(|store, guest| {
-            let searching = guest.kgents_agents_searching();
-            searching.call_report_events(store, text, lookup, search, events, is_complete, health)
+        self.slot.call(|guest: &searching::Guest, store| {
+            guest.call_report_events(store, text, lookup, search, events, is_complete, health)
         })
     }
 
@@ -123,50 +124,39 @@ impl Agents {
         entries: &[Access],
         notes: &[String],
     ) -> Result<Reply, Error> {
-        self.0.pool.call(|store, guest| {
-            let searching = guest.kgents_agents_searching();
-            searching.call_report_access(store, lookup, search, entries, notes)
+        self.slot.call(|guest: &searching::Guest, store| {
+            guest.call_report_access(store, lookup, search, entries, notes)
         })
     }
 
     /// Returns a note if the question asks about another budget window than `window`.
     pub fn compare_window(&self, text: &str, window: &str) -> Result<Option<String>, Error> {
-        self.0.pool.call(|store, guest| {
-            let searching = guest.kgents_agents_searching();
-            searching.call_compare_window(store, text, window)
-        })
+        self.slot
+            .call(|guest: &searching::Guest, store| guest.call_compare_window(store, text, window))
     }
 
     /// Formats the cost limits of these budgets.
     pub fn cost_limits(&self, budgets: &[Budget]) -> Result<Vec<String>, Error> {
-        self.0.pool.call(|store, guest| {
-            let searching = guest.kgents_agents_searching();
-            searching.call_cost_limits(store, budgets)
-        })
+        self.slot
+            .call(|guest: &searching::Guest, store| guest.call_cost_limits(store, budgets))
     }
 
     /// Formats the budgets that the mesh's total does not include.
     pub fn separate_budgets(&self, budgets: &[Budget]) -> Result<Vec<String>, Error> {
-        self.0.pool.call(|store, guest| {
-            let answering = guest.kgents_agents_answering();
-            answering.call_separate_budgets(store, budgets)
-        })
+        self.slot
+            .call(|guest: &answering::Guest, store| guest.call_separate_budgets(store, budgets))
     }
 
     /// Formats the answer to a search: the candidates that fit.
     pub fn list_matches(&self, candidates: &[Candidate]) -> Result<Reply, Error> {
-        self.0.pool.call(|store, guest| {
-            let answering = guest.kgents_agents_answering();
-            answering.call_list_matches(store, candidates)
-        })
+        self.slot
+            .call(|guest: &answering::Guest, store| guest.call_list_matches(store, candidates))
     }
 
     /// Returns the index of the call that caused a request's failure, if one has failed.
     pub fn find_cause(&self, request: &Request) -> Result<Option<u32>, Error> {
-        self.0.pool.call(|store, guest| {
-            let explaining = guest.kgents_agents_explaining();
-            explaining.call_find_cause(store, request)
-        })
+        self.slot
+            .call(|guest: &explaining::Guest, store| guest.call_find_cause(store, request))
     }
 
     /// Explains a request.
@@ -175,16 +165,14 @@ impl Agents {
         request: &Request,
         surroundings: &Surroundings,
     ) -> Result<Explanation, Error> {
-        self.0.pool.call(|store, guest| {
-            let explaining = guest.kgents_agents_explaining();
-            explaining.call_explain(store, request, surroundings)
+        self.slot.call(|guest: &explaining::Guest, store| {
+            guest.call_explain(store, request, surroundings)
         })
     }
 
     /// Formats the audit events of a task or a caller.
     pub fn narrate(&self, history: &History) -> Result<String, Error> {
-        self.0
-            .pool
-            .call(|store, guest| guest.kgents_agents_answering().call_narrate(store, history))
+        self.slot
+            .call(|guest: &answering::Guest, store| guest.call_narrate(store, history))
     }
 }

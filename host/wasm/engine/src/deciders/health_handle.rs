@@ -3,53 +3,24 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wasmtime::Store;
-use wasmtime::component::InstancePre;
 
 use super::bindings::health::exports::kgents::health::{judging, outcomes};
 use super::health::{Assessment, Call, Limits, Probe, Verdict};
 use super::remote::{Remote, RemoteClient};
-use super::{Backing, Handle};
+use super::replacement::Replaceable;
+use super::slot::{Instances, Slot};
+use super::world::world;
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::store::StoreData;
+
+world!("health": judging, outcomes);
 
 /// The health decider, local or remote.
 #[derive(Clone)]
-pub struct Health(Backing<World>);
-
-/// An instance. Its interfaces are bound one by one, because `outcomes` is optional.
-struct World {
-    judging: judging::Guest,
-    outcomes: Option<outcomes::Guest>,
-}
-
-/// A component whose exports have been looked up.
-struct WorldPre {
-    component: InstancePre<StoreData>,
-    judging: judging::GuestIndices,
-    outcomes: Option<outcomes::GuestIndices>,
-}
-
-impl WorldPre {
-    fn new(component: InstancePre<StoreData>) -> wasmtime::Result<Self> {
-        Ok(Self {
-            judging: judging::GuestIndices::new(&component)?,
-            outcomes: outcomes::GuestIndices::new(&component).ok(),
-            component,
-        })
-    }
-
-    fn instantiate(&self, store: &mut Store<StoreData>) -> wasmtime::Result<World> {
-        let instance = self.component.instantiate(&mut *store)?;
-        let outcomes = self.outcomes.as_ref();
-        let outcomes = outcomes.map(|indices| indices.load(&mut *store, &instance));
-        Ok(World {
-            outcomes: outcomes.transpose()?,
-            judging: self.judging.load(store, &instance)?,
-        })
-    }
+pub struct Health {
+    pub(super) slot: Arc<Slot<World>>,
+    remote: Option<RemoteClient>,
 }
 
 /// Wire format of a remote call.
@@ -81,34 +52,47 @@ enum Assessed {
 impl Health {
     /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        Handle::open(engine, artifact, WorldPre::new, |world, store| {
-            world.instantiate(store)
-        })
-        .map(|handle| Self(Backing::Local(handle)))
+        let slot = Slot::load(engine, artifact, Instances::Pooled)?;
+        Ok(Self { slot, remote: None })
     }
 
-    /// Uses a remote decider.
-    pub fn remote(remote: Arc<dyn Remote>) -> Self {
-        Self(Backing::Remote(RemoteClient::new("health", remote)))
+    /// Uses a remote decider. Sends no request yet.
+    #[must_use]
+    pub fn with_remote(self, remote: Arc<dyn Remote>) -> Self {
+        Self {
+            remote: Some(RemoteClient::new("health", remote)),
+            ..self
+        }
+    }
+
+    /// Returns the remote decider, unless a replacement takes precedence.
+    fn remote(&self) -> Option<&RemoteClient> {
+        self.remote.as_ref().filter(|_| !self.slot.is_replaced())
+    }
+
+    /// Returns the decider, to replace it or to read its digest.
+    pub fn replaceable(&self) -> &dyn Replaceable {
+        &*self.slot
     }
 
     /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
-        self.0.origin()
+        self.remote()
+            .map_or_else(|| self.slot.origin(), |_| Origin::Remote)
     }
 
     /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.0.instantiate()
+        self.slot.instantiate()
     }
 
     /// Derives an agent's status from its probes, given oldest first. `now_ms` is Unix time.
     pub fn judge(&self, probes: &[Probe], limits: Limits, now_ms: u64) -> Result<Verdict, Error> {
-        match &self.0 {
-            Backing::Local(handle) => handle
-                .pool
-                .call(|store, guest| guest.judging.call_judge(store, probes, limits, now_ms)),
-            Backing::Remote(client) => {
+        match self.remote() {
+            None => self.slot.call(|guest: &judging::Guest, store| {
+                guest.call_judge(store, probes, limits, now_ms)
+            }),
+            Some(client) => {
                 let Judged::Judge(verdict) = client.ask(&Request::Judge {
                     probes,
                     limits,
@@ -128,14 +112,13 @@ impl Health {
         callers: &[Vec<Call>],
         now_ms: u64,
     ) -> Result<Option<Assessment>, Error> {
-        match &self.0 {
-            Backing::Local(handle) => handle.pool.call(|store, guest| {
-                let outcomes = guest.outcomes.as_ref();
-                outcomes
-                    .map(|guest| guest.call_assess(store, probed, probes, callers, now_ms))
-                    .transpose()
-            }),
-            Backing::Remote(client) => {
+        match self.remote() {
+            None => self
+                .slot
+                .call_if_exported(|guest: &outcomes::Guest, store| {
+                    guest.call_assess(store, probed, probes, callers, now_ms)
+                }),
+            Some(client) => {
                 let request = Request::Assess {
                     probed,
                     probes,

@@ -4,13 +4,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::bindings::pheromone::{Pheromone as World, PheromonePre as WorldPre};
+use super::bindings::pheromone::exports::kgents::pheromone::sensing;
 use super::pheromone::{Draft, Filter, Pheromone, Problem, Sensed};
 use super::remote::{Remote, RemoteClient};
-use super::{Backing, Handle};
+use super::replacement::Replaceable;
+use super::slot::{Instances, Slot};
+use super::world::world;
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
+
+world!("pheromone": sensing);
 
 /// Pheromones in one request. That many fit into it even with the longest source and target.
 const BATCH_MAX: usize = 1000;
@@ -18,8 +22,8 @@ const BATCH_MAX: usize = 1000;
 /// The pheromone decider, local or remote.
 #[derive(Clone)]
 pub struct Pheromones {
-    backing: Backing<World>,
-    local: Handle<World>,
+    pub(super) slot: Arc<Slot<World>>,
+    remote: Option<RemoteClient>,
 }
 
 /// Wire format of a remote call. Each variant has a response type below.
@@ -59,20 +63,15 @@ enum SenseResponse {
 impl Pheromones {
     /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        Handle::open(engine, artifact, WorldPre::new, |world, store| {
-            world.instantiate(store)
-        })
-        .map(|local| Self {
-            backing: Backing::Local(local.clone()),
-            local,
-        })
+        let slot = Slot::load(engine, artifact, Instances::Pooled)?;
+        Ok(Self { slot, remote: None })
     }
 
     /// Uses a remote decider.
     #[must_use]
     pub fn with_remote(self, remote: Arc<dyn Remote>) -> Self {
         Self {
-            backing: Backing::Remote(RemoteClient::new("pheromone", remote)),
+            remote: Some(RemoteClient::new("pheromone", remote)),
             ..self
         }
     }
@@ -82,19 +81,30 @@ impl Pheromones {
     #[must_use]
     pub fn local(&self) -> Self {
         Self {
-            backing: Backing::Local(self.local.clone()),
-            local: self.local.clone(),
+            slot: Arc::clone(&self.slot),
+            remote: None,
         }
+    }
+
+    /// Returns the remote decider, unless a replacement takes precedence.
+    fn remote(&self) -> Option<&RemoteClient> {
+        self.remote.as_ref().filter(|_| !self.slot.is_replaced())
+    }
+
+    /// Returns the decider, to replace it or to read its digest.
+    pub fn replaceable(&self) -> &dyn Replaceable {
+        &*self.slot
     }
 
     /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
-        self.backing.origin()
+        self.remote()
+            .map_or_else(|| self.slot.origin(), |_| Origin::Remote)
     }
 
     /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.backing.instantiate()
+        self.slot.instantiate()
     }
 
     /// Validates a draft and returns the pheromone, or the problems with its fields. `own_kinds`
@@ -105,13 +115,11 @@ impl Pheromones {
         own_kinds: &[String],
         now_ms: u64,
     ) -> Result<Result<Pheromone, Vec<Problem>>, Error> {
-        match &self.backing {
-            Backing::Local(handle) => handle.pool.call(|store, guest| {
-                guest
-                    .kgents_pheromone_sensing()
-                    .call_accept(store, draft, own_kinds, now_ms)
+        match self.remote() {
+            None => self.slot.call(|guest: &sensing::Guest, store| {
+                guest.call_accept(store, draft, own_kinds, now_ms)
             }),
-            Backing::Remote(client) => {
+            Some(client) => {
                 let AcceptResponse::Accept(accepted) = client.ask(&Request::Accept {
                     draft,
                     own_kinds,
@@ -124,13 +132,11 @@ impl Pheromones {
 
     /// Computes the intensity, 0.0 to 1.0, at Unix time `now_ms`.
     pub fn intensity(&self, pheromone: &Pheromone, now_ms: u64) -> Result<f64, Error> {
-        match &self.backing {
-            Backing::Local(handle) => handle.pool.call(|store, guest| {
-                guest
-                    .kgents_pheromone_sensing()
-                    .call_intensity(store, pheromone, now_ms)
+        match self.remote() {
+            None => self.slot.call(|guest: &sensing::Guest, store| {
+                guest.call_intensity(store, pheromone, now_ms)
             }),
-            Backing::Remote(client) => {
+            Some(client) => {
                 let IntensityResponse::Intensity(intensity) =
                     client.ask(&Request::Intensity { pheromone, now_ms })?;
                 Ok(intensity)
@@ -146,13 +152,11 @@ impl Pheromones {
         filter: &Filter,
         now_ms: u64,
     ) -> Result<Vec<Sensed>, Error> {
-        match &self.backing {
-            Backing::Local(handle) => handle.pool.call(|store, guest| {
-                guest
-                    .kgents_pheromone_sensing()
-                    .call_sense(store, pheromones, filter, now_ms)
+        match self.remote() {
+            None => self.slot.call(|guest: &sensing::Guest, store| {
+                guest.call_sense(store, pheromones, filter, now_ms)
             }),
-            Backing::Remote(client) => sense_remotely(client, pheromones, filter, now_ms),
+            Some(client) => sense_remotely(client, pheromones, filter, now_ms),
         }
     }
 }

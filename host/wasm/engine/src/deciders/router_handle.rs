@@ -4,25 +4,27 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::bindings::router::exports::kgents::router::{contextual, conversing, routing, steering};
 use super::remote::{Remote, RemoteClient};
+use super::replacement::Replaceable;
 use super::router::{
     Contender, Context, Decision, Evidence, Found, Locality, Located, Memory, Outcome, Question,
     Steered, Step, Tables, Turn,
 };
-use super::router_model::{Factory, LoadModelError, RouterModel};
+use super::router_model::{LoadModelError, RouterModel};
 use super::router_world::World;
-use super::{Backing, Handle};
+use super::slot::{Instances, Slot};
+use super::world::Interface;
 use crate::artifact::{Artifact, Origin};
+use crate::checksummed::Digest;
 use crate::engine::Engine;
 use crate::error::Error;
 
 /// The router decider, local or remote.
 #[derive(Clone)]
 pub struct Router {
-    backing: Backing<World>,
-    /// Runs the functions that a remote decider does not serve.
-    local: Handle<World>,
-    models: Arc<Factory>,
+    pub(super) slot: Arc<Slot<World>>,
+    remote: Option<RemoteClient>,
 }
 
 /// Wire format of a remote call.
@@ -60,17 +62,8 @@ impl From<Response> for Outcome {
 impl Router {
     /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        let models = Arc::new(Factory::load(engine, artifact)?);
-        let instantiate = {
-            let models = Arc::clone(&models);
-            move |store: &mut _| models.instantiate(store)
-        };
-        let handle = Handle::with_pool(engine, models.decider(), models.origin(), instantiate)?;
-        Ok(Self {
-            backing: Backing::Local(handle.clone()),
-            local: handle,
-            models,
-        })
+        let slot = Slot::load(engine, artifact, Instances::Pooled)?;
+        Ok(Self { slot, remote: None })
     }
 
     /// Uses a remote decider for routing decisions. Sends no request yet.
@@ -80,28 +73,44 @@ impl Router {
     #[must_use]
     pub fn with_remote(self, remote: Arc<dyn Remote>) -> Self {
         Self {
-            backing: Backing::Remote(RemoteClient::new("router", remote)),
+            remote: Some(RemoteClient::new("router", remote)),
             ..self
         }
     }
 
-    /// Returns the origin of the machine code that makes routing decisions.
+    /// Returns the remote decider, unless a replacement takes precedence.
+    fn remote(&self) -> Option<&RemoteClient> {
+        self.remote.as_ref().filter(|_| !self.slot.is_replaced())
+    }
+
+    /// Returns the decider, to replace it or to read its digest.
+    pub fn replaceable(&self) -> &dyn Replaceable {
+        &*self.slot
+    }
+
+    /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
-        self.backing.origin()
+        self.remote()
+            .map_or_else(|| self.slot.origin(), |_| Origin::Remote)
     }
 
     /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.backing.instantiate()
+        self.slot.instantiate()
+    }
+
+    /// Returns the digest of the replacement, or else of the built-in router.
+    pub fn digest(&self) -> Digest {
+        self.slot.digest()
     }
 
     /// Returns a routing decision, or the stage whose evidence is needed next.
     pub fn decide(&self, question: &Question, evidence: &Evidence) -> Result<Step, Error> {
-        match &self.backing {
-            Backing::Local(handle) => handle
-                .pool
-                .call(|store, guest| guest.routing.call_decide(store, question, evidence)),
-            Backing::Remote(client) => {
+        match self.remote() {
+            None => self
+                .slot
+                .call(|guest: &routing::Guest, store| guest.call_decide(store, question, evidence)),
+            Some(client) => {
                 let response: Response = client.ask(&Request::Decide { question, evidence })?;
                 Ok(Outcome::from(response).step)
             }
@@ -116,16 +125,16 @@ impl Router {
         evidence: &Evidence,
         context: &Context,
     ) -> Result<Outcome, Error> {
-        let outcome = match &self.backing {
+        let outcome = match self.remote() {
             // The context affects only decisions that use the search.
             _ if evidence.search.is_none() => None,
-            Backing::Local(handle) => handle.pool.call(|store, guest| {
-                let contextual = guest.contextual.as_ref();
-                contextual
-                    .map(|guest| guest.call_decide_in_context(store, question, evidence, context))
-                    .transpose()
-            })?,
-            Backing::Remote(client) => {
+            None if self.would_bypass_replacement::<contextual::Guest>() => None,
+            None => self
+                .slot
+                .call_if_exported(|guest: &contextual::Guest, store| {
+                    guest.call_decide_in_context(store, question, evidence, context)
+                })?,
+            Some(client) => {
                 let request = Request::DecideInContext {
                     question,
                     evidence,
@@ -141,15 +150,21 @@ impl Router {
         )
     }
 
+    /// Whether the built-in `I` would choose an agent although the replacement has an earlier
+    /// function for that. `decide-turn` and `decide-in-context` are each a whole decision.
+    fn would_bypass_replacement<I: Interface<World>>(&self) -> bool {
+        let slot = &self.slot;
+        let decides = slot.replaces::<routing::Guest>() || slot.replaces::<contextual::Guest>();
+        decides && !slot.replaces::<I>()
+    }
+
     /// Returns the log-odds that a message is a new request. `None` if the router keeps no memory of
     /// conversations.
     pub fn new_request(&self, text: &str) -> Result<Option<f32>, Error> {
-        self.local.pool.call(|store, guest| {
-            let conversing = guest.conversing.as_ref();
-            conversing
-                .map(|guest| guest.call_new_request(store, text))
-                .transpose()
-        })
+        self.slot
+            .call_if_exported(|guest: &conversing::Guest, store| {
+                guest.call_new_request(store, text)
+            })
     }
 
     /// Like [`Router::decide_in_context`], for a turn of a conversation. If the router has that
@@ -162,7 +177,8 @@ impl Router {
         turn: Option<&Turn>,
     ) -> Result<Outcome, Error> {
         let alone = || self.decide_in_context(question, evidence, context);
-        let Some(turn) = turn else {
+        let Some(turn) = turn.filter(|_| !self.would_bypass_replacement::<conversing::Guest>())
+        else {
             return alone();
         };
         if !matches!(evidence.conversation, Some(Some(_))) {
@@ -171,12 +187,11 @@ impl Router {
                 return Ok(outcome);
             }
         }
-        let outcome = self.local.pool.call(|store, guest| {
-            let conversing = guest.conversing.as_ref();
-            conversing
-                .map(|guest| guest.call_decide_turn(store, question, evidence, context, turn))
-                .transpose()
-        })?;
+        let outcome = self
+            .slot
+            .call_if_exported(|guest: &conversing::Guest, store| {
+                guest.call_decide_turn(store, question, evidence, context, turn)
+            })?;
         outcome.map_or_else(alone, Ok)
     }
 
@@ -187,22 +202,20 @@ impl Router {
         current: Option<&str>,
         found: &Found,
     ) -> Result<Option<Memory>, Error> {
-        self.local.pool.call(|store, guest| {
-            let conversing = guest.conversing.as_ref();
-            conversing
-                .map(|guest| guest.call_remember(store, turn, current, found))
-                .transpose()
-        })
+        self.slot
+            .call_if_exported(|guest: &conversing::Guest, store| {
+                guest.call_remember(store, turn, current, found)
+            })
     }
 
     /// Returns the parts of a text that may be a request about the rest of it.
     pub fn excerpts(&self, text: &str) -> Result<Vec<String>, Error> {
-        self.local
-            .pool
-            .call(|store, guest| match &guest.contextual {
-                Some(guest) => guest.call_excerpts(store, text),
-                None => Ok(Vec::new()),
-            })
+        let excerpts = self
+            .slot
+            .call_if_exported(|guest: &contextual::Guest, store| {
+                guest.call_excerpts(store, text)
+            })?;
+        Ok(excerpts.unwrap_or_default())
     }
 
     /// Returns the index of the excerpt to route by, given the decisions for the whole text and for
@@ -213,12 +226,12 @@ impl Router {
         whole: &Decision,
         decisions: &[Decision],
     ) -> Result<Option<u32>, Error> {
-        self.local
-            .pool
-            .call(|store, guest| match &guest.contextual {
-                Some(guest) => guest.call_choose_excerpt(store, text, whole, decisions),
-                None => Ok(None),
-            })
+        let chosen = self
+            .slot
+            .call_if_exported(|guest: &contextual::Guest, store| {
+                guest.call_choose_excerpt(store, text, whole, decisions)
+            })?;
+        Ok(chosen.flatten())
     }
 
     /// Applies the preference for `cluster` to a decision among the agents of all clusters. `None`
@@ -230,27 +243,23 @@ impl Router {
         cluster: &str,
         locality: Locality,
     ) -> Result<Option<Located>, Error> {
-        self.local.pool.call(|store, guest| {
-            let contextual = guest.contextual.as_ref();
-            contextual
-                .map(|guest| guest.call_localize(store, question, decision, cluster, locality))
-                .transpose()
-        })
+        self.slot
+            .call_if_exported(|guest: &contextual::Guest, store| {
+                guest.call_localize(store, question, decision, cluster, locality)
+            })
     }
 
     /// Chooses among equivalent agents. `None` if the router does not have this function.
     pub fn steer(&self, contenders: &[Contender], accept: f32) -> Result<Option<Steered>, Error> {
-        self.local.pool.call(|store, guest| {
-            let steering = guest.steering.as_ref();
-            steering
-                .map(|guest| guest.call_steer(store, contenders, accept))
-                .transpose()
-        })
+        self.slot
+            .call_if_exported(|guest: &steering::Guest, store| {
+                guest.call_steer(store, contenders, accept)
+            })
     }
 
     /// Loads a trained model into a new pool, and blocks until the pool is full. Models loaded
     /// earlier stay usable.
     pub fn model(&self, tables: &Tables) -> Result<RouterModel, LoadModelError> {
-        self.models.model(tables)
+        RouterModel::load(&self.slot, tables)
     }
 }

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use wasmtime::Store;
 use wasmtime::component::ResourceAny;
-use wasmtime::{Result as Outcome, Store};
 
+use super::bindings::router::exports::kgents::router::routing;
 use super::router::{Among, Classified, Evidence, Question, Ranked, Settled, Tables, Vectors};
-use super::router_world::{World, WorldPre};
-use super::{bind_world, instance_error};
-use crate::artifact::{Artifact, Origin, prepare};
-use crate::config::CallLimits;
-use crate::engine::Engine;
+use super::router_world::World;
+use super::slot::{Dependent, Slot, Switch};
+use super::version::{Version, interface};
 use crate::error::Error;
 use crate::pool::{Pool, PooledInstance, failure};
 use crate::store::StoreData;
@@ -37,142 +37,157 @@ impl LoadModelError {
     }
 }
 
-/// Creates router instances, with or without a model.
-pub(super) struct Factory {
-    engine: Engine,
-    decider: String,
-    origin: Origin,
-    world: WorldPre,
-}
-
 /// An instance with its model loaded.
 struct Loaded {
     guest: World,
     model: ResourceAny,
 }
 
-impl Factory {
-    /// Loads the component without instantiating it.
-    pub(super) fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        let prepared = prepare(engine, artifact)?;
-        let origin = prepared.origin;
-        let (decider, world) = bind_world(prepared, WorldPre::new)?;
-        Ok(Self {
-            engine: engine.clone(),
-            decider,
-            origin,
-            world,
-        })
-    }
+/// The instances of one component that hold a model.
+struct ModelPool {
+    version: Arc<Version<World>>,
+    pool: Pool<Loaded>,
+}
 
-    pub(super) fn decider(&self) -> String {
-        self.decider.clone()
-    }
-
-    pub(super) fn origin(&self) -> Origin {
-        self.origin
-    }
-
-    /// Creates an instance without a model.
-    pub(super) fn instantiate(&self, store: &mut Store<StoreData>) -> Outcome<World> {
-        self.world.instantiate(store)
-    }
-
+impl ModelPool {
     /// Validates the tables in one instance, then loads them into a new pool.
-    pub(super) fn model(self: &Arc<Self>, tables: &Tables) -> Result<RouterModel, LoadModelError> {
-        let first = self.first_instance(tables)?;
-        let make = {
-            let factory = Arc::clone(self);
-            let tables = tables.clone();
-            move || factory.next_instance(&tables)
+    fn load(
+        version: &Arc<Version<World>>,
+        tables: &Arc<Tables>,
+    ) -> Result<Arc<Self>, LoadModelError> {
+        let blame = |error| LoadModelError::Engine(version.blame(error));
+        let first = match instance(version, tables).map_err(blame)? {
+            Ok(first) => first,
+            Err(problem) if version.replacement.is_some() => {
+                return Err(blame(refusal(version, &problem)));
+            }
+            Err(problem) => return Err(LoadModelError::Tables(problem)),
         };
-        let config = self.engine.config();
-        let instances = config.instances.min(config.router_model_instances);
+        let make = {
+            let version = Arc::clone(version);
+            let tables = Arc::clone(tables);
+            move || instance(&version, &tables)?.map_err(|problem| refusal(&version, &problem))
+        };
+        let config = version.engine.config();
         let pool = Pool::with_size(
-            instances,
-            &self.engine,
-            &self.decider,
+            config.instances.min(config.router_model_instances),
+            &version.engine,
+            &version.decider,
             config.router_model,
             Some(first),
             Box::new(make),
-        )?;
-        Ok(RouterModel(pool))
+        );
+        Ok(Arc::new(Self {
+            version: Arc::clone(version),
+            pool: pool.map_err(blame)?,
+        }))
     }
+}
 
-    fn limits(&self) -> CallLimits {
-        self.engine.config().router_model_load
-    }
-
-    fn instantiate_with_model(
-        &self,
-        store: &mut Store<StoreData>,
-        tables: &Tables,
-    ) -> Outcome<Result<Loaded, String>> {
-        let guest = self.world.instantiate(&mut *store)?;
-        let models = guest.routing.model();
-        let loaded = models.call_load(store, tables)?;
+/// Creates an instance with the tables loaded, or returns the router's reason for refusing them.
+fn instance(
+    version: &Version<World>,
+    tables: &Tables,
+) -> Result<Result<PooledInstance<Loaded>, String>, Error> {
+    let limits = version.engine.config().router_model_load;
+    let instance = PooledInstance::load(&version.engine, &limits, |store| {
+        let guest = version.instantiate(store)?;
+        let routing: &routing::Guest = interface(&guest)?;
+        let loaded = routing.model().call_load(store, tables)?;
         Ok(loaded.map(|model| Loaded { guest, model }))
-    }
+    });
+    let instance = instance.map_err(|error| failure(&version.decider, &limits, &error))?;
+    Ok(instance.transpose())
+}
 
-    /// Creates the first instance, which validates the tables.
-    fn first_instance(&self, tables: &Tables) -> Result<PooledInstance<Loaded>, LoadModelError> {
-        let limits = self.limits();
-        let mut problem = String::new();
-        let instance = PooledInstance::load(&self.engine, &limits, |store| {
-            let loaded = self.instantiate_with_model(store, tables)?;
-            Ok(loaded.inspect_err(|found| problem.clone_from(found)).ok())
-        })
-        .map_err(|error| failure(&self.decider, &limits, &error))?;
-        instance.filter().ok_or(LoadModelError::Tables(problem))
+fn refusal(version: &Version<World>, problem: &str) -> Error {
+    Error::Instance {
+        decider: version.decider.clone(),
+        detail: format!("it refuses the tables of the trained model: {problem}"),
     }
+}
 
-    /// Creates another instance from tables that were already validated.
-    fn next_instance(&self, tables: &Tables) -> Result<PooledInstance<Loaded>, Error> {
-        let limits = self.limits();
-        PooledInstance::load(&self.engine, &limits, |store| {
-            self.instantiate_with_model(store, tables)?
-                .map_err(|problem| {
-                    wasmtime::Error::msg(format!(
-                        "model tables loaded in one instance but failed in another: {problem}"
-                    ))
-                })
-        })
-        .map_err(|error| match failure(&self.decider, &limits, &error) {
-            Error::Trapped { .. } => instance_error(&self.decider, &error),
-            other => other,
-        })
+struct Model {
+    tables: Arc<Tables>,
+    built_in: Arc<Version<World>>,
+    active: ArcSwap<ModelPool>,
+}
+
+/// Returns the component that runs models.
+fn runner<'a>(
+    built_in: &'a Arc<Version<World>>,
+    replacement: Option<&'a Arc<Version<World>>>,
+) -> &'a Arc<Version<World>> {
+    let replacement = replacement.filter(|version| version.exports::<routing::Guest>());
+    replacement.unwrap_or(built_in)
+}
+
+impl Dependent<World> for Model {
+    fn prepare(
+        self: Arc<Self>,
+        replacement: Option<&Arc<Version<World>>>,
+    ) -> Result<Switch, Error> {
+        let version = runner(&self.built_in, replacement);
+        if Arc::ptr_eq(version, &self.active.load().version) {
+            return Ok(Box::new(|| {}));
+        }
+        let pool = ModelPool::load(version, &self.tables).map_err(|error| match error {
+            LoadModelError::Engine(error) => error,
+            LoadModelError::Tables(problem) => refusal(version, &problem),
+        })?;
+        Ok(Box::new(move || self.active.store(pool)))
     }
 }
 
 /// A trained model in its instance pool. Cheap to clone. `wit/router` documents its records.
 #[derive(Clone)]
-pub struct RouterModel(Pool<Loaded>);
+pub struct RouterModel(Arc<Model>);
 
 impl RouterModel {
+    pub(super) fn load(slot: &Slot<World>, tables: &Tables) -> Result<Self, LoadModelError> {
+        let tables = Arc::new(tables.clone());
+        let model = slot.add_dependent(|built_in, replacement| {
+            let pool = ModelPool::load(runner(built_in, replacement), &tables)?;
+            Ok::<Model, LoadModelError>(Model {
+                tables,
+                built_in: Arc::clone(built_in),
+                active: ArcSwap::new(pool),
+            })
+        })?;
+        Ok(Self(model))
+    }
+
+    fn call<R>(
+        &self,
+        run: impl FnOnce(
+            routing::GuestModel<'_>,
+            &mut Store<StoreData>,
+            ResourceAny,
+        ) -> wasmtime::Result<R>,
+    ) -> Result<R, Error> {
+        let active = self.0.active.load();
+        let result = active.pool.call(|store, loaded| {
+            let routing: &routing::Guest = interface(&loaded.guest)?;
+            run(routing.model(), store, loaded.model)
+        });
+        result.map_err(|error| active.version.blame(error))
+    }
+
     /// Returns up to `limit` routes for a query, best first. Empty if a vector's dimensions differ
     /// from the model's.
     pub fn rank(&self, vectors: &Vectors, limit: u32) -> Result<Vec<Ranked>, Error> {
-        self.0.call(|store, loaded| {
-            let models = loaded.guest.routing.model();
-            models.call_rank(store, loaded.model, vectors, limit)
-        })
+        self.call(|models, store, model| models.call_rank(store, model, vectors, limit))
     }
 
     /// Returns the probability, 0.0 to 1.0, that a query belongs to this agent in this cluster.
     pub fn share(&self, vectors: &Vectors, (agent, cluster): (&str, &str)) -> Result<f32, Error> {
-        self.0.call(|store, loaded| {
-            let models = loaded.guest.routing.model();
-            models.call_share(store, loaded.model, vectors, agent, cluster)
-        })
+        self.call(|models, store, model| models.call_share(store, model, vectors, agent, cluster))
     }
 
     /// Classifies a query among the given routes only; `None` if there are none. Pass the results
     /// of [`rank`](Self::rank) that the caller is allowed to use.
     pub fn judge(&self, vectors: &Vectors, among: &[Ranked]) -> Result<Option<Classified>, Error> {
-        self.0.call(|store, loaded| {
-            let models = loaded.guest.routing.model();
-            models.call_judge(store, loaded.model, vectors, among)
-        })
+        self.call(|models, store, model| models.call_judge(store, model, vectors, among))
     }
 
     /// Runs [`share`](Self::share) for a similar query's agent, [`judge`](Self::judge) and
@@ -185,14 +200,13 @@ impl RouterModel {
         vectors: &Vectors,
         among: &Among,
     ) -> Result<Settled, Error> {
-        self.0.call(|store, loaded| {
-            let models = loaded.guest.routing.model();
-            models.call_settle(store, loaded.model, question, evidence, vectors, among)
+        self.call(|models, store, model| {
+            models.call_settle(store, model, question, evidence, vectors, among)
         })
     }
 
     /// Creates and drops an instance with this model, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.0.instantiate_and_drop()
+        self.0.active.load().pool.instantiate_and_drop()
     }
 }

@@ -296,7 +296,10 @@ fn the_health_decider_receives_the_probes() {
         failures: 2,
         stale_ms: 3,
     };
-    let verdict = Health::remote(remote.clone())
+    let local = Health::load(&ENGINE, &artifact("health", &trapping("health")));
+    let verdict = local
+        .unwrap()
+        .with_remote(remote.clone())
         .judge(&probes, limits, 7)
         .unwrap();
     assert_eq!(verdict.status, health::Status::Degraded);
