@@ -191,7 +191,7 @@ fn every_cedar_action_still_validates() {
     let actions = Surface::read().actions;
     let policies: String = actions.iter().map(|action| permit(action)).collect();
     assert_eq!(validate(policies.clone()), Ok(()));
-    assert!(validate(policies + &permit("absent")).is_err());
+    assert!(validate(policies + permit("absent").as_str()).is_err());
 }
 
 #[test]

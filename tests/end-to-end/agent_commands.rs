@@ -51,7 +51,7 @@ fn the_commands_show_an_agents_calls_and_speak_of_failures_only_after_one() {
     });
     let shown = text(&mesh, &["agents", "show", "parrot"]);
     assert_has(&shown, "1.0 a minute, 100.0% ok, p50 ");
-    let all = (shown + &row(&mesh, "parrot")).to_lowercase();
+    let all = (shown + row(&mesh, "parrot").as_str()).to_lowercase();
     for word in ["fail", "error", "degraded", "success"] {
         assert!(!all.contains(word), "{all}");
     }

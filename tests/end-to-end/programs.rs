@@ -46,7 +46,7 @@ fn adding_leaves_no_failure_in_the_trail_and_warns_of_a_program_that_is_given_th
     let checks = || {
         [vec!["check"], vec!["policy", "check"]].map(|command| {
             let output = mesh.cli(&command);
-            output.stdout + &output.stderr
+            output.stdout + output.stderr.as_str()
         })
     };
     assert!(!checks().concat().contains("gives the program"));

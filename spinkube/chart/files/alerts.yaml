@@ -180,12 +180,12 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "A remote decider is down{{ with $labels.subject }}: {{ . }}{{ end }}"
+          summary: "A decider is down{{ with $labels.subject }}: {{ . }}{{ end }}"
           description: >-
-            A decider (a component that makes routing, policy or other decisions) runs outside the mesh's server
-            process, and does not answer.
+            A decider (a component that makes routing, policy or other decisions) is remote and does not answer,
+            or is a replacement that fails.
           action: >-
-            The status names the decider and the cause. Restart the decider's application, or correct its URL under
+            The status names the decider and the cause. Restart the decider's application, or correct its entry under
             `deciders` in mesh.yaml.
           command: kgents status
       - alert: KgentsDiskFilling
@@ -302,11 +302,11 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Rates are missing, since the audit log is still being read"
+          summary: "The status lacks rates or alerts"
           description: >-
-            The mesh is still reading its audit log, so the status lacks its rates of calls and spending.
+            The status lacks rates while the audit log is read, or alerts while the decider `agents` fails.
           action: >-
-            If the mesh has just started, wait. Otherwise give the mesh's server process more CPU.
+            After a start, wait. Otherwise correct the decider, or give the server more CPU.
           command: kgents status
       - alert: KgentsUsageUnpriced
         expr: >-

@@ -79,7 +79,7 @@ fn check(tables: &Arc<dyn Tables>) {
         let rows = ["tasks/1", "callers/1"].map(|name| tables.scan(Table(name), "").unwrap());
         rows.concat()
             .into_iter()
-            .map(|(key, row)| key + &String::from_utf8_lossy(&row))
+            .map(|(key, row)| key + &*String::from_utf8_lossy(&row))
             .collect()
     };
     store.write_owners(&owners()).unwrap();

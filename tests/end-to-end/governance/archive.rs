@@ -102,7 +102,7 @@ fn the_archive_uses_neither_plaintext_nor_instance_metadata_unasked() {
         (&[("WEB_IDENTITY_TOKEN_FILE", "token")], "AWS_ROLE_ARN"),
     ] {
         let ran = Mesh::folders(archive_setup(&server, variables)).refuses_to_start();
-        assert_has(ran.stdout + &ran.stderr, expected);
+        assert_has(ran.stdout + ran.stderr.as_str(), expected);
     }
     assert!(server.received().is_empty());
 }

@@ -90,6 +90,6 @@ fn certificates_raise_an_alert_near_their_expiry_until_they_are_replaced() {
     }
     assert_has(mesh.log(), "tls.crt` expires at");
     assert_has(mesh.cli(&["check"]).stdout, "ca.pem");
-    mesh.write("ca.pem", &(old_ca + &install(&mesh, 0)));
+    mesh.write("ca.pem", &(old_ca + install(&mesh, 0).as_str()));
     until("the alert to end", || alert(&mesh).is_none().then_some(()));
 }

@@ -80,7 +80,7 @@ fn each_change_of_the_folders_policies_is_one_event_also_while_stopped_and_after
     let removed = line("-policies/ban.cedar", NO_EVE);
     assert_eq!(
         change(&mesh, 3),
-        removed.clone() + &line("+policies/ban.cedar", NO_BOB)
+        removed.clone() + line("+policies/ban.cedar", NO_BOB).as_str()
     );
     fs::remove_file(mesh.dir().join("policies/ban.cedar")).unwrap();
     assert_eq!(change(&mesh, 4), line("-policies/ban.cedar", NO_BOB));

@@ -23,7 +23,7 @@ fn an_import_uses_the_oauth_client_of_an_entry_and_names_each_key_that_it_does_n
     });
     fs::write(mesh.scratch().join("mcp.json"), settings.to_string()).unwrap();
     let output = mesh.cli(&["agents", "add", "mcp.json"]).ended(1);
-    let said = output.stdout + &output.stderr;
+    let said = output.stdout + output.stderr.as_str();
     for part in [
         "`oauth.callbackPort` is not supported",
         "`env` applies only to a `command`",

@@ -87,7 +87,10 @@ fn every_view_names_a_missing_rustc() {
         &["check"],
     ] {
         let output = mesh.cli(arguments);
-        assert_has(output.stdout + &output.stderr, "rustc is not on the PATH");
+        assert_has(
+            output.stdout + output.stderr.as_str(),
+            "rustc is not on the PATH",
+        );
     }
     until("the alert to name the rule", || {
         let status = mesh.json(&["status"]).to_string();

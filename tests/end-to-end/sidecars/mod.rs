@@ -17,6 +17,7 @@ mod mixed_releases;
 mod outages;
 pub mod pod;
 mod removed_agents;
+mod replacements;
 mod restores;
 mod revocation;
 mod rules;

@@ -111,7 +111,7 @@ impl Pod {
             );
             format!("POST /v1/sidecar/{route} HTTP/1.1\r\n{head}\r\n\r\n{body}")
         };
-        let requests = request("keep-alive").repeat(count - 1) + &request("close");
+        let requests = request("keep-alive").repeat(count - 1) + request("close").as_str();
         let mut tls = connect(self.client("nucleus"), &self.address);
         tls.write_all(requests.as_bytes()).unwrap();
         let mut responses = Vec::new();

@@ -72,7 +72,7 @@ fn every_view_shows_why_a_reflex_resource_was_not_built_also_after_a_restart() {
             &["check"],
         ] {
             let output = cluster.mesh.cli(arguments);
-            assert_has(output.stdout + &output.stderr, "rustc");
+            assert_has(output.stdout + output.stderr.as_str(), "rustc");
         }
         // The tenant's reflex is not counted.
         until("the alert to name the operator's reflex", || {

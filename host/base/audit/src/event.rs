@@ -8,6 +8,8 @@
 mod decision;
 mod time;
 
+use std::collections::BTreeMap;
+
 use kgents_types::AdminOperation;
 use kgents_types::audit::{ActionType, Method, RoutingMethod};
 use kgents_types::caller::{self, CallerRef};
@@ -72,6 +74,7 @@ impl AgentAuditEvent {
                 groups: Vec::new(),
                 groups_digest: None,
                 chain: None,
+                deciders: BTreeMap::new(),
             },
             spec,
         }
@@ -126,6 +129,10 @@ pub struct Metadata {
     /// The request that the call is part of. Absent for the call that begins one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chain: Option<Box<Chain>>,
+    /// The `sha256:HEX` of each replaced decider in the process that served the call, when the call
+    /// arrived. The deciders that are not listed were the built-in ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deciders: BTreeMap<String, String>,
 }
 
 /// The calls that led to a call. An event is named as its caller was told, so by `callerEvent` if
@@ -394,7 +401,8 @@ pub struct Action {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<String>,
     /// For `TOOL_CHANGE`: a unified diff of the tool's definition or the server's instructions. For
-    /// `POLICY_CHANGE`: the names and digests of the policy files and resources that differ.
+    /// `POLICY_CHANGE` and `DECIDER_CHANGE`: the names and digests of the policy files, resources or
+    /// deciders that differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diff: Option<String>,
     /// Keyed hash of the input: `hmac-sha256:` and 64 hex digits, or `generated` in the demo's history.

@@ -96,7 +96,12 @@ impl Reporter {
 
     /// Counts the events of calls. The mesh makes its gateway's key, and loads policies, without one.
     pub fn calls(&self) -> usize {
-        let is_own = |method: &Method| matches!(method, Method::GatewayKey | Method::PolicyChange);
+        let is_own = |method: &Method| {
+            matches!(
+                method,
+                Method::GatewayKey | Method::PolicyChange | Method::DeciderChange
+            )
+        };
         let is_call = |entry: &&Entry| !matches!(entry, Entry::Ended(event) if is_own(&event.spec.action.method));
         let entries = self.steps.iter().flat_map(|step| &step.events);
         entries.filter(is_call).count()

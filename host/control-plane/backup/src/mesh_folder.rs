@@ -8,10 +8,11 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use kgents_config::deciders::DECIDERS;
 use kgents_config::folder::{self, KINDS, is_mesh_file, mesh_file};
 use kgents_config::run::{Found, find};
 use kgents_config::snapshot::Snapshot;
-use kgents_config::walk::{files_below, is_rust_reflex};
+use kgents_config::walk::{files_below, has_extension, is_rust_reflex};
 use kgents_config::{Card, MeshFile};
 use serde::Serialize;
 use serde_json::Value;
@@ -63,9 +64,17 @@ pub(crate) fn update(data_dir: &Path, stored: &Snapshot, aside: &Path) -> io::Re
         return Ok(Vec::new());
     };
     let own = Snapshot::read(&dir, &MeshFile::default()).map_err(io::Error::other)?;
+    let differences = own.differences(stored);
+    let is_lacking = |name: &&String| is_decider(name) && stored.0.contains_key(*name);
+    if let Some(key) = differences.iter().find(is_lacking) {
+        return Err(io::Error::other(format!(
+            "`{key}` of its mesh.yaml is not the replacement in force; copy the key and its file \
+             from the last leader's folder"
+        )));
+    }
     let mut changed = Vec::new();
-    for name in own.differences(stored) {
-        if is_mesh_file(&name) || !is_plain(Path::new(&name)) {
+    for name in differences {
+        if is_mesh_file(&name) || is_decider(&name) || !is_plain(Path::new(&name)) {
             continue;
         }
         let bytes = |snapshot: &Snapshot| snapshot.0.get(&name)?.bytes.clone();
@@ -102,6 +111,11 @@ impl Collected {
         }
         if let Some(stored) = stored {
             for path in own.unwrap_or_default().differences(stored) {
+                if is_decider(&path) {
+                    let key = format!("the `{path}` in force, which this replica's folder lacks");
+                    collected.left_out.insert(key);
+                    continue;
+                }
                 let bytes = stored.0.get(&path).and_then(|file| file.bytes.clone());
                 if collected.files.remove(Path::new(&path)).is_some() {
                     collected
@@ -135,10 +149,11 @@ impl Collected {
             let is_inside = path
                 .canonicalize()
                 .is_ok_and(|real| real.starts_with(&real_dir));
-            // The archive keeps no modes, so a program would not run.
-            let is_program = path
+            // The archive keeps no modes, so a program would not run. Cargo marks a .wasm file as one.
+            let is_executable = path
                 .metadata()
-                .is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
+                .is_ok_and(|metadata| metadata.permissions().mode() & 0o100 != 0);
+            let is_program = is_executable && !has_extension(&path, &["wasm"]);
             match path.strip_prefix(dir) {
                 Ok(name) if self.files.contains_key(name) => {}
                 Ok(name) if is_inside && is_plain(name) && !is_program => self.add(dir, name),
@@ -166,6 +181,11 @@ impl Collected {
             self.left_out.insert(path.display().to_string());
         }
     }
+}
+
+/// Whether a path of a snapshot stands for a key of `deciders`, and is no file of the mesh folder.
+fn is_decider(path: &str) -> bool {
+    DECIDERS.iter().any(|(_, entry)| *entry == path)
 }
 
 /// The existing files that any value of mesh.yaml or of a card names, such as keys and certificates.

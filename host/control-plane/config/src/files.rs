@@ -74,6 +74,15 @@ pub(super) fn files(
 /// Reads a regular file of at most 1 MiB. On failure, returns one error whose message is
 /// worded to follow the file name.
 pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileError>> {
+    bytes_up_to(dir, file, FILE_BYTES_MAX)
+}
+
+/// Like [`bytes_of`], with another limit.
+pub(crate) fn bytes_up_to(
+    dir: &Path,
+    file: &Path,
+    bytes_max: u64,
+) -> Result<Vec<u8>, Vec<FileError>> {
     let path = dir.join(file);
     let unreadable = |error| unreadable(file, &error);
     // Reading a pipe or a device might never end.
@@ -83,11 +92,11 @@ pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileError>> {
     let mut bytes = Vec::new();
     let opened = File::open(&path).map_err(unreadable)?;
     opened
-        .take(FILE_BYTES_MAX + 1)
+        .take(bytes_max + 1)
         .read_to_end(&mut bytes)
         .map_err(unreadable)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        let message = format!("is larger than the limit of {FILE_BYTES_MAX} bytes");
+    if bytes.len() as u64 > bytes_max {
+        let message = format!("is larger than the limit of {bytes_max} bytes");
         return Err(file_error(file, message));
     }
     Ok(bytes)
@@ -105,7 +114,7 @@ fn unreadable(file: &Path, error: &std::io::Error) -> Vec<FileError> {
 }
 
 /// Creates an error that has no position in the file.
-fn file_error(file: &Path, message: String) -> Vec<FileError> {
+pub(crate) fn file_error(file: &Path, message: String) -> Vec<FileError> {
     placed(file, vec![Mistake::whole("", message)])
 }
 

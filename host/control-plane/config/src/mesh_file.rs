@@ -130,10 +130,10 @@ pub struct MeshFile {
     /// Pages from `public_url` and from this machine may always send requests, but cannot read
     /// responses unless listed.
     pub origins: Vec<HttpUrl>,
-    /// Sends decisions to deciders that you deployed, in place of the built-in ones. Give one URL
-    /// for all four, or a URL for each. The results are the same, and each decision costs an HTTP
-    /// request.
-    pub deciders: Option<crate::deciders::RemoteDeciders>,
+    /// Replaces built-in deciders. For each, give a `.wasm` file in the mesh folder or an OCI
+    /// reference with a digest, which apply without a restart, or the URL of a remote decider, which
+    /// costs an HTTP request for each decision. One URL alone stands for all four remote deciders.
+    pub deciders: Option<crate::deciders::DecidersFile>,
     /// An OpenAI-compatible embeddings endpoint to use instead of the installed model.
     pub encoder: Option<EncoderFile>,
     /// The cache of routing decisions.

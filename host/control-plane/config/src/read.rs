@@ -4,6 +4,7 @@ use kgents_config_yaml::{Mistake, Node};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
+use crate::deciders::{ComponentSource, DeciderSource};
 use crate::layout::KINDS;
 use crate::values::check_format;
 
@@ -19,7 +20,12 @@ pub fn parse_node<T: JsonSchema + DeserializeOwned>(node: Node) -> Result<T, Vec
 }
 
 fn formats(format: &str, text: &str) -> Result<(), Box<dyn std::error::Error>> {
-    Ok(check_format(format, text)?)
+    match format {
+        "kgents-decider" => text.parse::<DeciderSource>().map(drop)?,
+        "kgents-component" => text.parse::<ComponentSource>().map(drop)?,
+        _ => check_format(format, text)?,
+    }
+    Ok(())
 }
 
 /// Calls `read` on each resource of a file, or returns all errors in file order. Every resource

@@ -12,6 +12,7 @@ use kgents_engine::checksummed::Digest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::deciders::{Configured, DECIDERS};
 use crate::files::{bytes_of, files, text_of};
 use crate::folder::{AGENTS, KINDS, PHEROMONES, POLICIES, endings, mesh_file, read_mesh};
 use crate::values::CardSource;
@@ -78,6 +79,34 @@ impl MeshFile {
         self.approvals.webhook = replica.approvals.webhook;
         self
     }
+
+    /// Whether a mesh that runs on `self` needs a restart for the settings `next`.
+    pub fn needs_restart_for(&self, next: &Self) -> bool {
+        let urls = |mesh: &Self| {
+            let urls = mesh.deciders.iter().flat_map(|deciders| deciders.urls());
+            urls.map(|(name, url)| (name, url.to_owned()))
+                .collect::<Vec<_>>()
+        };
+        let with_same_deciders = Self {
+            deciders: self.deciders.clone(),
+            ..next.clone()
+        };
+        urls(self) != urls(next) || *self != with_same_deciders
+    }
+}
+
+/// Returns an entry for each replaced decider. The key `deciders` belongs to one replica, but all
+/// must run the same components. While mesh.yaml is invalid, each decider's entry is unreadable.
+fn replacements(dir: &Path, mesh: Option<&MeshFile>) -> Vec<(String, Arc<File>)> {
+    let entry = |(name, path): (&str, &str)| {
+        let configured = match mesh {
+            Some(mesh) => Configured::read(dir, mesh.deciders.as_ref()?.replacement(name)?).ok(),
+            None => None,
+        };
+        let bytes = configured.as_ref().map(Configured::to_entry);
+        Some((path.to_owned(), File::new(bytes, UNIX_EPOCH)))
+    };
+    DECIDERS.into_iter().filter_map(entry).collect()
 }
 
 /// Files by their path in the mesh folder. Cheap to clone.
@@ -114,7 +143,10 @@ impl Snapshot {
         };
         let settings = mesh.as_ref().map(File::of_settings);
         let settings = settings.unwrap_or_else(|| File::new(None, UNIX_EPOCH));
-        let files = paths.into_iter().map(read);
+        let files = paths
+            .into_iter()
+            .map(read)
+            .chain(replacements(dir, mesh.as_ref()));
         Ok(Self(files.chain([(MESH_FILE.into(), settings)]).collect()))
     }
 
@@ -181,9 +213,14 @@ impl Snapshot {
     }
 }
 
-/// The part of the folder that a file is valid or invalid with: mesh.yaml, or a subfolder.
+/// The part of the folder that a file is valid or invalid with: mesh.yaml, a subfolder, or a decider.
 pub fn part_of(path: &str) -> &'static str {
-    let mut parts = KINDS.iter().map(|kind| kind.1).chain([MESH_FILE]);
+    let deciders = DECIDERS.iter().map(|(_, entry)| *entry);
+    let mut parts = KINDS
+        .iter()
+        .map(|kind| kind.1)
+        .chain([MESH_FILE])
+        .chain(deciders);
     // Any other file is a card that mesh.yaml lists.
     parts
         .find(|part| Path::new(path).starts_with(part))

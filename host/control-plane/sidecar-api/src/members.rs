@@ -2,8 +2,9 @@
 
 use crate::endpoint::{Candidate, endpoint};
 use kgents_directory::Directory;
+use kgents_engine::checksummed::Digest;
 use kgents_peer::identity;
-use kgents_peer::items::EndpointItem;
+use kgents_peer::items::{DECIDERS_OF_SIDECAR, EndpointItem};
 use kgents_peer::messages::{NotReady, Status};
 use kgents_ports::clock::StepDetector;
 use kgents_ports::principal::Principal;
@@ -79,6 +80,9 @@ pub(crate) struct Member {
     /// As last reported.
     #[serde(skip)]
     lacks_reflexes: bool,
+    /// As last reported; `None` if it has not reported to this process.
+    #[serde(skip)]
+    deciders: Option<BTreeMap<String, String>>,
 }
 
 /// A sidecar, as `kgents sidecars list` shows it.
@@ -137,6 +141,13 @@ impl Member {
         self.state == State::Stopped && self.silence() < SILENT_AFTER
     }
 
+    /// Whether it runs another policy decider than the replacement with this digest. The nucleus
+    /// must then decide on its calls.
+    fn lacks_policy_decider(&self, digest: Option<&String>) -> bool {
+        let reported = self.deciders.as_ref().filter(|_| self.is_active());
+        digest.is_some() && reported.is_some_and(|reported| reported.get("policy") != digest)
+    }
+
     pub fn silence(&self) -> Duration {
         self.silence_at(Instant::now())
     }
@@ -185,7 +196,28 @@ impl Member {
     }
 }
 
+/// Returns the digests in a status, without anything else that a sidecar may have sent there.
+fn reported_deciders(status: &Status) -> BTreeMap<String, String> {
+    let digest = |name: &str| {
+        let digest = status.deciders.get(name)?.strip_prefix("sha256:")?;
+        let digest: Digest = digest.parse().ok()?;
+        Some((name.to_owned(), format!("sha256:{digest}")))
+    };
+    DECIDERS_OF_SIDECAR.into_iter().filter_map(digest).collect()
+}
+
 impl Members {
+    /// The id and the replaced deciders of each sidecar that is in contact.
+    pub fn deciders(&self) -> Vec<(String, BTreeMap<String, String>)> {
+        let in_contact = self
+            .all
+            .iter()
+            .filter(|(_, member)| member.is_active() && member.silence() <= SILENT_AFTER);
+        in_contact
+            .filter_map(|(id, member)| Some((id.clone(), member.deciders.clone()?)))
+            .collect()
+    }
+
     pub fn open(root: &Documents) -> Result<Self, Error> {
         let all = documents::read_json(root, FILE)?.unwrap_or_default();
         Ok(Self {
@@ -245,6 +277,7 @@ impl Members {
             confirmed: before.map_or(0, |before| before.confirmed),
             not_ready: status.not_ready,
             lacks_reflexes: status.lacks_reflexes,
+            deciders: Some(reported_deciders(status)),
         };
         self.is_unsaved |= before.is_none_or(|before| {
             (before.state, &before.address, before.granted_ms)
@@ -332,12 +365,13 @@ impl Members {
             .count()
     }
 
-    /// The SPIFFE IDs with an active sidecar of a version that sends no receipts.
-    pub fn without_receipts(&self) -> HashSet<String> {
-        let old = self
-            .all
-            .values()
-            .filter(|member| member.is_active() && !member.sends_receipts);
+    /// The SPIFFE IDs with an active sidecar that sends no receipts, without which the nucleus
+    /// cannot charge a direct call, or that lacks the policy decider with this digest.
+    pub fn needing_relay(&self, policy_decider: Option<&String>) -> HashSet<String> {
+        let old = self.all.values().filter(|member| {
+            (member.is_active() && !member.sends_receipts)
+                || member.lacks_policy_decider(policy_decider)
+        });
         old.map(|member| member.svid.clone()).collect()
     }
 
@@ -388,6 +422,7 @@ impl Members {
         &self,
         directory: &Directory,
         trust_domain: &str,
+        policy_decider: Option<&String>,
     ) -> BTreeMap<String, EndpointItem> {
         let mut by_svid: BTreeMap<&str, Vec<&Member>> = BTreeMap::new();
         for member in self.all.values().filter(|member| {
@@ -424,7 +459,9 @@ impl Members {
             let item = EndpointItem {
                 endpoint,
                 paths,
-                lacks_reflexes: members.iter().any(|member| member.lacks_reflexes),
+                lacks_reflexes: members.iter().any(|member| {
+                    member.lacks_reflexes || member.lacks_policy_decider(policy_decider)
+                }),
             };
             Some((agent.name.clone(), item))
         };

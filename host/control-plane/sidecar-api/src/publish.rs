@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kgents_authorization::{PolicySources, PolicyStore};
 use kgents_directory::{Agent, Embeddings as _, Example, Status, all_texts};
 use kgents_engine::LoadError;
+use kgents_engine::checksummed::Digest;
 use kgents_engine::deciders::policy::Statement;
 use kgents_engine::reflexes::CallKind;
 use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState};
@@ -31,7 +32,7 @@ pub(crate) struct SidecarState<'a> {
     pub bundle: Vec<Vec<u8>>,
     pub revoked: &'a Revocations,
     pub processes: usize,
-    pub without_receipts: HashSet<String>,
+    pub needing_relay: HashSet<String>,
     pub credit: Arc<Tables>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
 }
@@ -50,8 +51,9 @@ pub(crate) struct Snapshot {
     pub namespaces: Arc<BTreeMap<String, Vec<Arc<str>>>>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
     pub credit: Arc<Tables>,
-    /// The identities with a sidecar that sends no receipts. Their calls must be relayed.
-    pub without_receipts: Arc<HashSet<String>>,
+    /// The identities with a sidecar that sends no receipts, or lacks the replacement of the policy
+    /// decider. Their calls must be relayed.
+    pub needing_relay: Arc<HashSet<String>>,
     pub unhealthy: Arc<BTreeMap<String, Status>>,
     pub paused: Arc<Vec<String>>,
     pub steering: Arc<kgents_ports::steering::Table>,
@@ -59,6 +61,8 @@ pub(crate) struct Snapshot {
     pub policies: Arc<BTreeMap<String, Arc<PolicySet>>>,
     /// Evaluates exactly `policies`.
     pub store: Option<Arc<PolicyStore>>,
+    /// The digest and the item of each replaced decider that sidecars run.
+    pub deciders: Arc<BTreeMap<&'static str, (Digest, Bytes)>>,
     pub reflexes: Arc<reflexes::Entries>,
     pub limits: Arc<Vec<LimitSpec>>,
     pub overrides: Arc<Overrides>,
@@ -102,6 +106,7 @@ impl Published {
     ) -> Result<Arc<Snapshot>, LoadError> {
         // Read before the policies, so that an agent is never published ahead of its policies.
         self.agents(services);
+        self.deciders(services)?;
         self.policies(services)?;
         self.reflexes(services);
         self.model(services);
@@ -119,11 +124,11 @@ impl Published {
             self.next.common.insert(key, value);
         }
         if self.next.endpoints != sidecar_state.endpoints
-            || *self.next.without_receipts != sidecar_state.without_receipts
+            || *self.next.needing_relay != sidecar_state.needing_relay
         {
             // Views select the endpoints again when this `Arc` changes.
             self.next.endpoints = Arc::new(Arc::unwrap_or_clone(sidecar_state.endpoints));
-            self.next.without_receipts = Arc::new(sidecar_state.without_receipts);
+            self.next.needing_relay = Arc::new(sidecar_state.needing_relay);
             self.next.number += 1;
         }
         if !Arc::ptr_eq(&self.next.credit, &sidecar_state.credit) {
@@ -141,6 +146,34 @@ impl Published {
             self.current = Arc::new(self.next.clone());
         }
         Ok(Arc::clone(&self.current))
+    }
+
+    fn deciders(&mut self, services: &Services) -> Result<(), kgents_engine::Error> {
+        let mut deciders = services.deciders.all().to_vec();
+        deciders.retain(|decider| items::DECIDERS_OF_SIDECAR.contains(&decider.name()));
+        for decider in deciders {
+            let name = decider.name();
+            let published = self.next.deciders.get(name).map(|(digest, _)| *digest);
+            if published == decider.replacement_digest() {
+                continue;
+            }
+            let entry = match decider.replacement() {
+                Some(replacement) => {
+                    binary(&replacement.export()?).map(|item| (replacement.digest(), item))
+                }
+                None => None,
+            };
+            tracing::debug!(
+                decider = name,
+                is_replaced = entry.is_some(),
+                "publishing a decider to sidecars"
+            );
+            let all = Arc::make_mut(&mut self.next.deciders);
+            all.remove(name);
+            all.extend(entry.map(|entry| (name, entry)));
+            self.next.number += 1;
+        }
+        Ok(())
     }
 
     fn policies(&mut self, services: &Services) -> Result<(), LoadError> {

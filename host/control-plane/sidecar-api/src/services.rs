@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// The subsystems that the sidecar API uses.
 pub struct Services {
+    /// Sidecars get the replacements of the router and the policy decider.
+    pub deciders: kgents_engine::Deciders,
     /// Authorizes and audits.
     pub exchange: Exchange,
     /// The wall clock.

@@ -25,7 +25,7 @@ use kgents_storage_api::Documents;
 use kgents_svid::Error;
 use kgents_types::audit::{ActionType, Reason};
 use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -234,10 +234,30 @@ impl Sidecars {
         Members::save(&self.members, &self.root.lock(), now_ms)
     }
 
+    /// The id and the replaced deciders of each sidecar that is in contact.
+    pub fn deciders(&self) -> Vec<(String, BTreeMap<String, String>)> {
+        self.members.lock().deciders()
+    }
+
+    /// The digest of the policy decider's replacement.
+    fn policy_decider(&self) -> Option<String> {
+        let digest = self
+            .services
+            .deciders
+            .policy
+            .replaceable()
+            .replacement_digest()?;
+        Some(format!("sha256:{digest}"))
+    }
+
     pub(crate) fn find_endpoints(&self) {
         let members = self.members.lock();
         let directory = self.services.registry.directory();
-        let mut endpoints = members.endpoints(&directory, &self.settings().trust_domain);
+        let mut endpoints = members.endpoints(
+            &directory,
+            &self.settings().trust_domain,
+            self.policy_decider().as_ref(),
+        );
         for (agent, item) in &mut endpoints {
             if let Some(services) = self.services.upstream.service_endpoints.get(agent) {
                 pod_readiness::apply(&mut item.endpoint, &services);
@@ -255,9 +275,12 @@ impl Sidecars {
         self.find_endpoints();
         let encoder = self.services.registry.embedder().name().map(str::to_owned);
         let credit = self.credit_tables();
-        let without_receipts = self.members.lock().without_receipts();
+        let needing_relay = self
+            .members
+            .lock()
+            .needing_relay(self.policy_decider().as_ref());
         let sidecar_state = SidecarState {
-            without_receipts,
+            needing_relay,
             credit,
             settings: items::Settings {
                 encoder,

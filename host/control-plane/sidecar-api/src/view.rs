@@ -127,6 +127,11 @@ impl View {
         for (key, value) in &current.common {
             self.publisher.set(key, Some(value.clone()));
         }
+        if !Arc::ptr_eq(&before.deciders, &current.deciders) {
+            let deciders = current.deciders.iter();
+            let deciders = deciders.map(|(name, (_, item))| (*name, item.clone()));
+            self.replace(items::DECIDER, deciders.collect());
+        }
         let settings = current.settings.clone().map(|mut settings| {
             settings.fallback.take_if(|name| !self.has_agent(name));
             json(&settings)
@@ -137,12 +142,11 @@ impl View {
                 .set(items::WHITENING, current.whitening.clone());
         }
         if is_new || !Arc::ptr_eq(&before.endpoints, &current.endpoints) {
-            // The nucleus could not charge a direct call that has no receipt.
-            let has_receipts = !current.without_receipts.contains(self.principal.svid());
+            let may_call_directly = !current.needing_relay.contains(self.principal.svid());
             let endpoints = current.endpoints.iter().filter(|(name, item)| {
                 // A sidecar finds the paths of its agent in its own endpoint.
                 Some(name.as_str()) == self.served()
-                    || (has_receipts && !item.lacks_reflexes && self.calls_directly(name))
+                    || (may_call_directly && !item.lacks_reflexes && self.calls_directly(name))
             });
             let endpoints = endpoints.map(|(name, item)| (name.as_str(), json(item)));
             self.replace(items::ENDPOINT, endpoints.collect());
@@ -268,6 +272,11 @@ impl View {
         let old = &before.policies;
         let new = &after.policies;
         let mut changed = BTreeSet::new();
+        let decider =
+            |snapshot: &Snapshot| snapshot.deciders.get("policy").map(|(digest, _)| *digest);
+        if decider(before) != decider(after) {
+            changed.insert(None);
+        }
         for (name, set) in old.iter().chain(new.iter()) {
             let sets = [old.get(name), new.get(name)];
             if matches!(sets, [Some(old), Some(new)] if Arc::ptr_eq(old, new)) {

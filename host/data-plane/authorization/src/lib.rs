@@ -1,8 +1,8 @@
 //! The policy port of the exchange: evaluates Cedar policies through the policy decider.
 //!
 //! When a new policy set fails to load, the last good one stays active and the errors are kept.
-//! Decisions are pure functions of their inputs, so they are cached until the set or the agent
-//! changes.
+//! Decisions are pure functions of their inputs, so they are cached until the set, the decider
+//! or the agent changes.
 //!
 //! Policies from Kubernetes form one more set per `namespace`.
 
@@ -232,24 +232,48 @@ impl PolicyStore {
 
     /// Builds a separate store for a dry run, with `changed` replacing the sets of the same scope.
     pub fn with_changed(&self, changed: &[PolicySources]) -> Result<Self, LoadError> {
-        let other = Self::open(self.decider.clone(), &[], &self.cluster, &self.trust_domain)?
-            .with_account_owners(Arc::clone(&self.account_owners))
-            .in_region(self.region.clone());
+        let other = self.empty(self.decider.clone())?;
         let current = self.current.load();
         other.current.store(Arc::new(Generation::new(
             0,
             Arc::clone(&current.folder),
             current.namespaces.clone(),
         )));
-        for PolicySources { namespace, sources } in changed {
-            match namespace {
-                None => other.reload(sources)?,
-                Some((scope, name)) => {
-                    other.install(scope.clone(), Some(other.load_namespace(name, sources)?))
-                }
-            }
-        }
+        changed.iter().try_for_each(|set| other.load_set(set))?;
         Ok(other)
+    }
+
+    /// Like [`Self::with_changed`], with all sets loaded into another decider.
+    pub fn with_decider(
+        &self,
+        decider: kgents_engine::Policy,
+        changed: Option<PolicySources>,
+    ) -> Result<Self, LoadError> {
+        let other = self.empty(decider)?;
+        let mut sets = self.sources().into_iter().chain(changed);
+        sets.try_for_each(|set| other.load_set(&set))?;
+        Ok(other)
+    }
+
+    /// Returns a store with the same settings and no policies.
+    fn empty(&self, decider: kgents_engine::Policy) -> Result<Self, LoadError> {
+        Ok(Self::open(decider, &[], &self.cluster, &self.trust_domain)?
+            .with_account_owners(Arc::clone(&self.account_owners))
+            .in_region(self.region.clone()))
+    }
+
+    fn load_set(&self, set: &PolicySources) -> Result<(), LoadError> {
+        let Some((scope, name)) = &set.namespace else {
+            return self.reload(&set.sources);
+        };
+        let loaded = self.load_namespace(name, &set.sources)?;
+        self.install(scope.clone(), Some(loaded));
+        Ok(())
+    }
+
+    /// A number that grows with each change of the policies or of the decider.
+    fn generation_of(&self, policies: &Generation) -> u64 {
+        policies.number + self.decider.replaceable().generation()
     }
 
     /// The decisions of all sets in scope.
@@ -327,10 +351,11 @@ impl kgents_ports::Policy for PolicyStore {
         requests: &[PolicyRequest<'_>],
     ) -> Result<Vec<PolicyDecision>, Failure> {
         let current = self.current.load();
+        let generation = self.generation_of(&current);
         let mut answers: Vec<Option<PolicyDecision>> = Vec::with_capacity(requests.len());
         let mut misses: Vec<(usize, Option<CacheKey<&str>>)> = Vec::new();
         for (index, request) in requests.iter().enumerate() {
-            let key = key(&current, principal, request);
+            let key = key(&current, generation, principal, request);
             let cached = key.as_ref().and_then(|key| self.answers.get(key));
             if cached.is_none() {
                 misses.push((index, key));
@@ -383,17 +408,26 @@ impl kgents_ports::Policy for PolicyStore {
     }
 
     fn generation(&self) -> u64 {
-        self.current.load().number
+        self.generation_of(&self.current.load())
     }
 
     fn digest(&self) -> [u8; 32] {
-        self.current.load().digest
+        let policies = self.current.load().digest;
+        match self.decider.replaceable().replacement_digest() {
+            Some(decider) => Sha256::digest([policies, decider.0].concat()).into(),
+            None => policies,
+        }
+    }
+
+    fn replaced_deciders(&self) -> Option<Arc<BTreeMap<String, String>>> {
+        self.decider.replaceable().engine().replaced()
     }
 }
 
 /// Builds the cache key. Requests with context attributes or caller-chosen names are not cached.
 fn key<'a>(
-    generation: &Generation,
+    policies: &Generation,
+    generation: u64,
     principal: &'a Principal,
     request: &PolicyRequest<'a>,
 ) -> Option<CacheKey<&'a str>> {
@@ -415,7 +449,7 @@ fn key<'a>(
         Resource::Mesh => ("", 0),
         Resource::AgentName(_) | Resource::Account(_) | Resource::Pheromone(_) => return None,
     };
-    let (tool, annotations) = match item.filter(|_| generation.has_tool_rules) {
+    let (tool, annotations) = match item.filter(|_| policies.has_tool_rules) {
         None => ("", None),
         Some(Item::Tool {
             name,
@@ -427,7 +461,7 @@ fn key<'a>(
     Some(CacheKey {
         tool,
         annotations,
-        generation: generation.number,
+        generation,
         principal: principal.policy_key(),
         has_namespace: [principal, principal.origin()].map(|caller| caller.namespace().is_some()),
         action: *action,

@@ -52,8 +52,13 @@ pub const MODEL_STATE: &str = "model/state";
 pub const OVERRIDES: &str = "overrides";
 /// Key prefix for a request reflex, by name: its [`ReflexItem`], then its owner; postcard.
 pub const REFLEX: &str = "reflex/";
+/// Key prefix for a `CompiledReplacement`, followed by one of [`DECIDERS_OF_SIDECAR`]; postcard.
+pub const DECIDER: &str = "decider/";
 /// The rate limits that other reflexes have set, as a list of `LimitSpec`.
 pub const LIMITS: &str = "limits";
+
+/// The deciders that a sidecar runs.
+pub const DECIDERS_OF_SIDECAR: [&str; 2] = ["router", "policy"];
 
 /// Replaces every URL in a replicated card, since the real ones may hold secrets.
 pub const NOWHERE: &str = "http://agent.invalid";
@@ -246,7 +251,8 @@ pub struct EndpointItem {
     pub endpoint: crate::Endpoint,
     /// The path of each of the card's interfaces, for those sidecars.
     pub paths: Vec<String>,
-    /// In the nucleus: whether one of them refuses direct calls, because it cannot load a reflex.
+    /// In the nucleus: whether one of them refuses direct calls, because it cannot load a reflex,
+    /// or must not get any, because it lacks the replacement of the policy decider.
     #[serde(skip)]
     pub lacks_reflexes: bool,
 }

@@ -7,6 +7,7 @@ use kgents_replication::Cursor;
 use kgents_replication::signing::Scope;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 const RECORD_BYTES_USUAL: usize = 1024;
 /// The most texts of failures in a [`Batch`].
@@ -111,6 +112,9 @@ pub struct Status {
     /// Whether it cannot load a reflex that direct calls to its agent must pass.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_reflexes: bool,
+    /// The `sha256:HEX` of each replaced decider that it runs, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deciders: BTreeMap<String, String>,
     /// Why it should get no new work. Older sidecars omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_ready: Option<NotReady>,

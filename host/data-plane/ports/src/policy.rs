@@ -4,6 +4,7 @@ use super::item::{DependsOn, Item};
 use crate::principal::Principal;
 use kgents_directory::Agent;
 use kgents_types::Failure;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An action in policies.
@@ -325,4 +326,9 @@ pub trait Policy: Send + Sync {
 
     /// A hash of the active policies' content, for persistent or shared caches.
     fn digest(&self) -> [u8; 32];
+
+    /// The digest of each decider that is replaced in this process, by name, for the audit event.
+    fn replaced_deciders(&self) -> Option<Arc<BTreeMap<String, String>>> {
+        None
+    }
 }

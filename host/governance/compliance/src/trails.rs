@@ -21,7 +21,7 @@ use crate::error::Error;
 pub(crate) use scan::Scanner;
 
 /// The methods of events that the mesh records about itself.
-const NOTICES: [Method; 10] = [
+const NOTICES: [Method; 11] = [
     Method::AgentRemoval,
     Method::GatewayKey,
     Method::Sidecar,
@@ -30,6 +30,7 @@ const NOTICES: [Method; 10] = [
     Method::Proposal,
     Method::Recovery,
     Method::ToolChange,
+    Method::DeciderChange,
     Method::PolicyChange,
     Method::ExpireApproval,
 ];

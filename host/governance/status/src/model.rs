@@ -60,12 +60,19 @@ pub struct Status {
 pub struct Component {
     /// `gateway`, or a decider's name.
     pub name: String,
-    /// Where it runs: `nucleus`, a remote decider's URL, or a gateway's name and IP address.
+    /// Where it runs: `nucleus`, a remote decider's URL, or a gateway's name and IP address. A
+    /// standby or a sidecar is listed only while it runs another decider than the leader.
     pub location: String,
     /// `sha256:HEX` of its file. Absent if a remote component does not report one.
     pub digest: Option<String>,
-    /// Why a remote decider failed its latest probe.
+    /// The file or OCI reference of a replacement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// Why a remote decider failed its latest probe, or a replacement a call in the last minute.
     pub problem: Option<String>,
+    /// Why this is not the decider that mesh.yaml names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The database of a mesh, and the replicas that use it.

@@ -27,7 +27,7 @@ kgents_types::open_enum! {
         DatabaseNotDurable = "DatabaseNotDurable",
         /// The database does not answer.
         DatabaseUnreachable = "DatabaseUnreachable",
-        /// A remote decider is down.
+        /// A remote decider is down, or a replacement fails.
         DecidersUnreachable = "DecidersUnreachable",
         /// The disk, or `audit.capacity`, is nearly full.
         DiskFilling = "DiskFilling",
@@ -45,7 +45,7 @@ kgents_types::open_enum! {
         RetentionFailing = "RetentionFailing",
         /// A sidecar was refused for its join token.
         SidecarNotJoined = "SidecarNotJoined",
-        /// The audit trail is still being read.
+        /// The audit trail is still being read, or the `agents` decider fails.
         StatusStale = "StatusStale",
         /// Model calls used something that has no price.
         UsageUnpriced = "UsageUnpriced",

@@ -190,9 +190,19 @@ impl Status {
             let state = match (&component.problem, &component.digest) {
                 (Some(problem), _) => format!("down: {problem}"),
                 (None, Some(digest)) => format!("{digest:.19}"),
+                (None, None) if component.warning.is_some() => "built in".to_owned(),
                 (None, None) => "no digest reported".to_owned(),
             };
-            let value = format!("{} ({state})", component.location);
+            let source = component.source.as_ref();
+            let source = source.map(|source| format!("{source}, "));
+            let mut value = format!(
+                "{} ({}{state})",
+                component.location,
+                source.unwrap_or_default()
+            );
+            if let Some(warning) = &component.warning {
+                value = format!("{value}: {warning}");
+            }
             (component.name.clone(), value)
         });
         ("Components", rows.collect())

@@ -117,6 +117,8 @@ crate::open_enum! {
         Proposal = "PROPOSAL",
         /// A change of the policies.
         PolicyChange = "POLICY_CHANGE",
+        /// A change of the deciders in force.
+        DeciderChange = "DECIDER_CHANGE",
         /// A change of an MCP server's tools or instructions.
         ToolChange = "TOOL_CHANGE",
     }
@@ -145,6 +147,7 @@ impl ActionType {
                 | Self::ExpireApproval
                 | Self::Proposal
                 | Self::PolicyChange
+                | Self::DeciderChange
                 | Self::ToolChange
                 | Self::Other(_)
         )

@@ -1,24 +1,33 @@
-//! Loads the deciders: those embedded in this binary, or remote ones.
+//! Loads the deciders: those embedded in this binary, an operator's replacements, or remote ones.
 
+mod candidate;
+mod component;
 mod error;
+mod loader;
 mod remote;
 mod remote_decider;
+mod status;
+mod stored;
 
+pub use candidate::CANDIDATE_PREFIX;
+pub(crate) use candidate::candidate_policy;
+pub use component::DeciderComponent;
+pub(crate) use component::unreadable;
 pub(crate) use error::TransportError;
 pub use error::{ClientError, InvalidPolicies};
+pub(crate) use loader::{Folders, Loader};
 pub use remote::HttpRemote;
 pub use remote_decider::RemoteDecider;
+pub(crate) use status::DeciderStatus;
 
 use anyhow::Context as _;
 use kgents_config::PolicyFile;
-use kgents_config::deciders::RemoteDeciders;
+use kgents_config::deciders::DecidersFile;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{
     Artifact, Artifacts, Deciders, Engine, EngineConfig, Error, LoadError, Pheromones, Policy,
     Precompiled, Router, Stamp,
 };
-use kgents_listener::http_handler::seen_gateways::SeenGateway;
-use kgents_status::Component;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -55,10 +64,10 @@ pub(crate) static OF_SUITE: [&Artifact<'static>; 4] = [&ROUTER, &POLICY, &PHEROM
 /// Replaces embedded deciders with the configured remote ones, which need not be up yet.
 pub(crate) fn with_remotes(
     embedded: &Deciders,
-    remote: Option<&RemoteDeciders>,
+    remote: Option<&DecidersFile>,
 ) -> anyhow::Result<(Deciders, Vec<Arc<RemoteDecider>>)> {
     let mut remotes = Vec::new();
-    for (name, url) in remote.into_iter().flat_map(RemoteDeciders::urls) {
+    for (name, url) in remote.into_iter().flat_map(DecidersFile::urls) {
         let remote = RemoteDecider::new(name, url)
             .and_then(RemoteDecider::keep_probing)
             .with_context(|| format!("`deciders`: cannot use `{url}`"))?;
@@ -70,31 +79,6 @@ pub(crate) fn with_remotes(
         Some(Arc::clone(remote) as _)
     });
     Ok((deciders, remotes))
-}
-
-/// Lists the gateways and the deciders for the status.
-pub(crate) fn components(
-    remotes: &[Arc<RemoteDecider>],
-    gateways: Vec<SeenGateway>,
-) -> Vec<Component> {
-    let gateway = |SeenGateway { name, ip, digest }| Component {
-        name: "gateway".to_owned(),
-        location: format!("{name} at {ip}"),
-        digest,
-        problem: None,
-    };
-    let decider = |artifact: &Artifact<'_>| {
-        let remote = remotes.iter().find(|remote| remote.name() == artifact.name);
-        let embedded = || Component {
-            name: artifact.name.to_owned(),
-            location: "nucleus".to_owned(),
-            digest: digest(artifact),
-            problem: None,
-        };
-        remote.map_or_else(embedded, |remote| remote.status())
-    };
-    let deciders = OF_SUITE.into_iter().chain([&AGENTS]).map(decider);
-    gateways.into_iter().map(gateway).chain(deciders).collect()
 }
 
 /// Returns the digest that the build recorded. Hashing would make the whole decider resident.
@@ -117,6 +101,15 @@ pub fn sidecar() -> anyhow::Result<kgents_sidecar::Deciders> {
 
 /// Loads the five embedded deciders.
 pub(crate) fn built_in() -> Result<Deciders, Error> {
+    load(EngineConfig::default())
+}
+
+/// Loads one instance of each embedded decider, for a command. [`DeciderComponent`] replaces them.
+pub fn for_command() -> Result<Deciders, Error> {
+    load(single_instance())
+}
+
+fn load(config: EngineConfig) -> Result<Deciders, Error> {
     let artifacts = Artifacts {
         router: ROUTER,
         policy: POLICY,
@@ -124,7 +117,7 @@ pub(crate) fn built_in() -> Result<Deciders, Error> {
         health: HEALTH,
         agents: AGENTS,
     };
-    let deciders = Deciders::load(&Engine::new(EngineConfig::default())?, &artifacts);
+    let deciders = Deciders::load(&Engine::new(config)?, &artifacts);
     release_pages(&POLICY);
     deciders
 }
@@ -174,19 +167,24 @@ pub(crate) fn sources_in_force(
     Ok(sources)
 }
 
-/// Loads one instance of a router component. Fails if the component has any imports.
-pub fn router_of(wasm: &[u8]) -> Result<Router, Error> {
-    let artifact = Artifact {
-        name: "router",
-        wasm,
-        precompiled: None,
-    };
-    Router::load(&Engine::new(single_instance())?, &artifact)
-}
-
 /// Loads one instance of the pheromone decider, for replays.
 pub fn pheromones() -> Result<Pheromones, Error> {
     Pheromones::load(&Engine::new(single_instance())?, &PHEROMONE)
+}
+
+/// Loads one instance of the agents decider, for reports.
+pub fn agents() -> Result<kgents_engine::Agents, Error> {
+    kgents_engine::Agents::load(&Engine::new(single_instance())?, &AGENTS)
+}
+
+/// Reads the replacement of a decider that a mesh runs, or last ran, from its state. Blocks.
+pub fn replacement_in_force(
+    documents: &kgents_storage_api::Documents,
+    decider: &str,
+) -> anyhow::Result<Option<DeciderComponent>> {
+    let stored = stored::Stored::of(documents);
+    let entry = stored.read()?.remove(decider);
+    entry.map(|entry| stored.component(&entry)).transpose()
 }
 
 /// Loads one instance of the policy decider.

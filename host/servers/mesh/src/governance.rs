@@ -210,6 +210,7 @@ pub async fn start(
         store: Arc::clone(&nucleus.store),
         approvals: Arc::clone(&nucleus.approvals),
         components,
+        decider: risk_decider.clone(),
         api_keys: Arc::clone(&nucleus.api_keys),
         certificates: crate::settings::sidecars::certificates(config),
         models: Arc::clone(&models),
@@ -236,6 +237,7 @@ pub async fn start(
         history_dir: config.data_dir.join(HISTORY),
         audit: config.mesh.audit.clone(),
     };
+    let data_dir = config.data_dir.clone();
     let review = kgents_admin::review::Handles {
         context,
         log: nucleus.log.clone(),
@@ -247,6 +249,9 @@ pub async fn start(
         trainer: Arc::clone(&nucleus.trainer),
         upstream: Arc::clone(&nucleus.upstream) as _,
         risk_decider,
+        load_candidate: Box::new(move |name| {
+            crate::deciders::candidate_policy(&data_dir, name).map_err(Into::into)
+        }),
         kubernetes: config.mesh.kubernetes.clone(),
         folder,
         models,

@@ -24,9 +24,10 @@ const CACHE_WRITE_1H_FACTOR: f64 = 2.0;
 pub fn gateway(
     catalog: Catalog,
     accounts: Arc<dyn Accounts>,
+    health: kgents_engine::Health,
     metrics: &mut Registry,
 ) -> anyhow::Result<Arc<Gateway>> {
-    Ok(Arc::new(Gateway::new(catalog, accounts, metrics)?))
+    Ok(Arc::new(Gateway::new(catalog, accounts, health, metrics)?))
 }
 
 /// Builds the catalog of models. Fails for an alias whose model no provider serves, and for a

@@ -11,6 +11,7 @@ use crate::shared_config::SharedConfig;
 use crate::{Failure, Options, deciders, governance, kubernetes, remote_reflexes, settings};
 use kgents_admin::governance::Governance;
 use kgents_config::Config;
+use kgents_engine::Deciders;
 use kgents_federation::Federation;
 use kgents_listener::http_handler::seen_gateways::SeenGateways;
 use kgents_nucleus::Nucleus;
@@ -39,6 +40,7 @@ pub(crate) struct Layers {
     pub card_loader: CardLoader,
     pub reloader: Arc<Reloader>,
     pub reflex_loader: Arc<ReflexLoader>,
+    pub deciders: Arc<deciders::DeciderStatus>,
     pub remote_reflex_problems: remote_reflexes::Problems,
 }
 
@@ -51,6 +53,8 @@ pub(crate) struct Inputs<'a> {
     pub options: &'a Options,
     pub addresses: Addresses,
     pub preloaded: &'a Preloaded,
+    /// Whether another replica has led until now.
+    pub is_failover: bool,
 }
 
 impl Layers {
@@ -64,6 +68,7 @@ impl Layers {
             options,
             addresses,
             preloaded,
+            is_failover,
         } = inputs;
         let encoder = preloaded.encoder(config, &prepared);
         let mut nucleus_settings = settings::nucleus(config, state, addresses, &prepared, encoder)?;
@@ -74,9 +79,11 @@ impl Layers {
         let clock = Arc::clone(&options.clock);
         let nucleus = block_in_place(|| Nucleus::open(nucleus_settings, &deciders, clock, metrics))
             .map_err(with_repair_hint)?;
+        let loader = Arc::clone(&preloaded.decider_loader);
+        block_in_place(|| loader.start(&deciders::Folders::of(config), is_failover))?;
         let sidecars = block_in_place(|| {
             Sidecars::open(
-                sidecar_services(&nucleus),
+                sidecar_services(&nucleus, &deciders),
                 state.documents(),
                 prepared.sidecars,
                 prepared.pem_files,
@@ -123,11 +130,19 @@ impl Layers {
             })
             .transpose()?;
         let accounts = Arc::clone(&nucleus.journal);
-        let inference = crate::inference::gateway(prepared.catalog, accounts, metrics)?;
+        let health = deciders.health.clone();
+        let inference = crate::inference::gateway(prepared.catalog, accounts, health, metrics)?;
         let gateways = Arc::<SeenGateways>::default();
         let seen = Arc::clone(&gateways);
         let clock = Arc::clone(&options.clock);
-        let components = move || deciders::components(&remotes, seen.list(clock.now_ms()));
+        let decider_status = Arc::new(deciders::DeciderStatus {
+            loader,
+            remotes,
+            sidecars: Arc::clone(&sidecars),
+            standbys: Default::default(),
+        });
+        let status = Arc::clone(&decider_status);
+        let components = move || status.components(seen.list(clock.now_ms()));
         let governance = governance::start(
             config,
             &nucleus,
@@ -159,6 +174,7 @@ impl Layers {
             card_loader,
             reloader,
             reflex_loader,
+            deciders: decider_status,
             remote_reflex_problems,
         })
     }
@@ -170,6 +186,9 @@ impl Layers {
         tasks.spawn(async move { nucleus.run().await });
         tasks.spawn(async move { governance.run().await });
         tasks.spawn(Arc::clone(&self.sidecars).run());
+        if let Some(database) = self.nucleus.state.database() {
+            tasks.spawn(Arc::clone(&self.deciders).watch_standbys(database.clone()));
+        }
         let loader = self.card_loader.clone();
         let clock = &self.nucleus.exchange.clock;
         let has_cards = Arc::<AtomicBool>::default();
@@ -214,8 +233,9 @@ fn load_reflexes(
     Ok((Arc::new(loader), problems))
 }
 
-fn sidecar_services(nucleus: &Nucleus) -> kgents_sidecar_api::Services {
+fn sidecar_services(nucleus: &Nucleus, deciders: &Deciders) -> kgents_sidecar_api::Services {
     kgents_sidecar_api::Services {
+        deciders: deciders.clone(),
         exchange: nucleus.exchange.clone(),
         clock: Arc::clone(&nucleus.exchange.clock),
         registry: Arc::clone(&nucleus.registry),

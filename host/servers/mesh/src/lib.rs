@@ -13,6 +13,7 @@
 
 mod admin;
 mod agents;
+mod audited_changes;
 mod backups;
 mod candidacy;
 mod data_dir;
@@ -30,7 +31,6 @@ mod layers;
 mod listener;
 mod offline_commands;
 mod options;
-mod policy_changes;
 mod poll;
 mod preflight;
 mod preloaded;

@@ -1,7 +1,7 @@
 //! The settings that the embedding program chooses.
 
 use kgents_config::MeshFile;
-use kgents_config::deciders::RemoteDeciders;
+use kgents_config::deciders::DecidersFile;
 use kgents_ports::clock::{Clock, SystemClock};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -42,12 +42,12 @@ pub struct SuiteAddresses {
 
 impl Options {
     /// Returns the remote deciders of a mesh: the suite's, or else those of mesh.yaml.
-    pub(crate) fn deciders(&self, mesh: &MeshFile) -> anyhow::Result<Option<RemoteDeciders>> {
+    pub(crate) fn deciders(&self, mesh: &MeshFile) -> anyhow::Result<Option<DecidersFile>> {
         let Some(address) = self.suite.and_then(|suite| suite.deciders) else {
             return Ok(mesh.deciders.clone());
         };
         let url = format!("http://{address}").parse();
-        Ok(Some(RemoteDeciders::All(url?)))
+        Ok(Some(DecidersFile::All(url?)))
     }
 }
 

@@ -1,6 +1,8 @@
 //! Notices changes in the mesh folder that cause no file system event there: edits behind a
 //! symbolic link, a link that is pointed elsewhere (git-sync), and network file systems.
 
+use kgents_config::deciders::DecidersFile;
+use kgents_config::files::text_of;
 use kgents_config::folder::{self, AGENTS, BUDGETS, PHEROMONES, POLICIES, REFLEXES, ROUTING};
 use kgents_config::walk::{files_below, has_extension};
 use kgents_reflex_host::reflexes::CallHold;
@@ -64,6 +66,7 @@ pub fn fingerprint(dir: &Path) -> u64 {
             .filter(|file| has_extension(file, folder::endings(subfolder)));
         files.extend(read.map(|file| Path::new(subfolder).join(file)));
     }
+    files.extend(replacements(dir));
     let mut hasher = DefaultHasher::new();
     for file in files {
         let metadata = dir.join(&file).metadata().ok();
@@ -77,6 +80,16 @@ pub fn fingerprint(dir: &Path) -> u64 {
         (file, metadata).hash(&mut hasher);
     }
     hasher.finish()
+}
+
+/// The files that `deciders` of mesh.yaml names. Parses mesh.yaml only if it has that key.
+fn replacements(dir: &Path) -> Vec<PathBuf> {
+    let text = folder::mesh_file(dir).and_then(|file| text_of(dir, &file).ok());
+    let mesh = text.filter(|text| text.contains("deciders"));
+    let deciders = mesh.and_then(|_| folder::read_mesh(dir).ok()?.deciders);
+    let all = deciders.iter().flat_map(DecidersFile::replacements);
+    all.filter_map(|(_, source)| Some(source.file()?.to_owned()))
+        .collect()
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 pub(crate) struct Preloaded {
     /// The embedded deciders.
     pub deciders: Deciders,
+    /// Replaces them.
+    pub decider_loader: Arc<deciders::Loader>,
     /// The installed sentence encoder, if the mesh uses it.
     model: Option<Arc<dyn Encode>>,
     vectors: Arc<Mutex<CardVectors>>,
@@ -32,9 +34,11 @@ pub(crate) struct Preloaded {
 
 impl Preloaded {
     /// Loads the deciders. Blocks.
-    pub fn load() -> anyhow::Result<Self> {
+    pub fn load(state: &State) -> anyhow::Result<Self> {
+        let deciders = deciders::built_in()?;
         Ok(Self {
-            deciders: deciders::built_in()?,
+            decider_loader: deciders::Loader::new(deciders.clone(), state),
+            deciders,
             model: None,
             vectors: Arc::new(Mutex::new(CardVectors::with_built_in(
                 &builtin_agents::cards()?,

@@ -7,6 +7,7 @@ use crate::layers::Layers;
 use crate::reflexes::{KnownNames, UNKNOWN_NAME_FIX};
 use kgents_admin::governance::Governance;
 use kgents_admin::monitor::upkeep::Cause;
+use kgents_config::deciders::DECIDERS;
 use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
 use kgents_exchange::Exchange;
@@ -79,6 +80,7 @@ pub(super) struct Inspector {
     exchange: Exchange,
     issuer: Option<Arc<Issuer>>,
     governance: Governance,
+    deciders: Arc<crate::deciders::Loader>,
     /// The key of the gateways that the user runs. Only a start replaces it.
     gateway_key: Option<GatewayKey>,
 }
@@ -100,6 +102,7 @@ impl Inspector {
             exchange: nucleus.exchange.clone(),
             issuer: nucleus.issuer.clone(),
             governance: layers.governance.clone(),
+            deciders: Arc::clone(&layers.deciders.loader),
             gateway_key,
         }
     }
@@ -118,6 +121,12 @@ impl Inspector {
                 .filter_map(|agent| self.agent_problem(agent)),
         );
         problems.extend(self.unknown_targets());
+        problems.extend(DECIDERS.into_iter().filter_map(|(name, _)| {
+            let problem = self.deciders.problem(name)?;
+            let message = format!("`deciders.{name}` is not in force: {problem}");
+            let fix = "correct the replacement, or remove the key from mesh.yaml";
+            Some(warning(Subject::Settings, message, fix))
+        }));
         let refused = self.registry.refused_by_encoder().join(", ");
         if !refused.is_empty() {
             let message = format!(
@@ -143,7 +152,7 @@ impl Inspector {
         problems.extend(self.governance.warnings().into_iter().map(|found| {
             let subject = match found.cause {
                 Cause::Disk => Subject::Disk,
-                Cause::Key | Cause::Certificate => Subject::Credentials,
+                Cause::Key | Cause::Certificate | Cause::Decider => Subject::Credentials,
             };
             warning(subject, found.message, found.fix)
         }));
@@ -273,7 +282,7 @@ impl Inspector {
     fn folder_problems(&self, dir: &Path, started_with: &MeshFile) -> Vec<Problem> {
         let mut problems = Vec::new();
         // `kgents check` reads the folder too, and reports its mistakes.
-        if folder::read_mesh(dir).is_ok_and(|now| now != *started_with) {
+        if folder::read_mesh(dir).is_ok_and(|now| started_with.needs_restart_for(&now)) {
             let message =
                 "mesh.yaml has changed since the mesh started, and the change is not applied";
             problems.push(warning(

@@ -53,6 +53,7 @@ impl Standby {
             options: &self.options,
             addresses,
             preloaded: &self.preloaded,
+            is_failover: self.has_waited,
         };
         let layers = Layers::open(inputs, &mut self.metrics).await?;
         if let Some((shared, lease)) = term {

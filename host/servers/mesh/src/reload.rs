@@ -36,7 +36,7 @@ pub struct Reloader {
 }
 
 impl Reloader {
-    /// Reloads everything but the reflexes. `mesh` is mesh.yaml as of the start. In a cluster,
+    /// Reloads everything but the reflexes and the deciders. `mesh` is mesh.yaml as of the start. In a cluster,
     /// budgets and examples are merged with the Kubernetes resources. Calls `first` as soon as
     /// `rules_dir` has the files to load. Blocks.
     pub fn reload(
@@ -89,7 +89,7 @@ impl Reloader {
             Ok(current) => {
                 // Applied immediately, so that an agent can be removed without a restart.
                 self.registry.set_listed(card_urls(&current));
-                if current != *mesh {
+                if mesh.needs_restart_for(&current) {
                     tracing::warn!("mesh.yaml has changed: restart the mesh to apply it");
                 }
             }

@@ -6,8 +6,8 @@ use crate::layers::Layers;
 use crate::problems::Inspector;
 use crate::standby::{self, Standby};
 use crate::{
-    EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, candidacy,
-    handler, offline_commands, policy_changes, standby_calls, watch,
+    EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, audited_changes, backups,
+    candidacy, handler, offline_commands, standby_calls, watch,
 };
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
@@ -145,10 +145,12 @@ impl Mesh {
         }
         let (stop, stopping) = tokio::sync::watch::channel(false);
         let mut background = JoinSet::new();
-        background.spawn(policy_changes::start(&layers.nucleus).await?);
+        background.spawn(audited_changes::policies(&layers.nucleus).await?);
+        let loader = Arc::clone(&layers.deciders.loader);
+        background.spawn(audited_changes::deciders(&layers.nucleus, loader).await?);
         background.spawn(offline_commands::start(&layers.nucleus).await);
         if let Some(dir) = &config.mesh_dir {
-            watch::start(dir, &layers, &mut background)?;
+            watch::start(dir, config, &layers, &mut background)?;
         }
         background.spawn(serve::serve(
             listeners.admin,

@@ -123,6 +123,11 @@ impl Standby {
                 .export_traces
                 .then(|| Telemetry::start("kgents", config.mesh.cluster.get(), &mut metrics));
             let telemetry = telemetry.transpose()?;
+            let preloaded = block_in_place(|| Preloaded::load(&state))?;
+            if let Some(shared) = &shared {
+                let engine = preloaded.deciders.policy.replaceable().engine();
+                shared.replica.lock().engine = Some(engine.clone());
+            }
             Ok(Self {
                 run: handler::describe(&config, addresses, &options),
                 state,
@@ -138,7 +143,7 @@ impl Standby {
                 shared,
                 lock,
                 candidacy,
-                preloaded: block_in_place(Preloaded::load)?,
+                preloaded,
                 has_waited: false,
                 drain_timeout,
             })
@@ -251,6 +256,7 @@ impl Standby {
             self.preloaded
                 .embed_cards(&self.state, Arc::clone(&candidacy.preflight)),
         );
+        preparing.spawn(Arc::clone(&self.preloaded.decider_loader).follow());
         let admin = serve::serve(admin, stopping, move |request, _| {
             let pages = Arc::clone(&pages);
             let (head, _) = request.into_parts();

@@ -61,7 +61,12 @@ pub fn server(
         link: Arc::clone(replica.link),
         policies: Arc::clone(&policies),
         upstreams: [upstream()?, upstream()?],
-        inference: inference::gateway(inference::catalog(config)?, replica.link.clone(), metrics)?,
+        inference: inference::gateway(
+            inference::catalog(config)?,
+            replica.link.clone(),
+            deciders.health,
+            metrics,
+        )?,
         keys: Keys::load_or_create(identity)?,
         clock: Arc::clone(clock),
         limits: Limits {

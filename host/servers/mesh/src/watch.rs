@@ -1,5 +1,6 @@
 //! Watches the mesh folder and triggers reloads.
 
+use crate::deciders::Folders;
 use crate::ignored_files;
 use crate::layers::Layers;
 use crate::poll;
@@ -7,7 +8,7 @@ use crate::reflexes::ReflexLoader;
 use crate::reload::{card_urls, log_warnings};
 use kgents_config::values::CardSource;
 use kgents_config::walk::has_extension;
-use kgents_config::{MeshFile, folder};
+use kgents_config::{Config, MeshFile, deciders, folder};
 use kgents_reflex_host::reflexes::{CallHold, Reflexes};
 use notify::event::{EventKind, ModifyKind};
 use notify::{RecursiveMode, Watcher as _};
@@ -25,7 +26,12 @@ const DEBOUNCE: Duration = Duration::from_millis(150);
 const GUARD_RETRY: Duration = Duration::from_secs(10);
 
 /// Watches `dir` until `tasks` are aborted.
-pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Result<()> {
+pub fn start(
+    dir: &Path,
+    config: &Config,
+    layers: &Layers,
+    tasks: &mut JoinSet<()>,
+) -> notify::Result<()> {
     let (changed, mut changes) = mpsc::unbounded_channel();
     // Read again, so that command line overrides do not count as a change of mesh.yaml.
     let rules_dir = &layers.reloader.rules_dir;
@@ -80,6 +86,12 @@ pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Re
     layers.nucleus.registry.set_listed(card_urls(&mesh));
     log_warnings(&folder::read_cards(rules_dir, &mesh).unwrap_or_default());
     let (reloaded, reloads) = watch::channel(());
+    let trainer = Arc::clone(&layers.nucleus.trainer);
+    tasks.spawn(Arc::clone(&layers.deciders.loader).run(
+        Folders::of(config),
+        reloads.clone(),
+        move || trainer.router_switched(),
+    ));
     let loader = Arc::clone(&layers.reflex_loader);
     let reflexes = Arc::clone(&layers.nucleus.reflexes);
     tasks.spawn(reload_reflexes(
@@ -179,6 +191,8 @@ impl WatchedFiles {
             // Kubernetes updates a volume atomically by replacing a link such as `..data`.
             (Some(name), _) | (_, Some(name)) if name.starts_with("..") => true,
             (Some(part), None) => folder::is_mesh_file(&part) || !folder::endings(&part).is_empty(),
+            // A scan finds the replacements in other folders.
+            (Some(part), Some(_)) if part == deciders::FOLDER => has_extension(path, &["wasm"]),
             (Some(part), Some(_)) => has_extension(path, folder::endings(&part)),
         };
         is_read || self.cards.iter().any(|card| card.starts_with(path))
@@ -235,6 +249,7 @@ mod tests {
             ("/mesh/policies/up.log", false),
             ("/mesh/agents/nohup.out", false),
             ("/mesh/agents", true),
+            ("/mesh/deciders/health.wasm", true),
             ("/mesh/agents/..data", true),
             ("/mesh/..data", true),
             ("/mesh", true),

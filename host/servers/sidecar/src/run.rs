@@ -133,6 +133,7 @@ impl Sidecar {
                 .apply(update, requested_at)
                 .map(|()| Arc::new(replica))
         };
+        follower.engine = Some(deciders.policy.replaceable().engine().clone());
         let replica = follower.next(first).await;
         let chains = ChainFiles::open(&folder.path, Arc::clone(&replica.calls));
         let chains = Arc::new(chains.context("cannot read `chains` in the data folder")?);
@@ -364,6 +365,7 @@ async fn connect(
         identity,
         mesh_key: folder.mesh_key,
         log,
+        engine: None,
         not_ready: watch::Sender::new(args.upstream.as_ref().map(|_| NotReady::Agent)),
         cursor: kgents_replication::Cursor::default(),
         failure_log: FailureLog::default(),

@@ -21,6 +21,8 @@ pub struct Follower {
     pub identity: Arc<Identity>,
     pub mesh_key: PublicKey,
     pub log: Log,
+    /// Knows the replaced deciders, once they are loaded.
+    pub engine: Option<kgents_engine::Engine>,
     pub address: Option<String>,
     /// A change ends the current poll, so that the nucleus learns of it at once.
     pub not_ready: watch::Sender<Option<NotReady>>,
@@ -73,7 +75,12 @@ impl Follower {
         lacks_reflexes: bool,
         apply: &mut impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        let replaced = self
+            .engine
+            .as_ref()
+            .and_then(kgents_engine::Engine::replaced);
         let mut status = Status {
+            deciders: replaced.as_deref().cloned().unwrap_or_default(),
             id: self.link.id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             address: self.address.clone(),

@@ -36,6 +36,8 @@ pub const LIMITS: &str = "decides/limits";
 pub const REVOKED: &str = "decides/revoked";
 /// Absent while the settings are the defaults and no card enforces delegation.
 pub const DELEGATION: &str = "decides/delegation";
+/// The digests of the replaced deciders; absent while all are the built-in ones.
+pub const DECIDERS: &str = "decides/deciders";
 pub const PODS: &str = "reaches/pods/";
 pub const SIDECARS: &str = "reaches/sidecars/";
 pub const SVID: &str = "reaches/svid";

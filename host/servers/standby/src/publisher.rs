@@ -101,6 +101,9 @@ impl Publisher {
         self.reflexes(sources);
         let limits = sources.reflexes.limited();
         self.items.set(messages::LIMITS, Some(json(&limits)));
+        let deciders = sources.policies.replaced_deciders();
+        self.items
+            .set(messages::DECIDERS, deciders.as_deref().map(json));
         let revoked = json(&*sources.sidecars.revoked());
         self.items.set(messages::REVOKED, Some(revoked));
         let after = self.items.cursor();

@@ -132,6 +132,7 @@ impl Server {
                 policies: Arc::clone(&parts.policies),
                 rules: Rules::new(reflexes),
                 delegation: Default::default(),
+                deciders: Default::default(),
                 calls: Arc::clone(&delegation.calls),
                 transport,
                 cluster: parts.cluster.as_str().into(),
@@ -307,10 +308,12 @@ impl Server {
                 let key = link.key().await?;
                 let last = *synced.borrow_and_update();
                 if let Some(last) = last.filter(|last| last.key == key) {
-                    if last.cursor.is_none() || !last.has_same_settings {
+                    let has_same_deciders = self.shared.view.has_same_deciders();
+                    if last.cursor.is_none() || !last.has_same_settings || !has_same_deciders {
                         debug!(
                             has_view = last.cursor.is_some(),
                             has_same_settings = last.has_same_settings,
+                            has_same_deciders,
                             "relaying a request, since the view is unusable"
                         );
                         return None;

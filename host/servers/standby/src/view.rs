@@ -1,6 +1,6 @@
 //! A standby's copy of the leader's agents, policies and reflexes.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Directory, KeywordsOnly};
-use kgents_ports::Upstream as _;
 use kgents_ports::delegation::{OpenCalls, Settings};
+use kgents_ports::{Policy as _, Upstream as _};
 use kgents_replication::{Cursor, Update};
 use kgents_svid::Credentials;
 use kgents_view::install::{Changes, Follower, Installed, parse};
@@ -48,6 +48,8 @@ pub struct View {
     pub rules: Rules,
     /// The leader's `delegation` in mesh.yaml.
     pub delegation: RwLock<Settings>,
+    /// The digests of the leader's replaced deciders. This replica loads them from the database.
+    pub deciders: RwLock<Option<BTreeMap<String, String>>>,
     /// Has the leader's stopped requests.
     pub calls: Arc<OpenCalls>,
     pub transport: Arc<Transport>,
@@ -102,6 +104,11 @@ pub async fn sync(
 }
 
 impl View {
+    /// Whether this replica runs the leader's deciders.
+    pub fn has_same_deciders(&self) -> bool {
+        self.policies.replaced_deciders().as_deref() == self.deciders.read().as_ref()
+    }
+
     /// Follows the leader; see [`sync`].
     pub async fn follow(&self, link: &Link, standby: &str, rejoined: impl Fn()) {
         let mut held = Installed::default();
@@ -154,6 +161,8 @@ impl View {
             *self.rules.limits.write() = parse(value)?.unwrap_or_default();
         } else if key == messages::DELEGATION {
             *self.delegation.write() = parse(value)?.unwrap_or_default();
+        } else if key == messages::DECIDERS {
+            *self.deciders.write() = parse(value)?;
         } else if key == messages::STOPPED {
             let stopped = parse(value)?.unwrap_or_default();
             self.calls.change_stopped(|all| *all = stopped);

@@ -51,8 +51,9 @@ mod store;
 pub use artifact::{Artifact, Origin, Precompiled, Stamp};
 pub use config::{CallLimits, EngineConfig};
 pub use deciders::{
-    Agents, Artifacts, Deciders, FormatError, Health, LoadError, LoadModelError, Pheromones,
-    Policy, PolicySet, Remote, RemoteError, Replaceable, Replacement, Router, RouterModel,
+    Agents, Artifacts, CompiledReplacement, Deciders, FormatError, Health, LoadError,
+    LoadModelError, Pheromones, Policy, PolicySet, Remote, RemoteError, Replaceable, Replacement,
+    Router, RouterModel,
 };
 pub use engine::Engine;
 pub use error::Error;

@@ -244,6 +244,24 @@ impl Manifest {
         }
     }
 
+    /// Finds the layer of a single component. Tools differ in its media type, so the only layer
+    /// may have any.
+    pub(crate) fn component(
+        &self,
+        reference: &Reference,
+        bytes_max: u64,
+    ) -> Result<&Part, OciError> {
+        let problem = match self.layers.as_slice() {
+            [layer] if layer.size <= bytes_max => return Ok(layer),
+            [layer] => format!("its layer has {} bytes, limit {bytes_max}", layer.size),
+            layers => format!(
+                "it has {} layers; push the .wasm file alone, for example with `oras push`",
+                layers.len()
+            ),
+        };
+        Err(OciError::artefact(format!("`{reference}`"), problem))
+    }
+
     /// Explains why an artefact is not a Spin application.
     fn describe_other_artefact(&self) -> String {
         let is_single_component = match self.layers.as_slice() {

@@ -28,4 +28,4 @@ pub use credentials::Credentials;
 pub use error::{CredentialsError, OciError, ReferenceError};
 pub use reference::Reference;
 pub use settings::{Settings, Timeouts};
-pub use transfer::{Pulled, pull, push};
+pub use transfer::{Pulled, pull, pull_component, push};

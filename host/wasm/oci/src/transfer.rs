@@ -89,6 +89,25 @@ pub async fn pull(reference: &Reference, settings: &Settings) -> Result<Pulled, 
     with_timeout(reference, settings, pulling).await
 }
 
+/// Pulls an artefact that has one component, as `wkg oci push` and `oras push` write it. Verifies
+/// the digests of its manifest and of the component, which may have `bytes_max`.
+pub async fn pull_component(
+    reference: &Reference,
+    settings: &Settings,
+    bytes_max: u64,
+) -> Result<Bytes, OciError> {
+    let pulling = async {
+        let registry = open(reference, Access::Pull, settings).await?;
+        let fetched = registry.manifest(reference).await?;
+        let manifest = Manifest::read(reference, &fetched.media_type, &fetched.bytes)?;
+        let Part {
+            what, digest, size, ..
+        } = manifest.component(reference, bytes_max)?;
+        registry.blob(what, *digest, *size).await
+    };
+    with_timeout(reference, settings, pulling).await
+}
+
 async fn open(
     reference: &Reference,
     access: Access,

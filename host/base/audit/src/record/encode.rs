@@ -82,6 +82,7 @@ impl Json<'_> {
             groups,
             groups_digest,
             chain,
+            deciders,
         } = metadata;
         self.text(r#","metadata":{"name":"#, name)?;
         self.optional(r#","recordedBy":"#, recorded_by.as_ref())?;
@@ -92,6 +93,8 @@ impl Json<'_> {
         self.optional(r#","groups":"#, Some(groups).filter(|it| !it.is_empty()))?;
         self.optional(r#","groupsDigest":"#, groups_digest.as_ref())?;
         self.optional(r#","chain":"#, chain.as_ref())?;
+        let deciders = (!deciders.is_empty()).then_some(deciders);
+        self.optional(r#","deciders":"#, deciders)?;
         self.raw("}");
         Ok(())
     }

@@ -34,8 +34,10 @@ pub fn ignored_files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
         CardSource::File(file) => Some(dir.join(file)),
         CardSource::Url(_) => None,
     });
+    let deciders = mesh.deciders.iter().flat_map(|all| all.replacements());
+    let deciders = deciders.filter_map(|(_, source)| Some(dir.join(source.file()?)));
     let main = folder::mesh_file(dir).map(|file| dir.join(file));
-    let read: Vec<PathBuf> = listed.chain(main).collect();
+    let read: Vec<PathBuf> = listed.chain(main).chain(deciders).collect();
     // Ignore listing errors: the code that loads a folder reports them.
     let all = files_below(dir, enter).unwrap_or_default();
     let (of_crates, all): (Vec<_>, Vec<_>) = all

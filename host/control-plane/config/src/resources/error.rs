@@ -40,6 +40,12 @@ pub enum ValueError {
     /// Neither the URL nor the file of a card.
     #[error("`{0}` is neither an http(s) URL nor a .json or .yaml file inside the mesh folder")]
     CardSource(String),
+    /// Neither the file nor the OCI reference of a decider.
+    #[error(
+        "expected a .wasm file inside the mesh folder, such as `deciders/health.wasm`, or an OCI \
+         reference with a digest, `REGISTRY/NAME@sha256:HEX`"
+    )]
+    ComponentSource,
     /// Not an RFC 1123 label.
     #[error(
         "`{0}` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at \

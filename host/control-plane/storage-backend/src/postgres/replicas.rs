@@ -55,6 +55,9 @@ pub struct FolderReport {
     /// Why the replica is not ready to lead, if it is a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lead_problem: Option<String>,
+    /// The digest of each replaced decider that the replica runs, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deciders: BTreeMap<String, String>,
 }
 
 impl Database {

@@ -70,8 +70,8 @@ function panels(status, hasPeers) {
 function components(all) {
   const state = (/** @type {Json} */ { problem, digest }) =>
     problem ? html`${badge("failed")} ${problem}` : html`<span class="dim" title=${digest}>${digest?.slice(0, 19) ?? "no digest reported"}</span>`;
-  return html`<details class="card" open=${all.some((one) => one.problem)}>
-    <summary>Components</summary>${facts(all.map((one) => [one.name, html`${one.location} ${state(one)}`]))}
+  return html`<details class="card" open=${all.some((one) => one.problem || one.warning)}>
+    <summary>Components</summary>${facts(all.map((one) => [one.name, html`${one.location} ${one.source ?? ""} ${state(one)} ${one.warning ?? ""}`]))}
   </details>`;
 }
 

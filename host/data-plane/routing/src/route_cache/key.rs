@@ -1,5 +1,5 @@
 //! The route cache key: everything a decision depends on except the registry. That is the
-//! caller, policies, thresholds, encoder, model, feedback and request text.
+//! caller, policies, router, thresholds, encoder, model, feedback and request text.
 
 use kgents_search::words::normalise;
 use sha2::{Digest, Sha256};
@@ -19,6 +19,8 @@ pub struct ScopeInputs<'a> {
     pub who: &'a str,
     /// Digest of the active policies' content, so that entries survive a restart.
     pub policies: [u8; 32],
+    /// Digest of the router's replacement; `None` for the built-in router.
+    pub router: Option<[u8; 32]>,
     /// The thresholds, in a fixed order.
     pub thresholds: &'a [f32],
     /// Name of the encoder; `None` for lexical search only.
@@ -54,6 +56,9 @@ impl Scope {
             digest.update(length(1 + value.len()));
             digest.update([u8::from(name.is_some())]);
             digest.update(value);
+        }
+        if let Some(router) = inputs.router {
+            digest.update(router);
         }
         Self(digest.finalize().into())
     }
@@ -133,6 +138,7 @@ pub(super) mod tests {
         cluster: "local",
         who: "spiffe://mesh.local/users/ada",
         policies: [7; 32],
+        router: None,
         thresholds: &[0.8, 0.85],
         encoder: Some("minilm"),
         feedback_digest: &[3; 32],
@@ -151,6 +157,10 @@ pub(super) mod tests {
                 ..INPUTS
             },
             ScopeInputs { who: "", ..INPUTS },
+            ScopeInputs {
+                router: Some([0; 32]),
+                ..INPUTS
+            },
             ScopeInputs {
                 policies: [8; 32],
                 ..INPUTS

@@ -28,6 +28,7 @@ pub(super) fn api_activity(row: &Row<'_>) -> Value {
         ActionType::CancelTask
         | ActionType::Notify
         | ActionType::ToolChange
+        | ActionType::DeciderChange
         | ActionType::PolicyChange => 3,
         ActionType::Remove | ActionType::Withdraw => 4,
         _ => 99,

@@ -87,6 +87,8 @@ crate::open_enum! {
         ToolChange = "ToolChange",
         /// Notice about the policies.
         PolicyChange = "PolicyChange",
+        /// Notice about the deciders.
+        DeciderChange = "DeciderChange",
         /// Notice about a removed agent's name or access.
         AgentRemoval = "AgentRemoval",
         /// Notice about an expired approval.

@@ -117,6 +117,7 @@ impl RemoteDecider {
             location: self.http.url().to_owned(),
             digest: probed.digest.clone(),
             problem: probed.problem.clone(),
+            ..Component::default()
         }
     }
 }

@@ -174,7 +174,9 @@ impl Replica {
                 PHEROMONES => folder::read_pheromones(&copy).is_ok(),
                 // Their loader stores the last good version of each file.
                 REFLEXES => true,
-                _ => false,
+                MESH_FILE => false,
+                // So does the loader of the deciders, which needs no entry that is unreadable.
+                decider => files.0.get(decider).is_none_or(|file| file.bytes.is_some()),
             };
             for path in changed
                 .iter()

@@ -1,5 +1,6 @@
 //! Follows the stored configuration, and reports how a replica's folder differs.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt as _;
@@ -11,6 +12,7 @@ use anyhow::Context as _;
 use kgents_config::merge::{Base, Sides};
 use kgents_config::snapshot::{File, Snapshot};
 use kgents_config::{Config, MESH_FILE, MeshFile, Problems, folder};
+use kgents_engine::Engine;
 use kgents_ports::clock::Clock;
 use kgents_storage_backend::postgres::{Database, FolderReport};
 use kgents_storage_backend::{Link, State};
@@ -80,6 +82,8 @@ pub(crate) struct Replica {
     pub(super) new_settings: Option<Arc<File>>,
     pub(super) is_elected: bool,
     pub(super) term: Option<Term>,
+    /// Knows the replaced deciders, once they are loaded.
+    pub engine: Option<Engine>,
     /// `None` if the report is outdated.
     pub(super) report: Option<FolderReport>,
 }
@@ -124,6 +128,7 @@ impl Replica {
             new_settings: None,
             is_elected: false,
             term: None,
+            engine: None,
             report: None,
         }))
     }
@@ -285,7 +290,10 @@ impl Replica {
             digest: self.folder().digest(),
             problem: self.problem(),
             lead_problem: None,
+            deciders: BTreeMap::new(),
         });
+        let replaced = self.engine.as_ref().and_then(Engine::replaced);
+        report.deciders = replaced.as_deref().cloned().unwrap_or_default();
         report.lead_problem = lead_problem.filter(|_| !self.is_elected);
         let report = self.report.insert(report);
         if self.database.report_folder(self.address, report)?

@@ -24,6 +24,7 @@ use kgents_types::{Failure, FailureKind};
 use kgents_view::install::{Changes, Follower, Installed, parse};
 use model::Model;
 use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -87,6 +88,10 @@ impl Policy for Policies {
     fn digest(&self) -> [u8; 32] {
         self.store.digest()
     }
+
+    fn replaced_deciders(&self) -> Option<Arc<BTreeMap<String, String>>> {
+        self.store.replaced_deciders()
+    }
 }
 
 pub struct Replica {
@@ -102,6 +107,7 @@ pub struct Replica {
     pub rules: Arc<Rules>,
     /// How many processes share a rate limit.
     pub processes: AtomicU32,
+    deciders: Deciders,
     cluster: String,
     installed: Mutex<Installed>,
 }
@@ -146,6 +152,7 @@ impl Replica {
             policies,
             agents,
             processes: 1.into(),
+            deciders: deciders.clone(),
             cluster,
             installed: Mutex::default(),
         })
@@ -208,6 +215,7 @@ impl Follower for Replica {
                 None => self.credit.write().remove(name),
             };
         }
+        self.deciders.apply(changes);
         self.rules.apply(changes)
     }
 

@@ -1,5 +1,6 @@
 //! An operator's component, compiled to take the place of a built-in decider.
 
+use serde::{Deserialize, Serialize};
 use wasmtime::component::Component;
 
 use crate::artifact::{Origin, Prepared, link};
@@ -25,7 +26,13 @@ pub trait Replaceable: Send + Sync {
     fn replacement(&self) -> Option<Replacement>;
 
     /// Returns the digest of the active replacement, or else of the built-in decider.
-    fn digest(&self) -> Digest;
+    fn digest(&self) -> Digest {
+        self.replacement_digest()
+            .unwrap_or_else(|| self.built_in_digest())
+    }
+
+    /// Returns the digest of the built-in decider.
+    fn built_in_digest(&self) -> Digest;
 
     /// Returns the digest of the active replacement.
     fn replacement_digest(&self) -> Option<Digest>;
@@ -44,7 +51,19 @@ pub trait Replaceable: Send + Sync {
 #[derive(Clone)]
 pub struct Replacement {
     source: String,
+    /// That of the engine that compiled it.
+    compatibility: String,
     pub(super) prepared: Prepared,
+}
+
+/// A replacement's machine code, for a process that has no compiler.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CompiledReplacement {
+    source: String,
+    digest: [u8; 32],
+    compatibility: String,
+    /// The output of [`checksummed::seal`].
+    sealed: Vec<u8>,
 }
 
 impl Replacement {
@@ -62,58 +81,68 @@ impl Replacement {
         let digest = Digest::of(wasm);
         let cached = cache.and_then(|cache| cache.load(engine.wasmtime(), compatibility, &digest));
         if let Some(component) = cached {
-            return Self::new(decider, source, digest, &component);
+            return Self::new(decider, source, digest, compatibility, &component);
         }
         if let Some(problem) = header_problem(wasm) {
-            return Err(unloadable(decider, source, problem.to_owned()));
+            return Err(unloadable(decider.name(), source, problem.to_owned()));
         }
         let component = Component::from_binary(engine.wasmtime(), wasm)
-            .map_err(|error| unloadable(decider, source, format!("{error:#}")))?;
-        let replacement = Self::new(decider, source, digest, &component)?;
+            .map_err(|error| unloadable(decider.name(), source, format!("{error:#}")))?;
+        let replacement = Self::new(decider, source, digest, compatibility, &component)?;
         if let Some(cache) = cache {
-            cache.store(compatibility, &digest, &replacement.sealed(decider)?);
+            cache.store(compatibility, &digest, &replacement.export()?.sealed);
         }
         Ok(replacement)
     }
 
-    /// Returns the machine code with its checksum, for a process that has no compiler.
-    #[cfg(feature = "compile")]
-    pub fn sealed(&self, decider: &dyn Replaceable) -> Result<Vec<u8>, Error> {
+    /// Returns the machine code.
+    pub fn export(&self) -> Result<CompiledReplacement, Error> {
         let code = self.prepared.component.component().serialize();
-        let code = code.map_err(|error| unloadable(decider, &self.source, format!("{error:#}")))?;
-        let compatibility = decider.engine().compatibility();
-        Ok(checksummed::seal(compatibility, &self.digest(), &code))
+        let code = code
+            .map_err(|error| unloadable(&self.prepared.name, &self.source, format!("{error:#}")))?;
+        Ok(CompiledReplacement {
+            source: self.source.clone(),
+            digest: self.digest().0,
+            compatibility: self.compatibility.clone(),
+            sealed: checksummed::seal(&self.compatibility, &self.digest(), &code),
+        })
     }
 
-    /// Loads the output of `sealed`, which must come from a process as trusted as this one.
-    /// `compatibility` is that of the engine that compiled it.
-    pub fn from_sealed(
+    /// Loads machine code, which must come from a process as trusted as this one. Fails if the code
+    /// is for another processor or release.
+    pub fn import(
         decider: &dyn Replaceable,
-        source: &str,
-        digest: Digest,
-        compatibility: &str,
-        sealed: &[u8],
+        compiled: &CompiledReplacement,
     ) -> Result<Self, Error> {
+        let CompiledReplacement {
+            source,
+            digest,
+            compatibility,
+            sealed,
+        } = compiled;
+        let digest = Digest(*digest);
         let code = checksummed::open(sealed, compatibility, &digest).ok_or_else(|| {
             let detail = "its machine code does not match its checksum";
-            unloadable(decider, source, detail.to_owned())
+            unloadable(decider.name(), source, detail.to_owned())
         })?;
         let component = code
             .load(decider.engine().wasmtime())
-            .map_err(|error| unloadable(decider, source, format!("{error:#}")))?;
-        Self::new(decider, source, digest, &component)
+            .map_err(|error| unloadable(decider.name(), source, format!("{error:#}")))?;
+        Self::new(decider, source, digest, compatibility, &component)
     }
 
     fn new(
         decider: &dyn Replaceable,
         source: &str,
         digest: Digest,
+        compatibility: &str,
         component: &Component,
     ) -> Result<Self, Error> {
         let component = link(decider.engine(), decider.name(), component)
             .map_err(|error| error.of_replacement(source))?;
         Ok(Self {
             source: source.to_owned(),
+            compatibility: compatibility.to_owned(),
             prepared: Prepared {
                 name: decider.name().to_owned(),
                 origin: Origin::Absent,
@@ -134,8 +163,8 @@ impl Replacement {
     }
 }
 
-fn unloadable(decider: &dyn Replaceable, source: &str, detail: String) -> Error {
-    let decider = decider.name().to_owned();
+fn unloadable(decider: &str, source: &str, detail: String) -> Error {
+    let decider = decider.to_owned();
     Error::Artifact { decider, detail }.of_replacement(source)
 }
 

@@ -198,10 +198,8 @@ impl<W: World> Replaceable for Slot<W> {
             .clone()
     }
 
-    fn digest(&self) -> Digest {
-        let replacement = self.replacement.load();
-        let active = replacement.as_deref().unwrap_or(&self.built_in);
-        active.version.digest
+    fn built_in_digest(&self) -> Digest {
+        self.built_in.version.digest
     }
 
     fn replacement_digest(&self) -> Option<Digest> {

@@ -73,7 +73,10 @@ impl Suite {
                 process: None,
             })
         };
-        let has_deciders = config.mesh.deciders.is_none();
+        // A replacement runs in the nucleus, beside the suite's other deciders.
+        let has_deciders = config.mesh.deciders.as_ref().is_none_or(|deciders| {
+            deciders.urls().next().is_none() && deciders.replacements().next().is_some()
+        });
         Ok(Self {
             launcher: Launcher {
                 runtime: Runtime::find(),
@@ -104,7 +107,7 @@ impl Suite {
 
     /// Writes the application, and waits until the deciders serve. The data folder must be locked.
     pub async fn serve_deciders(&mut self, config: &Config) -> Result<(), Failure> {
-        files::write_suite(&self.launcher.data_dir.join(APP_DIR), true)?;
+        files::write_suite(&self.launcher.data_dir.join(APP_DIR), &[], true)?;
         tracing::info!(
             runtime = self.runtime(),
             "starting the suite; the first start compiles it"

@@ -30,6 +30,8 @@ use kgents_ports::{PolicyDecision, Random};
 use kgents_types::audit::Reason;
 use kgents_types::{Call, Failure, ReplyHead};
 use smol_str::SmolStr;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// The facts about one request that its audit event and response headers are made from. It holds no
@@ -53,6 +55,8 @@ pub struct AuditContext {
     pub reply: ReplyFacts,
     /// Its times.
     pub timing: Timing,
+    /// The digests of the replaced deciders at its arrival.
+    pub deciders: Option<Arc<BTreeMap<String, String>>>,
 }
 
 impl AuditContext {
@@ -96,6 +100,7 @@ impl AuditContext {
             decision: DecisionFacts::default(),
             reply: ReplyFacts::default(),
             timing: Timing::start(call, now_ms, is_traced),
+            deciders: None,
         }
     }
 
@@ -139,6 +144,7 @@ impl AuditContext {
         let mut event = AgentAuditEvent::new(self.event.clone(), spec);
         event.metadata.caller_event.clone_from(&self.caller.event);
         event.metadata.api_key.clone_from(&self.caller.api_key);
+        event.metadata.deciders = self.deciders.as_deref().cloned().unwrap_or_default();
         if let Some(principal) = principal {
             event.metadata.group_count = Some(principal.groups().len());
             event.metadata.groups = principal.groups().to_vec();

@@ -78,8 +78,9 @@ pub struct Interaction {
 }
 
 impl Interaction {
-    pub(crate) fn begin(exchange: &Exchange, context: AuditContext) -> Self {
+    pub(crate) fn begin(exchange: &Exchange, mut context: AuditContext) -> Self {
         exchange.metrics.active.inc();
+        context.deciders = exchange.policy.replaced_deciders();
         Self {
             exchange: exchange.clone(),
             context,

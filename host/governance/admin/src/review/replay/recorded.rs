@@ -18,13 +18,14 @@ const DISTINCT_MAX: usize = 50_000;
 /// Maximum sidecar events waiting for the other end's event. Beyond that, a call may count twice.
 const UNPAIRED_MAX: usize = 1 << 18;
 /// The methods of events that the mesh records about itself, without evaluating a policy.
-const NOTICES: [Method; 7] = [
+const NOTICES: [Method; 8] = [
     Method::Sidecar,
     Method::Federation,
     Method::Retention,
     Method::Proposal,
     Method::GatewayKey,
     Method::ToolChange,
+    Method::DeciderChange,
     Method::PolicyChange,
 ];
 /// The mesh's own rules that an event names in place of a policy.
