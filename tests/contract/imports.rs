@@ -32,7 +32,7 @@ fn declared(name: &str) -> (Resolve, WorldId) {
     let name = match name {
         "policy" => "policy-with-tools",
         "router" => "conversing-router",
-        "agents" => "searching-agents",
+        "agents" => "monitoring-agents",
         "health" => "health-with-outcomes",
         name => name,
     };

@@ -18,6 +18,7 @@ mod imports;
 mod layers;
 mod links;
 mod manual;
+mod monitoring;
 mod openapi;
 mod stacks;
 mod workflows;

@@ -3,8 +3,10 @@
 
 wit_bindgen::generate!({
     path: "../../wit/agents",
-    world: "searching-agents",
+    world: "monitoring-agents",
     additional_derives: [PartialEq],
 });
 
-pub use exports::kgents::agents::{answering, conversing, explaining, governing, searching};
+pub use exports::kgents::agents::{
+    alerting, answering, conversing, detecting, explaining, governing, searching,
+};

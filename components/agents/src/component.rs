@@ -1,13 +1,15 @@
 //! WebAssembly exports.
 
-use crate::answers;
+use crate::bindings::alerting::{self, BudgetAlerts, Credential, TaskFailures};
 use crate::bindings::answering::{
     self, Budget, Candidate, Events, Evidence, Facts, History, Lookup, Step,
 };
+use crate::bindings::detecting::{self, Day, Finding, Observation};
 use crate::bindings::explaining::{self, Explanation, Request, Surroundings};
 use crate::bindings::searching::{self, Access, Search};
 use crate::bindings::{self, conversing, governing};
 use crate::operation::{Message, Operation, Outcome, Reply, Unclear};
+use crate::{alerts, anomalies, answers};
 
 struct Component;
 
@@ -101,6 +103,35 @@ impl explaining::Guest for Component {
 
     fn explain(request: Request, surroundings: Surroundings) -> Explanation {
         crate::why::explain(&request, &surroundings)
+    }
+}
+
+impl detecting::Guest for Component {
+    fn detect(observations: Vec<Observation>, trail_start: Day) -> Vec<Option<Finding>> {
+        let detect = |observation| anomalies::detect(observation, trail_start);
+        observations.iter().map(detect).collect()
+    }
+
+    fn caveat(report_start: Day, trail_start: Day) -> Option<String> {
+        anomalies::caveat(report_start, trail_start)
+    }
+}
+
+impl alerting::Guest for Component {
+    fn check_budgets(budgets: Vec<alerting::Budget>) -> BudgetAlerts {
+        alerts::check_budgets(&budgets)
+    }
+
+    fn check_backlog(waiting: u64) -> Option<String> {
+        alerts::check_backlog(waiting)
+    }
+
+    fn find_failing(agents: Vec<TaskFailures>) -> Vec<u32> {
+        alerts::find_failing(&agents)
+    }
+
+    fn find_expiring(credentials: Vec<Credential>, now_ms: u64) -> Vec<u32> {
+        alerts::find_expiring(&credentials, now_ms)
     }
 }
 

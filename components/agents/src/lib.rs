@@ -14,9 +14,12 @@
 //! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
 //! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply). [`inquiry`]
 //! parses questions to n-gent and t-gent, [`answers`] handles other questions about the mesh,
-//! [`why`] explains a request, and [`risk`] assesses proposals. `callers` and `codes` read the
-//! names and codes in the host's records.
+//! [`why`] explains a request, [`risk`] assesses proposals, [`anomalies`] finds unusual access, and
+//! [`alerts`] has the thresholds of alerts. `callers` and `codes` read the names and codes in the
+//! host's records.
 
+pub mod alerts;
+pub mod anomalies;
 pub mod answers;
 pub mod bindings;
 mod callers;

@@ -1,4 +1,5 @@
-//! Finds unusual access patterns. Pure; event order affects only which events are listed.
+//! Counts each caller's access by day, and asks the `agents` decider which counts are anomalies.
+//! The counts do not depend on the decider, so they stay valid when it is replaced.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -6,6 +7,8 @@ use std::hash::BuildHasher;
 use jiff::ToSpan as _;
 use jiff::civil::Date;
 use kgents_audit::{Action, DecisionOutcome};
+use kgents_engine::deciders::agents::detecting::{Access, Activity, Day, Kind, Observation};
+use kgents_engine::{Agents, Error};
 use kgents_types::NucleusOperation;
 use kgents_types::audit::{ActionType, Method};
 use kgents_types::caller::CallerRef;
@@ -15,15 +18,12 @@ use serde::{Deserialize, Serialize};
 use crate::period::Period;
 use crate::trails::Row;
 
-/// The days over which a caller-target pair's baseline rate is averaged: traffic is weekly.
+/// The days before an access whose calls are its baseline, as `wit/agents` defines it.
 const BASELINE_DAYS: i32 = 7;
-const RATE_FACTOR: u64 = 10;
-/// Minimum calls per day for a rate anomaly, regardless of the baseline.
-const CALLS_MIN: u64 = 20;
-/// Minimum denials of one caller within one calendar minute that count as a burst.
-const BURST_MIN: u64 = 20;
-/// The same minimum for administration, which comes in batches such as a team's keys.
-const ADMINISTRATION_MIN: u64 = 100;
+/// The most observations in one call of the decider, as `wit/agents` defines it.
+const BATCH_MAX: usize = 1024;
+/// A sidecar chooses the names in its events, so long ones end a batch early.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// The one target of all administration. Its events name ids, which are new each time.
 const ADMINISTRATION: &str = "mesh:administration";
 /// The action types of administration.
@@ -64,7 +64,7 @@ const ADMINISTRATION_SINCE: u32 = 5;
 /// The kind of anomaly that a later allowed call of the same day undoes.
 pub(crate) const BLOCKED_CALLER: &str = "blocked_caller";
 /// The most events to list for one anomaly. `kgents audit search` finds the rest.
-pub(crate) const NAMED_MAX: usize = 10;
+const NAMED_MAX: usize = 10;
 
 /// One unusual pattern on one day.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -98,14 +98,14 @@ impl Anomaly {
     }
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct Tally {
-    count: u64,
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Tally {
+    pub count: u64,
     events: Vec<String>,
 }
 
 impl Tally {
-    fn add(&mut self, row: &Row<'_>, is_named: bool) {
+    pub fn add(&mut self, row: &Row<'_>, is_named: bool) {
         self.count += 1;
         if is_named && self.events.len() < NAMED_MAX {
             self.events.push(row.event.metadata.name.to_string());
@@ -186,10 +186,14 @@ impl Detector {
         }
     }
 
-    /// Returns the anomalies, sorted by date. Rate and first-seen anomalies are reported only once
-    /// a full baseline has passed since `first_day`.
-    pub fn finish(&self, period: &Period, first_day: Date) -> Vec<Anomaly> {
-        self.of_callers(self.callers.keys(), period, first_day)
+    /// Returns the anomalies of a trail that begins on `first_day`, sorted by date.
+    pub fn finish(
+        &self,
+        decider: &Agents,
+        period: &Period,
+        first_day: Date,
+    ) -> Result<Vec<Anomaly>, Error> {
+        self.of_callers(decider, self.callers.keys(), period, first_day)
     }
 
     /// Whether any call of this caller was allowed.
@@ -214,125 +218,149 @@ impl Detector {
     /// Like [`Self::finish`], but only for the given callers.
     pub fn of_callers<'a>(
         &self,
+        decider: &Agents,
         ids: impl Iterator<Item = &'a String>,
         period: &Period,
         first_day: Date,
-    ) -> Vec<Anomaly> {
-        let mut found = Vec::new();
-        for (
-            id,
-            Caller {
-                name,
-                allowed,
-                registered,
-                denied,
-                denied_by_minute,
-                excess_claims,
-            },
-        ) in ids.filter_map(|id| self.callers.get_key_value(id))
-        {
-            let mut note =
-                |day: &Date, kind: &str, target: Option<&String>, tally: &Tally, text: String| {
-                    found.push(Anomaly {
-                        date: day.to_string(),
-                        kind: kind.to_owned(),
-                        caller: id.clone(),
-                        target: target.cloned(),
-                        count: tally.count,
-                        text,
-                        events: tally.events.clone(),
-                        request: None,
-                    });
-                };
-            let first_allowed = allowed.values().map(|(first, _)| first).min();
-            for (target, (first, days)) in allowed {
-                // A known caller may begin to administer, and may try an agent that it registered.
-                let (is_expected, calls_min) = match target.as_str() {
-                    ADMINISTRATION => (first_allowed < Some(first), ADMINISTRATION_MIN),
-                    _ => (
-                        registered.get(target).is_some_and(|day| day <= first),
-                        CALLS_MIN,
-                    ),
-                };
-                for (day, tally) in days
-                    .range(period.start..)
-                    .filter(|(day, _)| has_baseline(**day, first_day))
-                {
-                    // Days without traffic have no entry, and count as zero.
-                    let before: u64 = days
-                        .range(baseline_start(*day)..*day)
-                        .map(|(_, tally)| tally.count)
-                        .sum();
-                    let times = (tally.count * BASELINE_DAYS as u64).checked_div(before);
-                    let (kind, text) = match times {
-                        _ if day == first && !is_expected => {
-                            ("first_seen", "for the first time".to_owned())
-                        }
-                        _ if tally.count < calls_min => continue,
-                        // A new agent has no baseline.
-                        _ if day == first && target != ADMINISTRATION => continue,
-                        None => (
-                            "rate",
-                            format!(
-                                "{} times after {BASELINE_DAYS} days without traffic",
-                                tally.count
-                            ),
-                        ),
-                        Some(times) if times >= RATE_FACTOR => {
-                            ("rate", format!("{times}x normal rate"))
-                        }
-                        Some(_) => continue,
+    ) -> Result<Vec<Anomaly>, Error> {
+        let callers = ids.filter_map(|id| self.callers.get_key_value(id));
+        let counts = callers.flat_map(|(id, caller)| caller.counts(id, period.start));
+        let mut found = judge(decider, counts, first_day)?;
+        found.sort();
+        Ok(found)
+    }
+}
+
+impl Caller {
+    /// Its counts of each day from `start`.
+    fn counts<'a>(&'a self, id: &'a str, start: Date) -> impl Iterator<Item = Count<'a>> {
+        let first_allowed = self.allowed.values().map(|(first, _)| *first).min();
+        let count = move |day: Date, target, tally, activity| Count {
+            caller: id,
+            name: &self.name,
+            first_allowed,
+            day,
+            target,
+            tally,
+            activity,
+        };
+        let access = self
+            .allowed
+            .iter()
+            .flat_map(move |(target, (first, days))| {
+                days.range(start..).map(move |(day, tally)| {
+                    let before = days.range(baseline_start(*day)..*day);
+                    let access = Access {
+                        target: target.clone(),
+                        baseline_calls: before.map(|(_, tally)| tally.count).sum(),
+                        first_day: day_number(*first),
+                        registered_day: self.registered.get(target).copied().map(day_number),
                     };
-                    note(
-                        day,
-                        kind,
-                        Some(target),
-                        tally,
-                        format!("{name} accessed {target} {text}"),
-                    );
-                }
-            }
-            for ((day, target), tally) in excess_claims {
-                let text = format!("a call of {name} to {target} claimed too many tokens");
-                note(day, "excess_claim", Some(target), tally, text);
-            }
-            for (day, tally) in denied
-                .iter()
-                .filter(|(day, _)| first_allowed.is_none_or(|first| first > day))
-            {
-                note(
-                    day,
-                    BLOCKED_CALLER,
-                    None,
+                    count(*day, Some(target), tally, Activity::Access(access))
+                })
+            });
+        let claims = self
+            .excess_claims
+            .iter()
+            .map(move |((day, target), tally)| {
+                count(
+                    *day,
+                    Some(target),
                     tally,
-                    format!("{name} attempted access (blocked)"),
-                );
-            }
-            let mut worst: BTreeMap<&Date, &Tally> = BTreeMap::new();
-            for ((day, _), tally) in denied_by_minute
-                .iter()
-                .filter(|(_, tally)| tally.count >= BURST_MIN)
-            {
-                let known = worst.entry(day).or_insert(tally);
-                *known = if tally.count > known.count {
-                    tally
-                } else {
-                    known
-                };
-            }
-            for (day, tally) in worst {
-                note(
-                    day,
-                    "denial_burst",
-                    None,
-                    tally,
-                    format!("{name} was denied {} times in a minute", tally.count),
-                );
+                    Activity::ExcessClaims(target.clone()),
+                )
+            });
+        let denials = self.denied.iter();
+        let denials = denials.map(move |(day, tally)| count(*day, None, tally, Activity::Denials));
+        let mut peaks: BTreeMap<Date, &Tally> = BTreeMap::new();
+        for ((day, _), tally) in &self.denied_by_minute {
+            let peak = peaks.entry(*day).or_insert(tally);
+            if tally.count > peak.count {
+                *peak = tally;
             }
         }
-        found.sort();
-        found
+        let peaks = peaks.into_iter();
+        let peaks = peaks.map(move |(day, tally)| count(day, None, tally, Activity::PeakDenials));
+        access.chain(claims).chain(denials).chain(peaks)
     }
+}
+
+/// A caller's events of one day, which may be an anomaly.
+pub(crate) struct Count<'a> {
+    /// Its SPIFFE ID.
+    pub caller: &'a str,
+    pub name: &'a str,
+    pub first_allowed: Option<Date>,
+    pub day: Date,
+    pub target: Option<&'a String>,
+    pub tally: &'a Tally,
+    pub activity: Activity,
+}
+
+impl Count<'_> {
+    fn observation(&self) -> Observation {
+        Observation {
+            caller: self.name.to_owned(),
+            day: day_number(self.day),
+            first_allowed_day: self.first_allowed.map(day_number),
+            activity: self.activity.clone(),
+            count: self.tally.count,
+        }
+    }
+
+    fn into_anomaly(self, kind: Kind, text: String) -> Anomaly {
+        let kind = match kind {
+            Kind::Rate => "rate",
+            Kind::FirstSeen => "first_seen",
+            Kind::BlockedCaller => BLOCKED_CALLER,
+            Kind::DenialBurst => "denial_burst",
+            Kind::ExcessClaim => "excess_claim",
+            Kind::Loop => "loop",
+        };
+        Anomaly {
+            date: self.day.to_string(),
+            kind: kind.to_owned(),
+            caller: self.caller.to_owned(),
+            target: self.target.cloned(),
+            count: self.tally.count,
+            text,
+            events: self.tally.events.clone(),
+            request: match self.activity {
+                Activity::LoopRefusals(request) => Some(request),
+                _ => None,
+            },
+        }
+    }
+}
+
+/// Passes the counts to the decider in batches. Returns its anomalies in the same order.
+pub(crate) fn judge<'a>(
+    decider: &Agents,
+    counts: impl Iterator<Item = Count<'a>>,
+    first_day: Date,
+) -> Result<Vec<Anomaly>, Error> {
+    let mut found = Vec::new();
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut counts = counts.peekable();
+    while let Some(count) = counts.next() {
+        bytes += count.name.len() + count.target.map_or(0, String::len);
+        batch.push(count);
+        if batch.len() == BATCH_MAX || bytes >= BATCH_BYTES_MAX || counts.peek().is_none() {
+            let observations: Vec<_> = batch.iter().map(Count::observation).collect();
+            let findings = decider.detect(&observations, day_number(first_day))?;
+            found.extend(
+                batch
+                    .drain(..)
+                    .zip(findings)
+                    .filter_map(|(count, finding)| {
+                        finding.map(|finding| count.into_anomaly(finding.kind, finding.text))
+                    }),
+            );
+            bytes = 0;
+        }
+    }
+    Ok(found)
 }
 
 fn is_administration(action: &Action) -> bool {
@@ -343,8 +371,9 @@ fn baseline_start(day: Date) -> Date {
     day.saturating_sub(BASELINE_DAYS.days())
 }
 
-pub(crate) fn has_baseline(day: Date, first_day: Date) -> bool {
-    baseline_start(day) >= first_day
+/// The days since 1970-01-01.
+pub(crate) fn day_number(day: Date) -> Day {
+    (day.duration_since(Date::constant(1970, 1, 1)).as_hours() / 24) as Day
 }
 
 /// Like `HashMap::entry`, but allocates the key only if it is missing.

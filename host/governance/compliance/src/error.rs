@@ -22,6 +22,9 @@ pub enum Error {
     /// A report or proof fails verification, or cannot be produced.
     #[error("{0}")]
     Unproven(String),
+    /// The `agents` decider failed, so the anomalies are unknown.
+    #[error("cannot check for anomalies")]
+    Decider(#[from] kgents_engine::Error),
     /// The output cannot be written.
     #[error("cannot write the export")]
     Write(#[from] std::io::Error),
@@ -35,6 +38,7 @@ impl Error {
             Self::Audit(error) => error.code(),
             Self::Damaged { .. } => "audit-damaged",
             Self::Unproven(_) => "not-proven",
+            Self::Decider(error) => error.code(),
             Self::Write(_) => "write",
         }
     }

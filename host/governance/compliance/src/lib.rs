@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! - A report's figure comes only from records that a verified checkpoint covers.
-//! - A report is a function of its settings and those records, so it can be recomputed. A [`Cache`]
-//!   changes no figure.
+//! - A report is a function of its settings, those records and the `agents` decider, which judges
+//!   the anomalies. So it can be recomputed. A [`Cache`] changes no figure.
 //! - An unknown figure is absent, and never zero.
 
 mod anomalies;

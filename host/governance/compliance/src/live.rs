@@ -4,9 +4,10 @@ use std::collections::HashSet;
 
 use jiff::civil::Date;
 use jiff::{Timestamp, ToSpan as _};
+use kgents_engine::{Agents, Error};
 
-use crate::anomalies::{Anomaly, BLOCKED_CALLER, Detector};
-use crate::loops::Loops;
+use crate::anomalies::{Anomaly, BLOCKED_CALLER, Detector, judge};
+use crate::loops::{Loops, Refusals};
 use crate::period::Period;
 use crate::report::VERSION;
 use crate::trails::Row;
@@ -21,7 +22,7 @@ pub struct LiveDetector {
     reported: HashSet<(String, String, Option<String>)>,
     loops: Loops,
     /// The loops found since the last call of `take_new`.
-    new_loops: Vec<Anomaly>,
+    new_loops: Vec<Refusals>,
 }
 
 impl LiveDetector {
@@ -62,7 +63,10 @@ impl LiveDetector {
     }
 
     /// Returns today's anomalies that have not been returned yet.
-    pub fn take_new(&mut self, now: Timestamp) -> Vec<Anomaly> {
+    ///
+    /// # Errors
+    /// When the decider fails. The next call then judges the same events.
+    pub fn take_new(&mut self, decider: &Agents, now: Timestamp) -> Result<Vec<Anomaly>, Error> {
         if self.period.day_of(now) > self.period.start {
             self.period = Period::from_day_of(now);
             self.detector.forget_before(self.period.start);
@@ -71,16 +75,21 @@ impl LiveDetector {
             let yesterday = self.period.start.saturating_sub(1.day());
             self.loops.forget_before(yesterday);
         }
-        let mut found = self.detector.of_callers(
-            std::mem::take(&mut self.active).iter(),
-            &self.period,
+        let mut found =
+            self.detector
+                .of_callers(decider, self.active.iter(), &self.period, self.first_day)?;
+        let loops = judge(
+            decider,
+            self.new_loops.iter().map(Refusals::count),
             self.first_day,
-        );
+        )?;
+        self.active = HashSet::default();
+        self.new_loops.clear();
         found.retain(|one| {
             self.reported
                 .insert((one.kind.clone(), one.caller.clone(), one.target.clone()))
         });
-        found.append(&mut self.new_loops);
-        found
+        found.extend(loops);
+        Ok(found)
     }
 }

@@ -1,22 +1,50 @@
-//! Turns the refusals of a loop limit into one anomaly for each request.
+//! Counts the refusals of a loop limit for each request.
 
 use std::collections::HashMap;
 
 use jiff::civil::Date;
+use kgents_engine::deciders::agents::detecting::Activity;
 use kgents_types::audit::Reason;
 use kgents_types::{FailureKind, is_label};
 use serde::{Deserialize, Serialize};
 
-use crate::anomalies::{Anomaly, NAMED_MAX, entry};
+use crate::anomalies::{Count, Tally, entry};
 use crate::trails::Row;
 
-/// The anomalies, by request.
+/// The refusals of one request.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Refusals {
+    /// The day of the first.
+    day: Date,
+    /// The SPIFFE ID of the request's original caller.
+    caller: String,
+    name: String,
+    target: String,
+    request: String,
+    tally: Tally,
+}
+
+impl Refusals {
+    pub fn count(&self) -> Count<'_> {
+        Count {
+            caller: &self.caller,
+            name: &self.name,
+            first_allowed: None,
+            day: self.day,
+            target: Some(&self.target),
+            tally: &self.tally,
+            activity: Activity::LoopRefusals(self.request.clone()),
+        }
+    }
+}
+
+/// The refusals, by request.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Loops(HashMap<String, Anomaly>);
+pub(crate) struct Loops(HashMap<String, Refusals>);
 
 impl Loops {
-    /// Adds an event. Returns the anomaly if the event is its request's first such refusal.
-    pub fn add(&mut self, row: &Row<'_>, day: Date) -> Option<&Anomaly> {
+    /// Adds an event. Returns its request's refusals if it is the first of them.
+    pub fn add(&mut self, row: &Row<'_>, day: Date) -> Option<&Refusals> {
         if !row.is_interaction || row.reason()? != Reason::Failure(FailureKind::LoopDetected) {
             return None;
         }
@@ -30,35 +58,28 @@ impl Loops {
             .get(request)
             .is_some_and(|known| known.caller != row.origin());
         let key = is_foreign.then(|| format!("{request} {}", row.origin()));
-        let anomaly = entry(&mut self.0, key.as_deref().unwrap_or(request), || Anomaly {
-            date: day.to_string(),
-            kind: "loop".to_owned(),
-            caller: row.origin().to_owned(),
-            target: Some(row.event.spec.action.target.to_string()),
-            count: 0,
-            text: format!(
-                "a request of {} reached a loop limit; see `kgents audit tree {request}`",
-                row.original_caller().0
-            ),
-            events: Vec::new(),
-            request: Some(request.to_owned()),
+        let refusals = entry(&mut self.0, key.as_deref().unwrap_or(request), || {
+            Refusals {
+                day,
+                caller: row.origin().to_owned(),
+                name: row.original_caller().0.to_owned(),
+                target: row.event.spec.action.target.to_string(),
+                request: request.to_owned(),
+                tally: Tally::default(),
+            }
         });
-        anomaly.count += 1;
-        if anomaly.events.len() < NAMED_MAX {
-            anomaly.events.push(event.to_string());
-        }
-        (anomaly.count == 1).then_some(&*anomaly)
+        refusals.tally.add(row, true);
+        (refusals.tally.count == 1).then_some(&*refusals)
     }
 
     /// Drops the requests whose first refusal was before `day`.
     pub fn forget_before(&mut self, day: Date) {
-        let day = day.to_string();
-        self.0.retain(|_, anomaly| anomaly.date >= day);
+        self.0.retain(|_, refusals| refusals.day >= day);
     }
 
-    /// Returns the anomalies, unordered.
-    pub fn finish(self) -> impl Iterator<Item = Anomaly> {
-        self.0.into_values()
+    /// Returns the count of each request, unordered.
+    pub fn counts(&self) -> impl Iterator<Item = Count<'_>> {
+        self.0.values().map(Refusals::count)
     }
 }
 
@@ -70,7 +91,7 @@ mod tests {
 
     use super::*;
 
-    /// Adds a refusal. Returns the request that its anomaly names, if that is new.
+    /// Adds a refusal. Returns the name of its request, if that is new.
     fn refuse(loops: &mut Loops, request: &str, reason: &str) -> Option<String> {
         let agent = |name| json!({ "name": name, "svid": name, "cluster": "eu" });
         let event: AgentAuditEvent = serde_json::from_value(json!({
@@ -85,7 +106,7 @@ mod tests {
         }))
         .unwrap();
         let row = Row::new(&event, ("eu", 0), &mut Calls::default(), |_| false).unwrap();
-        loops.add(&row, Date::ZERO)?.request.clone()
+        Some(loops.add(&row, Date::ZERO)?.request.clone())
     }
 
     #[test]
@@ -97,8 +118,11 @@ mod tests {
             new.each_ref().map(Option::as_deref),
             [Some("a"), None, Some("b"), None]
         );
-        let largest = loops.finish().max_by_key(|anomaly| anomaly.count).unwrap();
-        assert_eq!((largest.count, largest.caller.as_str()), (3, "ada"));
+        let largest = loops
+            .counts()
+            .max_by_key(|count| count.tally.count)
+            .unwrap();
+        assert_eq!((largest.tally.count, largest.caller), (3, "ada"));
     }
 
     #[test]

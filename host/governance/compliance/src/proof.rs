@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use kgents_audit::keyring::{Keyring, Rotation};
 use kgents_audit::merkle::{Hash, leaf};
 use kgents_audit::{Head, Keys, Position, Record, VerifierKey, consistency, note_at};
+use kgents_engine::Agents;
 use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -46,7 +47,11 @@ impl Report {
 ///
 /// # Errors
 /// [`Error::Unproven`], which names the first figure that differs or another problem.
-pub fn verify_report(given: &Value, trails: &Trails) -> Result<Option<String>, Error> {
+pub fn verify_report(
+    given: &Value,
+    trails: &Trails,
+    decider: &Agents,
+) -> Result<Option<String>, Error> {
     #[derive(Deserialize)]
     struct Claims {
         version: u32,
@@ -77,6 +82,7 @@ pub fn verify_report(given: &Value, trails: &Trails) -> Result<Option<String>, E
         version.clamp(1, VERSION),
         &trails.until(&proof.checkpoints, proof.signature.is_some())?,
         settings,
+        decider,
     )?;
     report.proof.verified_earlier = proof.verified_earlier;
     let text = report.signed_text();

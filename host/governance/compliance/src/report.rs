@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use jiff::civil::Date;
+use kgents_engine::Agents;
 use kgents_types::audit::{ActionType, Reason};
 use kgents_types::{is_label, slug};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::anomalies::{Anomaly, has_baseline};
+use crate::anomalies::Anomaly;
 use crate::erasures::Erasures;
 use crate::error::Error;
 use crate::gaps::{Cause, Missing};
@@ -143,15 +144,16 @@ impl Report {
     /// Counts the events of the trails.
     ///
     /// # Errors
-    /// For invalid settings, and when a trail cannot be read.
-    pub fn compute(trails: &Trails, settings: Settings) -> Result<Self, Error> {
-        Self::compute_as(VERSION, trails, settings)
+    /// For invalid settings, and when a trail cannot be read or the decider fails.
+    pub fn compute(trails: &Trails, settings: Settings, decider: &Agents) -> Result<Self, Error> {
+        Self::compute_as(VERSION, trails, settings, decider)
     }
 
     pub(crate) fn compute_as(
         version: u32,
         trails: &Trails,
         settings: Settings,
+        decider: &Agents,
     ) -> Result<Self, Error> {
         let period = match version {
             ..3 => Period::read(
@@ -166,7 +168,7 @@ impl Report {
             tally.add(row, &period);
             Ok(())
         })?;
-        Ok(tally.finish(&period, &missing, trails.checkpoints()))
+        tally.finish(&period, &missing, trails.checkpoints(), decider)
     }
 }
 
@@ -382,10 +384,6 @@ impl Counts {
                 "The trails of these clusters are not included, only calls to and from them: {}.",
                 absent.join(", ")
             ),
-        );
-        warn(
-            self.audit.events > 0 && !has_baseline(period.start.max(first_day), first_day),
-            "Rates and new pairs are not checked in the trail's first 7 days.".to_owned(),
         );
         warnings
     }

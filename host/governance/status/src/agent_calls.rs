@@ -86,24 +86,20 @@ impl CallCounter {
         counts.slots.retain(|slot, _| *slot >= first_slot(now_ms));
     }
 
-    /// Whether at least five calls, and four in five, have failed: the latest as a failed task, and
-    /// tasks of at least two callers. Such a task is no fault and ejects no agent, but some agents
-    /// report each of their errors that way.
-    pub fn fails_tasks(&self, agent: &str, now_ms: u64) -> bool {
-        let other_ms = self
-            .agents
-            .get(agent)
-            .and_then(|counts| counts.other_failed_task_ms);
-        let is_task = |failure: &FailedCall| failure.reason == Reason::TaskFailed.as_str();
-        other_ms.is_some_and(|at_ms| at_ms / SLOT_MS >= first_slot(now_ms))
-            && self.of(agent, now_ms).is_some_and(|calls| {
-                calls.failed >= 5
-                    && calls.failed * 5 >= calls.count * 4
-                    && calls.last_failure.as_ref().is_some_and(is_task)
-            })
+    /// Lists the agents whose latest failure is a failed task, each with its calls and with whether
+    /// tasks of at least two callers have failed.
+    pub fn failed_tasks(&self, now_ms: u64) -> impl Iterator<Item = (&SmolStr, AgentCalls, bool)> {
+        self.agents.iter().filter_map(move |(agent, counts)| {
+            let failure = counts.last_failure.as_ref();
+            failure.filter(|failure| failure.reason == Reason::TaskFailed.as_str())?;
+            let other_ms = counts.other_failed_task_ms;
+            let has_several_callers =
+                other_ms.is_some_and(|at_ms| at_ms / SLOT_MS >= first_slot(now_ms));
+            Some((agent, self.of(agent, now_ms)?, has_several_callers))
+        })
     }
 
-    /// Ends [`Self::fails_tasks`] until tasks fail again. The counts stay.
+    /// Forgets whose tasks have failed. The counts stay.
     pub fn forget_failed_tasks(&mut self, agent: &str) {
         if let Some(counts) = self.agents.get_mut(agent) {
             counts.failed_task = None;

@@ -6,6 +6,7 @@
 //! A [`Replacement`] takes precedence over a remote decider.
 
 mod agents_handle;
+mod agents_monitoring;
 mod bindings;
 mod health_handle;
 mod pheromone_handle;
@@ -110,7 +111,7 @@ pub mod agents {
     pub use super::bindings::agents::exports::kgents::agents::conversing::{
         Account, Amount, Consumer, Listing, Message, Operation, Outcome, Reply, Unclear,
     };
-    pub use super::bindings::agents::exports::kgents::agents::explaining;
+    pub use super::bindings::agents::exports::kgents::agents::{alerting, detecting, explaining};
     pub use super::bindings::agents::exports::kgents::agents::governing::{
         Assessment, Change, Inquiry, Permission,
     };

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use kgents_admin::api::{GetReport, SearchEvents};
 use kgents_compliance::proof::{Inclusion, verify_report};
-use kgents_compliance::{Cache, Settings, Trails, render};
+use kgents_compliance::{Cache, Error, Settings, Trails, render};
+use kgents_engine::Agents;
 use kgents_types::AdminOperation as O;
 use kgents_types::admin::queries::{EventQuery, ReportQuery};
 use kgents_types::caller::{
@@ -64,12 +65,16 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
             let (sources, _copies) = select(Some(&args.trails), context).await?;
             let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
             let keys = documents.folder("identity");
+            let decider = kgents_mesh::deciders::agents().map_err(|error| failure(error.into()))?;
+            use_replacement(&decider, context)?;
             let cache = Cache {
                 data_dir: &context.data_dir,
                 keys: &keys,
                 verifies_all: args.verify_all,
             };
-            let mut report = cache.report(&sources, &settings).map_err(failure)?;
+            let mut report = cache
+                .report(&sources, &settings, &decider)
+                .map_err(failure)?;
             if !report.sign(&keys).map_err(failure)? {
                 context.output.note(
                     "the report is not signed, since the data folder does not have the trail's key",
@@ -121,9 +126,14 @@ async fn verify(
         }
         Err(_) => {
             let (sources, _copies) = select(Some(extra_trails), context).await?;
-            let recompute = |trails: &Trails| verify_report(&given, trails);
-            let signer =
-                Trails::with_verified(&sources, key.as_ref(), recompute).map_err(failure)?;
+            let decider = kgents_mesh::deciders::agents().map_err(|error| failure(error.into()))?;
+            let recompute = |trails: &Trails| verify_report(&given, trails, &decider);
+            // A report from before a replacement needs the built-in decider.
+            let mut signer = Trails::with_verified(&sources, key.as_ref(), recompute);
+            if matches!(signer, Err(Error::Unproven(_))) && use_replacement(&decider, context)? {
+                signer = Trails::with_verified(&sources, key.as_ref(), recompute);
+            }
+            let signer = signer.map_err(failure)?;
             if key.is_some() && signer.is_none() {
                 return Err(Failure::new(
                     Exit::Failed,
@@ -145,6 +155,27 @@ async fn verify(
             format!("{} {summary}\n{signed}", style.green("ok"))
         });
     Ok(())
+}
+
+/// Switches to the replacement of `agents` that the local mesh has, and returns whether it has one.
+fn use_replacement(decider: &Agents, context: &Context) -> Result<bool, Failure> {
+    if context.remote.is_some() {
+        return Ok(false);
+    }
+    let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
+    let component = kgents_mesh::deciders::replacement_in_force(&documents, "agents")
+        .map_err(|error| Failure::new(Exit::Failed, "DECIDER_ARTIFACT", format!("{error:#}")))?;
+    let Some(component) = component else {
+        return Ok(false);
+    };
+    // Machine code from a copied data folder is not trusted, so its cache is not used.
+    let installed = component.install(decider.replaceable(), None);
+    installed.map_err(|error| failure(error.into()))?;
+    let source = crate::output::safe(&component.source);
+    context.output.note(&format!(
+        "the mesh's decider `{source}` judges the anomalies"
+    ));
+    Ok(true)
 }
 
 fn items<'a>(value: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> {

@@ -1,10 +1,14 @@
 //! The agents in the status: their counts, the list of the notable ones, and their alerts.
 
+use std::collections::HashSet;
+
 use kgents_directory::{Agent, Status as Health};
+use kgents_engine::deciders::agents::alerting::TaskFailures;
 use kgents_ports::steering::EVERYONE;
 use kgents_status::{
     AGENT_LABELS_MAX, AgentState, Agents, AlertName, CallCounter, ListedAgent, Status,
 };
+use smol_str::SmolStr;
 
 use crate::monitor::Handles;
 use crate::monitor::alerts::Condition;
@@ -13,8 +17,37 @@ const AILING_MAX: usize = 20;
 /// Agents in the response of the API. Each costs a policy check.
 const LISTED_MAX: usize = 50;
 
+/// Asks the decider which agents fail so many tasks that they raise an alert.
+pub(super) fn failing_tasks(
+    handles: &Handles,
+    counter: &CallCounter,
+    now_ms: u64,
+) -> Result<HashSet<SmolStr>, kgents_engine::Error> {
+    let agents = counter
+        .failed_tasks(now_ms)
+        .map(|(name, calls, has_several_callers)| {
+            let failures = TaskFailures {
+                calls: calls.count,
+                failed: calls.failed,
+                has_several_callers,
+            };
+            (name, failures)
+        });
+    let (names, failures): (Vec<&SmolStr>, Vec<_>) = agents.unzip();
+    let failing = handles.decider.find_failing(&failures)?.into_iter();
+    Ok(failing
+        .filter_map(|index| names.get(index as usize).copied())
+        .cloned()
+        .collect())
+}
+
 /// Counts and lists this cluster's agents, and those of other clusters whose calls from here fail.
-pub(super) fn of_cluster(handles: &Handles, counter: &CallCounter, now_ms: u64) -> Agents {
+pub(super) fn of_cluster(
+    handles: &Handles,
+    counter: &CallCounter,
+    failing_tasks: &HashSet<SmolStr>,
+    now_ms: u64,
+) -> Agents {
     let mut agents = Agents::default();
     let ejections = handles.health.steering().table().ejections;
     for agent in handles.registry.directory().agents() {
@@ -31,8 +64,8 @@ pub(super) fn of_cluster(handles: &Handles, counter: &CallCounter, now_ms: u64) 
         // One caller can make most agents fail, so the alert needs the calls of two.
         let ejected_for = ejections.get(&agent.name);
         let is_ejected_for_all = ejected_for.is_some_and(|callers| callers.contains_key(EVERYONE));
-        let has_failing_calls =
-            !agent.is_paused() && (is_ejected_for_all || counter.fails_tasks(&agent.name, now_ms));
+        let has_failing_calls = !agent.is_paused()
+            && (is_ejected_for_all || failing_tasks.contains(agent.name.as_str()));
         if (!agent.is_remote() && !agent.is_builtin()) || is_degraded || has_failing_calls {
             agents.listed.push(ListedAgent {
                 name: agent.name.clone(),

@@ -1,9 +1,13 @@
-//! Decides which alerts fire and what each is about, and tells a viewer the names that it may see.
+//! Collects the alerts and what each is about, and tells a viewer the names that it may see.
+//!
+//! The `agents` decider has the thresholds. The other alerts only show a state, such as a failing
+//! audit log, and must also fire while that decider fails.
 
 use std::collections::HashSet;
 use std::time::Instant;
 
 use kgents_budget::user_of;
+use kgents_engine::Error;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_status::{Alert, AlertName, Status};
@@ -15,7 +19,6 @@ use crate::monitor::findings::Finding;
 use crate::monitor::status::Statuses;
 use crate::monitor::{agents, database, upkeep};
 
-const BACKLOG_MAX: u64 = 5;
 /// The subjects that are kept for one alert. Each costs a viewer at most one policy check.
 const SUBJECTS_MAX: usize = 1000;
 /// The subjects that a viewer is told.
@@ -69,13 +72,22 @@ impl Condition {
 }
 
 impl Statuses {
-    /// The firing alerts, with all their subjects.
-    pub(super) fn alerts(&self, status: &Status, budgets: &[BudgetView]) -> Vec<Alert> {
+    /// The firing alerts, with all their subjects. `failure` is the decider's in computing `status`.
+    pub(super) fn alerts(
+        &self,
+        status: &Status,
+        budgets: &[BudgetView],
+        failure: Option<Error>,
+    ) -> Vec<Alert> {
+        let judged = failure.map_or_else(|| self.of_thresholds(status, budgets), Err);
+        let judged = judged.inspect_err(|error| tracing::error!(%error, "cannot check for alerts"));
         let mut all = Vec::from(agents::alerts(&status.agents));
         all.extend(of_anomalies(&self.anomalies()));
         all.extend(self.of_components(status));
-        all.extend(self.of_rules(status));
-        all.extend(self.budgets.alerts(budgets));
+        all.push(self.of_staleness(status, judged.is_err()));
+        let (backlog, of_budgets) = judged.unwrap_or_default();
+        all.extend(self.of_rules(backlog));
+        all.extend(of_budgets);
         all.extend(database::alerts(&self.database.lock(), Instant::now()));
         all.extend(upkeep::alerts(&self.upkeep.lock()));
         all.push(self.of_prices(status, budgets));
@@ -86,6 +98,35 @@ impl Statuses {
             .collect()
     }
 
+    /// The message of `ProposalBacklog` if it fires, and the alerts about budgets.
+    fn of_thresholds(
+        &self,
+        status: &Status,
+        budgets: &[BudgetView],
+    ) -> Result<(Option<String>, Vec<Condition>), Error> {
+        let backlog = self
+            .handles
+            .decider
+            .check_backlog(status.proposals.human_queue)?;
+        Ok((backlog, self.budgets.alerts(budgets)?.into()))
+    }
+
+    fn of_staleness(&self, status: &Status, has_decider_failed: bool) -> Condition {
+        let is_unchecked = |warning: &upkeep::Warning| warning.cause == upkeep::Cause::Decider;
+        let is_detection_failing = self.follower.state.lock().detection_failed_ms.is_some();
+        if has_decider_failed || is_detection_failing || self.upkeep.lock().iter().any(is_unchecked)
+        {
+            let message =
+                "the decider `agents` fails, so anomalies or alerts are missing; see the log";
+            return Condition::when(AlertName::StatusStale, true, message);
+        }
+        Condition::when(
+            AlertName::StatusStale,
+            status.requests.is_none(),
+            "the audit trail is still being read",
+        )
+    }
+
     fn anomalies(&self) -> Vec<Finding> {
         let directory = self.handles.registry.directory();
         let state = self.follower.state.lock();
@@ -94,7 +135,7 @@ impl Statuses {
             .anomalies(|name| directory.agent(name).is_some())
     }
 
-    fn of_components(&self, status: &Status) -> [Condition; 6] {
+    fn of_components(&self, status: &Status) -> [Condition; 5] {
         let silent = status.peers.iter().filter(|peer| peer.state != "live");
         let silent: Vec<String> = silent.map(|peer| peer.cluster.clone()).collect();
         let down = status.components.iter().filter(|one| one.problem.is_some());
@@ -113,7 +154,7 @@ impl Statuses {
             ),
             Condition::about(
                 AlertName::DecidersUnreachable,
-                format!("remote deciders that are down: {}", down.join(", ")),
+                format!("deciders that are down: {}", down.join(", ")),
                 down,
             ),
             Condition::when(
@@ -128,11 +169,6 @@ impl Statuses {
                     .to_owned(),
                 subjects: refused_joins.unwrap_or_default(),
             },
-            Condition::when(
-                AlertName::StatusStale,
-                status.requests.is_none(),
-                "the audit trail is still being read",
-            ),
         ]
     }
 
@@ -149,12 +185,11 @@ impl Statuses {
         )
     }
 
-    fn of_rules(&self, status: &Status) -> [Condition; 3] {
+    fn of_rules(&self, backlog: Option<String>) -> [Condition; 3] {
         let handles = &self.handles;
         let problems = handles.policies.status().problems;
         // A problem begins with its file, and may go on to quote the policy.
         let files = problems.iter().filter_map(|line| line.split(':').next());
-        let waiting = status.proposals.human_queue;
         [
             Condition::about(
                 AlertName::PoliciesInvalid,
@@ -163,8 +198,8 @@ impl Statuses {
             ),
             Condition::when(
                 AlertName::ProposalBacklog,
-                waiting > BACKLOG_MAX,
-                format!("{waiting} proposals wait for review"),
+                backlog.is_some(),
+                backlog.unwrap_or_default(),
             ),
             Condition {
                 name: AlertName::ReflexesNotInForce,

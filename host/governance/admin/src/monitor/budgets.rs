@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_budget::{Account, Forecast, Ledger, MESH_ACCOUNT, Window, user_of};
+use kgents_engine::deciders::agents::alerting::Budget;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
@@ -23,8 +24,6 @@ use crate::monitor::breakdown::Breakdown;
 const CONSUMERS_MAX: usize = 5;
 /// The most default accounts in a list: about 300 kB.
 const USERS_LISTED_MAX: usize = 500;
-/// The used share of a limit at which `BudgetNearLimit` fires.
-const NEAR_LIMIT_PERCENT: u8 = 80;
 
 /// An account in its current window, with its descendants. Amounts are tokens unless they are costs.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -320,60 +319,51 @@ impl Budgets {
         self.handles.journal.ledger(Clone::clone)
     }
 
-    /// The alerts about `views` and the users' default budgets. Their subjects are the accounts,
-    /// fullest first.
-    pub fn alerts(&self, views: &[BudgetView]) -> [Condition; 3] {
-        let near_limit = f64::from(NEAR_LIMIT_PERCENT) / 100.0;
-        let funded = views.iter().filter(|view| view.used_share >= near_limit);
-        let mut full: Vec<_> = funded
-            .map(|view| (view.account.clone(), view.used_share))
-            .collect();
-        full.extend(self.full_defaults(near_limit));
-        full.sort_by(|a, b| b.1.total_cmp(&a.1));
-        let spent_count = full.partition_point(|(_, share)| *share >= 1.0);
-        let mut spent: Vec<String> = full.into_iter().map(|(account, _)| account).collect();
-        let near = spent.split_off(spent_count);
-        let heading_over = views
-            .iter()
-            .filter(|view| {
-                view.used_share < 1.0 && view.projected.is_some_and(|end| end > view.limit)
-            })
-            .map(|view| view.account.clone())
-            .collect();
-        let nearly = format!("with at least {NEAR_LIMIT_PERCENT}% used");
-        [
-            (AlertName::BudgetExceeded, spent, "used up"),
-            (AlertName::BudgetNearLimit, near, nearly.as_str()),
-            (
-                AlertName::BudgetProjectedOver,
-                heading_over,
-                "that will run out today",
-            ),
-        ]
-        .map(|(name, accounts, text)| {
+    /// The alerts about `views` and the users' default budgets. Their subjects are the accounts.
+    pub fn alerts(&self, views: &[BudgetView]) -> Result<[Condition; 3], kgents_engine::Error> {
+        let ledger = self.ledger();
+        let users = ledger.default_users(self.handles.context.now_ms());
+        let funded = views.iter().map(|view| Budget {
+            used_share: view.used_share,
+            projected: view.projected,
+            limit: view.limit,
+        });
+        let defaults = users.iter().map(|(_, share)| Budget {
+            used_share: *share,
+            projected: None,
+            limit: 0,
+        });
+        let budgets: Vec<_> = funded.chain(defaults).collect();
+        let alerts = self.handles.decider.check_budgets(&budgets)?;
+        let account = |index: u32| match (index as usize).checked_sub(views.len()) {
+            Some(user) => self.default_account(users.get(user)?.0),
+            None => Some(views.get(index as usize)?.account.clone()),
+        };
+        let alerts = [
+            (AlertName::BudgetExceeded, alerts.exceeded),
+            (AlertName::BudgetNearLimit, alerts.near_limit),
+            (AlertName::BudgetProjectedOver, alerts.projected_over),
+        ];
+        Ok(alerts.map(|(name, alert)| {
+            let accounts: Vec<_> = alert.budgets.into_iter().filter_map(account).collect();
             Condition::about(
                 name,
-                format!("budgets {text}: {}", accounts.len()),
+                format!("{}: {}", alert.summary, accounts.len()),
                 accounts,
             )
-        })
+        }))
     }
 
-    /// The default budgets with at least this used share, by their names for people. That of a
-    /// removed user stops nobody, and is left out.
-    fn full_defaults(&self, share_min: f64) -> Vec<(String, f64)> {
-        let context = &self.handles.context;
-        let is_removed = |user: &str| {
-            let id = CallerId::new(context.trust_domain(), PrincipalKind::User, user);
-            let removed = &self.handles.api_keys.removed_users;
-            id.is_ok_and(|id| removed.removed_ms(id.parts()).is_some())
-        };
-        let ledger = self.ledger();
-        let users = ledger.default_users(context.now_ms()).into_iter();
-        users
-            .filter(|(user, share)| *share >= share_min && !is_removed(user))
-            .map(|(user, share)| (display_account(&user_account(user)).into_owned(), share))
-            .collect()
+    /// The name of a default budget for people. That of a removed user stops nobody, and has none.
+    fn default_account(&self, user: &str) -> Option<String> {
+        let id = CallerId::new(
+            self.handles.context.trust_domain(),
+            PrincipalKind::User,
+            user,
+        );
+        let removed = &self.handles.api_keys.removed_users;
+        let is_removed = id.is_ok_and(|id| removed.removed_ms(id.parts()).is_some());
+        (!is_removed).then(|| display_account(&user_account(user)).into_owned())
     }
 
     /// Whether the caller may see the consumers of every account in the status's totals.

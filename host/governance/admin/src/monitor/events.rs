@@ -258,7 +258,7 @@ pub(crate) fn report(handles: &Handles, query: ReportQuery) -> Result<Report, Fa
         keys: &keys,
         verifies_all: query.verify_all.unwrap_or(false),
     };
-    let report = cache.report(&[Trail::from(state.trail())], &settings);
+    let report = cache.report(&[Trail::from(state.trail())], &settings, &handles.decider);
     let mut report = report.map_err(failure)?;
     report.sign(&keys).map_err(failure)?;
     Ok(report)
@@ -269,6 +269,11 @@ fn failure(error: Error) -> Failure {
         Error::Usage(message) => invalid(message),
         Error::Audit(error) if error.is_unreachable() => {
             unavailable("cannot reach the database with the audit trail").hint("try again")
+        }
+        Error::Decider(error) => {
+            tracing::error!(%error, "cannot check a report for anomalies");
+            unavailable(error.for_caller("cannot check the report for anomalies"))
+                .hint("see the mesh's log")
         }
         other => Failure::new(FailureKind::Refused, other.to_string())
             .hint("run `kgents audit verify` on the mesh"),

@@ -11,6 +11,7 @@ use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, Bookmark, Outcome, Record};
 use kgents_compliance::{Anomaly, LiveDetector, Row};
 use kgents_directory::Directory;
+use kgents_engine::Agents;
 use kgents_ports::audience::Audience;
 use kgents_ports::lineage::Lineage;
 use kgents_status::{Activity, Metering};
@@ -29,6 +30,8 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 const POLL_AFTER_FAULT: Duration = Duration::from_millis(5);
 /// The delay after the database could not be reached.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// The delay after the decider failed. Each attempt may hold up the status for its whole deadline.
+const DETECT_RETRY_MS: u64 = 5000;
 /// Records per batch; a batch takes tens of milliseconds.
 const BATCH: usize = 4096;
 /// Holds the records of 50,000 calls a second between two polls. Further ones are read from the disk.
@@ -56,6 +59,8 @@ pub(crate) struct State {
     pub next: u64,
     calls: Calls,
     detector: LiveDetector,
+    /// When the decider last failed to judge the new events, unless it has succeeded since.
+    pub detection_failed_ms: Option<u64>,
     pub activity: Activity,
     pub metering: Metering,
     pub unpriced: Unpriced,
@@ -78,6 +83,7 @@ impl Follower {
             next: 0,
             calls: Calls::limited(UNPAIRED_MAX),
             detector: LiveDetector::new(time(handles.context.now_ms())),
+            detection_failed_ms: None,
             activity: Activity::default(),
             metering: Metering::default(),
             unpriced: Unpriced::default(),
@@ -177,7 +183,7 @@ impl Follower {
         let mut found = if is_old && has_more {
             Vec::new()
         } else {
-            state.detector.take_new(time(now_ms))
+            state.detect(&handles.decider, now_ms)
         };
         state.keep_findings(if is_old { &[] } else { &found }, &directory, now_ms);
         let batch = state.outcomes.take_batch(&directory, now_ms);
@@ -230,6 +236,22 @@ impl Follower {
 }
 
 impl State {
+    /// Returns the new anomalies. While the decider fails, they wait and an alert fires.
+    fn detect(&mut self, decider: &Agents, now_ms: u64) -> Vec<Anomaly> {
+        if self
+            .detection_failed_ms
+            .is_some_and(|at_ms| now_ms.abs_diff(at_ms) < DETECT_RETRY_MS)
+        {
+            return Vec::new();
+        }
+        let found = self.detector.take_new(decider, time(now_ms));
+        self.detection_failed_ms = found.is_err().then_some(now_ms);
+        found.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot check for anomalies; retrying");
+            Vec::new()
+        })
+    }
+
     /// Keeps new anomalies for their alerts, and drops those that have ended.
     fn keep_findings(&mut self, found: &[Anomaly], directory: &Directory, now_ms: u64) {
         for anomaly in found {

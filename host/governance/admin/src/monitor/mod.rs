@@ -94,6 +94,8 @@ pub struct Handles {
     pub api_keys: Arc<kgents_api_keys::ApiKeys>,
     /// Read for the same alert.
     pub certificates: upkeep::Certificates,
+    /// Judges anomalies, and the alerts that have a threshold.
+    pub decider: kgents_engine::Agents,
     /// Whether an anomaly emits a `WARNING` pheromone.
     pub warn_of_anomalies: bool,
     /// Has the prices, for the `UsageUnpriced` alert.

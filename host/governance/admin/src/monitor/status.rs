@@ -127,11 +127,12 @@ impl Statuses {
         let handles = &self.handles;
         let budgets = self.budgets.views();
 
-        let agents = agents::of_cluster(
-            handles,
-            &self.follower.state.lock().outcomes.counter,
-            now_ms,
-        );
+        let state = self.follower.state.lock();
+        let counter = &state.outcomes.counter;
+        let failing = agents::failing_tasks(handles, counter, now_ms);
+        let failure = failing.as_ref().err().cloned();
+        let agents = agents::of_cluster(handles, counter, &failing.unwrap_or_default(), now_ms);
+        drop(state);
         let mut status = Status {
             clusters: vec![handles.context.cluster().to_owned()],
             at_ms: now_ms,
@@ -155,7 +156,7 @@ impl Statuses {
                 status.agents.unmetered = self.unmetered(&state.metering);
             }
         }
-        status.alerts = self.alerts(&status, &budgets);
+        status.alerts = self.alerts(&status, &budgets, failure);
         status
     }
 

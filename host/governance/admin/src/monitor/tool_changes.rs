@@ -43,8 +43,6 @@ pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
 
 #[cfg(test)]
 mod tests {
-    use kgents_audit::calls::Calls;
-    use kgents_compliance::{LiveDetector, Row};
     use serde_json::json;
 
     use super::*;
@@ -74,16 +72,5 @@ mod tests {
         change.metadata.recorded_by = Some("sidecar".to_owned());
         assert_eq!(anomaly_of(&change), None);
         assert_eq!(anomaly_of(&event("INVOKE", "ALLOWED")), None);
-    }
-
-    #[test]
-    fn a_denied_approval_is_not_an_anomaly() {
-        for (kind, anomalies) in [("HOLD_CALL", 0), ("INVOKE", 1)] {
-            let event = event(kind, "DENIED");
-            let row = Row::new(&event, ("eu", 0), &mut Calls::default(), |_| false).unwrap();
-            let mut detector = LiveDetector::new(row.time);
-            detector.add(&row);
-            assert_eq!(detector.take_new(row.time).len(), anomalies, "{kind}");
-        }
     }
 }

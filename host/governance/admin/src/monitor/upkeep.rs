@@ -11,6 +11,7 @@ use std::time::Duration;
 use kgents_api_keys::{ApiKey, Status};
 use kgents_audit::segment::{Part, file_name};
 use kgents_audit::timestamp;
+use kgents_engine::deciders::agents::alerting::{Credential, CredentialKind};
 use kgents_ports::blocking;
 use kgents_records::journal::Room;
 use kgents_status::AlertName;
@@ -26,15 +27,6 @@ const DAY_MS: u64 = 24 * 3_600_000;
 const FREE_PERCENT_MIN: u64 = 15;
 /// A large disk with this much room holds millions of further calls.
 const FREE_BYTES_ENOUGH: u64 = 10 << 30;
-/// Time to hand out a new key, also over a holiday.
-const KEY_NOTICE_MS: u64 = 14 * DAY_MS;
-/// Time to get a certificate from a CA.
-const CERTIFICATE_NOTICE_MS: u64 = 30 * DAY_MS;
-/// A notice is at most one part in this many of a lifetime. cert-manager and ACME clients renew
-/// with a third left, so they raise no warning while they work.
-const LIFETIME_PARTS: u64 = 4;
-/// A key that was used within this time is in use, which includes monthly jobs.
-const IN_USE_MS: u64 = 31 * DAY_MS;
 
 /// The certificate files that mesh.yaml names.
 #[derive(Debug, Default)]
@@ -54,6 +46,8 @@ pub enum Cause {
     Key,
     /// A certificate expires soon, or has expired.
     Certificate,
+    /// The decider failed, so keys and certificates are not checked.
+    Decider,
 }
 
 /// A condition that will stop calls unless an operator acts.
@@ -76,7 +70,7 @@ pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
     let space = Space::of(state.data_dir()).ok();
     let disk = space.and_then(|space| of_disk(state.data_dir(), space));
     let keys = handles.api_keys.list(now_ms);
-    let keys = keys.iter().filter_map(|key| of_key(key, now_ms));
+    let keys = keys.iter().filter(|key| key.status == Status::Active);
 
     let database = state
         .database()
@@ -86,11 +80,8 @@ pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
     // A chain ends with its first certificate to expire.
     let chains = chains.filter_map(|path| {
         let all = kgents_svid::files::validities(path).ok()?;
-        of_certificate(
-            path,
-            all.into_iter().min_by_key(|validity| validity.end)?,
-            now_ms,
-        )
+        let validity = all.into_iter().min_by_key(|validity| validity.end)?;
+        Some(Expiring::Certificate(path, validity))
     });
     let directory = handles.registry.directory();
     let of_agents = directory.agents().filter(|agent| !agent.is_remote());
@@ -102,12 +93,14 @@ pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
     // A bundle keeps an old CA beside its successor, so it ends with its last.
     let bundles = BTreeSet::from_iter(bundles).into_iter().filter_map(|path| {
         let all = kgents_svid::files::validities(path).ok()?;
-        of_certificate(
-            path,
-            all.into_iter().max_by_key(|validity| validity.end)?,
-            now_ms,
-        )
+        let validity = all.into_iter().max_by_key(|validity| validity.end)?;
+        Some(Expiring::Certificate(path, validity))
     });
+    let credentials: Vec<_> = keys
+        .map(Expiring::Key)
+        .chain(chains)
+        .chain(bundles)
+        .collect();
     disk.into_iter()
         .chain(capacity_space(handles).and_then(of_capacity))
         .chain(
@@ -118,9 +111,7 @@ pub(crate) fn warnings(handles: &Handles) -> Vec<Warning> {
                 .iter()
                 .map(|tenant| of_tenant(tenant)),
         )
-        .chain(keys)
-        .chain(chains)
-        .chain(bundles)
+        .chain(of_credentials(handles, &credentials, now_ms))
         .collect()
 }
 
@@ -201,38 +192,74 @@ fn of_disk(data_dir: &Path, space: Space) -> Option<Warning> {
     })
 }
 
-fn of_key(key: &ApiKey, now_ms: u64) -> Option<Warning> {
-    let is_in_use =
-        key.status == Status::Active && now_ms.saturating_sub(key.last_used_ms?) < IN_USE_MS;
-    (is_in_use && is_ending(key.created_ms..key.expires_ms, KEY_NOTICE_MS, now_ms)).then(|| Warning {
-        cause: Cause::Key,
-        subject: key.id.clone(),
-        message: format!("the API key {} is in use, and expires at {}", key.id, timestamp(key.expires_ms)),
-        fix: "find its holder with `kgents keys list`, give them a new key, and revoke this one",
-    })
+/// A credential that expires at some time.
+enum Expiring<'a> {
+    Key(&'a ApiKey),
+    Certificate(&'a Path, Range<u64>),
 }
 
-fn of_certificate(path: &Path, validity: Range<u64>, now_ms: u64) -> Option<Warning> {
-    let verb = if now_ms < validity.end {
-        "expires"
-    } else {
-        "expired"
-    };
-    is_ending(validity.clone(), CERTIFICATE_NOTICE_MS, now_ms).then(|| Warning {
-        cause: Cause::Certificate,
-        subject: path.display().to_string(),
-        message: format!(
-            "the certificate in `{}` {verb} at {}",
-            path.display(),
-            timestamp(validity.end)
-        ),
-        fix: "replace the file with a renewed certificate",
-    })
+impl Expiring<'_> {
+    fn credential(&self) -> Credential {
+        match self {
+            Self::Key(key) => Credential {
+                kind: CredentialKind::ApiKey(key.last_used_ms),
+                start_ms: key.created_ms,
+                end_ms: key.expires_ms,
+            },
+            Self::Certificate(_, validity) => Credential {
+                kind: CredentialKind::Certificate,
+                start_ms: validity.start,
+                end_ms: validity.end,
+            },
+        }
+    }
+
+    fn warning(&self, now_ms: u64) -> Warning {
+        match self {
+            Self::Key(key) => Warning {
+                cause: Cause::Key,
+                subject: key.id.clone(),
+                message: format!(
+                    "the API key {} is in use, and expires at {}",
+                    key.id,
+                    timestamp(key.expires_ms)
+                ),
+                fix: "find its holder with `kgents keys list`, give them a new key, and revoke this one",
+            },
+            Self::Certificate(path, validity) => Warning {
+                cause: Cause::Certificate,
+                subject: path.display().to_string(),
+                message: format!(
+                    "the certificate in `{}` {} at {}",
+                    path.display(),
+                    if now_ms < validity.end {
+                        "expires"
+                    } else {
+                        "expired"
+                    },
+                    timestamp(validity.end)
+                ),
+                fix: "replace the file with a renewed certificate",
+            },
+        }
+    }
 }
 
-fn is_ending(validity: Range<u64>, notice_ms_max: u64, now_ms: u64) -> bool {
-    let lifetime_ms = validity.end.saturating_sub(validity.start);
-    validity.end.saturating_sub(now_ms) <= notice_ms_max.min(lifetime_ms / LIFETIME_PARTS)
+/// Warns of the credentials whose renewal the decider finds due.
+fn of_credentials(handles: &Handles, all: &[Expiring<'_>], now_ms: u64) -> Vec<Warning> {
+    let credentials: Vec<_> = all.iter().map(Expiring::credential).collect();
+    match handles.decider.find_expiring(&credentials, now_ms) {
+        Ok(due) => {
+            let due = due.into_iter().filter_map(|index| all.get(index as usize));
+            due.map(|credential| credential.warning(now_ms)).collect()
+        }
+        Err(error) => vec![Warning {
+            cause: Cause::Decider,
+            subject: "agents".to_owned(),
+            message: format!("cannot check when API keys and certificates expire: {error}"),
+            fix: "correct or remove `deciders.agents` in mesh.yaml",
+        }],
+    }
 }
 
 /// Keeps `latest` current, and logs each warning when it begins and then daily. Never returns.
@@ -313,53 +340,6 @@ mod tests {
                 warns,
                 "{space:?}"
             );
-        }
-    }
-
-    #[test]
-    fn a_key_warns_near_its_end_and_only_while_it_is_in_use() {
-        for (lifetime, used, today, status, warns) in [
-            (90, Some(75), 75, Status::Active, false),
-            (90, Some(75), 77, Status::Active, true),
-            (90, None, 77, Status::Active, false),
-            (90, Some(40), 77, Status::Active, false),
-            (90, Some(75), 77, Status::Revoked, false),
-            (90, Some(89), 91, Status::Expired, false),
-            (8, Some(5), 5, Status::Active, false),
-            (8, Some(5), 7, Status::Active, true),
-        ] {
-            let key = ApiKey {
-                id: String::new(),
-                subject: String::new(),
-                groups: Vec::new(),
-                description: String::new(),
-                status,
-                created_by: String::new(),
-                created_ms: 0,
-                expires_ms: lifetime * DAY_MS,
-                last_used_ms: used.map(|day| day * DAY_MS),
-                revoked_ms: None,
-            };
-            assert_eq!(
-                of_key(&key, today * DAY_MS).is_some(),
-                warns,
-                "{lifetime} {used:?} {today}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_certificate_warns_once_its_renewal_is_overdue_and_after_its_end() {
-        for (lifetime, today, warns) in [
-            (90, 61, false),
-            (90, 70, true),
-            (90, 99, true),
-            (365, 330, false),
-            (365, 340, true),
-        ] {
-            let warning =
-                of_certificate(Path::new("tls.crt"), 0..lifetime * DAY_MS, today * DAY_MS);
-            assert_eq!(warning.is_some(), warns, "{lifetime} {today}");
         }
     }
 }

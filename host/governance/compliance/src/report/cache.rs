@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use kgents_audit::{Sealed, Trail};
+use kgents_engine::Agents;
 use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +42,12 @@ impl Cache<'_> {
     ///
     /// # Errors
     /// As [`Trails::open`] and [`Report::compute`].
-    pub fn report(&self, sources: &[Trail], settings: &Settings) -> Result<Report, Error> {
+    pub fn report(
+        &self,
+        sources: &[Trail],
+        settings: &Settings,
+        decider: &Agents,
+    ) -> Result<Report, Error> {
         let folder = Documents::from(self.data_dir);
         let period = settings.period()?;
         if self.verifies_all {
@@ -54,7 +60,7 @@ impl Cache<'_> {
             _ => None,
         };
         let Some(sealed) = sealed else {
-            let compute = |trails: &Trails| Report::compute(trails, settings.clone());
+            let compute = |trails: &Trails| Report::compute(trails, settings.clone(), decider);
             return Trails::with_verified(sources, None, compute);
         };
         let stored = folder.read(FILE).ok().flatten();
@@ -62,8 +68,15 @@ impl Cache<'_> {
         let (from, earlier) = stored
             .and_then(|it| sealed.decrypt(&it))
             .unwrap_or_default();
-        let compute =
-            |trails: &Trails| resume(trails, (settings, &period), &earlier, from..sealed.end());
+        let compute = |trails: &Trails| {
+            resume(
+                trails,
+                (settings, &period),
+                &earlier,
+                from..sealed.end(),
+                decider,
+            )
+        };
         let (report, progress) = Trails::with_verified_from(sources, None, from, compute)?;
         if let Some(bytes) = progress.and_then(|bytes| sealed.encrypt(bytes)) {
             let _ = folder.write(FILE, &bytes);
@@ -79,6 +92,7 @@ fn resume(
     (settings, period): (&Settings, &Period),
     earlier: &[u8],
     newly_sealed: Range<u64>,
+    decider: &Agents,
 ) -> Result<(Report, Option<Vec<u8>>), Error> {
     let absent = || Error::Usage("a report needs a trail".to_owned());
     let trail = trails.0.first().ok_or_else(absent)?;
@@ -105,7 +119,7 @@ fn resume(
     progress.scanner.gaps.finish(&mut missing);
     let mut report = progress
         .tally
-        .finish(period, &missing, trails.checkpoints());
+        .finish(period, &missing, trails.checkpoints(), decider)?;
     report.proof.verified_earlier = newly_sealed.start.saturating_sub(expired);
     Ok((report, stored.and_then(Result::ok)))
 }

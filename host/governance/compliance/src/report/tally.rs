@@ -1,11 +1,13 @@
 //! Collects the figures of a report, event by event.
 
 use jiff::civil::Date;
+use kgents_engine::Agents;
 use serde::{Deserialize, Serialize};
 
 use super::{Counts, Proof, Report, Settings};
-use crate::anomalies::Detector;
+use crate::anomalies::{Detector, day_number, judge};
 use crate::erasures::Tracker;
+use crate::error::Error;
 use crate::gaps::Missing;
 use crate::loops::Loops;
 use crate::period::Period;
@@ -73,14 +75,18 @@ impl Tally {
         period: &Period,
         missing: &Missing,
         checkpoints: Vec<Checkpoint>,
-    ) -> Report {
+        decider: &Agents,
+    ) -> Result<Report, Error> {
         let unfinished = self.counts.add_missing(missing, period);
         let has_events = self.counts.has_events(unfinished);
-        let warnings = self
+        let mut warnings = self
             .counts
             .warnings(period, &checkpoints, (self.first_day, unfinished));
-        let mut anomalies = self.detector.finish(period, self.first_day);
-        anomalies.extend(self.loops.finish());
+        if self.counts.audit.events > 0 {
+            warnings.extend(decider.caveat(day_number(period.start), day_number(self.first_day))?);
+        }
+        let mut anomalies = self.detector.finish(decider, period, self.first_day)?;
+        anomalies.extend(judge(decider, self.loops.counts(), self.first_day)?);
         anomalies.sort();
         let Counts {
             version,
@@ -96,7 +102,7 @@ impl Tally {
             .collect();
         audit.gaps += unfinished;
         let erasures = self.erasures.finish();
-        Report {
+        Ok(Report {
             version,
             settings: self.settings,
             warnings,
@@ -113,6 +119,6 @@ impl Tally {
                 verified_earlier: 0,
                 signature: None,
             },
-        }
+        })
     }
 }

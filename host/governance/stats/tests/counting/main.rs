@@ -9,13 +9,26 @@
 mod world;
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kgents_audit::timestamp;
 use kgents_compliance::{Report, Settings, Trails};
+use kgents_engine::{Agents, ArtifactFiles, Engine, EngineConfig};
 use kgents_stats::{Error, Figures, Stats, Viewer};
 use kgents_types::admin::queries::{CallQuery, StatsQuery};
 use world::{AGENTS, Call, MINUTE_MS, START_MS, SUBJECT, USERS, World, groups, svid};
+
+/// The built decider, which a report needs.
+static DECIDER: LazyLock<Agents> = LazyLock::new(|| {
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+    let target = std::env::var_os("CARGO_TARGET_DIR");
+    let target = target.map_or_else(|| workspace.join("target"), PathBuf::from);
+    let files = ArtifactFiles::read(&target.join("components"), "agents").unwrap();
+    let engine = Engine::new(EngineConfig::default()).unwrap();
+    Agents::load(&engine, &files.artifact()).unwrap()
+});
 
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 const DIMENSIONS: [&str; 6] = ["caller", "user", "group", "agent", "tool", "model"];
@@ -215,7 +228,8 @@ fn check_against_the_report(world: &mut World) {
     let found = stats(world, &pairs, None).unwrap();
     world::block_on(world.log.close()).unwrap();
     let trails = Trails::open(&[world.folder.path().into()], None).unwrap();
-    let report = serde_json::to_value(Report::compute(&trails, settings).unwrap()).unwrap();
+    let report =
+        serde_json::to_value(Report::compute(&trails, settings, &DECIDER).unwrap()).unwrap();
     let reported = report["spending"]["by_original_caller"].as_array().unwrap();
     assert_eq!(found.rows.len(), reported.len());
     for row in found.rows {

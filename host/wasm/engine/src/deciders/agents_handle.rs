@@ -8,7 +8,7 @@ use super::agents::{
     Lookup, Message, Operation, Outcome, Reply, Search, Step, Unclear,
 };
 use super::bindings::agents::exports::kgents::agents::{
-    answering, conversing, explaining, governing, searching,
+    alerting, answering, conversing, detecting, explaining, governing, searching,
 };
 use super::replacement::Replaceable;
 use super::slot::{Instances, Slot};
@@ -17,7 +17,7 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
-world!("agents": conversing, governing, answering, explaining, searching);
+world!("agents": conversing, governing, answering, explaining, searching, detecting, alerting);
 
 /// The agents decider. Always local.
 #[derive(Clone)]

@@ -40,7 +40,7 @@ pub(crate) mod health {
 pub(crate) mod agents {
     wasmtime::component::bindgen!({
         path: "../../../wit/agents",
-        world: "searching-agents",
+        world: "monitoring-agents",
         additional_derives: [PartialEq],
     });
 }
