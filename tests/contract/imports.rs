@@ -31,9 +31,9 @@ fn declared(name: &str) -> (Resolve, WorldId) {
     let (package, _) = resolve.push_dir(root().join("wit").join(name)).unwrap();
     let name = match name {
         "policy" => "policy-with-tools",
-        "router" => "conversing-router",
+        "router" => "teaching-router",
         "agents" => "monitoring-agents",
-        "health" => "health-with-outcomes",
+        "health" => "health-with-failover",
         name => name,
     };
     let world = resolve.select_world(&[package], Some(name)).unwrap();

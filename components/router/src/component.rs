@@ -8,12 +8,15 @@
 mod classifier;
 mod contextual;
 mod conversing;
+mod copies;
 mod steering;
+mod teaching;
+mod weighing;
 
 use crate::{locality, question as pure};
 use exports::kgents::router::routing as wit;
 
-wit_bindgen::generate!({ world: "conversing-router", path: "../../wit/router" });
+wit_bindgen::generate!({ world: "teaching-router", path: "../../wit/router" });
 
 /// Implements `From` between two records with the same fields.
 macro_rules! same {

@@ -8,7 +8,8 @@
 //! [`stages`], [`conversation`], [`excerpt`] (pasted text), [`search`] with [`features`] and
 //! [`calibration`]; the classifier in [`model`], [`rank`], [`classify`], `equivalence`, `confidence` and
 //! `neighbours`; [`fast_path`] (classifier and cascade in one call); [`reason`] (explanations);
-//! [`locality`] (other clusters); [`steer`] (failures and pheromones);
+//! [`locality`] (other clusters); [`copies`]; [`steer`] (failures and pheromones);
+//! [`weighing`] (names in a search); [`teaching`] and [`author_weights`] (examples);
 //! [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
 //! [`sort`]; `allocator`.
 //!
@@ -21,12 +22,14 @@
 
 #[cfg(any(target_family = "wasm", test))]
 mod allocator;
+pub mod author_weights;
 pub mod builtin;
 pub mod calibration;
 pub mod classify;
 mod confidence;
 pub mod context;
 pub mod conversation;
+pub mod copies;
 pub mod decide;
 mod equivalence;
 pub mod exact;
@@ -48,10 +51,12 @@ mod softmax;
 pub mod sort;
 pub mod stages;
 pub mod steer;
+pub mod teaching;
 mod ties;
 mod top_k;
 #[path = "../../typo.rs"]
 mod typo;
+pub mod weighing;
 
 #[cfg(target_family = "wasm")]
 mod component;

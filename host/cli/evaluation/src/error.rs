@@ -32,7 +32,7 @@ pub enum Error {
     #[error("the router rejected the trained model: {0}")]
     Model(#[from] kgents_engine::LoadModelError),
     /// A decider failed.
-    #[error("cannot load the router: {0}")]
+    #[error("the router failed: {0}")]
     Decider(#[from] kgents_engine::Error),
     /// The decision history cannot be read.
     #[error("cannot read history: {0}")]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use kgents_codecs::{BuiltinAgentInfo, Card, Skill, builtin_card};
 use kgents_directory::{Directory, all_texts};
+use kgents_engine::Router;
 use kgents_learning::search_examples::SearchExamples;
 use kgents_learning::{ExampleFile, FeedbackEntry};
 use kgents_records::store::Store;
@@ -76,12 +77,14 @@ impl Fleet {
     /// Gives the search the examples from files and feedback, as a mesh does.
     pub(crate) fn teach(
         &mut self,
+        router: &Router,
         files: &[ExampleFile],
         feedback: &[FeedbackEntry],
         rejections: &Overrides,
         progress: &dyn ProgressSink,
     ) -> Result<(), Error> {
-        let apply = || SearchExamples::default().apply(&self.registry, files, feedback, rejections);
+        let examples = SearchExamples::default();
+        let apply = || examples.apply(router, &self.registry, files, feedback, rejections);
         apply()?;
         if self.registry.waiting() > 0 {
             catch_up(&self.registry, progress, thread::sleep)?;

@@ -1,6 +1,6 @@
 //! Finds examples that are closer to another agent's card and files than to their own agent's.
 //!
-//! A caller's conflicting examples are marked, and `author_weights` keeps the newest. A card's
+//! A caller's conflicting examples are marked, and the router keeps the newest. A card's
 //! examples on another agent's topic are capped where that agent's description clearly fits
 //! them better: a card that has more of them than that agent is left with fewer. The rest of
 //! the card is unaffected. Operators' example files are never capped.

@@ -10,7 +10,7 @@
 //! - Training runs at low priority, unless an erasure waits for it. Exact-text feedback takes
 //!   effect at once, without waiting for a training.
 //! - Feedback is stored with its text, or nothing could be retrained after a restart.
-//! - Each author's weight in a skill is bounded, and no feedback undoes an operator's file.
+//! - The router bounds each author's weight in a skill, and no feedback undoes an operator's file.
 
 mod author_weights;
 mod conflicting_examples;

@@ -1,9 +1,5 @@
-//! Selects the examples from files and feedback that the search indexes. They apply at once,
-//! without a training.
-//!
-//! A caller's example is disputed if another agent fits it better, by the cards and files alone.
-//! Only her first one against each agent counts in a skill. If the other agent fits it much better,
-//! it counts only once a second caller has given such an example too.
+//! Gives the search the examples from files and feedback. They apply at once, without a training.
+//! The router's `teaching` interface decides which of them count.
 
 use super::feedback::FeedbackEntry;
 use super::operator_examples::ExampleFile;
@@ -12,40 +8,29 @@ use kgents_directory::{
     reads_only_english,
 };
 use kgents_encoder::Embedding;
+use kgents_engine::Router;
+use kgents_engine::deciders::router::{Claim, Dispute, Offer};
 use kgents_registry::{Embedder, Registry};
 use kgents_routing::model::Overrides;
-use kgents_search::Hit;
 use kgents_search::words::{clip, normalise, words};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-/// Maximum number of one caller's examples for a skill; the newest count.
-const OF_CALLER_MAX: usize = 20;
-/// Maximum number of a skill's examples from files, and again from callers; the newest count.
-const OF_SKILL_MAX: usize = 64;
-/// The words of a caller's example are indexed up to here. A pasted page would match any query.
-const INDEXED_BYTES_MAX: usize = 200;
-/// A caller's shorter example, such as "yes please", could be a follow-up in any conversation.
-const WORDS_MIN: usize = 3;
-/// An agent with a lower score has no claim to a request.
-const CLAIM_MIN: f32 = 0.25;
-/// The lead from which a request clearly belongs to another agent. With it, that agent scores 0.4,
-/// at which the search of a small mesh begins to accept it.
-const CLEAR_LEAD: f32 = 0.15;
-/// The same between two tools. The tool search lists five, so a close one displaces no other.
-const CLEAR_LEAD_OF_TOOL: f32 = 0.3;
 /// The search limit for finding an example's skill and rival.
 const HITS: usize = 16;
 
 /// An example as a file or a caller gave it.
+#[derive(Clone, Copy)]
 struct Given<'a> {
     agent: &'a Arc<Agent>,
     skill: Option<&'a str>,
     text: &'a str,
     /// `None` for a file.
     caller: Option<&'a str>,
+    /// The part of `text` whose words are indexed; empty until [`limited`] sets it.
+    indexed: &'a str,
 }
 
 impl Given<'_> {
@@ -54,12 +39,12 @@ impl Given<'_> {
     }
 }
 
-/// An example with its skill, and the other agent that fits it best.
+/// An example with its skill.
 struct Placed<'a> {
     given: &'a Given<'a>,
     example: Example,
-    /// That agent's name, and whether its lead is clear; `None` unless the example is disputed.
-    rival: Option<(String, bool)>,
+    /// The agents that the search finds for it.
+    claims: Vec<Claim>,
 }
 
 /// Keeps the search's examples up to date, and deletes the vectors of withdrawn ones.
@@ -75,9 +60,11 @@ impl SearchExamples {
     /// the directory got a new revision.
     ///
     /// # Errors
-    /// `Refused` if an agent becomes too large for the index.
+    /// `Refused` if an agent becomes too large for the index. `Unavailable` if the router fails; the
+    /// search then gets no new example, but still loses the withdrawn ones.
     pub fn apply(
         &self,
+        router: &Router,
         registry: &Registry,
         files: &[ExampleFile],
         feedback: &[FeedbackEntry],
@@ -90,33 +77,13 @@ impl SearchExamples {
             texts.values_mut().for_each(|is_used| *is_used = false);
             texts.extend(all.iter().map(|given| (given.text.to_owned(), true)));
         }
-        let all = bounded(all, rejections);
-        let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for given in &all {
-            let of_agent = texts.entry(given.agent.name.clone()).or_default();
-            of_agent.push(given.text.to_owned());
-        }
-        registry.embed_examples(texts);
-        let embedder = registry.embedder();
-        let place_all = |taught: Taught, of_callers: bool| {
-            let some = all.iter().filter(|one| one.caller.is_some() == of_callers);
-            let some: Vec<&Given<'_>> = some.collect();
-            if some.is_empty() {
-                return Ok(Vec::new());
+        match select(router, registry, &before, &all, rejections) {
+            Ok(taught) => registry.teach(taught),
+            Err(failure) => {
+                registry.teach(still_given(before.taught(), &all))?;
+                Err(failure)
             }
-            let changed = before.teach(before.revision, taught, embedder);
-            let changed =
-                changed.map_err(|error| Failure::new(FailureKind::Refused, error.to_string()))?;
-            let known = changed.as_ref().map_or(&*before, |new| &new.directory);
-            let placed = some
-                .into_iter()
-                .filter_map(|one| place(one, known, embedder));
-            Ok::<Vec<Placed<'_>>, Failure>(placed.collect())
-        };
-        let mut placed = place_all(Taught::new(), false)?;
-        let of_callers = place_all(by_agent(&placed), true)?;
-        placed.extend(undisputed(of_callers));
-        registry.teach(by_agent(&placed))
+        }
     }
 
     /// Deletes the stored vectors of withdrawn examples. Call it after a training, which may embed
@@ -143,7 +110,7 @@ impl SearchExamples {
     }
 }
 
-/// Returns the examples for registered agents: those of files, then those of callers.
+/// Returns the examples of each registered agent in turn: those of files, then those of callers.
 fn given<'a>(
     directory: &'a Directory,
     files: &'a [ExampleFile],
@@ -163,6 +130,7 @@ fn given<'a>(
             skill,
             text: clip(text.trim()),
             caller: None,
+            indexed: "",
         }));
     }
     all.extend(feedback.iter().filter_map(|entry| {
@@ -172,37 +140,89 @@ fn given<'a>(
             skill: entry.skill.as_deref().filter(|id| has(agent, id)),
             text: &entry.text,
             caller: Some(&entry.who),
+            indexed: "",
         })
     }));
+    all.sort_by_key(|given| &given.agent.name);
     all
 }
 
-/// Drops rejected, repeated and short examples, and the oldest beyond the limits. The examples that name no
-/// skill count as those of one.
-fn bounded<'a>(mut all: Vec<Given<'a>>, rejections: &Overrides) -> Vec<Given<'a>> {
-    let mut seen = HashSet::new();
-    let mut of_author = HashMap::new();
-    let mut of_skill = HashMap::new();
-    all.reverse();
-    all.retain(|given| {
-        let agent = given.agent.name.as_str();
+/// Returns the examples that the router keeps, and has their texts embedded.
+fn select(
+    router: &Router,
+    registry: &Registry,
+    before: &Directory,
+    all: &[Given<'_>],
+    rejections: &Overrides,
+) -> Result<Taught, Failure> {
+    let mut kept = Vec::new();
+    for of_agent in all.chunk_by(|one, next| one.agent.name == next.agent.name) {
+        kept.extend(limited(router, of_agent, rejections)?);
+    }
+    let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for given in &kept {
+        let of_agent = texts.entry(given.agent.name.clone()).or_default();
+        of_agent.push(given.text.to_owned());
+    }
+    registry.embed_examples(texts);
+    let embedder = registry.embedder();
+    let place_all = |taught: Taught, of_callers: bool| {
+        let some = kept.iter().filter(|one| one.caller.is_some() == of_callers);
+        let some: Vec<&Given<'_>> = some.collect();
+        if some.is_empty() {
+            return Ok(Vec::new());
+        }
+        let changed = before.teach(before.revision, taught, embedder);
+        let changed =
+            changed.map_err(|error| Failure::new(FailureKind::Refused, error.to_string()))?;
+        let known = changed.as_ref().map_or(before, |new| &new.directory);
+        let placed = some
+            .into_iter()
+            .filter_map(|one| place(one, known, embedder));
+        Ok::<Vec<Placed<'_>>, Failure>(placed.collect())
+    };
+    let of_files = place_all(Taught::new(), false)?;
+    let of_callers = place_all(by_agent(&of_files), true)?;
+    let mut placed: Vec<&Placed<'_>> = of_files.iter().collect();
+    for of_agent in of_callers.chunk_by(|one, next| one.given.agent.name == next.given.agent.name) {
+        placed.extend(undisputed(router, of_agent)?);
+    }
+    Ok(by_agent(placed))
+}
+
+/// Returns those of one agent's examples that are not rejected, and within the router's limits.
+fn limited<'a>(
+    router: &Router,
+    examples: &[Given<'a>],
+    rejections: &Overrides,
+) -> Result<Vec<Given<'a>>, Failure> {
+    let mut text_ids = HashMap::new();
+    let mut offered = Vec::new();
+    let mut offers = Vec::new();
+    for (id, given) in (0..).zip(examples) {
         let normal = normalise(given.text);
-        let by_author = of_author.entry((agent, given.skill, given.caller));
-        let by_all = of_skill.entry((agent, given.skill, given.caller.is_some()));
-        let by_author = by_author.or_insert(0_usize);
-        let by_all = by_all.or_insert(0_usize);
-        let is_kept = (given.caller.is_none() || *by_author < OF_CALLER_MAX)
-            && *by_all < OF_SKILL_MAX
-            && !normal.is_empty()
-            && (given.caller.is_none() || given.is_tool() || words(&normal).count() >= WORDS_MIN)
-            && !rejections.rejects(&normal, agent)
-            && seen.insert((agent, given.caller, normal));
-        *by_author += usize::from(is_kept);
-        *by_all += usize::from(is_kept);
-        is_kept
-    });
-    all.reverse();
-    all
+        if normal.is_empty() || rejections.rejects(&normal, &given.agent.name) {
+            continue;
+        }
+        offered.push(*given);
+        offers.push(Offer {
+            caller: given.caller.map(str::to_owned),
+            skill: given.skill.map(str::to_owned),
+            is_tool: given.is_tool(),
+            words: u32::try_from(words(&normal).count()).unwrap_or(u32::MAX),
+            text_id: *text_ids.entry(normal).or_insert(id),
+        });
+    }
+    let limits = router.limit_examples(&offers).map_err(router_failed)?;
+    let kept = offered
+        .into_iter()
+        .zip(limits)
+        .filter_map(|(given, bytes)| {
+            let end = given.text.floor_char_boundary(bytes? as usize);
+            let indexed = given.text.get(..end)?;
+            Some(Given { indexed, ..given })
+        });
+    Ok(kept.collect())
 }
 
 /// Searches `known` for an example. Returns `None` if its agent has no skill.
@@ -215,27 +235,17 @@ fn place<'a>(given: &'a Given<'a>, known: &Directory, embedder: &Embedder) -> Op
     let vector = vectors.flatten().and_then(|mut vectors| vectors.pop());
     let query = vector.as_ref().map(|vector| vector.values.map(f32::from));
     let query = query.and_then(|values| Embedding::normalised(&values).ok());
-    let hits = known.search(text, query.as_ref(), HITS).into_iter();
-    let (own, others): (Vec<_>, Vec<_>) =
-        hits.partition(|(found, _)| found.content() == agent.content());
-    let score = |hit: &Hit| match hit.vector {
-        Some(cosine) => kgents_fusion::score(cosine, hit.coverage),
-        None => hit.coverage,
-    };
-    let fit = own.iter().map(|(_, hit)| score(hit));
-    let fit = fit.fold(CLAIM_MIN, f32::max);
-    let leads = others.iter().map(|(other, hit)| (other, score(hit) - fit));
-    let rival = leads.max_by(|(_, one), (_, other)| one.total_cmp(other));
-    let rival = rival.filter(|(_, lead)| *lead > 0.0);
-    let clear_lead = |other: &Agent| {
-        if given.is_tool() && other.card.is_server() {
-            CLEAR_LEAD_OF_TOOL
-        } else {
-            CLEAR_LEAD
-        }
-    };
+    let hits = known.search(text, query.as_ref(), HITS);
+    let is_own = |found: &Agent| found.content() == agent.content();
+    let claims = hits.iter().map(|(found, hit)| Claim {
+        agent: found.name.clone(),
+        is_own: is_own(found),
+        is_server: found.card.is_server(),
+        coverage: hit.coverage,
+        vector: hit.vector,
+    });
     let skills = &agent.card.skills;
-    let nearest = || match own.first() {
+    let nearest = || match hits.iter().find(|(found, _)| is_own(found)) {
         Some((_, hit)) => {
             let found = skills.iter().find(|skill| skill.name == hit.skill);
             found.map(|skill| skill.id.clone())
@@ -244,54 +254,69 @@ fn place<'a>(given: &'a Given<'a>, known: &Directory, embedder: &Embedder) -> Op
         None => None,
     };
     let skill = given.skill.map(str::to_owned).or_else(nearest);
-    let indexed = match given.caller {
-        Some(_) => text.get(..text.floor_char_boundary(INDEXED_BYTES_MAX))?,
-        None => text,
-    };
     Some(Placed {
         given,
         example: Example {
             skill: skill.or_else(|| Some(skills.first()?.id.clone()))?,
-            text: indexed.to_owned(),
+            text: given.indexed.to_owned(),
             is_private: given.caller.is_some(),
             vector,
         },
-        rival: rival.map(|(other, lead)| (other.name.clone(), lead >= clear_lead(other))),
+        // Only a caller's example can be disputed.
+        claims: given.caller.map(|_| claims.collect()).unwrap_or_default(),
     })
 }
 
-/// Drops the callers' disputed examples that do not count.
-fn undisputed(mut placed: Vec<Placed<'_>>) -> Vec<Placed<'_>> {
-    let mut callers: HashMap<(&str, String), HashSet<Option<&str>>> = HashMap::new();
-    for Placed { given, rival, .. } in &placed {
-        if let Some((rival, true)) = rival {
-            let given: &Given<'_> = given;
-            let pair = callers.entry((given.agent.name.as_str(), rival.clone()));
-            pair.or_default().insert(given.caller);
+/// Returns those of the callers' examples for one agent that have no rival, or count despite it.
+fn undisputed<'a>(
+    router: &Router,
+    examples: &'a [Placed<'a>],
+) -> Result<Vec<&'a Placed<'a>>, Failure> {
+    let mut disputed = Vec::new();
+    let mut disputes = Vec::new();
+    for (index, placed) in examples.iter().enumerate() {
+        let rival = router.find_rival(placed.given.is_tool(), &placed.claims);
+        if let Some(rival) = rival.map_err(router_failed)? {
+            disputed.push(index);
+            disputes.push(Dispute {
+                caller: placed.given.caller.unwrap_or_default().to_owned(),
+                skill: placed.example.skill.clone(),
+                rival,
+            });
         }
     }
-    let mut seen = HashSet::new();
-    let is_kept = |one: &Placed<'_>| {
-        let Some((rival, is_clear)) = &one.rival else {
-            return true;
-        };
-        let agent = &one.given.agent.name;
-        let callers = callers.get(&(agent.as_str(), rival.clone()));
-        let caller = one.given.caller.map(str::to_owned);
-        (!is_clear || callers.is_some_and(|callers| callers.len() > 1))
-            && seen.insert((
-                caller,
-                agent.clone(),
-                one.example.skill.clone(),
-                rival.clone(),
-            ))
-    };
-    let mut kept = placed.iter().map(is_kept).collect::<Vec<_>>().into_iter();
-    placed.retain(|_| kept.next().unwrap_or(false));
-    placed
+    let verdicts = router.settle_disputes(&disputes).map_err(router_failed)?;
+    let verdicts: HashMap<usize, bool> = disputed.into_iter().zip(verdicts).collect();
+    let all = examples.iter().enumerate();
+    let kept = all.filter(|(index, _)| verdicts.get(index) != Some(&false));
+    Ok(kept.map(|(_, placed)| placed).collect())
 }
 
-fn by_agent(placed: &[Placed<'_>]) -> Taught {
+/// Returns the examples in `taught` that have not been withdrawn.
+fn still_given(taught: &Taught, all: &[Given<'_>]) -> Taught {
+    let remaining = |name: &String, examples: &[Example]| {
+        let of_agent = all.iter().filter(|given| given.agent.name == *name);
+        let of_agent: Vec<&Given<'_>> = of_agent.collect();
+        let is_given = |example: &&Example| {
+            of_agent.iter().any(|given| {
+                given.caller.is_some() == example.is_private
+                    && given.text.starts_with(&example.text)
+            })
+        };
+        examples.iter().filter(is_given).cloned().collect()
+    };
+    let agents = taught.iter();
+    agents
+        .map(|(name, examples)| (name.clone(), remaining(name, examples)))
+        .collect()
+}
+
+fn router_failed(error: kgents_engine::Error) -> Failure {
+    let message = format!("the router cannot select examples: {error}");
+    Failure::new(FailureKind::Unavailable, message)
+}
+
+fn by_agent<'a>(placed: impl IntoIterator<Item = &'a Placed<'a>>) -> Taught {
     let mut all: BTreeMap<&str, Vec<Example>> = BTreeMap::new();
     for one in placed {
         let examples = all.entry(&one.given.agent.name).or_default();

@@ -49,7 +49,7 @@ pub(super) struct Shared {
     pub(super) trained_model: ArcSwapOption<TrainedModel>,
     pub(super) rejections: ArcSwap<Overrides>,
     search_examples: SearchExamples,
-    /// The directory revision that the overrides were built for; `u64::MAX` at first.
+    /// The directory revision that the overrides were built for; `u64::MAX` at first, and after a failure.
     overrides_revision: AtomicU64,
     pub(super) status: Mutex<TrainingStatus>,
     /// Digest of the example files and the feedback.
@@ -201,6 +201,11 @@ impl Trainer {
             *example_files = files.into();
             self.shared.changed(&example_files);
         }
+    }
+
+    /// Has a new router select the examples again, and schedules a training. Blocks.
+    pub fn router_switched(&self) {
+        self.shared.changed(&self.shared.example_files.lock());
     }
 
     /// Returns the operators' current example files.
@@ -359,10 +364,21 @@ impl Shared {
         let rejections = Arc::new(rejections(directory, example_files, &given));
         self.rejections.store(Arc::clone(&rejections));
         let search = &self.search_examples;
-        let applied = search.apply(&self.registry, example_files, &given, &rejections);
-        let applied = applied.inspect_err(|error| tracing::error!(%error, "cannot index examples"));
-        // The revision that the examples have caused needs no refresh.
-        let revision = directory.revision + applied.map_or(0, u64::from);
+        let registry = &self.registry;
+        let revision = match search.apply(
+            &self.router,
+            registry,
+            example_files,
+            &given,
+            &rejections,
+        ) {
+            // The revision that the examples have caused needs no refresh.
+            Ok(is_changed) => directory.revision + u64::from(is_changed),
+            Err(error) => {
+                tracing::error!(%error, "cannot index examples; retrying before the next training");
+                u64::MAX
+            }
+        };
         self.overrides_revision.store(revision, Ordering::Relaxed);
     }
 

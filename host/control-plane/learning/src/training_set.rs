@@ -1,18 +1,19 @@
 //! Builds the training set from cards, example files and feedback.
 //!
 //! A route is one skill of one agent. Its lines are the examples from its card, from operators
-//! and from feedback, plus its description while there are few examples. `author_weights`
+//! and from feedback, plus its description while there are few examples. The router
 //! weights them.
 //!
 //! An example that feedback or a file rejects for an agent is dropped, even from its card.
 
-use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, bounded};
+use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, weighted};
 use super::conflicting_examples::{AgentLines, RouteLines, find_conflicts};
 use super::feedback::FeedbackEntry;
 use super::operator_examples::{ExampleFile, Unknown};
 use kgents_classifier_training::{LINES_MAX, Line, Route, TrainingSet};
 use kgents_codecs::card::Skill;
 use kgents_directory::{Agent, Directory, Origin};
+use kgents_engine::{Error, Router};
 use kgents_routing::model::Overrides;
 use kgents_search::words::{clip, normalise, words};
 use std::collections::{HashMap, HashSet};
@@ -33,27 +34,35 @@ pub struct BuiltTrainingSet {
 }
 
 /// Builds the training set. `rejections` must come from the same inputs.
+///
+/// # Errors
+/// When the router fails.
 pub fn build_training_set(
+    router: &Router,
     directory: &Directory,
     files: &[ExampleFile],
     given: &[FeedbackEntry],
     rejections: &Overrides,
-) -> BuiltTrainingSet {
-    assemble_training_set(directory, files, given, rejections, None)
+) -> Result<BuiltTrainingSet, Error> {
+    assemble_training_set(router, directory, files, given, rejections, None)
 }
 
 /// Builds the training set from cards that an operator generated from a data set, so all their
 /// examples count. If they exceed the model's limit, each skill keeps an equal number of its last.
+///
+/// # Errors
+/// When the router fails.
 pub fn build_from_data_set(
+    router: &Router,
     directory: &Directory,
     files: &[ExampleFile],
     given: &[FeedbackEntry],
     rejections: &Overrides,
-) -> BuiltTrainingSet {
+) -> Result<BuiltTrainingSet, Error> {
     let skills = || directory.agents().flat_map(|agent| &agent.card.skills);
     let examples: usize = skills().map(|skill| skill.examples.len()).sum();
     let lines_max = lines_per_route(skills().count(), examples);
-    assemble_training_set(directory, files, given, rejections, Some(lines_max))
+    assemble_training_set(router, directory, files, given, rejections, Some(lines_max))
 }
 
 /// Returns the number of examples per route that keeps the total within the model's limit.
@@ -69,12 +78,13 @@ fn lines_per_route(routes: usize, examples: usize) -> usize {
 /// `set_lines_max` is the line limit per author and route for an operator's data set; `None` for ordinary,
 /// untrusted cards.
 fn assemble_training_set(
+    router: &Router,
     directory: &Directory,
     files: &[ExampleFile],
     given: &[FeedbackEntry],
     rejections: &Overrides,
     set_lines_max: Option<usize>,
-) -> BuiltTrainingSet {
+) -> Result<BuiltTrainingSet, Error> {
     let mut result = BuiltTrainingSet::default();
     let mut builder = TrainingSetBuilder::of(directory);
     for file in files {
@@ -87,8 +97,8 @@ fn assemble_training_set(
     for given in given {
         builder.feedback(given);
     }
-    result.training_set = builder.training_set(rejections, set_lines_max);
-    result
+    result.training_set = builder.training_set(router, rejections, set_lines_max)?;
+    Ok(result)
 }
 
 /// All agents with the lines of their routes.
@@ -199,7 +209,12 @@ impl<'a> TrainingSetBuilder<'a> {
         find_conflicts(&mut agents, is_data_set);
     }
 
-    fn training_set(mut self, rejections: &Overrides, set_lines_max: Option<usize>) -> TrainingSet {
+    fn training_set(
+        mut self,
+        router: &Router,
+        rejections: &Overrides,
+        set_lines_max: Option<usize>,
+    ) -> Result<TrainingSet, Error> {
         self.drop_copies();
         self.drop_excluded(rejections);
         self.find_conflicts(set_lines_max.is_some());
@@ -212,7 +227,7 @@ impl<'a> TrainingSetBuilder<'a> {
                     continue;
                 }
                 let route = u32::try_from(training_set.routes.len()).unwrap_or(u32::MAX);
-                let lines = bounded(&route_examples.lines, lines_max);
+                let lines = weighted(router, &route_examples.lines, lines_max)?;
                 let suppressed = route_examples
                     .lines
                     .iter()
@@ -246,7 +261,7 @@ impl<'a> TrainingSetBuilder<'a> {
                 }));
             }
         }
-        training_set
+        Ok(training_set)
     }
 }
 
@@ -394,15 +409,32 @@ fn description(agent: &Agent, skill: Option<&Skill>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::author_weights::AUTHOR_WEIGHT_MAX;
     use super::super::difference::{removed_lines, share_changed};
     use super::super::negative_feedback::rejections;
     use super::*;
     use kgents_codecs::card::Card;
+    use kgents_engine::{ArtifactFiles, Engine, EngineConfig};
     use kgents_records::store::Store;
     use kgents_registry::{Embedder, Entry, Registry};
     use kgents_types::{Payload, Verdict};
     use serde_json::{Value, json};
+    use std::path::{Path, PathBuf};
+    use std::sync::LazyLock;
+
+    static ROUTER: LazyLock<Router> = LazyLock::new(|| {
+        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+        let target = std::env::var_os("CARGO_TARGET_DIR");
+        let target = target.map_or_else(|| workspace.join("target"), PathBuf::from);
+        let files = ArtifactFiles::read(&target.join("components"), "router")
+            .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
+        let engine = Engine::new(EngineConfig::default()).unwrap();
+        Router::load(&engine, &files.artifact()).unwrap()
+    });
+
+    fn data_set(directory: &Directory) -> TrainingSet {
+        let built = build_from_data_set(&ROUTER, directory, &[], &[], &Overrides::default());
+        built.unwrap().training_set
+    }
 
     fn build_training_set(
         directory: &Directory,
@@ -410,7 +442,7 @@ mod tests {
         given: &[FeedbackEntry],
     ) -> BuiltTrainingSet {
         let rejections = rejections(directory, files, given);
-        super::build_training_set(directory, files, given, &rejections)
+        super::build_training_set(&ROUTER, directory, files, given, &rejections).unwrap()
     }
 
     fn skill(id: &str, about: &str, examples: &[String]) -> Value {
@@ -550,7 +582,7 @@ mod tests {
             assert!(all.iter().all(|(text, _)| *text != "flood 799"));
             let card = weighed(&training_set, "a", "greet");
             assert_eq!(card.0, examples);
-            assert!((card.1 - AUTHOR_WEIGHT_MAX.min(examples as f32)).abs() < 1e-3);
+            assert!((card.1 - (examples as f32).min(20.0)).abs() < 1e-3);
             let has_description = all.iter().any(|(text, _)| *text == "s. x. t");
             assert_eq!(has_description, examples < EXAMPLES_ENOUGH);
         }
@@ -562,8 +594,7 @@ mod tests {
             let skills = [skill("s", "x", &texts(examples, "greet"))];
             let (_dir, directory) = directory(&[("a", &skills)]);
             let of_card = build_training_set(&directory, &[], &[]).training_set;
-            let of_set =
-                build_from_data_set(&directory, &[], &[], &Overrides::default()).training_set;
+            let of_set = data_set(&directory);
             assert_eq!(of_card.lines.len(), counted);
             assert_eq!(of_set.lines.len(), examples);
             let is_even = |line: &Line| (line.weight - weight).abs() < 1e-6;
@@ -655,8 +686,7 @@ mod tests {
             );
             // The search cannot choose it by the suppressed lines either.
             assert!(is_taught(&training_set, "photos"));
-            let of_set =
-                build_from_data_set(&directory, &[], &[], &Overrides::default()).training_set;
+            let of_set = data_set(&directory);
             assert_eq!(lines_with(&of_set, "photos", " my ").len(), flood.len());
         }
     }

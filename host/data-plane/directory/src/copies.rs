@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 impl Agent {
     /// Sorts local before remote, current before deprecated, and then the cards that have been
-    /// unchanged for longest. So a new copy takes no requests from the original.
+    /// unchanged for longest. The index and the classifier know a group by its first agent, which a
+    /// new copy therefore does not change. The router chooses the copy that gets a call.
     pub fn rank_among_copies(&self) -> impl Ord + '_ {
         let is_deprecated = self.card.deprecated().is_some();
         (self.is_remote(), is_deprecated, self.revision, &self.name)

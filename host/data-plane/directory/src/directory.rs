@@ -11,7 +11,7 @@ use crate::copies::Copies;
 use crate::embeddings::Embeddings;
 use crate::exact_names::{ExactName, Via, exact_names_of, short_examples};
 use crate::sorted::{Sorted, Text};
-use crate::taught::{self, Taught};
+use crate::taught::Taught;
 use kgents_codecs::card::Skill;
 use kgents_encoder::{Embedding, Whitening};
 use kgents_search::{AgentKey, Availability, Hit, Index};
@@ -203,8 +203,8 @@ impl Directory {
         found.map_or(&[], |(_, group)| group.agents())
     }
 
-    /// Returns the agents whose cards have the same texts as this one's, including itself, in order
-    /// of preference: local before remote, and then the longest unchanged.
+    /// Returns the agents whose cards have the same texts as this one's, including itself, sorted by
+    /// [`Agent::rank_among_copies`].
     pub fn copies<'a>(&'a self, agent: &'a Arc<Agent>) -> &'a [Arc<Agent>] {
         if self.copies.len() == self.agents.len() {
             std::slice::from_ref(agent)
@@ -245,28 +245,9 @@ impl Directory {
         self.index.vectors(skill)?.first()
     }
 
-    /// Whether the search may choose a hit's agent even if the classifier was trained on it. That
-    /// holds if only taught examples trained it, and they are few or the query is about the card's
-    /// own text. So a second example takes no request from an agent.
-    pub fn is_left_to_search(
-        &self,
-        agent: &Arc<Agent>,
-        hit: &Hit,
-        query: Option<&Embedding>,
-    ) -> bool {
-        let copies = self.copies(agent).iter();
-        let examples = copies.filter_map(|copy| self.taught.get(&copy.name));
-        let count: usize = examples.map(|examples| examples.len()).sum();
-        let mut skills = agent.card.skills.iter();
-        let is_own_topic = || {
-            let vectors = query.zip(self.skill_vector(hit));
-            vectors.is_none_or(|(query, skill)| {
-                self.whitened(query).quantised().cosine(skill) >= taught::OWN_TOPIC_MIN
-            })
-        };
-        count > 0
-            && skills.all(|skill| skill.examples.len() < 2)
-            && (count < taught::CLASSIFIED_FROM || is_own_topic())
+    /// Returns a query's vector in the form of [`Self::skill_vector`].
+    pub fn query_vector(&self, query: &Embedding) -> kgents_encoder::Quantized {
+        self.whitened(query).quantised()
     }
 
     /// One agent by name.

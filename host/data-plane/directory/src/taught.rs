@@ -8,12 +8,6 @@ use kgents_search::SkillDoc;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// From this many examples on, the classifier knows an agent's requests better than the search.
-pub(crate) const CLASSIFIED_FROM: usize = 8;
-
-/// The whitened cosine from which a request is about a skill's own text.
-pub(crate) const OWN_TOPIC_MIN: f32 = 0.25;
-
 /// The examples of each agent that has any, by its name.
 pub type Taught = BTreeMap<String, Arc<[Example]>>;
 

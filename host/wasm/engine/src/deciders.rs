@@ -8,6 +8,7 @@
 mod agents_handle;
 mod agents_monitoring;
 mod bindings;
+mod health_failover;
 mod health_handle;
 mod pheromone_handle;
 mod policy_handle;
@@ -15,6 +16,7 @@ mod policy_remote;
 mod policy_set;
 mod remote;
 mod replacement;
+mod router_candidates;
 mod router_handle;
 mod router_model;
 mod router_world;
@@ -28,7 +30,7 @@ pub use pheromone_handle::Pheromones;
 pub use policy_handle::{FormatError, Policy};
 pub use policy_set::{LoadError, PolicySet};
 pub use remote::{Remote, RemoteError};
-pub use replacement::{Replaceable, Replacement};
+pub use replacement::{CompiledReplacement, Replaceable, Replacement};
 pub use router_handle::Router;
 pub use router_model::{LoadModelError, RouterModel};
 
@@ -46,6 +48,7 @@ pub mod router {
     pub use super::bindings::router::exports::kgents::router::conversing::{
         Affinity, Memory, Turn,
     };
+    pub use super::bindings::router::exports::kgents::router::copies::{CardCopy, ChosenCopy};
     pub use super::bindings::router::exports::kgents::router::routing::{
         Alternative, Among, Calibration, Candidate, Classed, Classified, Decision, Evidence,
         Examples, Features, Found, Head, Holder, Locality, Located, Logistic, Method, Named,
@@ -54,6 +57,12 @@ pub mod router {
     };
     pub use super::bindings::router::exports::kgents::router::steering::{
         Contender, Ejection, Steered,
+    };
+    pub use super::bindings::router::exports::kgents::router::teaching::{
+        Claim, Dispute, Line, Offer, Rival,
+    };
+    pub use super::bindings::router::exports::kgents::router::weighing::{
+        Hit, SkillFit, Training, Weight,
     };
 }
 
@@ -94,6 +103,9 @@ pub mod pheromone {
 
 /// Records of the health decider (`wit/health`).
 pub mod health {
+    pub use super::bindings::health::exports::kgents::health::failover::{
+        Attempt, Choice, History, Progress, Target,
+    };
     pub use super::bindings::health::exports::kgents::health::judging::{
         Limits, Outcome, Probe, Status, Verdict,
     };
@@ -111,11 +123,11 @@ pub mod agents {
     pub use super::bindings::agents::exports::kgents::agents::conversing::{
         Account, Amount, Consumer, Listing, Message, Operation, Outcome, Reply, Unclear,
     };
-    pub use super::bindings::agents::exports::kgents::agents::{alerting, detecting, explaining};
     pub use super::bindings::agents::exports::kgents::agents::governing::{
         Assessment, Change, Inquiry, Permission,
     };
     pub use super::bindings::agents::exports::kgents::agents::searching::{Access, Search};
+    pub use super::bindings::agents::exports::kgents::agents::{alerting, detecting, explaining};
 }
 
 /// The bytes of all five deciders.

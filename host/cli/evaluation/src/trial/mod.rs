@@ -150,7 +150,13 @@ impl Trial {
         let mut fleet = Fleet::open(plan.agents, encodes, progress)?;
         let input = &plan.training_input;
         let refuted = rejections(fleet.directory(), &input.files, &input.feedback);
-        fleet.teach(&input.files, &input.feedback, &refuted, progress)?;
+        fleet.teach(
+            &plan.router,
+            &input.files,
+            &input.feedback,
+            &refuted,
+            progress,
+        )?;
         let mut trained = None;
         let mut training_error = None;
         if plan.tier != Tier::Search {

@@ -34,11 +34,23 @@ pub(crate) fn learn(
 ) -> Result<(Model, TrainedModel), Error> {
     let began = Instant::now();
     let built = if input.is_set {
-        build_from_data_set(fleet.directory(), &input.files, &input.feedback, overrides)
+        build_from_data_set(
+            router,
+            fleet.directory(),
+            &input.files,
+            &input.feedback,
+            overrides,
+        )
     } else {
-        build_training_set(fleet.directory(), &input.files, &input.feedback, overrides)
+        build_training_set(
+            router,
+            fleet.directory(),
+            &input.files,
+            &input.feedback,
+            overrides,
+        )
     };
-    let training_set = built.training_set;
+    let training_set = built?.training_set;
     let sentences = Stored::of(fleet.embedder(), &STOPPED);
     if let Some(sentences) = &sentences {
         sentences.prepare(&training_set);
@@ -50,7 +62,7 @@ pub(crate) fn learn(
         let table = Arc::clone(&table);
         Model::train(training_set, table, sentences, &judge, &Training(progress))
     };
-    let changed = match before_feedback(fleet, input, &training_set) {
+    let changed = match before_feedback(router, fleet, input, &training_set)? {
         Some(before) => Some(train(before)?.change(training_set.clone(), sentences, &judge)?),
         None => None,
     };
@@ -85,16 +97,18 @@ pub(crate) fn learn(
 /// Returns the training set before the recent feedback, if a mesh would have applied that feedback
 /// incrementally.
 fn before_feedback(
+    router: &Router,
     fleet: &Fleet,
     input: &TrainingInput,
     training_set: &TrainingSet,
-) -> Option<TrainingSet> {
+) -> Result<Option<TrainingSet>, Error> {
     if !input.is_recent || input.feedback.is_empty() {
-        return None;
+        return Ok(None);
     }
     let overrides = rejections(fleet.directory(), &input.files, &[]);
-    let before = build_training_set(fleet.directory(), &input.files, &[], &overrides).training_set;
-    is_small(&before, training_set).then_some(before)
+    let before = build_training_set(router, fleet.directory(), &input.files, &[], &overrides)?;
+    let before = before.training_set;
+    Ok(is_small(&before, training_set).then_some(before))
 }
 
 struct Training<'a>(&'a dyn ProgressSink);

@@ -33,10 +33,17 @@ pub(super) fn count_routes(directory: &Directory) -> usize {
         .sum()
 }
 
-/// Includes the release, since another may train differently.
-fn digest(training_set: &TrainingSet) -> Digest {
-    let hash = Sha256::new_with_prefix(env!("CARGO_PKG_VERSION"));
+/// Includes the release and the router's replacement, since another may train differently.
+fn digest(training_set: &TrainingSet, router: Option<Digest>) -> Digest {
+    let mut hash = Sha256::new_with_prefix(env!("CARGO_PKG_VERSION"));
+    if let Some(router) = router {
+        hash.update(router);
+    }
     hash.chain_update(training_set.digest()).finalize().into()
+}
+
+fn router_replacement(shared: &Shared) -> Option<Digest> {
+    Some(shared.router.replaceable().replacement_digest()?.0)
 }
 
 /// The state of the training thread.
@@ -58,6 +65,8 @@ pub(super) struct Training<'a> {
     digest: Option<Digest>,
     /// The feedback that the active model was trained on, since its last full training.
     traces: BTreeSet<Digest>,
+    /// The router's replacement in the last round. A model is calibrated with the router's scores.
+    router: Option<Digest>,
 }
 
 impl<'a> Training<'a> {
@@ -73,6 +82,7 @@ impl<'a> Training<'a> {
             sources: Sources::default(),
             digest: None,
             traces: BTreeSet::new(),
+            router: router_replacement(shared),
         }
     }
 
@@ -82,6 +92,11 @@ impl<'a> Training<'a> {
         let (directory, files, feedback) = shared.inputs();
         let rejections = shared.rejections.load_full();
         self.take_over_restored();
+        let router = router_replacement(shared);
+        if std::mem::replace(&mut self.router, router) != router {
+            tracing::debug!("training in full, since the router has changed");
+            self.forget();
+        }
         let routes = count_routes(&directory);
         if routes > ROUTES_MAX {
             self.too_large(&Error::TooLarge {
@@ -94,10 +109,16 @@ impl<'a> Training<'a> {
         let BuiltTrainingSet {
             training_set,
             unknown,
-        } = build_training_set(&directory, &files, &feedback, &rejections);
+        } = match build_training_set(&shared.router, &directory, &files, &feedback, &rejections) {
+            Ok(built) => built,
+            Err(error) => {
+                self.fail(&error.to_string(), error.code());
+                return true;
+            }
+        };
         self.warn_unknown(unknown);
         self.sources = Sources::of(&directory, &files, &feedback);
-        self.digest = Some(digest(&training_set));
+        self.digest = Some(digest(&training_set, router));
         if training_set.routes.is_empty() {
             self.drop_model();
             return true;

@@ -2,14 +2,13 @@
 //! not use did not exist.
 
 use super::history_record::scored;
-use super::name_words::gains;
 use super::overlaps::overlaps;
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use kgents_classifier::RANKED_MAX;
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory, Readability, Via};
-use kgents_engine::deciders::router::{Candidate, Found, Ranked};
+use kgents_engine::deciders::router::{Found, Ranked};
 use kgents_search::Hit;
 use kgents_types::Failure;
 use std::cmp::Ordering;
@@ -155,35 +154,14 @@ impl Routing {
             }
             limit = limit.saturating_mul(LIMIT_GROWTH);
         };
-        self.merge_copies(&input.directory, &mut found);
+        self.merge_copies(state, &mut found)?;
         merge_successors(&input.directory, &mut found, |a, b| {
             let by_meaning = cosine(b).total_cmp(&cosine(a));
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
         let overlaps = overlaps(&input.directory, &found);
-        // INVARIANT: an unscored agent gains nothing. It may be ineligible, and any score ranks it.
-        let gains = name_gains(&input.text, &found);
-        found.extend(self.unscored(state, &found, query.is_some())?);
-        let trained = state.trained.as_ref();
-        let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
-            agent: agent.name.clone(),
-            cluster: agent.cluster.to_string(),
-            coverage: self.coverage(agent, &hit),
-            is_taught: trained.is_some_and(|trained| {
-                let mut copies = input.directory.copies(agent).iter();
-                copies.any(|copy| trained.is_taught(copy))
-                    && !input
-                        .directory
-                        .is_left_to_search(agent, &hit, query.as_ref())
-            }),
-            skill: hit.skill,
-            lexical: hit.lexical,
-            vector: hit.vector,
-        };
-        let mut candidates: Vec<Candidate> = found.into_iter().map(candidate).collect();
-        for (candidate, gain) in candidates.iter_mut().zip(gains) {
-            candidate.coverage += gain * (1.0 - candidate.coverage);
-        }
+        let unscored = self.unscored(state, &found, query.is_some())?;
+        let candidates = self.weigh(state, query.as_ref(), found, unscored)?;
         state.context.overlaps = overlaps;
         state.context.is_unreadable =
             query.is_none() && state.readability() == Readability::Foreign;
@@ -240,18 +218,6 @@ impl Routing {
         }
         Ok(near.into_values().collect())
     }
-}
-
-/// See [`gains`]. The lexical search is calibrated without them, and keywords find built-in agents.
-fn name_gains(text: &str, found: &[(&Arc<Agent>, Hit)]) -> Vec<f32> {
-    let names = found.iter().map(|(agent, hit)| {
-        if hit.vector.is_some() && !agent.is_builtin() {
-            [agent.card.name.as_str(), hit.skill.as_str()]
-        } else {
-            ["", ""]
-        }
-    });
-    gains(text, &names.collect::<Vec<_>>())
 }
 
 /// Keeps the items whose flag in `eligible` is set.

@@ -1,10 +1,10 @@
-//! Chooses one agent among copies, whose cards have the same texts. The search and the classifier
-//! score them as one, and the router sees only that one.
+//! Offers the router the copies of an agent, whose cards have the same texts. The search and the
+//! classifier score them as one, and only the copy that the router prefers is a candidate.
 
 use super::candidates::retain_eligible;
-use super::{Routing, RoutingState};
-use kgents_directory::{Agent, Directory, Status};
-use kgents_engine::deciders::router::{Alternative, Classified, Decision, Method};
+use super::{Routing, RoutingState, router_failed, undecided};
+use kgents_directory::{Agent, Status};
+use kgents_engine::deciders::router::{Alternative, CardCopy, Classified, Decision, Method};
 use kgents_types::Failure;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,40 +13,78 @@ use std::sync::Arc;
 const ALTERNATIVES_MAX: usize = 5;
 
 impl Routing {
-    /// Orders copies: local ones as the directory does, and then remote ones that are healthy, and
-    /// in this region.
-    pub(super) fn preference<'a>(&self, agent: &'a Agent) -> impl Ord + use<'a> {
-        let is_far = agent.region.as_deref() != self.locality.region.as_deref();
-        let remote = agent
-            .is_remote()
-            .then(|| (agent.status() != Status::Healthy, is_far));
-        let age = (!agent.is_remote()).then_some(agent.revision);
-        (remote, agent.card.deprecated().is_some(), age, &agent.name)
+    fn card_copy(&self, state: &RoutingState, agent: &Agent) -> CardCopy {
+        CardCopy {
+            agent: agent.name.clone(),
+            cluster: agent.cluster.to_string(),
+            is_remote: agent.is_remote(),
+            is_in_region: agent.region.as_deref() == self.locality.region.as_deref(),
+            is_healthy: agent.status() == Status::Healthy,
+            is_deprecated: agent.card.deprecated().is_some(),
+            is_holder: state.input.holder_name() == Some(&agent.name),
+            revision: agent.revision,
+        }
+    }
+
+    /// Sorts items by the router's preference among their agents.
+    pub(super) fn order_copies<T>(
+        &self,
+        state: &RoutingState,
+        items: &mut Vec<T>,
+        agent_of: impl Fn(&T) -> &Agent,
+    ) -> Result<(), Failure> {
+        if items.len() < 2 {
+            return Ok(());
+        }
+        let agents = items
+            .iter()
+            .map(|item| self.card_copy(state, agent_of(item)));
+        let order = self.parts.router.order_copies(&agents.collect::<Vec<_>>());
+        let order = order.map_err(router_failed)?;
+        let mut unsorted: Vec<Option<T>> = items.drain(..).map(Some).collect();
+        let take = |index: u32| unsorted.get_mut(index as usize)?.take();
+        items.extend(order.into_iter().filter_map(take));
+        Ok(())
     }
 
     /// Keeps the preferred one of each group of copies.
-    pub(super) fn merge_copies<T>(&self, directory: &Directory, found: &mut Vec<(&Arc<Agent>, T)>) {
+    pub(super) fn merge_copies<T>(
+        &self,
+        state: &RoutingState,
+        found: &mut Vec<(&Arc<Agent>, T)>,
+    ) -> Result<(), Failure> {
+        let directory = &state.input.directory;
         if found
             .iter()
             .all(|(agent, _)| directory.copies(agent).len() < 2)
         {
-            return;
+            return Ok(());
         }
-        found.sort_by(|(one, _), (other, _)| self.preference(one).cmp(&self.preference(other)));
+        self.order_copies(state, found, |(agent, _)| agent)?;
         let mut seen = HashSet::new();
         found.retain(|&(agent, _)| seen.insert(agent.content()));
+        Ok(())
     }
 
-    /// Returns the eligible agents with the same texts as `agent`, the preferred one first.
-    pub(super) fn eligible_copies<'a>(
+    /// Returns the eligible agents with the same texts as `agent`.
+    fn eligible_copies<'a>(
         &self,
         state: &'a RoutingState,
         agent: &'a Arc<Agent>,
     ) -> Result<Vec<&'a Arc<Agent>>, Failure> {
         let copies: Vec<&Arc<Agent>> = state.input.directory.copies(agent).iter().collect();
         let eligible = self.eligible(state, &copies)?;
-        let mut copies = retain_eligible(copies, &eligible);
-        copies.sort_by(|one, other| self.preference(one).cmp(&self.preference(other)));
+        Ok(retain_eligible(copies, &eligible))
+    }
+
+    /// Like [`Self::eligible_copies`], with the preferred one first.
+    pub(super) fn preferred_copies<'a>(
+        &self,
+        state: &'a RoutingState,
+        agent: &'a Arc<Agent>,
+    ) -> Result<Vec<&'a Arc<Agent>>, Failure> {
+        let mut copies = self.eligible_copies(state, agent)?;
+        self.order_copies(state, &mut copies, |copy| copy)?;
         Ok(copies)
     }
 
@@ -61,45 +99,55 @@ impl Routing {
         if is_eligible && !owner.is_remote() || state.input.directory.copies(owner).len() < 2 {
             return Ok(None);
         }
-        let first = self.eligible_copies(state, owner)?.into_iter().next();
+        let first = self.preferred_copies(state, owner)?.into_iter().next();
         Ok(first.filter(|first| first.name != owner.name).cloned())
     }
 
-    /// Puts the eligible copies of a scored agent first among the decision's alternatives.
-    pub(super) fn list_copies(
+    /// Returns the copy of a scored agent that gets the call, and updates the decision.
+    pub(super) fn choose_copy(
         &self,
         state: &RoutingState,
         decision: &mut Decision,
-    ) -> Result<(), Failure> {
-        let directory = &state.input.directory;
+        chosen: Arc<Agent>,
+    ) -> Result<Arc<Agent>, Failure> {
         let is_scored = !matches!(
             decision.method,
             Method::Exact | Method::Rule | Method::Conversation | Method::Fallback
         );
-        let chosen = decision
-            .agent
-            .as_deref()
-            .and_then(|name| directory.agent(name));
-        let Some(chosen) = chosen.filter(|chosen| is_scored && directory.copies(chosen).len() > 1)
-        else {
-            return Ok(());
-        };
-        let mut copies = self.eligible_copies(state, chosen)?;
-        copies.retain(|copy| copy.name != chosen.name && copy.card.deprecated().is_none());
-        decision
-            .alternatives
-            .retain(|other| copies.iter().all(|copy| copy.name != other.agent));
-        let confidence = decision.confidence;
-        let listed = copies.into_iter().map(|copy| Alternative {
+        if !is_scored || state.input.directory.copies(&chosen).len() < 2 {
+            return Ok(chosen);
+        }
+        let mut copies = self.eligible_copies(state, &chosen)?;
+        copies.retain(|copy| copy.name != chosen.name);
+        if copies.is_empty() {
+            return Ok(chosen);
+        }
+        copies.insert(0, &chosen);
+        let offered = copies.iter().map(|copy| self.card_copy(state, copy));
+        let offered: Vec<CardCopy> = offered.collect();
+        let choice = self.parts.router.choose_copy(&offered);
+        let choice = choice.map_err(router_failed)?;
+        let winner = copies.get(choice.index as usize).ok_or_else(undecided)?;
+        if winner.name != chosen.name {
+            tracing::debug!(scored = %chosen.name, copy = %winner.name, "the router chose a copy");
+            decision.agent = Some(winner.name.clone());
+            decision.cluster = Some(winner.cluster.to_string());
+        }
+        let listed = choice.alternatives.iter().take(ALTERNATIVES_MAX);
+        let listed = listed.filter_map(|index| copies.get(*index as usize));
+        let listed = listed.map(|copy| Alternative {
             agent: copy.name.clone(),
             cluster: copy.cluster.to_string(),
-            confidence,
+            confidence: decision.confidence,
         });
-        decision
-            .alternatives
-            .splice(0..0, listed.take(ALTERNATIVES_MAX));
-        decision.alternatives.truncate(ALTERNATIVES_MAX);
-        Ok(())
+        let listed: Vec<Alternative> = listed.collect();
+        let others = &mut decision.alternatives;
+        others.retain(|other| {
+            other.agent != winner.name && listed.iter().all(|copy| copy.agent != other.agent)
+        });
+        others.splice(0..0, listed);
+        others.truncate(ALTERNATIVES_MAX);
+        Ok(Arc::clone(winner))
     }
 }
 

@@ -171,7 +171,7 @@ impl Routing {
                 self.eligible_excluding(&state.input, &others.cloned().collect::<Vec<_>>(), agents)?
             }
         };
-        self.restrict_remote(state, agents, &mut eligible);
+        self.restrict_remote(state, agents, &mut eligible)?;
         Ok(eligible)
     }
 

@@ -2,9 +2,8 @@
 //! of another language look alike, so a card in that language would get them all.
 
 use super::{Routing, RoutingState};
-use kgents_directory::{Agent, Readability, readability, reads_only_english};
+use kgents_directory::{Readability, readability, reads_only_english};
 use kgents_engine::deciders::router::{Decision, Method};
-use kgents_search::Hit;
 
 /// Added to the reason for refusing such a text.
 pub(super) const UNREADABLE: &str = "the text is not English, so only its words were compared; \
@@ -41,17 +40,7 @@ impl Routing {
                 .is_some_and(|agent| agent.foreign_language().is_some())
     }
 
-    /// Returns the word coverage of a search hit. Words such as "je" and "une" are rare among mostly
-    /// English cards, so for a card in another language the coverage is at most the cosine.
-    pub(super) fn coverage(&self, agent: &Agent, hit: &Hit) -> f32 {
-        let is_inflated = agent.foreign_language().is_some() && !self.reads_only_english();
-        match hit.vector.filter(|_| is_inflated) {
-            Some(cosine) => hit.coverage.min(cosine.max(0.0)),
-            None => hit.coverage,
-        }
-    }
-
-    fn reads_only_english(&self) -> bool {
+    pub(super) fn reads_only_english(&self) -> bool {
         reads_only_english(self.parts.catalog.encoder())
     }
 }

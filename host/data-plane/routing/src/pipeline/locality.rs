@@ -115,27 +115,33 @@ impl Routing {
         twin.filter(|twin| twin.status() == Status::Failed)
     }
 
-    /// Of remote twins, keeps only the best eligible: healthy first, then in this region. With a
+    /// Of remote twins, keeps only the eligible one that the router prefers. With a
     /// penalty of zero, keeps only those of failed agents. A conversation's agent always stays.
     pub(super) fn restrict_remote(
         &self,
         state: &RoutingState,
         agents: &[&Arc<Agent>],
         eligible: &mut [bool],
-    ) {
+    ) -> Result<(), Failure> {
         if !state.input.directory.has_remote() || state.input.is_lookup {
-            return;
+            return Ok(());
         }
         let mut best: HashMap<&str, &Agent> = HashMap::new();
+        let mut twins: Vec<&Agent> = Vec::new();
         for (agent, is_eligible) in agents.iter().zip(&*eligible) {
             let may_win = self.locality.penalty > 0.0 || self.failed_twin(state, agent).is_some();
             if *is_eligible && agent.is_remote() && may_win {
-                let known = best.entry(agent.home_name()).or_insert(agent);
-                if self.preference(agent) < self.preference(known) {
-                    *known = agent;
+                let first = *best.entry(agent.home_name()).or_insert(agent);
+                if first.name != agent.name {
+                    twins.extend([first, agent]);
                 }
             }
         }
+        twins.sort_unstable_by_key(|twin| twin.number());
+        twins.dedup_by_key(|twin| twin.number());
+        self.order_copies(state, &mut twins, |twin| twin)?;
+        // The last one of each name stays in the map.
+        best.extend(twins.into_iter().rev().map(|twin| (twin.home_name(), twin)));
         for (agent, is_eligible) in agents.iter().zip(eligible) {
             *is_eligible &= !agent.is_remote()
                 || state.input.holder_name() == Some(&agent.name)
@@ -143,5 +149,6 @@ impl Routing {
                     .get(agent.home_name())
                     .is_some_and(|best| best.name == agent.name);
         }
+        Ok(())
     }
 }

@@ -72,7 +72,7 @@ impl Routing {
                 continue;
             };
             let successor = self.usable_successor(&state.input, agent)?;
-            let mut copies = self.eligible_copies(&state, successor.unwrap_or(agent))?;
+            let mut copies = self.preferred_copies(&state, successor.unwrap_or(agent))?;
             copies.retain(|copy| seen.insert(copy.number()));
             let hit = hits.iter().find(|hit| hit.agent == *name);
             let alone = match hit.filter(|_| !copies.is_empty()) {

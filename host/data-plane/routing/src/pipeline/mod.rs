@@ -22,7 +22,6 @@ mod lookup;
 mod memories;
 mod mentions;
 mod method;
-mod name_words;
 mod outage;
 mod overlaps;
 mod port;
@@ -32,6 +31,7 @@ mod skill;
 mod stale_model;
 mod state;
 mod steering;
+mod weighing;
 
 pub use candidates::CANDIDATES;
 pub use eligibility::NEEDED;
@@ -227,7 +227,9 @@ impl Routing {
         model: Option<&str>,
     ) -> Scope {
         let parts = &self.parts;
+        let router = parts.router.replaceable().replacement_digest();
         Scope::of(&ScopeInputs {
+            router: router.map(|digest| digest.0),
             trust_domain: &parts.trust_domain,
             cluster: &parts.cluster,
             who: principal.policy_key(),

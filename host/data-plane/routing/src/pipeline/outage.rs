@@ -9,7 +9,7 @@ use super::explain::empty_evidence;
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use kgents_directory::{Agent, Status};
-use kgents_engine::deciders::router::{Candidate, Decision, Evidence, Method, Ranked, Step};
+use kgents_engine::deciders::router::{Decision, Evidence, Method, Ranked, Step};
 use kgents_types::Failure;
 use std::sync::Arc;
 
@@ -77,17 +77,8 @@ impl Routing {
                 search: state.evidence.search.clone(),
                 ..empty_evidence()
             };
-            let candidate = Candidate {
-                agent: agent.name.clone(),
-                cluster: agent.cluster.to_string(),
-                coverage: self.coverage(agent, &hit),
-                skill: hit.skill,
-                lexical: hit.lexical,
-                vector: hit.vector,
-                is_taught: false,
-            };
             if let Some(found) = &mut evidence.search {
-                found.candidates.push(candidate);
+                found.candidates.push(self.weigh_alone(agent, hit)?);
             }
             let step = self.step(&self.question(state), &evidence, &state.context)?;
             if matches!(step, Step::Decided(best) if best.agent.as_ref() == Some(&agent.name)) {

@@ -93,7 +93,9 @@ impl Routing {
         if let (Method::Cache, Some(served)) = (decision.method, &state.remembered) {
             decision.in_scope = decision.in_scope.max(served.decided().in_scope);
         }
-        self.list_copies(state, &mut decision)?;
+        let instead_of = chosen.filter(|name| Some(name) != decision.agent.as_ref());
+        let agent = agent.map(|agent| self.choose_copy(state, &mut decision, agent));
+        let agent = agent.transpose()?;
         if state
             .whole
             .as_ref()
@@ -143,7 +145,7 @@ impl Routing {
             return Err(failure.hint("try again"));
         }
         Ok(Routed {
-            instead_of: chosen.filter(|name| Some(name) != decision.agent.as_ref()),
+            instead_of,
             ambiguous: std::mem::take(&mut state.ambiguous),
             decision,
             agent,

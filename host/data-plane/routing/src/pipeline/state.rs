@@ -264,7 +264,7 @@ impl Routing {
         let has_local = kept.iter().any(is_local);
         kept.retain(|named| !has_local || is_local(named) || is_name(&named.1));
         if !kept.iter().any(|(_, via)| is_name(via)) {
-            self.merge_copies(&directory, &mut kept);
+            self.merge_copies(state, &mut kept)?;
         }
         // An agent and its successor that share a skill count as one match.
         merge_successors(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));

@@ -100,7 +100,7 @@ impl Routing {
                 .iter()
                 .filter(|copy| seen.insert(&copy.name))
                 .collect();
-            copies.sort_by(|one, other| self.preference(one).cmp(&self.preference(other)));
+            self.order_copies(state, &mut copies, |copy| copy)?;
             all.extend(copies.into_iter().map(|copy| (copy, confidence)));
         }
         all.retain(|(agent, _)| {

@@ -1,5 +1,6 @@
 //! Routing with the real router and policy deciders.
 
+mod replaced;
 mod teaching;
 mod tenants;
 
@@ -91,6 +92,15 @@ fn world_of(
     encoder: Option<Arc<dyn kgents_registry::Encode>>,
     fallback: Option<&str>,
 ) -> World {
+    world_routed_by(&DECIDERS.router, own, encoder, fallback)
+}
+
+fn world_routed_by(
+    router: &Router,
+    own: Vec<(String, Card)>,
+    encoder: Option<Arc<dyn kgents_registry::Encode>>,
+    fallback: Option<&str>,
+) -> World {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
     let embedder = Embedder::new(encoder, Arc::clone(&store));
@@ -114,9 +124,8 @@ fn world_of(
     let fallback = fallback.map(str::to_owned);
     let catalog = Arc::new(LocalCatalog::new(Arc::clone(&registry), tasks, fallback));
     let feedback = Feedback::open(store).unwrap();
-    let router = DECIDERS.router.clone();
     let documents = dir.path().into();
-    let trainer = Trainer::start(Arc::clone(&registry), feedback, router, &documents);
+    let trainer = Trainer::start(Arc::clone(&registry), feedback, router.clone(), &documents);
     let trainer = Arc::new(trainer.unwrap());
     trainer.begin();
     let table = Table::shipped().unwrap();
@@ -124,7 +133,7 @@ fn world_of(
     let directory = registry.directory();
     let decisions = Arc::new(RouteCache::new(1_000, &directory, Some(encode), None));
     let routing = Routing::new(Parts {
-        router: DECIDERS.router.clone(),
+        router: router.clone(),
         catalog: catalog.clone(),
         policy: policies.clone(),
         model: trainer.clone(),

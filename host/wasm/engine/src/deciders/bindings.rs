@@ -8,7 +8,7 @@
 pub(crate) mod router {
     wasmtime::component::bindgen!({
         path: "../../../wit/router",
-        world: "conversing-router",
+        world: "teaching-router",
         additional_derives: [PartialEq, serde::Serialize, serde::Deserialize],
     });
 }
@@ -32,7 +32,7 @@ pub(crate) mod pheromone {
 pub(crate) mod health {
     wasmtime::component::bindgen!({
         path: "../../../wit/health",
-        world: "health-with-outcomes",
+        world: "health-with-failover",
         additional_derives: [PartialEq, serde::Serialize, serde::Deserialize],
     });
 }

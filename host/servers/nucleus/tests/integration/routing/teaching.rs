@@ -6,7 +6,7 @@ use kgents_directory::Origin;
 const TAUGHT: &str = "can I deduct my bicycle in March?";
 const SIMILAR: &str = "can I deduct my bicycle in April?";
 
-fn file(agent: &str, examples: &[&str]) -> ExampleFile {
+pub(super) fn file(agent: &str, examples: &[&str]) -> ExampleFile {
     ExampleFile {
         file: format!("routing/{agent}.yaml"),
         agent: agent.into(),
@@ -48,7 +48,7 @@ fn accepted(world: &World, text: &str) -> Option<String> {
     routed.unwrap().decision.agent
 }
 
-fn indexed(world: &World, agent: &str) -> Vec<String> {
+pub(super) fn indexed(world: &World, agent: &str) -> Vec<String> {
     let directory = world.registry.directory();
     let examples = directory.taught().get(agent).into_iter();
     let examples = examples.flat_map(|all| all.iter());
