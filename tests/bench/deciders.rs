@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use futures_util::FutureExt as _;
 use kgents_engine::deciders::{agents, health, pheromone, policy, router};
 use kgents_engine::{
     Agents, Artifact, ArtifactFiles, Engine, EngineConfig, Error, Health, Pheromones, Policy,
     Router,
 };
 use kgents_mesh::deciders::HttpRemote;
+use kgents_ports::affinity::{Affinity, ReplicaId};
 use kgents_tests::{App, Runtime, suite};
+use kgents_upstream::balancer::{Balancer, Replica, Replicas};
 
 use crate::Settings;
 use crate::table::{Cell, Table};
@@ -240,6 +243,37 @@ impl Results {
         self.call("health: no probes", 1, || health.judge(&[], limits, NOW_MS))?;
         self.call("health: 10 probes", 1, || {
             health.judge(&probes, limits, NOW_MS + 10)
+        })?;
+        self.replicas(&health)
+    }
+
+    /// Compares the native balancer with the least that it would ask of the health decider.
+    fn replicas(&mut self, health: &Health) -> Result<()> {
+        let probed = health::Verdict {
+            status: health::Status::Healthy,
+            reason: String::new(),
+        };
+        let calls = [vec![health::Call {
+            at_ms: NOW_MS,
+            fault: None,
+        }]];
+        self.call("health: the calls of 3 replicas", 1, || {
+            (0..3).try_for_each(|_| health.assess(&probed, &[], &calls, NOW_MS).map(drop))
+        })?;
+        let balancer = Balancer::default();
+        let list = [1, 2, 3].map(|id| Replica {
+            id: ReplicaId(id),
+            is_ready: true,
+        });
+        self.call("native: a call balanced over 3 replicas", 1, || {
+            let replicas = Replicas {
+                name: "agent",
+                list: &list,
+                probe: &|_| None,
+            };
+            let affinity = Affinity::default();
+            let sending = balancer.send(replicas, false, &affinity, |_| Box::pin(async { Ok(()) }));
+            sending.now_or_never().transpose()
         })
     }
 

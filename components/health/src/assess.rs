@@ -7,7 +7,7 @@ use crate::call::{Assessment, Call, Ejection};
 use crate::probe::{Outcome, Probe, Status, Verdict};
 
 /// Faults in a row that eject an agent for their caller, as for the replicas of an agent.
-const OWN_FAULTS: usize = 3;
+pub(crate) const OWN_FAULTS: usize = 3;
 /// Faults that eject it for all callers. Source: the default of Envoy's `consecutive_5xx`.
 const SHARED_FAULTS: usize = 5;
 /// The first pause. With it, six trial calls fail in the first seven minutes of an outage.
@@ -156,7 +156,7 @@ fn after(calls: &[Call], since_ms: u64) -> Vec<Call> {
     recent.copied().collect()
 }
 
-fn second_latest(times: impl Iterator<Item = u64>) -> Option<u64> {
+pub(crate) fn second_latest(times: impl Iterator<Item = u64>) -> Option<u64> {
     let keep_two = |(first, second): (Option<u64>, Option<u64>), at_ms| {
         (first.max(Some(at_ms)), second.max(first.min(Some(at_ms))))
     };

@@ -1,10 +1,10 @@
 //! WebAssembly exports: converts between the WIT bindings and the native types.
 
 mod bindings {
-    wit_bindgen::generate!({ path: "../../wit/health", world: "health-with-outcomes" });
+    wit_bindgen::generate!({ path: "../../wit/health", world: "health-with-failover" });
 }
 
-use bindings::exports::kgents::health::{judging as wit, outcomes};
+use bindings::exports::kgents::health::{failover, judging as wit, outcomes};
 
 struct Component;
 
@@ -39,18 +39,98 @@ impl outcomes::Guest for Component {
     }
 }
 
+impl failover::Guest for Component {
+    fn weigh(attempts: Vec<failover::Attempt>, model: u64) -> Vec<failover::History> {
+        let attempts: Vec<crate::Attempt> = attempts.into_iter().map(Into::into).collect();
+        let histories = crate::weigh(&attempts, model);
+        histories.into_iter().map(Into::into).collect()
+    }
+
+    fn choose(targets: Vec<failover::Target>, caller: u64, now_ms: u64) -> failover::Choice {
+        let targets: Vec<crate::Target> = targets.into_iter().map(Into::into).collect();
+        let crate::Choice { index, is_trial } = crate::choose(&targets, caller, now_ms);
+        failover::Choice { index, is_trial }
+    }
+}
+
+impl From<failover::Attempt> for crate::Attempt {
+    fn from(attempt: failover::Attempt) -> Self {
+        Self {
+            caller: attempt.caller,
+            model: attempt.model,
+            began_ms: attempt.began_ms,
+            ended_ms: attempt.ended_ms,
+            progress: match attempt.progress {
+                failover::Progress::Waiting => crate::Progress::Waiting,
+                failover::Progress::Answered => crate::Progress::Answered,
+                failover::Progress::Abandoned => crate::Progress::Abandoned,
+                failover::Progress::NoConnection => crate::Progress::NoConnection,
+                failover::Progress::RateLimited => crate::Progress::RateLimited,
+                failover::Progress::Failed(fault) => crate::Progress::Failed(fault.into()),
+            },
+            retry_after_ms: attempt.retry_after_ms,
+        }
+    }
+}
+
+impl From<failover::Target> for crate::Target {
+    fn from(target: failover::Target) -> Self {
+        Self {
+            model: target.model,
+            attempts: target.attempts.into_iter().map(Into::into).collect(),
+            ejection: target.ejection.map(|ejection| crate::Ejection {
+                caller: ejection.caller,
+                until_ms: ejection.until_ms,
+                pause_ms: ejection.pause_ms,
+            }),
+        }
+    }
+}
+
+impl From<crate::History> for failover::History {
+    fn from(history: crate::History) -> Self {
+        let call = |call: crate::Call| outcomes::Call {
+            at_ms: call.at_ms,
+            fault: call.fault.map(Into::into),
+        };
+        Self {
+            caller: history.caller,
+            calls: history.calls.into_iter().map(call).collect(),
+        }
+    }
+}
+
 impl From<outcomes::Call> for crate::Call {
     fn from(call: outcomes::Call) -> Self {
         Self {
             at_ms: call.at_ms,
-            fault: call.fault.map(|fault| match fault {
-                outcomes::Fault::Unreachable => crate::Fault::Unreachable,
-                outcomes::Fault::Timeout => crate::Fault::Timeout,
-                outcomes::Fault::ServerError => crate::Fault::ServerError,
-                outcomes::Fault::Credentials => crate::Fault::Credentials,
-                outcomes::Fault::InternalError => crate::Fault::InternalError,
-                outcomes::Fault::Malformed => crate::Fault::Malformed,
-            }),
+            fault: call.fault.map(Into::into),
+        }
+    }
+}
+
+impl From<outcomes::Fault> for crate::Fault {
+    fn from(fault: outcomes::Fault) -> Self {
+        match fault {
+            outcomes::Fault::Unreachable => Self::Unreachable,
+            outcomes::Fault::Timeout => Self::Timeout,
+            outcomes::Fault::ServerError => Self::ServerError,
+            outcomes::Fault::Credentials => Self::Credentials,
+            outcomes::Fault::InternalError => Self::InternalError,
+            outcomes::Fault::Malformed => Self::Malformed,
+        }
+    }
+}
+
+impl From<crate::Fault> for outcomes::Fault {
+    fn from(fault: crate::Fault) -> Self {
+        match fault {
+            crate::Fault::Unreachable => Self::Unreachable,
+            crate::Fault::Timeout => Self::Timeout,
+            crate::Fault::ServerError => Self::ServerError,
+            crate::Fault::Credentials => Self::Credentials,
+            crate::Fault::InternalError => Self::InternalError,
+            crate::Fault::Malformed => Self::Malformed,
         }
     }
 }

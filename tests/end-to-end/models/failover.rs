@@ -35,18 +35,18 @@ fn fail(request: &Received, reply: &mut Reply) {
 
 #[test]
 fn a_call_fails_over_until_its_first_token_and_the_provider_is_ejected() {
-    // The fault, whether the second provider answers, and whether the first is ejected.
+    // The fault, whether the second provider answers, and whether one such fault ejects the first.
     let cases = [
         ("hangs", true, true),
         ("stalls", true, true),
-        ("closes", true, true),
+        ("closes", true, false),
         ("overloaded", true, true),
         ("limited", true, true),
         ("no-credit", true, true),
         ("bad-key", true, true),
         ("absent", true, false),
-        ("fails-early", true, true),
-        ("fails-late", false, true),
+        ("fails-early", true, false),
+        ("fails-late", false, false),
         ("invalid", false, false),
     ];
     let faulty = Scripted::start(fail);
@@ -81,6 +81,13 @@ fn a_call_fails_over_until_its_first_token_and_the_provider_is_ejected() {
         let ejection = format!("ejections_total{{provider=\"{fault}\"}} 1");
         assert_eq!(mesh.metrics().contains(&ejection), is_ejected, "{fault}");
     }
+    // These take three faults in a row, as at an agent.
+    for fault in ["closes", "fails-early", "fails-late"] {
+        let attempts = faulty.received().len();
+        let texts = [(); 3].map(|()| ask(fault).text());
+        assert_has(&texts[2], "fine");
+        assert_eq!(faulty.received().len(), attempts + 2, "{fault}");
+    }
     // These are ejected for the five minutes of their `Retry-After`.
     let attempts = faulty.received().len();
     for fault in ["overloaded", "limited", "no-credit", "bad-key"] {
@@ -105,7 +112,6 @@ fn a_stream_is_kept_alive_before_its_first_token_and_can_still_fail_over() {
         Some("refused") => refuse(reply, 400, "Too long"),
         _ => answer(request, reply),
     });
-    // Each call has a model and a first provider of its own, since that one is then ejected.
     // The timeout ends a call before the periodic heartbeat could stand in for a keep-alive.
     let providers = json!({
         "a": entry(&first, &json!({ "models": ["a"], "first_token_timeout": "14s" })),

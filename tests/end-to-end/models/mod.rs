@@ -7,6 +7,7 @@ mod charges;
 mod coding_session;
 pub mod differential;
 mod echoed_keys;
+mod ejection;
 mod estimates;
 mod failover;
 mod history;

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kgents_codecs::sse;
+use kgents_engine::deciders::health;
 use kgents_exchange::Interaction;
-
 use kgents_ports::ownership::{StoredState, TaskOwner};
 use kgents_types::cause::{bare_url, excerpt};
 use kgents_types::json::well_formed;
-use kgents_types::{Cause, FailureKind, Payload, ProviderError, error_chain};
-use kgents_upstream::balancer::{InFlight, Verdict};
+use kgents_types::{Cause, Payload, ProviderError, error_chain};
 use reqwest::Response;
 use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -19,6 +18,7 @@ use crate::body::Additions;
 use crate::caller::Caller;
 use crate::candidates::Candidate;
 use crate::client::{self, BodyError, Client};
+use crate::failover::InFlight;
 use crate::fault::{self, Fault};
 use crate::files;
 use crate::headers;
@@ -39,7 +39,7 @@ pub(crate) struct Attempt<'a> {
     pub candidate: &'a Candidate,
     pub additions: Additions,
     pub owners: &'a Owners,
-    pub in_flight: InFlight,
+    pub in_flight: InFlight<'a>,
     /// Whether another provider could take over. Events are then held back until the first token.
     pub has_successor: bool,
     pub progress: Progress,
@@ -236,11 +236,7 @@ impl Attempt<'_> {
         let sessions = headers::sessions(&target.provider, call, interaction);
         let (mut request, secrets) = client
             .request(&target.provider, call, name, sessions)
-            .map_err(|failure| Fault {
-                failure,
-                verdict: Verdict::Undelivered,
-                may_fail_over: true,
-            })?;
+            .map_err(Fault::unusable)?;
         // Baggage may identify the caller, who must stay hidden from the provider.
         for (name, value) in interaction
             .context()
@@ -264,11 +260,13 @@ impl Attempt<'_> {
             Err(error) => {
                 self.progress.is_delivered = was_delivered || !error.is_connect();
                 let diagnosis = Box::pin(client.diagnose(&error)).await;
+                let is_connected = !error.is_connect();
                 let detail = error_chain(&error.without_url());
                 Err(Fault::unreachable(
                     &target.provider.name,
                     &diagnosis,
                     &detail,
+                    is_connected,
                 ))
             }
         }
@@ -302,11 +300,7 @@ impl Attempt<'_> {
             BodyError::Broken => self.invalid("broke off its response"),
             BodyError::TooLarge => {
                 self.progress.is_cut_short = true;
-                Fault {
-                    may_fail_over: false,
-                    verdict: Verdict::Answered,
-                    ..self.invalid("sent more than 64 MiB")
-                }
+                Fault::refused(self.invalid("sent more than 64 MiB").failure)
             }
         })?;
         let body = self.progress.secrets.mask(body);
@@ -346,7 +340,7 @@ impl Attempt<'_> {
         let kind = progress.meter.observe(&value);
         if progress.meter.has_output && progress.first_token.is_none() {
             progress.first_token = Some(now);
-            self.in_flight.judge(Verdict::Answered);
+            self.in_flight.end_wait(health::Progress::Answered);
         }
         let api = self.request.call.api;
         let files = files::made(api, &value).into_iter();
@@ -385,6 +379,6 @@ impl Attempt<'_> {
 
     pub fn invalid(&self, why: &str) -> Fault {
         let provider = &self.candidate.target.provider.name;
-        Fault::down(FailureKind::InvalidAgentResponse, provider, why)
+        Fault::invalid(provider, why)
     }
 }

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use kgents_engine::deciders::health;
 use kgents_exchange::{Interaction, Reply, ReplyBody};
-use kgents_ports::affinity::ReplicaId;
 use kgents_ports::{bug, interrupted, stopping};
 use kgents_types::{Failure, Payload, ReplyHead};
-use kgents_upstream::balancer::{Failover, Verdict};
 use tracing::{Instrument as _, debug};
 
 use crate::attempt::{Attempt, Progress};
@@ -14,6 +13,7 @@ use crate::body::Additions;
 use crate::caller::Caller;
 use crate::candidates::Candidate;
 use crate::client::Client;
+use crate::failover::Failover;
 use crate::fault::Fault;
 use crate::meter::Ending;
 use crate::metrics::Metrics;
@@ -109,10 +109,17 @@ impl Call {
         let mut reached = Vec::new();
         interaction.used(0);
         while !caller.has_left() {
-            let ids = untried
+            let principal = interaction.context().caller.principal.as_ref();
+            let is_charged = self.request.is_charged();
+            let keys: Vec<_> = untried
                 .iter()
-                .map(|candidate| ReplicaId::of(&candidate.target.provider.name));
-            let Some((index, in_flight)) = services.failover.begin(ids) else {
+                .map(|candidate| {
+                    services
+                        .failover
+                        .key(principal, &candidate.target, is_charged)
+                })
+                .collect();
+            let Some((index, in_flight)) = services.failover.begin(&keys) else {
                 return Some(Err(bug()));
             };
             let candidate = untried.remove(index);
@@ -141,15 +148,22 @@ impl Call {
             }
             let fault = match outcome {
                 Outcome::Answered(payload) => {
-                    attempt.in_flight.judge(Verdict::Answered);
+                    attempt.in_flight.end_wait(health::Progress::Answered);
                     return Some(Ok(payload));
                 }
-                Outcome::Cancelled(failure) => return failure.map(Err),
+                Outcome::Cancelled(Some(failure)) => return Some(Err(failure)),
+                Outcome::Cancelled(None) => {
+                    attempt.in_flight.end_wait(health::Progress::Abandoned);
+                    return None;
+                }
                 Outcome::Failed(fault) => fault,
             };
-            let reason = &fault.failure.message;
-            if attempt.in_flight.judge(fault.verdict) {
-                tracing::warn!(provider, reason, "ejected a provider");
+            if let Some(blame) = fault.blame
+                && let Some(scope) = attempt.in_flight.fail(blame, fault.retry_after)
+            {
+                let model = &candidate.target.model;
+                let reason = &fault.failure.message;
+                tracing::warn!(provider, model, ?scope, reason, "ejected a provider");
                 services.metrics.count_ejection(provider);
             }
             let status = fault

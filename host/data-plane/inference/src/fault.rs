@@ -2,20 +2,16 @@
 
 use std::time::Duration;
 
+use kgents_engine::deciders::health::{self, Progress};
 use kgents_http_client::{Diagnosis, asks_for_tls};
 use kgents_types::cause::excerpt;
 pub(crate) use kgents_types::cause::mask_secrets as mask;
 use kgents_types::fault::AGENT_STATUS;
 use kgents_types::json::well_formed;
 use kgents_types::{Cause, Failure, FailureKind, ProviderError};
-use kgents_upstream::balancer::Verdict;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
-/// How long a failed provider is tried last: by default, for a fault of the account, and at most.
-const PAUSE: Duration = Duration::from_secs(5);
-const ACCOUNT_PAUSE: Duration = Duration::from_secs(60);
-const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// How errors about the provider's account begin, in their message or one of their codes.
 #[rustfmt::skip]
 const ACCOUNT_FAULTS: [&str; 14] = [
@@ -35,6 +31,8 @@ const REQUEST_FAULTS: [&str; 9] = [
     "400", "422", "badrequest", "content_filter", "context_length_exceeded", "exceed_context",
     "image_", "invalid_", "request_too_large",
 ];
+/// How a 429 begins that no pause would cure, because the request alone exceeds the limit.
+const TOO_LARGE: [&str; 2] = ["request too large", "request_too_large"];
 /// Where errors have their message and codes. Gemini wraps its error in an array.
 const LABELS: [&str; 5] = ["/message", "/code", "/type", "/status", "/details/0/reason"];
 const ERRORS: [&str; 4] = ["/error", "/0/error", "/response/error", ""];
@@ -43,8 +41,10 @@ const ERRORS: [&str; 4] = ["/error", "/0/error", "/response/error", ""];
 #[derive(Debug)]
 pub(crate) struct Fault {
     pub failure: Failure,
-    /// What it says about the provider's health.
-    pub verdict: Verdict,
+    /// The evidence for the health decider. `None` if the fault says nothing about the provider.
+    pub blame: Option<Progress>,
+    /// The pause that the provider asked for.
+    pub retry_after: Option<Duration>,
     /// Whether another provider might succeed.
     pub may_fail_over: bool,
 }
@@ -54,37 +54,56 @@ impl Fault {
     pub const fn refused(failure: Failure) -> Self {
         Self {
             failure,
-            verdict: Verdict::Answered,
+            blame: None,
+            retry_after: None,
             may_fail_over: false,
         }
     }
 
-    /// The provider gave no usable response. `why` continues a sentence about it.
-    pub fn down(kind: FailureKind, provider: &str, why: &str) -> Self {
+    const fn down(failure: Failure, blame: Progress) -> Self {
         Self {
-            failure: Failure::new(kind, format!("the provider `{provider}` {why}")),
-            verdict: Verdict::Unavailable(PAUSE),
+            failure,
+            blame: Some(blame),
+            retry_after: None,
             may_fail_over: true,
         }
     }
 
-    /// The provider gave no response. `detail` has its URL and the error's sources.
-    pub fn unreachable(provider: &str, diagnosis: &Diagnosis, detail: &str) -> Self {
-        let failure = diagnosis.failure(&format!("the provider `{provider}`"));
-        Self {
-            failure: failure.with_detail(detail),
-            ..Self::down(FailureKind::Unreachable, provider, "")
-        }
+    /// The mesh cannot use the provider's key, headers or URL.
+    pub const fn unusable(failure: Failure) -> Self {
+        Self::down(failure, Progress::Failed(health::Fault::Credentials))
     }
 
-    /// The provider exceeded the time limit that `setting` names. Trying it again may cost a caller
-    /// as much time, so it stays ejected for that long.
+    /// The provider gave no usable response. `why` continues a sentence about it.
+    pub fn invalid(provider: &str, why: &str) -> Self {
+        let message = format!("the provider `{provider}` {why}");
+        let failure = Failure::new(FailureKind::InvalidAgentResponse, message);
+        Self::down(failure, Progress::Failed(health::Fault::Malformed))
+    }
+
+    /// The provider gave no response. `detail` has its URL and the error's sources.
+    pub fn unreachable(
+        provider: &str,
+        diagnosis: &Diagnosis,
+        detail: &str,
+        is_connected: bool,
+    ) -> Self {
+        let failure = diagnosis.failure(&format!("the provider `{provider}`"));
+        let blame = if is_connected {
+            Progress::Failed(health::Fault::Unreachable)
+        } else {
+            Progress::NoConnection
+        };
+        Self::down(failure.with_detail(detail), blame)
+    }
+
+    /// The provider exceeded the time limit that `setting` names.
     pub fn late(provider: &str, limit: Duration, setting: &str) -> Self {
-        let why = format!("took longer than {} s", limit.as_secs_f32());
-        let mut fault = Self::down(FailureKind::TimedOut, provider, &why);
-        fault.failure.hint = Some(format!("raise its `{setting}` in mesh.yaml"));
-        fault.verdict = Verdict::Unavailable(limit.clamp(PAUSE, PAUSE_MAX));
-        fault
+        let seconds = limit.as_secs_f32();
+        let message = format!("the provider `{provider}` took longer than {seconds} s");
+        let mut failure = Failure::new(FailureKind::TimedOut, message);
+        failure.hint = Some(format!("raise its `{setting}` in mesh.yaml"));
+        Self::down(failure, Progress::Failed(health::Fault::Timeout))
     }
 
     /// The provider sent an error. `retry_after` is the pause that it asked for.
@@ -97,16 +116,17 @@ impl Fault {
                 .any(|label| starts.iter().any(|start| label.starts_with(start)))
         };
         let is_account = matches!(status, 401 | 402 | 407) || says(&ACCOUNT_FAULTS);
-        let pause = |default| Verdict::Unavailable(retry_after.unwrap_or(default).min(PAUSE_MAX));
-        let (verdict, may_fail_over) = match status {
-            _ if is_account => (pause(ACCOUNT_PAUSE), true),
-            400 | 413 | 422 => (Verdict::Answered, false),
-            200 if says(&REQUEST_FAULTS) => (Verdict::Answered, false),
-            // One request can cause this status, so it takes several in a row.
-            500 => (Verdict::Failed, true),
-            200..=399 | 408 | 429 | 501.. => (pause(PAUSE), true),
-            // Such as 404, which may be about one model only.
-            _ => (Verdict::Answered, true),
+        let failed = |fault| Some(Progress::Failed(fault));
+        let (blame, may_fail_over) = match status {
+            _ if is_account => (failed(health::Fault::Credentials), true),
+            400 | 413 | 422 => (None, false),
+            200 if says(&REQUEST_FAULTS) => (None, false),
+            429 if says(&TOO_LARGE) => (None, true),
+            429 => (Some(Progress::RateLimited), true),
+            300..=399 => (failed(health::Fault::Unreachable), true),
+            200..=299 | 408 | 500.. => (failed(health::Fault::ServerError), true),
+            // Such as 404, which any invented name of a model gets.
+            _ => (None, true),
         };
         let kind = match status {
             200 => FailureKind::InvalidAgentResponse,
@@ -135,7 +155,8 @@ impl Fault {
             failure: cause
                 .into_iter()
                 .fold(failure.with_detail(&detail), Failure::caused_by),
-            verdict,
+            blame,
+            retry_after,
             may_fail_over,
         }
     }
@@ -212,31 +233,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_faults_of_the_provider_eject_it() {
-        let healthy = Verdict::Answered;
-        let down = Verdict::Unavailable;
+    fn only_faults_of_the_provider_count_against_it() {
+        let healthy = None;
+        let account = Some(Progress::Failed(health::Fault::Credentials));
+        let down = Some(Progress::Failed(health::Fault::ServerError));
         #[rustfmt::skip]
         let cases = [
             (400, r#"{"error":{"code":"context_length_exceeded"}}"#, healthy, false),
             (400, r#"{"error":{"message":"bad value `Your credit balance`"}}"#, healthy, false),
-            (400, r#"{"error":{"message":"Your credit balance is too low"}}"#, down(ACCOUNT_PAUSE), true),
-            (400, r#"[{"error":{"details":[{"reason":"API_KEY_INVALID"}]}}]"#, down(ACCOUNT_PAUSE), true),
+            (400, r#"{"error":{"message":"Your credit balance is too low"}}"#, account, true),
+            (400, r#"[{"error":{"details":[{"reason":"API_KEY_INVALID"}]}}]"#, account, true),
             (404, r#"{"error":{"code":"DeploymentNotFound"}}"#, healthy, true),
-            (429, r#"{"error":{"code":"insufficient_quota"}}"#, down(ACCOUNT_PAUSE), true),
-            (500, "", Verdict::Failed, true),
-            (529, "<html>", down(PAUSE), true),
-            (200, r#"{"type":"error","error":{"type":"overloaded_error"}}"#, down(PAUSE), true),
+            (429, r#"{"error":{"code":"insufficient_quota"}}"#, account, true),
+            (429, r#"{"error":{"message":"Rate limit reached"}}"#, Some(Progress::RateLimited), true),
+            (429, r#"{"error":{"message":"Request too large for gpt-5"}}"#, healthy, true),
+            (500, "", down, true),
+            (529, "<html>", down, true),
+            (200, r#"{"type":"error","error":{"type":"overloaded_error"}}"#, down, true),
             (200, r#"{"response":{"error":{"code":"invalid_prompt"}}}"#, healthy, false),
         ];
-        for (status, body, verdict, may_fail_over) in cases {
+        for (status, body, blame, may_fail_over) in cases {
             let error = ProviderError {
                 status,
                 body: body.to_owned(),
             };
             let fault = Fault::of("p", error.clone(), None);
             assert_eq!(
-                (fault.verdict, fault.may_fail_over),
-                (verdict, may_fail_over),
+                (fault.blame, fault.may_fail_over),
+                (blame, may_fail_over),
                 "{body}"
             );
             assert_eq!(fault.failure.provider_error, Some(Box::new(error)));

@@ -13,6 +13,7 @@ use crate::admission::ModelCall;
 use crate::call::Services;
 use crate::catalog::{Catalog, regions};
 use crate::client::Client;
+use crate::failover::Failover;
 use crate::listing::{Detail, Listing, decide};
 use crate::metrics::Metrics;
 use crate::owners::Owners;
@@ -35,11 +36,12 @@ impl Gateway {
     pub fn new(
         catalog: Catalog,
         accounts: Arc<dyn Accounts>,
+        health: kgents_engine::Health,
         registry: &mut Registry,
     ) -> std::io::Result<Self> {
         let services = Arc::new(Services {
             client: Client::new(&catalog)?,
-            failover: Default::default(),
+            failover: Failover::new(health),
             reservations: Reservations::new(accounts),
             owners: Owners::new(),
             prefixes: Prefixes::new(),

@@ -13,11 +13,12 @@
 //!   or an alias requires a change.
 //! - An id of provider-side state is forwarded only for the caller to whom the provider issued it.
 //! - Another provider is tried only while the caller has received no event.
+//! - The health decider only orders the providers that were admitted. If it fails, the operator's order holds.
 //! - Keys and prompts reach no log, span or audit event. A key that a provider repeats is masked.
 //!
 //! Reading order: the settings in `provider`, `price`, `catalog` and `error`; the pure `features`, `stored`,
 //! `files`, `named`, `input`, `prompt`, `tier`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`,
-//! `meter`, `unpriced`, `bill`, `secrets` and `fault`; then `prefixes`, `owners`, `headers`, `client`,
+//! `meter`, `unpriced`, `bill`, `secrets`, `fault` and `recent`; then `failover`, `prefixes`, `owners`, `headers`, `client`,
 //! `gateway`, `admission`, `reservation`, `call`, `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
@@ -31,6 +32,7 @@ mod cap;
 mod catalog;
 mod client;
 mod error;
+mod failover;
 mod fault;
 mod features;
 mod files;
@@ -47,6 +49,7 @@ mod prefixes;
 mod price;
 mod prompt;
 mod provider;
+mod recent;
 mod relay;
 mod request;
 mod reservation;

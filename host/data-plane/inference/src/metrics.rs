@@ -83,7 +83,7 @@ impl Metrics {
         );
         registry.register(
             "kgents_provider_ejections",
-            "Times that a healthy provider failed and was taken out of use for a while",
+            "Times that a provider's faults ejected one of its models, for one caller or for all",
             m.ejections.clone(),
         );
         metrics

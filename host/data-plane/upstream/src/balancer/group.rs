@@ -11,8 +11,6 @@ const FAILURES_MAX: u32 = 3;
 const UNANSWERED_MAX: u32 = 3;
 /// A replica that is silent for less than this is only busy.
 const SILENCE: Duration = Duration::from_secs(2);
-/// The same for a model provider, which takes much longer to answer.
-const PROVIDER_SILENCE: Duration = Duration::from_secs(30);
 /// The time from an ejection to the first probe, and between probes.
 const EJECTION: Duration = Duration::from_secs(1);
 /// That time doubles, up to this, while a replica passes its probes and still fails calls.
@@ -29,8 +27,6 @@ pub enum Verdict {
     Undelivered,
     /// The caller stopped waiting.
     Abandoned,
-    /// It is overloaded or down, and is ejected for at least this long.
-    Unavailable(Duration),
 }
 
 /// A call to one replica.
@@ -84,8 +80,6 @@ pub struct Group {
     turn: u64,
     /// Breaks ties, so that processes do not all begin with the same replica.
     seed: u64,
-    /// Whether the first healthy replica of a call's list gets the call, instead of a share.
-    is_ordered: bool,
 }
 
 impl Group {
@@ -94,15 +88,6 @@ impl Group {
             states: HashMap::new(),
             turn: 0,
             seed,
-            is_ordered: false,
-        }
-    }
-
-    /// A group for failover in order. Each call may list other members.
-    pub fn ordered() -> Self {
-        Self {
-            is_ordered: true,
-            ..Self::new(0)
         }
     }
 
@@ -119,7 +104,7 @@ impl Group {
         tried: &[ReplicaId],
         now: Instant,
     ) -> Option<(usize, Attempt)> {
-        if self.states.len() > replicas.len() && !self.is_ordered {
+        if self.states.len() > replicas.len() {
             let is_listed = |id| replicas.iter().any(|replica| replica.id == id);
             self.states
                 .retain(|id, state| state.in_flight > 0 || is_listed(*id));
@@ -128,12 +113,8 @@ impl Group {
         let rank = |replica: &Replica| {
             let state = self.states.get(&replica.id).unwrap_or(&unused);
             let is_gone = !replica.is_ready && state.probe_at.is_some();
-            // A burst must not move a key, or spill over to the next provider.
-            let patience = match (self.is_ordered, affinity.key) {
-                (true, _) if state.ejections == 0 => PROVIDER_SILENCE,
-                (false, Some(_)) => SILENCE,
-                _ => Duration::ZERO,
-            };
+            // A burst must not move a key.
+            let patience = affinity.key.map_or(Duration::ZERO, |_| SILENCE);
             let share = (
                 affinity.key.map_or(state.turn.max(self.turn), |_| 0),
                 replica.id.score(affinity.key.unwrap_or(self.seed)),
@@ -143,7 +124,7 @@ impl Group {
                 !replica.is_ready,
                 state.probe_at.is_some(),
                 state.stall(patience, now),
-                (!self.is_ordered).then_some(share),
+                share,
             )
         };
         let (index, replica) = replicas
@@ -191,7 +172,6 @@ impl Group {
         let pause = match verdict {
             // Trying it again costs no call.
             Verdict::Undelivered => EJECTION,
-            Verdict::Unavailable(pause) => pause.max(backoff),
             _ if state.failures < FAILURES_MAX && state.ejections == 0 => return false,
             _ => backoff,
         };
@@ -380,18 +360,6 @@ mod tests {
         assert_eq!(bench.due_after(EJECTION), [0]);
         bench.group.probed(ReplicaId(0), true, bench.now);
         assert!((49..=51).contains(&bench.shares(100, |_| ANSWERED)[0]));
-    }
-
-    #[test]
-    fn an_ordered_group_uses_its_first_member_until_that_is_ejected() {
-        let mut bench = Bench::new(3);
-        bench.group = Group::ordered();
-        assert_eq!(bench.shares(10, first_gives(None)), [10, 0, 0]);
-        let pause = Duration::from_secs(5);
-        let overloaded = first_gives(Some(Verdict::Unavailable(pause)));
-        assert_eq!(bench.shares(10, overloaded), [1, 9, 0]);
-        assert!(bench.due_after(EJECTION).is_empty());
-        assert_eq!(bench.due_after(pause), [0]);
     }
 
     #[test]

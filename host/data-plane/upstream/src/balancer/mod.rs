@@ -7,17 +7,13 @@
 //! This is not `tower::balance`, which cannot send a request to a given endpoint and needs a
 //! buffer task between the caller and the connection.
 
-mod failover;
 mod group;
 mod retry;
-
-pub use failover::Failover;
-pub use group::Verdict;
 
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
-use group::{Attempt, Group};
+use group::{Attempt, Group, Verdict};
 use kgents_ports::Answer;
 use kgents_ports::affinity::{Affinity, ReplicaId};
 use kgents_types::{Failure, FailureKind, Operation};
@@ -68,7 +64,7 @@ pub struct InFlight {
 
 impl InFlight {
     /// Records the result of the call. Returns whether the replica is newly ejected.
-    pub fn judge(&mut self, verdict: Verdict) -> bool {
+    fn judge(&mut self, verdict: Verdict) -> bool {
         self.is_waiting = false;
         self.group
             .lock()

@@ -55,6 +55,10 @@ struct Deciders {
     health: kgents_engine::Health,
 }
 
+pub fn health_decider() -> kgents_engine::Health {
+    DECIDERS.health.clone()
+}
+
 static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
     let engine = Engine::new(EngineConfig::default()).unwrap();
     let read = |name: &str| {
@@ -415,7 +419,7 @@ fn cards(dir: &tempfile::TempDir, agent: &Arc<FakeAgent>) -> Arc<Cards> {
 }
 
 fn health(agent: &Arc<FakeAgent>, registry: &Arc<Registry>, clock: Arc<dyn Clock>) -> Arc<Health> {
-    let decider = DECIDERS.health.clone();
+    let decider = health_decider();
     let probe = agent.clone();
     Arc::new(Health::new(
         decider,

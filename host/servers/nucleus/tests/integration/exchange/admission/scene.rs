@@ -71,7 +71,9 @@ impl Scene {
         let model_calls = Arc::default();
         let providers = vec![provider(Arc::clone(&model_calls)).await];
         let catalog = Catalog::new(providers, Default::default()).unwrap();
-        let models = Gateway::new(catalog, world.journal.clone(), &mut Default::default());
+        let accounts = world.journal.clone();
+        let health = world::health_decider();
+        let models = Gateway::new(catalog, accounts, health, &mut Default::default());
         Self {
             world,
             models: Arc::new(models.unwrap()),
