@@ -6,6 +6,7 @@ use std::fmt;
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
+use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, InstancePre, Linker};
 
 use crate::checksummed;
@@ -156,16 +157,27 @@ pub(crate) fn link(
     component: &Component,
 ) -> Result<InstancePre<StoreData>, Error> {
     let kind = component.component_type();
-    if let Some((import, _)) = kind.imports(engine.wasmtime()).next() {
+    let mut imports = kind.imports(engine.wasmtime());
+    if let Some((import, _)) = imports.find(|(_, import)| !has_only_types(engine, &import.ty)) {
         return Err(Error::Imports {
             decider: decider.to_owned(),
             import: import.to_owned(),
         });
     }
-    // INVARIANT: the linker stays empty, so linking fails for any import.
+    // INVARIANT: the linker stays empty, so linking fails for any import that is not a type.
     Linker::new(engine.wasmtime())
         .instantiate_pre(component)
         .map_err(|error| load_error(decider, &error))
+}
+
+/// Whether an import only names types, and so grants nothing. A component has one if it exports an
+/// interface without another whose records that one uses, such as `failover` without `outcomes`.
+fn has_only_types(engine: &Engine, import: &ComponentItem) -> bool {
+    let ComponentItem::ComponentInstance(instance) = import else {
+        return false;
+    };
+    let mut items = instance.exports(engine.wasmtime());
+    items.all(|(_, item)| matches!(item.ty, ComponentItem::Type(_)))
 }
 
 fn machine_code(engine: &Engine, artifact: &Artifact<'_>) -> Result<(Component, Origin), Error> {
