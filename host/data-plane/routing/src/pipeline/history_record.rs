@@ -37,7 +37,8 @@ pub struct RouteRecord {
     pub without: Option<EvidenceWithoutAgent>,
     /// Close candidates that were not eligible, and why.
     pub left_out: BTreeMap<String, IneligibleReason>,
-    /// The successor, for this caller, of each deprecated agent in the evidence.
+    /// The successor, for this caller, of each deprecated agent in the evidence. Also the copy that
+    /// got the call in place of the chosen agent.
     pub successors: BTreeMap<String, String>,
     /// The versions that the decision used.
     pub revisions: Revisions,

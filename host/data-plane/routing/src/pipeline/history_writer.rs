@@ -125,7 +125,11 @@ impl Routing {
             return Ok(None);
         };
         let chosen = decision.agent.clone();
-        let (decision, _) = self.responder(decision, state)?;
+        let (mut decision, responder) = self.responder(decision, state)?;
+        if let Some(responder) = responder {
+            self.choose_copy(state, &mut decision, responder)?;
+        }
+        let redirect = chosen.clone().zip(decision.agent.clone());
         if decision.agent != led.agent {
             return Ok(None);
         }
@@ -136,6 +140,8 @@ impl Routing {
             Some(agent) => Some(self.without(state, agent)?),
             None => None,
         };
+        let mut successors = self.successors(state, &evidence, without.as_ref())?;
+        successors.extend(redirect.filter(|(chosen, called)| chosen != called));
         let input = &state.input;
         Ok(Some(RouteRecord {
             event,
@@ -146,7 +152,7 @@ impl Routing {
             turn: state.turn.clone(),
             accept: input.accept,
             led,
-            successors: self.successors(state, &evidence, without.as_ref())?,
+            successors,
             evidence,
             without,
             left_out,
